@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_broker::{
-    AllowClients, ResponseAction, Broker, BrokerConfig, GroupShard, Listeners, LogConfig, LoginConfig, PartitionShard,
-    LocalShards, Session, Tunables,
+    AllowClients, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig,
+    PartitionShard, ResponseAction, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};
 use klamm_env::Env;

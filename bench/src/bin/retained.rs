@@ -292,7 +292,10 @@ impl Running {
         for index in 0..self.partitions {
             let partition =
                 self.view.get(PartitionId { topic: TOPIC, index }).ok_or("a partition is missing")?;
-            std::hint::black_box((self.view.retention_start_offset(&partition, &keep).await?, partition.dirty_stats()));
+            std::hint::black_box((
+                self.view.retention_start_offset(&partition, &keep).await?,
+                partition.dirty_stats(),
+            ));
             bytes += partition.bytes();
         }
         Ok(bytes)

@@ -199,7 +199,9 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
     let cli = Cli::from_arg_matches(&matches).map_err(CliError::Clap)?;
     let serves = matches!(cli.command, None | Some(Command::Serve(_)));
     if cli.command.is_some() && cli.serve != ServeArgs::default() {
-        return Err(CliError::failed("flags of a broker (--listen, --data, --config, -c) go after the command"));
+        return Err(CliError::failed(
+            "flags of a broker (--listen, --data, --config, -c) go after the command",
+        ));
     }
     if serves && cli.remote.bootstrap.is_some() {
         return Err(CliError::failed(

@@ -241,10 +241,15 @@ async fn is_deleted(client: &Client, topic: &str) -> bool {
 }
 
 /// Sends `request` once to the partition's leader. The outer error is fatal, and the inner one is retriable.
-async fn call_leader(client: &Client, request: &Check) -> Result<Result<CheckReply, TransientError>, CheckError> {
+async fn call_leader(
+    client: &Client,
+    request: &Check,
+) -> Result<Result<CheckReply, TransientError>, CheckError> {
     let metadata = client.known();
-    let partition =
-        metadata.topics.get(&request.topic).and_then(|topic| topic.partitions.get(request.partition as usize));
+    let partition = metadata
+        .topics
+        .get(&request.topic)
+        .and_then(|topic| topic.partitions.get(request.partition as usize));
     let Some(leader) = partition.map(|partition| partition.leader).filter(|leader| *leader >= 0) else {
         return Ok(Err(TransientError::NoLeader));
     };

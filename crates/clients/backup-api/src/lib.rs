@@ -20,16 +20,17 @@ use prost::Message;
 pub use check::{Check, CheckError, CheckFinding, CheckPage, CheckReply, CheckedRange, check_page};
 pub use client::{CallError, call_broker};
 pub use contents::{
-    AbortedTransaction, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, OpenTransaction, PartitionKey,
-    SharePartition, ShareTopic, Subscription, Topic,
+    AbortedTransaction, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, OpenTransaction,
+    PartitionKey, SharePartition, ShareTopic, Subscription, Topic,
 };
 pub use export::{
-    Batches, Coordinators, LogEnds, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
-    ListFiles, Probe, ReadBatches, ReadLogEnds, ReadFile, ReadGroups, RegistryPieces, ReleaseCommits, Status,
+    Batches, Coordinators, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
+    ListFiles, LogEnds, Probe, ReadBatches, ReadFile, ReadGroups, ReadLogEnds, RegistryPieces,
+    ReleaseCommits, Status,
 };
 pub use import::{
-    BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic, FinishRestore, ImportBatches,
-    ImportRegistry, Notes, OpenTopics, ImportProgress, Seal, WriteFile,
+    BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic, FinishRestore,
+    ImportBatches, ImportProgress, ImportRegistry, Notes, OpenTopics, Seal, WriteFile,
 };
 
 /// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.

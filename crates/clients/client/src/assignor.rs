@@ -35,7 +35,8 @@ pub fn range(
         let mut next = 0;
         for (index, member) in (0..).zip(subscribers) {
             let partition_count = per_member + i32::from(index < extra);
-            let partitions = (next..next + partition_count).map(|partition| TopicPartition::new(topic.clone(), partition));
+            let partitions =
+                (next..next + partition_count).map(|partition| TopicPartition::new(topic.clone(), partition));
             assigned.entry(member.member.clone()).or_default().extend(partitions);
             next += partition_count;
         }

@@ -270,7 +270,9 @@ impl Client {
         loop {
             let error = match self.refresh(Some(&[name.to_owned()]), create).await {
                 Ok(metadata) => match metadata.topics.get(name) {
-                    Some(topic) if topic.error.is_ok() && (topic.is_led() || clock.monotonic() > leader_deadline) => {
+                    Some(topic)
+                        if topic.error.is_ok() && (topic.is_led() || clock.monotonic() > leader_deadline) =>
+                    {
                         return Ok(topic.clone());
                     }
                     Some(topic) if topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION && !create => {

@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 
-use self::sasl::{Credentials, Session, SendPermit};
+use self::sasl::{Credentials, SendPermit, Session};
 use crate::{
     Error, Options, Result, TokenSource,
     versions::{API_VERSIONS_VERSION_MAX, Unsupported, Versions},
@@ -136,7 +136,8 @@ impl Connection {
         #[cfg(feature = "tls")]
         let advice =
             if options.tls.is_some() { "it may require a client certificate that it trusts" } else { advice };
-        let not_kafka_error = |why| connect_error(format!("the server does not respond as a Kafka broker ({why}); {advice}"));
+        let not_kafka_error =
+            |why| connect_error(format!("the server does not respond as a Kafka broker ({why}); {advice}"));
         match connection.negotiate(wait_max).await {
             Ok(()) => {
                 let credentials = match (token, &options.login) {
@@ -222,7 +223,11 @@ impl Connection {
     }
 
     /// Sends a request that has no response (Produce with acks=0).
-    pub(crate) async fn send_without_response<R: Request>(&self, request: &R, wait_max: Duration) -> Result<()> {
+    pub(crate) async fn send_without_response<R: Request>(
+        &self,
+        request: &R,
+        wait_max: Duration,
+    ) -> Result<()> {
         let version = self.version(R::API, i16::MAX)?;
         self.send(request, version, false, wait_max).await.map(|_| ())
     }

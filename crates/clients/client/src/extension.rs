@@ -125,7 +125,8 @@ impl Client {
             loop {
                 let result = match self.refresh(Some(&[]), false).await {
                     Ok(metadata) => {
-                        let call = self.call_extension(metadata.controller, api, vec![body.clone()], wait_max);
+                        let call =
+                            self.call_extension(metadata.controller, api, vec![body.clone()], wait_max);
                         call.await.map(|response| (metadata.controller, response))
                     }
                     // A failed first connection means a wrong address or login, which a retry does not fix.

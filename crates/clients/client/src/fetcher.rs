@@ -271,7 +271,9 @@ impl Fetcher {
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
                 let wait_max = client.timeout() + Duration::from_millis(WAIT_MS_MAX as u64);
-                let raw_response = async { client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await };
+                let raw_response = async {
+                    client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await
+                };
                 CompletedFetch { leader, requested, raw_response: raw_response.await }
             });
         }
@@ -356,7 +358,8 @@ impl Fetcher {
             return Err(Error::OutOfRange { of: tp.clone(), offset: position });
         }
         Error::check(data.error_code, None, || format!("fetching {tp} at {position}"))?;
-        let bytes = data.records.as_ref().map(|records| records.in_frame(raw_response.frame())).unwrap_or_default();
+        let bytes =
+            data.records.as_ref().map(|records| records.in_frame(raw_response.frame())).unwrap_or_default();
         let committed = self.isolation == Isolation::ReadCommitted;
         let aborted = data.aborted_transactions.as_deref().filter(|_| committed);
         let filter = self.filter.as_ref();

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::{
     At, Client, Error, Fetched, Fetcher, Filter, Isolation, Result, TopicPartition,
-    heartbeats::{ConsumerProfile, MemberStatus, HeartbeatTask, Heartbeats, Subscriber, new_member_id},
+    heartbeats::{ConsumerProfile, HeartbeatTask, Heartbeats, MemberStatus, Subscriber, new_member_id},
     membership::{JoinOutcome, Member},
 };
 
@@ -394,8 +394,17 @@ impl GroupConsumer {
             }
         };
         let (health_sender, health) = watch::channel(MemberStatus::Stable);
-        let heartbeats = run_classic_heartbeats(self.client.clone(), self.options.clone(), self.member.clone(), health_sender);
-        Ok(NewAssignment { partitions, health, heartbeat_task: Some(HeartbeatTask(tokio::spawn(heartbeats))) })
+        let heartbeats = run_classic_heartbeats(
+            self.client.clone(),
+            self.options.clone(),
+            self.member.clone(),
+            health_sender,
+        );
+        Ok(NewAssignment {
+            partitions,
+            health,
+            heartbeat_task: Some(HeartbeatTask(tokio::spawn(heartbeats))),
+        })
     }
 
     /// Takes the newest assignment of the consumer protocol. Joins first if the consumer is not a member.
@@ -403,7 +412,11 @@ impl GroupConsumer {
         loop {
             if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
             {
-                return Ok(NewAssignment { partitions: assignment.into_keys().collect(), health, heartbeat_task: None });
+                return Ok(NewAssignment {
+                    partitions: assignment.into_keys().collect(),
+                    health,
+                    heartbeat_task: None,
+                });
             }
             self.heartbeats = None;
             for topic in &self.options.topics {
@@ -456,15 +469,27 @@ impl GroupConsumer {
         }
         let committed_at = self.client.env().clock.monotonic();
         let polled = BTreeMap::new();
-        self.active =
-            Some(ActiveAssignment { fetcher, read, committed, polled, committed_at, health, _heartbeat_task: heartbeat_task });
+        self.active = Some(ActiveAssignment {
+            fetcher,
+            read,
+            committed,
+            polled,
+            committed_at,
+            health,
+            _heartbeat_task: heartbeat_task,
+        });
         Ok(partitions)
     }
 }
 
 /// Sends the classic protocol's heartbeats, and reports the member's status to `health`. New partitions in the subscribed topics are
 /// reported as a rebalance. Returns when the member is removed or a heartbeat fails.
-async fn run_classic_heartbeats(client: Client, options: GroupOptions, member: Member, health: watch::Sender<MemberStatus>) {
+async fn run_classic_heartbeats(
+    client: Client,
+    options: GroupOptions,
+    member: Member,
+    health: watch::Sender<MemberStatus>,
+) {
     let (interval, clock) = (options.session_timeout / 10, client.env().clock.clone());
     let partition_counts = || {
         let metadata = client.known();
@@ -477,7 +502,8 @@ async fn run_classic_heartbeats(client: Client, options: GroupOptions, member: M
         let mut has_grown = false;
         if clock.monotonic() > last_check + PARTITION_CHECK_INTERVAL {
             last_check = clock.monotonic();
-            has_grown = client.refresh(Some(&options.topics), false).await.is_ok() && partition_counts() > initial_counts;
+            has_grown = client.refresh(Some(&options.topics), false).await.is_ok()
+                && partition_counts() > initial_counts;
         }
         let status = match client.heartbeat(&options.group, &member).await {
             Ok(ErrorCode::NONE) if has_grown => MemberStatus::Rebalance,

@@ -115,7 +115,12 @@ impl Subscriber {
         }
     }
 
-    async fn send(&self, client: &Client, epoch: i32, owned: &BTreeSet<PartitionId>) -> Result<HeartbeatReply> {
+    async fn send(
+        &self,
+        client: &Client,
+        epoch: i32,
+        owned: &BTreeSet<PartitionId>,
+    ) -> Result<HeartbeatReply> {
         match &self.consumer {
             Some(profile) => self.send_as_consumer(client, profile, epoch, owned).boxed().await,
             None => self.send_as_share_consumer(client, epoch).boxed().await,
@@ -144,7 +149,9 @@ impl Subscriber {
             topic_partitions: Some(owned),
             ..Default::default()
         };
-        let raw_response = client.send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code).await?;
+        let raw_response = client
+            .send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code)
+            .await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, response.error_message.as_deref(), || self.error_context(epoch))?;
         let assigned = response.assignment.map(|assignment| {
@@ -154,7 +161,11 @@ impl Subscriber {
                 .flat_map(|one| partition_ids(one.topic_id, one.partitions))
                 .collect()
         });
-        Ok(HeartbeatReply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
+        Ok(HeartbeatReply {
+            epoch: response.member_epoch,
+            interval_ms: response.heartbeat_interval_ms,
+            assigned,
+        })
     }
 
     async fn send_as_share_consumer(&self, client: &Client, epoch: i32) -> Result<HeartbeatReply> {
@@ -165,7 +176,9 @@ impl Subscriber {
             subscribed_topic_names: Some(self.topic_names()),
             ..Default::default()
         };
-        let raw_response = client.send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code).await?;
+        let raw_response = client
+            .send_to_coordinator(&self.group, &request, HEARTBEAT_VERSION_MAX, |response| response.error_code)
+            .await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, response.error_message.as_deref(), || self.error_context(epoch))?;
         let assigned = response.assignment.map(|assignment| {
@@ -175,7 +188,11 @@ impl Subscriber {
                 .flat_map(|one| partition_ids(one.topic_id, one.partitions))
                 .collect()
         });
-        Ok(HeartbeatReply { epoch: response.member_epoch, interval_ms: response.heartbeat_interval_ms, assigned })
+        Ok(HeartbeatReply {
+            epoch: response.member_epoch,
+            interval_ms: response.heartbeat_interval_ms,
+            assigned,
+        })
     }
 
     fn topic_names(&self) -> Vec<Str<'_>> {
@@ -356,7 +373,8 @@ impl HeartbeatLoop {
 
 /// Resolves topic ids to names, and omits the partitions whose topics are not in `metadata`.
 fn resolve_topic_names(metadata: &Metadata, partitions: &[PartitionId]) -> Assignment {
-    let names: BTreeMap<_, _> = metadata.topics.values().map(|topic| (topic.id, topic.name.as_str())).collect();
+    let names: BTreeMap<_, _> =
+        metadata.topics.values().map(|topic| (topic.id, topic.name.as_str())).collect();
     partitions
         .iter()
         .filter_map(|(id, index)| Some((TopicPartition::new(*names.get(id)?, *index), *id)))
@@ -374,7 +392,8 @@ mod tests {
             health: watch::Sender::new(MemberStatus::Stable),
             released: Notify::new(),
         });
-        let heartbeats = Heartbeats { shared: Arc::clone(&shared), _task: HeartbeatTask(tokio::spawn(async {})) };
+        let heartbeats =
+            Heartbeats { shared: Arc::clone(&shared), _task: HeartbeatTask(tokio::spawn(async {})) };
         let assign = |indexes: &[i32]| {
             shared.set_target(
                 indexes.iter().map(|index| (TopicPartition::new("t", *index), Uuid::ZERO)).collect(),

@@ -65,7 +65,9 @@ impl Client {
             reason: None,
         };
         let what = || format!("joining group {}", options.group);
-        let raw_response = self.send_to_coordinator(&options.group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response = self
+            .send_to_coordinator(&options.group, &request, i16::MAX, |response| response.error_code)
+            .await?;
         let response = raw_response.get()?;
         match response.error_code {
             ErrorCode::MEMBER_ID_REQUIRED => {
@@ -86,7 +88,9 @@ impl Client {
         let protocol = response.protocol_name.as_deref().unwrap_or(ASSIGNOR_NAME);
         let joined = self.sync(&options.group, member, protocol, assignments).await?;
         // A static member inherits its predecessor's assignment even if the subscription has changed since, so check that it still fits.
-        let (JoinOutcome::Assigned(partitions), Some(_)) = (&joined, &member.instance) else { return Ok(joined) };
+        let (JoinOutcome::Assigned(partitions), Some(_)) = (&joined, &member.instance) else {
+            return Ok(joined);
+        };
         if partitions.iter().any(|tp| !options.topics.contains(&tp.topic)) {
             self.leave(&options.group, member).await?;
             member.id.clear();
@@ -121,7 +125,8 @@ impl Client {
             assignments,
         };
         let what = || format!("joining group {group}");
-        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
         let response = raw_response.get()?;
         match response.error_code {
             ErrorCode::REBALANCE_IN_PROGRESS => return Ok(JoinOutcome::Retry),
@@ -150,7 +155,8 @@ impl Client {
         let topics: BTreeSet<_> = subscriptions.iter().flat_map(|one| one.topics.iter().cloned()).collect();
         let topics: Vec<_> = topics.into_iter().collect();
         let metadata = self.refresh(Some(&topics), false).await?;
-        let count = |topic: &String| Some((topic.clone(), metadata.topics.get(topic)?.partitions.len() as i32));
+        let count =
+            |topic: &String| Some((topic.clone(), metadata.topics.get(topic)?.partitions.len() as i32));
         let counts: BTreeMap<_, _> = topics.iter().filter_map(count).collect();
         let mut assignments = Vec::new();
         for (member, partitions) in assignor::range(&subscriptions, &counts) {
@@ -176,7 +182,8 @@ impl Client {
             member_id: member.id.as_str().into(),
             group_instance_id: member.instance.as_deref().map(Into::into),
         };
-        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
         Ok(raw_response.get()?.error_code)
     }
 
@@ -192,7 +199,8 @@ impl Client {
                 reason: Some("klamm ended".into()),
             }],
         };
-        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
         Error::check(raw_response.get()?.error_code, None, || format!("leaving group {group}"))
     }
 
@@ -235,7 +243,9 @@ impl Client {
             code => code,
         };
         let raw_response = self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, retry_code).await?;
-        Error::check(first_error(&raw_response.get()?), None, || format!("committing offsets of group {group}"))
+        Error::check(first_error(&raw_response.get()?), None, || {
+            format!("committing offsets of group {group}")
+        })
     }
 }
 
@@ -285,7 +295,10 @@ mod tests {
         let assignment =
             ConsumerProtocolAssignment { assigned_partitions: vec![partitions], ..Default::default() };
         let bytes = encode_with_version(0, &assignment).unwrap();
-        assert_eq!(decode_assignment(&bytes).unwrap(), [TopicPartition::new("t", 0), TopicPartition::new("t", 2)]);
+        assert_eq!(
+            decode_assignment(&bytes).unwrap(),
+            [TopicPartition::new("t", 0), TopicPartition::new("t", 2)]
+        );
         assert_eq!(decode_assignment(&[]).unwrap(), []);
         assert!(decode_subscription(&[0, 1, 0]).is_err());
     }

@@ -146,7 +146,12 @@ impl Drop for LingerTask {
     }
 }
 
-async fn linger(open: Arc<OpenBatches>, work: mpsc::Sender<SenderCommand>, clock: Arc<dyn Clock>, linger: Duration) {
+async fn linger(
+    open: Arc<OpenBatches>,
+    work: mpsc::Sender<SenderCommand>,
+    clock: Arc<dyn Clock>,
+    linger: Duration,
+) {
     loop {
         let oldest = open.batches.lock().oldest();
         let Some(oldest) = oldest else {
@@ -208,7 +213,17 @@ impl Producer {
             LingerTask(tokio::spawn(linger(Arc::clone(&open), work.clone(), clock, time)))
         });
         let (partition_counts, sticky) = Default::default();
-        Ok(Self { client, options, partition_counts, sticky, open, work, summary, sender, _linger_task: linger_task })
+        Ok(Self {
+            client,
+            options,
+            partition_counts,
+            sticky,
+            open,
+            work,
+            summary,
+            sender,
+            _linger_task: linger_task,
+        })
     }
 
     /// Adds a record to its partition's batch, and waits while the send queue is full. Errors concern the topic or the partition; the

@@ -98,14 +98,17 @@ mod tests {
             let record = Record { value: Some(line.to_string().into()), ..Record::default() };
             batch.push(&record, Origin { input: 0, line });
         }
-        let record_errors: RecordErrors = record_errors.iter().map(|(index, reason)| (*index, (*reason).to_owned())).collect();
+        let record_errors: RecordErrors =
+            record_errors.iter().map(|(index, reason)| (*index, (*reason).to_owned())).collect();
         let error = Error::Refused {
             what: "producing".to_owned(),
             code: ErrorCode::INVALID_RECORD,
             message: Some("bad batch".to_owned()),
         };
         let bytes = batch.builder.build().unwrap();
-        let split = split_rejected_batch(&bytes, &batch.origins, &error, &record_errors, Compression::default()).unwrap();
+        let split =
+            split_rejected_batch(&bytes, &batch.origins, &error, &record_errors, Compression::default())
+                .unwrap();
         let failures: Vec<_> =
             split.failed.iter().map(|(origin, reason)| format!("{}: {reason}", origin.line)).collect();
         assert_eq!(failures.join("; "), failed);

@@ -33,7 +33,12 @@ impl Client {
         let frame = vec![Bytes::from(head), body];
         let (mut backoff, mut attempts) = (self.backoff(), 1);
         let response = loop {
-            match self.any_connection().await?.call_extension(API.0, API.1, frame.clone(), self.timeout()).await {
+            match self
+                .any_connection()
+                .await?
+                .call_extension(API.0, API.1, frame.clone(), self.timeout())
+                .await
+            {
                 Err(error @ Error::Closed { .. }) if method != "DELETE" && attempts < ATTEMPTS_MAX => {
                     attempts += 1;
                     self.back_off(&mut backoff, &what(), error).await?;

@@ -29,7 +29,7 @@ use crate::{
     accumulator::{Batch, Ready},
     backoff::Backoff,
     producer_id::ProducerId,
-    refused::{RecordErrors, is_record_error, collect_record_errors, split_rejected_batch},
+    refused::{RecordErrors, collect_record_errors, is_record_error, split_rejected_batch},
     transaction::{self, Transaction},
 };
 
@@ -235,7 +235,11 @@ impl Sender {
         self.add_partitions().await;
         // An unresponsive leader may have been replaced, so an idempotent producer times out early and retries. Without a producer id a
         // retry could write duplicates, so the producer waits for the full timeout.
-        let wait = if self.id.is_some() { self.client.timeout() / ATTEMPTS_PER_TIMEOUT } else { self.client.timeout() };
+        let wait = if self.id.is_some() {
+            self.client.timeout() / ATTEMPTS_PER_TIMEOUT
+        } else {
+            self.client.timeout()
+        };
         let transactional_id =
             self.transaction.as_ref().map(|transaction| Arc::<str>::from(&*transaction.id));
         for (leader, partitions) in self.client.by_leader(self.in_flight().map(|(tp, _)| tp)) {
@@ -248,7 +252,8 @@ impl Sender {
                 bytes += batch.bytes.len();
                 batches.push((tp.clone(), batch.bytes.clone()));
             }
-            let options = ProduceOptions { acks: self.acks, transactional_id: transactional_id.clone(), wait };
+            let options =
+                ProduceOptions { acks: self.acks, transactional_id: transactional_id.clone(), wait };
             sends.spawn(send(self.client.clone(), leader, options, batches));
         }
         let mut delay = None;
@@ -319,9 +324,13 @@ impl Sender {
             }
         }
         if is_record_error(&error)
-            && let Ok(split) = split_rejected_batch(&batch.bytes, &batch.origins, &error, &record_errors, self.compression)
+            && let Ok(split) =
+                split_rejected_batch(&batch.bytes, &batch.origins, &error, &record_errors, self.compression)
         {
-            split.failed.into_iter().for_each(|(origin, reason)| self.reporter.failed(&tp, &[origin], &reason));
+            split
+                .failed
+                .into_iter()
+                .for_each(|(origin, reason)| self.reporter.failed(&tp, &[origin], &reason));
             split.retry.into_iter().rev().for_each(|batch| partition.waiting.push_front(batch));
             return None;
         }
@@ -349,7 +358,12 @@ pub(crate) struct ProduceOptions {
     pub(crate) wait: Duration,
 }
 
-async fn send(client: Client, leader: Option<i32>, options: ProduceOptions, batches: PartitionBatches) -> Vec<BatchOutcome> {
+async fn send(
+    client: Client,
+    leader: Option<i32>,
+    options: ProduceOptions,
+    batches: PartitionBatches,
+) -> Vec<BatchOutcome> {
     let error = match try_send(&client, leader, &options, &batches).await {
         Ok(outcomes) => return outcomes,
         Err(error) => error,
@@ -397,14 +411,18 @@ pub(crate) async fn try_send(
             let tp = TopicPartition::new(name, response.index);
             let result = match response.error_code {
                 ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(-1),
-                code => Error::check(code, response.error_message.as_deref(), || format!("producing to {tp}"))
-                    .map(|()| response.base_offset),
+                code => {
+                    Error::check(code, response.error_message.as_deref(), || format!("producing to {tp}"))
+                        .map(|()| response.base_offset)
+                }
             };
             outcomes.push((tp, result, collect_record_errors(&response.record_errors)));
         }
     }
-    for (tp, _) in
-        batches.iter().filter(|(tp, _)| !outcomes.iter().any(|(reported, ..)| reported == tp)).collect::<Vec<_>>()
+    for (tp, _) in batches
+        .iter()
+        .filter(|(tp, _)| !outcomes.iter().any(|(reported, ..)| reported == tp))
+        .collect::<Vec<_>>()
     {
         let error = Error::Other(format!("the broker's response omits {tp}"));
         outcomes.push((tp.clone(), Err(error), RecordErrors::new()));

@@ -28,12 +28,12 @@ pub use self::{
 };
 use self::{
     inbox::Inbox,
-    session::{SessionRequest, SessionResponse, Session},
+    session::{Session, SessionRequest, SessionResponse},
 };
 use crate::{
     Client, Error, Result,
     backoff::FETCH_BACKOFF,
-    heartbeats::{Assignment, MemberStatus, Heartbeats, PartitionId, Subscriber, new_member_id},
+    heartbeats::{Assignment, Heartbeats, MemberStatus, PartitionId, Subscriber, new_member_id},
 };
 
 /// The highest version of ShareFetch and ShareAcknowledge that this client implements.
@@ -416,10 +416,17 @@ impl ShareConsumer {
 }
 
 #[klamm_env::boxed]
-async fn send(client: Client, broker: i32, call: SessionRequest, wait_max: Duration) -> Result<SessionResponse> {
+async fn send(
+    client: Client,
+    broker: i32,
+    call: SessionRequest,
+    wait_max: Duration,
+) -> Result<SessionResponse> {
     let connection = client.broker_connection(broker).await?;
     match call {
-        SessionRequest::Fetch(request) => connection.request(&request, SHARE_VERSION_MAX, wait_max).await.map(SessionResponse::Fetch),
+        SessionRequest::Fetch(request) => {
+            connection.request(&request, SHARE_VERSION_MAX, wait_max).await.map(SessionResponse::Fetch)
+        }
         SessionRequest::Acknowledge(request) => {
             connection.request(&request, SHARE_VERSION_MAX, wait_max).await.map(SessionResponse::Acknowledge)
         }

@@ -14,7 +14,8 @@ use klamm_protocol::{
 };
 
 use crate::{
-    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::CoordinatorKey, producer_id::ProducerId,
+    Client, Error, GroupMetadata, Result, TopicPartition, coordinator::CoordinatorKey,
+    producer_id::ProducerId,
 };
 
 /// The highest request versions for clients that add partitions and groups to a transaction explicitly.
@@ -99,7 +100,8 @@ impl Transaction {
             }
         }
         if is_stale {
-            *producer = client.init_transactional_producer(&self.id, self.timeout_ms, Some(*producer)).await?;
+            *producer =
+                client.init_transactional_producer(&self.id, self.timeout_ms, Some(*producer)).await?;
         }
         (self.has_offsets, self.has_failed_offsets, self.failed_before) = (false, false, total_failed);
         self.added.clear();
@@ -126,9 +128,12 @@ impl Client {
             producer_epoch: current.epoch,
         };
         let key = CoordinatorKey::Transaction(id);
-        let raw_response = self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
         let response = raw_response.get()?;
-        Error::check(response.error_code, None, || format!("initializing the producer of transactional id {id}"))?;
+        Error::check(response.error_code, None, || {
+            format!("initializing the producer of transactional id {id}")
+        })?;
         Ok(ProducerId { id: response.producer_id, epoch: response.producer_epoch })
     }
 
@@ -161,8 +166,14 @@ impl Client {
             // Prefer the root cause: partitions that failed only because of another one report OPERATION_NOT_ATTEMPTED.
             failed.max_by_key(|code| *code != ErrorCode::OPERATION_NOT_ATTEMPTED).unwrap_or_default()
         };
-        let raw_response =
-            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, ADD_PARTITIONS_VERSION_MAX, first_error).await?;
+        let raw_response = self
+            .send_to_coordinator(
+                CoordinatorKey::Transaction(id),
+                &request,
+                ADD_PARTITIONS_VERSION_MAX,
+                first_error,
+            )
+            .await?;
         Error::check(first_error(&raw_response.get()?), None, || format!("writing in a transaction of {id}"))
     }
 
@@ -184,7 +195,8 @@ impl Client {
             group_id: group.into(),
         };
         let key = CoordinatorKey::Transaction(id);
-        let raw_response = self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(key, &request, i16::MAX, |response| response.error_code).await?;
         Error::check(raw_response.get()?.error_code, None, what)?;
         let mut topics = Vec::<TxnOffsetCommitRequestTopic<'_>>::new();
         for (tp, offset) in offsets {
@@ -212,7 +224,8 @@ impl Client {
             let codes = response.topics.iter().flat_map(|topic| &topic.partitions);
             codes.map(|one| one.error_code).find(|code| code.is_err()).unwrap_or_default()
         };
-        let raw_response = self.send_to_coordinator(group, &request, TXN_OFFSET_COMMIT_VERSION_MAX, first_error).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, TXN_OFFSET_COMMIT_VERSION_MAX, first_error).await?;
         Error::check(first_error(&raw_response.get()?), None, what)
     }
 
@@ -230,7 +243,9 @@ impl Client {
             committed,
         };
         let key = CoordinatorKey::Transaction(id);
-        let raw_response = self.send_to_coordinator(key, &request, END_TXN_VERSION_MAX, |response| response.error_code).await?;
+        let raw_response = self
+            .send_to_coordinator(key, &request, END_TXN_VERSION_MAX, |response| response.error_code)
+            .await?;
         let what = || format!("{} a transaction of {id}", if committed { "committing" } else { "aborting" });
         Error::check(raw_response.get()?.error_code, None, what)
     }

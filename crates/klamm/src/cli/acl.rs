@@ -6,7 +6,7 @@ use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
 };
 
@@ -83,11 +83,14 @@ impl Rule {
             let expected = "expected topic:NAME, group:NAME, transactionalid:NAME or cluster";
             CliError::failed(format!("{:?} is not a resource; {expected}", self.resource))
         };
-        let (resource, pattern, name) = klamm_security::resource(&self.resource).ok_or_else(invalid_resource)?;
+        let (resource, pattern, name) =
+            klamm_security::resource(&self.resource).ok_or_else(invalid_resource)?;
         let acl = |operation: &str| {
-            let known: Vec<_> = Operation::ALL.iter().map(|operation_kind| operation_kind.name().to_lowercase()).collect();
-            let unknown =
-                || CliError::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")));
+            let known: Vec<_> =
+                Operation::ALL.iter().map(|operation_kind| operation_kind.name().to_lowercase()).collect();
+            let unknown = || {
+                CliError::failed(format!("{operation:?} is not an operation; expected {}", known.join(", ")))
+            };
             Ok(Acl {
                 resource,
                 pattern,

@@ -19,7 +19,7 @@ use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    InvalidValue, Remote, CliError, datetime,
+    CliError, InvalidValue, Remote, datetime,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     text, units,
@@ -252,11 +252,19 @@ pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Cl
     let (options, token) = remote.settings().await?;
     let archive = args.location.open(&env).await?;
     let summary = if topics.is_empty() {
-        let work = Box::pin(klamm_backup::restore(env, options, token, &archive, &restore_options, &progress));
+        let work =
+            Box::pin(klamm_backup::restore(env, options, token, &archive, &restore_options, &progress));
         await_with_progress(work, &progress, args.quiet).await?
     } else {
         let restore_options = TopicsOptions { topics, until_ms: until, common: restore_options };
-        let work = Box::pin(klamm_backup::restore_topics(env, options, token, &archive, &restore_options, &progress));
+        let work = Box::pin(klamm_backup::restore_topics(
+            env,
+            options,
+            token,
+            &archive,
+            &restore_options,
+            &progress,
+        ));
         await_with_progress(work, &progress, args.quiet).await?
     };
     report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)

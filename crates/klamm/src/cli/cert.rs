@@ -42,9 +42,11 @@ pub(crate) struct DevArgs {
 
 /// Runs `klamm cert`.
 pub(super) async fn run(CertCommand::Dev(args): &CertCommand) -> Result<(), CliError> {
-    let files = generate_certificates(args).map_err(|error| CliError::failed(format!("can't generate certificates: {error}")))?;
+    let files = generate_certificates(args)
+        .map_err(|error| CliError::failed(format!("can't generate certificates: {error}")))?;
     let out = args.out.display();
-    let write_error = |file_name: &str, error| CliError::failed(format!("can't write {out}/{file_name}: {error}"));
+    let write_error =
+        |file_name: &str, error| CliError::failed(format!("can't write {out}/{file_name}: {error}"));
     let disk = Env::os().disk;
     disk.create_folder(&args.out).await.map_err(|error| write_error("", error))?;
     for (name, text) in files {

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use self::served::{ServedShard, served_shards};
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, print},
     say::print_stderr,
 };
@@ -157,7 +157,10 @@ async fn brokers(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let metadata = client.refresh(Some(&[]), false).await?;
     let mut listing = Listing::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
     for broker in metadata.brokers.values() {
-        let leads = topics.iter().flat_map(|topic| &topic.partitions).filter(|partition| partition.leader == broker.id);
+        let leads = topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| partition.leader == broker.id);
         let shards = served_shards(client, broker.id).await;
         listing.push(vec![
             json!(broker.id),
@@ -176,7 +179,11 @@ async fn shards(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     let mut all = Vec::new();
     for broker in metadata.brokers.keys() {
         all.extend(
-            served_shards(client, *broker).await.into_iter().flatten().map(|shard| (shard.id, *broker, shard)),
+            served_shards(client, *broker)
+                .await
+                .into_iter()
+                .flatten()
+                .map(|shard| (shard.id, *broker, shard)),
         );
     }
     if all.is_empty() {

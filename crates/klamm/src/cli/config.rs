@@ -12,7 +12,7 @@ use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{
-    Remote, ServeArgs, CliError, assignment,
+    CliError, Remote, ServeArgs, assignment,
     listing::{ListArgs, Listing, print},
     say::{plural, print_stderr},
 };
@@ -194,7 +194,9 @@ fn translate(text: &str) -> Result<(), CliError> {
     let lines: String = settings.iter().map(|setting| format!("{setting}\n")).collect();
     print(&lines)?;
     print_stderr(kafka::Summary::of(&settings).to_string());
-    let refused: Vec<_> =
-        settings.iter().filter_map(|setting| Some(format!("{}: {}", setting.key, setting.refusal()?))).collect();
+    let refused: Vec<_> = settings
+        .iter()
+        .filter_map(|setting| Some(format!("{}: {}", setting.key, setting.refusal()?)))
+        .collect();
     if refused.is_empty() { Ok(()) } else { Err(CliError::failed(refused.join("\nklamm: "))) }
 }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use self::{printer::Printer, start::StartPosition};
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     escape::Delimiter,
     format::Format,
     registry::{RegistryArgs, Sides},

@@ -92,7 +92,9 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
     if container.get("listen").is_some() {
         inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value != IMAGE_LISTEN);
     }
-    if let (Some(kafka_dir), Some(klamm_dir)) = (container.get("data"), variable(&inputs.environment, "KLAMM_DATA")) {
+    if let (Some(kafka_dir), Some(klamm_dir)) =
+        (container.get("data"), variable(&inputs.environment, "KLAMM_DATA"))
+    {
         let prefers_kafka_dir = match (has_data(disk, &kafka_dir).await, has_data(disk, klamm_dir).await) {
             (kafka_has_data, klamm_has_data) if kafka_has_data != klamm_has_data => kafka_has_data,
             _ => klamm_dir == IMAGE_DATA,
@@ -136,7 +138,9 @@ pub(super) async fn unused(disk: &dyn Disk, mut inputs: Inputs, config: &Config)
             Fate::Ignored(reason) => (*reason).to_owned(),
             Fate::Unfit { expected } => format!("expected {expected}"),
             Fate::Applies { key, .. } => match config.sources.of(key) {
-                winning_source if winning_source.is_set() && winning_source != source => format!("{winning_source} overrides it"),
+                winning_source if winning_source.is_set() && winning_source != source => {
+                    format!("{winning_source} overrides it")
+                }
                 _ => continue,
             },
         };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, print},
 };
 
@@ -106,7 +106,8 @@ impl Contexts {
     }
 
     fn named(&self, name: &str) -> Result<&Context, CliError> {
-        let missing = || CliError::failed(format!("there is no context {name}; `klamm context list` shows all"));
+        let missing =
+            || CliError::failed(format!("there is no context {name}; `klamm context list` shows all"));
         self.contexts.get(name).ok_or_else(missing)
     }
 }

@@ -12,7 +12,7 @@ use klamm::{
 use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
-    InvalidValue, ServeArgs, CliError, assignment, log, serve,
+    CliError, InvalidValue, ServeArgs, assignment, log, serve,
     signals::{HANG_UP, Signals},
 };
 
@@ -152,7 +152,9 @@ async fn run_cluster(
             DevEvent::LogFilter(filter) => log::set_filter(&filter),
             DevEvent::ReloadAsked => {
                 let reloaded = match serve.configure(&*env.disk).await {
-                    Ok((config, _)) => cluster.reload(&without_delays(config)).await.map_err(CliError::failed),
+                    Ok((config, _)) => {
+                        cluster.reload(&without_delays(config)).await.map_err(CliError::failed)
+                    }
                     Err(error) => Err(error.into()),
                 };
                 if let Err(error) = reloaded {

@@ -12,7 +12,7 @@ use klamm_client::{Client, Options};
 use klamm_env::{BLOCK_BYTES, OpenMode};
 use tokio::time::timeout;
 
-use super::{ServeArgs, CliError, listing::print, say::plural};
+use super::{CliError, ServeArgs, listing::print, say::plural};
 
 /// The arguments of `klamm doctor`: the configuration of the broker to check for.
 #[derive(Debug, Args)]
@@ -74,7 +74,11 @@ pub(super) async fn run(args: &DoctorArgs) -> Result<(), CliError> {
         worst = worst.max(finding.severity);
         print(&finding.to_string())
     };
-    report(Finding { subject: "configuration".to_owned(), severity: Severity::Good, message: "it is good".to_owned() })?;
+    report(Finding {
+        subject: "configuration".to_owned(),
+        severity: Severity::Good,
+        message: "it is good".to_owned(),
+    })?;
     for listener_config in config.listeners()? {
         report(check_listener(&env, &listener_config).await)?;
         if let Some(address) = &listener_config.advertised {
@@ -131,10 +135,13 @@ fn format_ms(took: Duration) -> String {
 async fn check_listener(env: &Env, config: &Door) -> Finding {
     let subject = format!("listener {}", config.address);
     let error = match env.net.listen(&config.address).await {
-        Ok(_) => return Finding { subject, severity: Severity::Good, message: "the port is free".to_owned() },
+        Ok(_) => {
+            return Finding { subject, severity: Severity::Good, message: "the port is free".to_owned() };
+        }
         Err(error) => error,
     };
-    let options = Options { bootstrap: vec![config.address.clone()], timeout: CHECK_TIMEOUT, ..Options::default() };
+    let options =
+        Options { bootstrap: vec![config.address.clone()], timeout: CHECK_TIMEOUT, ..Options::default() };
     let client = Client::new(env.clone(), options);
     let runs = !config.protocol.has_tls() && client.serves(klamm_client::ApiKey::Metadata).await.is_ok();
     let (severity, message) = match runs {
@@ -152,9 +159,10 @@ async fn check_advertised(env: &Env, address: &str) -> Finding {
             Severity::Good,
             "the machine is there; the port is closed, which is fine while no broker runs".to_owned(),
         ),
-        Ok(Err(error)) => {
-            (Severity::Advice, format!("{error}; clients are sent there, so the name must lead to this broker"))
-        }
+        Ok(Err(error)) => (
+            Severity::Advice,
+            format!("{error}; clients are sent there, so the name must lead to this broker"),
+        ),
         Err(_) => {
             (Severity::Advice, "no answer; look for a firewall between clients and this address".to_owned())
         }
@@ -166,9 +174,10 @@ fn check_open_files(fit: &Fit) -> Finding {
     let limit = klamm_env::raise_open_files();
     let (severity, message) = match (fit, limit) {
         (Fit::Short(reason), _) => (Severity::Bad, reason.clone()),
-        (_, Some(limit)) if limit < OPEN_FILES_MIN => {
-            (Severity::Advice, format!("{limit}; raise it with `ulimit -n`, or LimitNOFILE= in systemd's unit"))
-        }
+        (_, Some(limit)) if limit < OPEN_FILES_MIN => (
+            Severity::Advice,
+            format!("{limit}; raise it with `ulimit -n`, or LimitNOFILE= in systemd's unit"),
+        ),
         (_, Some(limit)) => (Severity::Good, limit.to_string()),
         (_, None) => (Severity::Good, "no limit".to_owned()),
     };
@@ -242,15 +251,16 @@ async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
 async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (file, expires) in klamm::certificate_expiries(env, config).await {
-        let (severity, message) = match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
-            Err(error) => (Severity::Bad, error.cause().to_owned()),
-            Ok(days) if days < 0 => (Severity::Bad, "it has expired; put a new one there".to_owned()),
-            Ok(days) if days < 30 => (
-                Severity::Advice,
-                format!("it expires in {}; put a new one there", plural(days as usize, "day")),
-            ),
-            Ok(days) => (Severity::Good, format!("it expires in {} days", days)),
-        };
+        let (severity, message) =
+            match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
+                Err(error) => (Severity::Bad, error.cause().to_owned()),
+                Ok(days) if days < 0 => (Severity::Bad, "it has expired; put a new one there".to_owned()),
+                Ok(days) if days < 30 => (
+                    Severity::Advice,
+                    format!("it expires in {}; put a new one there", plural(days as usize, "day")),
+                ),
+                Ok(days) => (Severity::Good, format!("it expires in {} days", days)),
+            };
         findings.push(Finding { subject: format!("certificate {file}"), severity, message });
     }
     findings
@@ -280,7 +290,10 @@ async fn check_clock() -> Finding {
     let (severity, message) = match response.as_deref() {
         Some(b"yes\n") => (Severity::Good, "it is synchronized"),
         Some(b"no\n") => (Severity::Advice, "it is not synchronized; timestamps and retention go by it"),
-        _ => (Severity::Good, "nobody here knows whether it is synchronized; timestamps and retention go by it"),
+        _ => (
+            Severity::Good,
+            "nobody here knows whether it is synchronized; timestamps and retention go by it",
+        ),
     };
     Finding { subject: "clock".to_owned(), severity, message: message.to_owned() }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use self::config::GroupConfigCommand;
 use super::{
-    InvalidValue, Remote, CliError,
+    CliError, InvalidValue, Remote,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
@@ -122,7 +122,12 @@ async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -
     let mut listing = Listing::new(&["group", "state", "kind", "protocol"]);
     let or_null = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
     for group in groups {
-        listing.push(vec![json!(group.id), or_null(&group.state), or_null(&group.kind), or_null(&group.protocol)]);
+        listing.push(vec![
+            json!(group.id),
+            or_null(&group.state),
+            or_null(&group.kind),
+            or_null(&group.protocol),
+        ]);
     }
     listing.print(args)
 }

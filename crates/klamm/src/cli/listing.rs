@@ -77,7 +77,8 @@ impl Listing {
             let mut line = String::new();
             for (column, cell) in row.iter().enumerate() {
                 let pad = " ".repeat(widths[column].saturating_sub(cell.chars().count()));
-                let parts = if is_right_aligned[column] { [pad.as_str(), cell] } else { [cell, pad.as_str()] };
+                let parts =
+                    if is_right_aligned[column] { [pad.as_str(), cell] } else { [cell, pad.as_str()] };
                 line.extend(parts);
                 line.push_str("  ");
             }

@@ -86,7 +86,8 @@ fn log<W: Write + 'static>(
     // A process has only one log, so the first handle stays.
     let _ = FILTER.set(handle);
     // A line that can't be written is dropped. Otherwise the library would report the error on standard error too, and panic.
-    let lines = layer().with_ansi(false).with_writer(move || EscapingWriter(out())).log_internal_errors(false);
+    let lines =
+        layer().with_ansi(false).with_writer(move || EscapingWriter(out())).log_internal_errors(false);
     let lines = match is_json(config) {
         true => lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed(),
         false => lines.fmt_fields(Fields).boxed(),

@@ -173,14 +173,21 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliErro
 }
 
 /// Starts a comparison of the mirror with its source, and polls until it finishes. Restarts it if the controller changes.
-async fn verify(env: &Env, mirrors: &Mirrors, name: &str, topics: &[String]) -> Result<Verification, CliError> {
+async fn verify(
+    env: &Env,
+    mirrors: &Mirrors,
+    name: &str,
+    topics: &[String],
+) -> Result<Verification, CliError> {
     let mut progress = Progress::new(env, None);
     let mut last = mirrors.verify(name, topics).await?;
     while last.is_running {
         progress.wait_for_next_poll(&report::verifying(&last)).await;
         last = match mirrors.verification(name).await {
             Ok(next) if next.started_at_ms == last.started_at_ms => next,
-            Ok(_) => return Err(CliError::failed("another verification of this mirror has replaced this one")),
+            Ok(_) => {
+                return Err(CliError::failed("another verification of this mirror has replaced this one"));
+            }
             Err(Error::Refused(failure)) if failure.kind == FailureKind::NotFound => {
                 mirrors.verify(name, topics).await?
             }

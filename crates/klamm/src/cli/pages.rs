@@ -41,7 +41,8 @@ pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<()
 /// Writes a man page for each command and subcommand.
 pub(super) async fn man(args: &ManArgs, mut command: Command) -> Result<(), CliError> {
     let disk = Env::os().disk;
-    let write_error = |error| CliError::failed(format!("can't write pages to {}: {error}", args.folder.display()));
+    let write_error =
+        |error| CliError::failed(format!("can't write pages to {}: {error}", args.folder.display()));
     disk.create_folder(&args.folder).await.map_err(write_error)?;
     command.build();
     let (mut pending, mut count) = (vec![(String::new(), command)], 0);

@@ -11,7 +11,7 @@ use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, 
 
 use self::{encode::EncodeArgs, failures::FailureReporter, feed::Feed};
 use super::{
-    InvalidValue, Remote, CliError,
+    CliError, InvalidValue, Remote,
     escape::Delimiter,
     say::{plural, print_stderr},
     signals::Signals,

@@ -5,7 +5,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, print},
 };
 
@@ -97,8 +97,9 @@ pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), Cl
             for (owner, rates) in client.quotas().await? {
                 let mut row = vec![name(&owner.user), name(&owner.client), name(&owner.address)];
                 row.extend(
-                    Quota::ALL
-                        .map(|quota| json!(rates.iter().find(|(kind, _)| *kind == quota).map(|(_, rate)| rate))),
+                    Quota::ALL.map(|quota| {
+                        json!(rates.iter().find(|(kind, _)| *kind == quota).map(|(_, rate)| rate))
+                    }),
                 );
                 listing.push(row);
             }

@@ -8,7 +8,7 @@ use klamm::{
     recovery::{self, Repair},
 };
 
-use super::{ServeArgs, CliError, listing::print, say::print_stderr};
+use super::{CliError, ServeArgs, listing::print, say::print_stderr};
 
 /// The arguments of both repair commands: the broker's configuration, which locates its data, and the confirmation flags.
 #[derive(Debug, Args)]
@@ -65,6 +65,8 @@ fn confirm() -> Result<(), CliError> {
     }
     let _ = write!(std::io::stderr(), "Type yes to accept these losses: ");
     let mut answer = String::new();
-    input.read_line(&mut answer).map_err(|error| CliError::failed(format!("can't read the answer: {error}")))?;
+    input
+        .read_line(&mut answer)
+        .map_err(|error| CliError::failed(format!("can't read the answer: {error}")))?;
     if answer.trim() == "yes" { Ok(()) } else { Err(CliError::failed("nothing was changed")) }
 }

@@ -7,7 +7,7 @@ use klamm::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 
-use super::{Remote, CliError};
+use super::{CliError, Remote};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
 const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
@@ -34,10 +34,15 @@ impl RegistryArgs {
     /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.
     pub(super) async fn by_url(&self) -> Result<Option<RegistryClient>, CliError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
-        let url = self.registry_url.clone().or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
+        let url = self
+            .registry_url
+            .clone()
+            .or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
         match url {
             Some(url) => {
-                at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into()))).await.map(Some)
+                at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into())))
+                    .await
+                    .map(Some)
             }
             None if self.registry_ca.is_some() => Err(CliError::failed(
                 "--registry-ca needs --registry-url; the cluster's own registry is reached with --tls-ca",

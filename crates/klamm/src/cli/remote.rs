@@ -131,10 +131,12 @@ impl Remote {
     }
 
     fn login(&self) -> Result<Option<Login>, CliError> {
-        let Some(text) = self.login.clone().or_else(|| std::env::var(USER_VARIABLE).ok()) else { return Ok(None) };
-        let (user, password) = text
-            .split_once(':')
-            .ok_or_else(|| CliError::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD")))?;
+        let Some(text) = self.login.clone().or_else(|| std::env::var(USER_VARIABLE).ok()) else {
+            return Ok(None);
+        };
+        let (user, password) = text.split_once(':').ok_or_else(|| {
+            CliError::failed(format!("--as and {USER_VARIABLE} have the form USER:PASSWORD"))
+        })?;
         let (user, password) = (user.to_owned(), password.to_owned());
         Ok(Some(Login { user, password, mechanism: Some(Mechanism::Sha256) }))
     }
@@ -145,10 +147,13 @@ impl Remote {
             return Ok(None);
         }
         let roots = COMMAND_PASSWORDS.roots(env, ca.as_deref()).await?;
-        let key_pair = COMMAND_PASSWORDS.key_pair(env, self.tls_cert.as_deref(), self.tls_key.as_deref()).await?;
+        let key_pair =
+            COMMAND_PASSWORDS.key_pair(env, self.tls_cert.as_deref(), self.tls_key.as_deref()).await?;
         let trust = roots.as_deref().map_or(Trust::System, Trust::Only);
         let connector = Connector::new(trust, key_pair.as_ref().map(KeyPair::identity));
-        connector.map(Some).map_err(|error| CliError::failed(format!("can't use these certificates: {error}")))
+        connector
+            .map(Some)
+            .map_err(|error| CliError::failed(format!("can't use these certificates: {error}")))
     }
 }
 

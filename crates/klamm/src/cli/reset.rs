@@ -114,9 +114,13 @@ async fn clamp_offset(
     let clamped = client.nearest(partitions, offset).await?;
     for (partition, clamped) in &clamped {
         match offset.cmp(clamped) {
-            Ordering::Less => print_stderr(format!("offset {offset} is before the start of {partition}; using {clamped}")),
+            Ordering::Less => {
+                print_stderr(format!("offset {offset} is before the start of {partition}; using {clamped}"))
+            }
             Ordering::Equal => {}
-            Ordering::Greater => print_stderr(format!("offset {offset} is beyond the end of {partition}; using {clamped}")),
+            Ordering::Greater => {
+                print_stderr(format!("offset {offset} is beyond the end of {partition}; using {clamped}"))
+            }
         }
     }
     Ok(clamped)

@@ -5,7 +5,7 @@ use klamm_access_api::Access;
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     acl::principal,
     listing::{ListArgs, Listing, print},
 };

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use self::file::SchemaFile;
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, OutputFormat, print, print_json},
     registry::RegistryArgs,
 };
@@ -130,7 +130,9 @@ async fn register(
     let registered = registered.map_err(|error| failure(&format!("register {}", file.name()), error))?;
     let id = registered.id;
     match (list.output, registered.version) {
-        (OutputFormat::Json, version) => print_json(&json!({"subject": subject, "version": version, "id": id})),
+        (OutputFormat::Json, version) => {
+            print_json(&json!({"subject": subject, "version": version, "id": id}))
+        }
         (OutputFormat::Table, Some(version)) => {
             print(&format!("subject {subject} has the schema as version {version}, with id {id}\n"))
         }
@@ -168,5 +170,8 @@ async fn check(
     if reasons.is_empty() {
         return Ok(());
     }
-    Err(CliError::failed(format!("{name} is not compatible with subject {subject}:\n  {}", reasons.join("\n  "))))
+    Err(CliError::failed(format!(
+        "{name} is not compatible with subject {subject}:\n  {}",
+        reasons.join("\n  ")
+    )))
 }

@@ -21,7 +21,7 @@ use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
 use self::{screen::TerminalWriter, server::Server};
-use super::{Remote, CliError, registry::RegistryArgs, say::print_stderr, signals::Signals};
+use super::{CliError, Remote, registry::RegistryArgs, say::print_stderr, signals::Signals};
 
 /// The interval between progress updates of a long query on a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use klamm::{Env, storage};
 use serde_json::json;
 
 use super::{
-    ServeArgs, CliError,
+    CliError, ServeArgs,
     listing::{ListArgs, Listing},
     recovery::{self, RepairArgs},
 };

@@ -8,7 +8,7 @@ use klamm_security::{
     ResourceType, role_principal,
 };
 
-use super::{Remote, CliError, acl::principal, listing::print};
+use super::{CliError, Remote, acl::principal, listing::print};
 
 /// The resource types that a team owns. Permissions on a topic also cover its schema subjects.
 const RESOURCES: [ResourceType; 3] =

@@ -72,8 +72,8 @@ async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, CliError> {
     match bytes[..] {
         [] => Err(CliError::failed(format!("{} is empty", file.display()))),
         [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            let text =
-                text::decode(&bytes).map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))?;
+            let text = text::decode(&bytes)
+                .map_err(|cause| CliError::failed(format!("{} {cause}", file.display())))?;
             Ok(text.into_bytes())
         }
         _ => Ok(bytes),

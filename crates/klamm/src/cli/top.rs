@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{Listing, print},
     signals::Signals,
 };

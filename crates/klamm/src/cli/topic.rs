@@ -10,7 +10,7 @@ use klamm_client::{
 use serde_json::{Value, json};
 
 use super::{
-    Remote, CliError, assignment,
+    CliError, Remote, assignment,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
     say::plural,
 };
@@ -242,14 +242,19 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), CliError> 
 
 async fn partitions(client: &Client, topic: &Topic) -> Result<Listing, Error> {
     let topic_partition = |index| TopicPartition::new(topic.name.clone(), index);
-    let led: Vec<_> =
-        topic.partitions.iter().filter(|partition| partition.leader >= 0).map(|partition| topic_partition(partition.index)).collect();
+    let led: Vec<_> = topic
+        .partitions
+        .iter()
+        .filter(|partition| partition.leader >= 0)
+        .map(|partition| topic_partition(partition.index))
+        .collect();
     let begins = client.offsets(&led, At::Earliest, false).await?;
     let ends = client.offsets(&led, At::Latest, false).await?;
     let mut listing = Listing::new(&["partition", "leader", "epoch", "replicas", "isr", "begin", "end"]);
     for partition in &topic.partitions {
         let leader = (partition.leader >= 0).then_some(partition.leader);
-        let (begin, end) = (begins.get(&topic_partition(partition.index)), ends.get(&topic_partition(partition.index)));
+        let (begin, end) =
+            (begins.get(&topic_partition(partition.index)), ends.get(&topic_partition(partition.index)));
         listing.push(vec![
             json!(partition.index),
             json!(leader),
@@ -277,7 +282,10 @@ async fn alter(client: &Client, args: AlterArgs) -> Result<(), CliError> {
         let is_known = |key: &&String| known.iter().any(|config| config.name == **key);
         if let Some(unknown) = args.delete_config.iter().find(|key| !is_known(key)) {
             let hint = format!("`klamm topic describe {} --defaults` shows all", args.name);
-            return Err(CliError::failed(format!("topic {} has no configuration {unknown}; {hint}", args.name)));
+            return Err(CliError::failed(format!(
+                "topic {} has no configuration {unknown}; {hint}",
+                args.name
+            )));
         }
     }
     let mut text = String::new();

@@ -5,7 +5,7 @@ use klamm_client::{Client, OpenTransaction};
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
 };
 
@@ -89,7 +89,8 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), CliEr
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
     let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);
     for transaction in open {
-        let id = known.iter().find(|known| known.producer == transaction.producer).map(|known| known.id.as_str());
+        let id =
+            known.iter().find(|known| known.producer == transaction.producer).map(|known| known.id.as_str());
         listing.push(vec![
             json!(transaction.partition),
             json!(transaction.first_offset),
@@ -123,7 +124,8 @@ async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), CliE
         true => "no partition takes part".to_owned(),
         false => format!("partitions: {}", partitions.join(" ")),
     };
-    let (state, producer, epoch, timeout) = (transaction.state, transaction.producer, transaction.epoch, transaction.timeout_ms);
+    let (state, producer, epoch, timeout) =
+        (transaction.state, transaction.producer, transaction.epoch, transaction.timeout_ms);
     print(&format!(
         "{id}: {state}{since}\nproducer {producer}, epoch {epoch}, may take {} s\n{partitions_line}\n",
         timeout / 1000
@@ -140,7 +142,9 @@ async fn abort(client: &Client, args: &AbortArgs) -> Result<(), CliError> {
         client.abort_transaction(id).await?;
         return print(&format!("{id} has no open transaction any more; its producer has to begin anew\n"));
     };
-    let is_target = |transaction: &OpenTransaction| (transaction.partition, transaction.producer) == (partition, producer);
+    let is_target = |transaction: &OpenTransaction| {
+        (transaction.partition, transaction.producer) == (partition, producer)
+    };
     let Some(open) = client.open_transactions(topic).await?.into_iter().find(is_target) else {
         return Err(CliError::failed(format!(
             "producer {producer} has no open transaction in {topic}[{partition}]; `klamm txn list --topic {topic}` lists them"

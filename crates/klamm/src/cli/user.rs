@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::{
-    Remote, CliError,
+    CliError, Remote,
     listing::{ListArgs, Listing, print},
 };
 

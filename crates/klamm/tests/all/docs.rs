@@ -44,6 +44,7 @@ Unknown keys, unknown `KLAMM_…` variables and values out of range are errors. 
 
 ## Keys
 
+Several keys concern [shards](../concepts/overview.md#shards), the groups of partitions that share a log.
 A *dynamic* key can change while the broker runs, through `klamm config set` or by SIGHUP after editing the file. The others need a restart.
 Sizes take the units `k`, `M`, `G`, `KiB`, `MiB` and `GiB`, all powers of 1024. Durations are in milliseconds, or take the units `ms`, `s`,
 `min`, `h` and `d`.

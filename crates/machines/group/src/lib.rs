@@ -43,9 +43,9 @@ pub use consumer::{
     STATIC_LEAVE_EPOCH, TOPICS_MAX, TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
-    GroupResponse, ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
-    GroupListing, GroupState, GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember, Leave,
-    LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
+    ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
+    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember,
+    Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};

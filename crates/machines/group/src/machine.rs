@@ -50,7 +50,12 @@ impl Group {
 
     /// Returns the partitions whose offsets have expired. For an empty group, the retention time counts from when it became empty
     /// (KIP-211).
-    fn expired_offsets(&self, expiry: &ExpiryScope, wall_ms: i64, retention_ms: i64) -> Vec<(TopicName, i32)> {
+    fn expired_offsets(
+        &self,
+        expiry: &ExpiryScope,
+        wall_ms: i64,
+        retention_ms: i64,
+    ) -> Vec<(TopicName, i32)> {
         let since_ms = match expiry {
             ExpiryScope::Empty if self.has_members() => return Vec::new(),
             ExpiryScope::Empty => {
@@ -368,7 +373,9 @@ impl Machine for Groups {
                 self.groups.remove(group);
                 self.shares.remove(group);
             }
-            GroupRecord::PendingOffsetsForgotten { topic, id } => self.transactional.discard_topic(topic, *id),
+            GroupRecord::PendingOffsetsForgotten { topic, id } => {
+                self.transactional.discard_topic(topic, *id)
+            }
             GroupRecord::TopicForgotten { topic, id } => {
                 let found = self.groups_with_offsets_for(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));

@@ -179,8 +179,11 @@ impl TransactionalOffsets {
         producer: ProducerId,
         input: &mut PayloadReader,
     ) -> Result<(), Corrupt> {
-        let mut entry =
-            ProducerOffsets { last_ended: input.u64()?, changed_ms: input.i64()?, ..ProducerOffsets::default() };
+        let mut entry = ProducerOffsets {
+            last_ended: input.u64()?,
+            changed_ms: input.i64()?,
+            ..ProducerOffsets::default()
+        };
         for _ in 0..input.count(45)? {
             let key = (codec::topic(input)?, input.i32()?);
             entry.offsets.insert(key, codec::offset(input)?);

@@ -3,7 +3,9 @@
 use klamm_model::{Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use klamm_records::ValidBatch;
 
-use crate::{EndError, TransactionEnd, Fork, MirrorError, MirrorStep, MirrorProgress, Move, SequenceError, MoveState};
+use crate::{
+    EndError, Fork, MirrorError, MirrorProgress, MirrorStep, Move, MoveState, SequenceError, TransactionEnd,
+};
 
 /// A command to append one batch to a partition.
 #[derive(Debug)]

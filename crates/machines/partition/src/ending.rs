@@ -5,7 +5,7 @@ use klamm_machine::{Corrupt, DecideContext, Decision, PayloadReader, PayloadWrit
 use klamm_model::{Bug, PartitionId, ProducerEpoch, ProducerId, planted};
 use klamm_records::{EndTxnMarker, PatchedHead};
 
-use crate::{Partition, PartitionRecord, Partitions, MovePhase, ProduceError, Reply, StoredBatch};
+use crate::{MovePhase, Partition, PartitionRecord, Partitions, ProduceError, Reply, StoredBatch};
 
 /// A request to commit or abort a producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -105,7 +105,9 @@ impl Partitions {
             None if producer_state.is_some_and(|producer_state| producer_state.epoch > producer_epoch) => {
                 return Decision::proven(Reply::Ended(Err(EndError::StaleEpoch)));
             }
-            None if producer_state.is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) => {
+            None if producer_state
+                .is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) =>
+            {
                 return Decision::proven(Reply::Ended(Err(EndError::StaleCoordinator)));
             }
             None => {}

@@ -36,7 +36,12 @@ pub fn record_batch(epochs: &mut Vec<EpochStart>, epoch: Epoch, offset: Offset) 
 /// Looks up the end offset of leader epoch `requested` by Kafka's rules, for a leader in epoch `current` whose log ends at `end`. Returns
 /// the latest epoch up to `requested` that has records, and the offset after its last record. Returns None if `requested` is above
 /// `current`.
-pub fn end_offset_for(epochs: &[EpochStart], requested: Epoch, current: Epoch, end: Offset) -> Option<(Epoch, Offset)> {
+pub fn end_offset_for(
+    epochs: &[EpochStart],
+    requested: Epoch,
+    current: Epoch,
+    end: Offset,
+) -> Option<(Epoch, Offset)> {
     if requested == current {
         return Some((requested, end));
     }

@@ -10,9 +10,9 @@ use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
 use crate::{
-    Command, MirrorStep, Move, MoveError, Partition, PartitionRecord, MovePhase, Produce, ProduceError, Produced,
-    Reply, MoveStep, StoredBatch, epochs,
-    producer::{Admission, Producer, BatchMetadata},
+    Command, MirrorStep, Move, MoveError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
+    ProduceError, Produced, Reply, StoredBatch, epochs,
+    producer::{Admission, BatchMetadata, Producer},
     snapshot,
 };
 
@@ -78,8 +78,9 @@ impl Partitions {
                 let is_idle = now.wall_ms - p.last_time_ms >= produce.producer_expiration_ms;
                 is_idle && partition.transactions.open(p.id).is_none()
             };
-            let may_be_forgotten =
-                producer.is_some() || header.producer_id < partition.forgotten_below || produce.foreign_producer;
+            let may_be_forgotten = producer.is_some()
+                || header.producer_id < partition.forgotten_below
+                || produce.foreign_producer;
             match Producer::admit(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
                 // A sequence error is fatal for the client, so an owner with stale state must not report it.
                 Err(error) => {
@@ -154,7 +155,11 @@ impl Partitions {
         };
         assert!(fits, "the batches of a partition are contiguous");
         assert!(header.next_offset() <= partition.reserved_end, "offsets are reserved before they are used");
-        epochs::record_batch(&mut partition.epochs, Epoch(header.partition_leader_epoch as u32), header.base_offset);
+        epochs::record_batch(
+            &mut partition.epochs,
+            Epoch(header.partition_leader_epoch as u32),
+            header.base_offset,
+        );
         partition.next_offset = header.next_offset();
         if batch.is_mirrored {
             partition.mirrored.end = partition.next_offset;
@@ -177,10 +182,16 @@ impl Partitions {
         let producer = partition.producers.entry(header.producer_id);
         let producer = producer.or_insert_with(|| Producer::new(header.producer_id, header.producer_epoch));
         if let Some((marker, number)) = batch.marker().zip(batch.transaction) {
-            return producer.record_marker(header.producer_epoch, number, marker.coordinator_epoch, at.time_ms);
+            return producer.record_marker(
+                header.producer_epoch,
+                number,
+                marker.coordinator_epoch,
+                at.time_ms,
+            );
         }
         let open_transaction = partition.transactions.open(header.producer_id);
-        let continues_transaction = open_transaction.is_some_and(|open| open.first_offset < header.base_offset);
+        let continues_transaction =
+            open_transaction.is_some_and(|open| open.first_offset < header.base_offset);
         if at.time_ms - producer.last_time_ms >= batch.producer_expiration_ms && !continues_transaction {
             *producer = Producer::new(header.producer_id, header.producer_epoch);
         }
@@ -231,7 +242,8 @@ impl Machine for Partitions {
             Command::ExpireProducers { expiration_ms } => {
                 // An arriving partition has no producers yet, and a leaving one must keep them for the destination shard.
                 let is_due = |partition: &Partition| {
-                    partition.phase == MovePhase::Serving && partition.has_idle_producers(now.wall_ms, expiration_ms)
+                    partition.phase == MovePhase::Serving
+                        && partition.has_idle_producers(now.wall_ms, expiration_ms)
                 };
                 let due = self.iter().filter(|(_, partition)| is_due(partition)).map(|(id, _)| id);
                 let partitions: Vec<_> = due.take(EXPIRY_PARTITIONS_MAX).collect();
@@ -250,7 +262,9 @@ impl Machine for Partitions {
         match command {
             Command::Produce(produce) => Some(produce.batch.bytes().len() as u64 + 64),
             Command::Reserve { .. } => Some(64),
-            Command::Move(Move { step: MoveStep::Import(batch), .. }) => Some(batch.bytes().len() as u64 + 64),
+            Command::Move(Move { step: MoveStep::Import(batch), .. }) => {
+                Some(batch.bytes().len() as u64 + 64)
+            }
             Command::Move(Move { step: MoveStep::Serve { from, .. }, .. }) => {
                 Some(snapshot::encode(&from.partition).len() as u64 + 128)
             }

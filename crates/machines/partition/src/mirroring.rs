@@ -10,7 +10,7 @@ use klamm_machine::{DecideContext, Decision};
 use klamm_model::{Offset, PartitionId};
 use klamm_records::{EndTxnMarker, PatchedHead, ValidBatch};
 
-use crate::{Partition, PartitionRecord, Partitions, MovePhase, Reply, StoredBatch, Transactions};
+use crate::{MovePhase, Partition, PartitionRecord, Partitions, Reply, StoredBatch, Transactions};
 
 /// The transaction number of all mirrored transactions. Coordinators number theirs from 1.
 const UNNUMBERED: u64 = 0;
@@ -113,9 +113,10 @@ impl Partition {
                         now,
                     )
                 }
-                None => {
-                    Ok((Some(PartitionRecord::Sealed(id)), MirrorProgress { is_sealed: true, ..self.mirrored }))
-                }
+                None => Ok((
+                    Some(PartitionRecord::Sealed(id)),
+                    MirrorProgress { is_sealed: true, ..self.mirrored },
+                )),
             },
         }
     }

@@ -98,7 +98,10 @@ impl Partitions {
         let is_same_move = current.move_number == number;
         let set_phase = |phase| {
             let after = Partition { phase, move_number: number, ..Partition::clone(current) };
-            Decision::record(PartitionRecord::PhaseSet { partition: id, phase, number }, state_reply(after, now))
+            Decision::record(
+                PartitionRecord::PhaseSet { partition: id, phase, number },
+                state_reply(after, now),
+            )
         };
         match step {
             MoveStep::Arrive { .. } if is_same_move => Decision::reply(state_reply(Arc::clone(current), now)),
@@ -121,17 +124,23 @@ impl Partitions {
                 };
                 Decision::record(PartitionRecord::Batch(batch), Reply::Imported)
             }
-            MoveStep::Leave if is_same_move && current.phase == MovePhase::Leaving || planted(Bug::MoveTakesMore) => {
+            MoveStep::Leave
+                if is_same_move && current.phase == MovePhase::Leaving || planted(Bug::MoveTakesMore) =>
+            {
                 Decision::reply(state_reply(Arc::clone(current), now))
             }
             MoveStep::Leave if current.phase != MovePhase::Arriving => set_phase(MovePhase::Leaving),
             // A partition that is not leaving stores the new number too, so that a delayed step of the canceled move is ignored.
-            MoveStep::Stay if current.phase == MovePhase::Leaving || current.phase == MovePhase::Serving && !is_same_move => {
+            MoveStep::Stay
+                if current.phase == MovePhase::Leaving
+                    || current.phase == MovePhase::Serving && !is_same_move =>
+            {
                 set_phase(MovePhase::Serving)
             }
             MoveStep::Serve { from, reserved_end }
                 if is_same_move
-                    && (current.next_offset == from.partition.next_offset || planted(Bug::MoveForgetsRest)) =>
+                    && (current.next_offset == from.partition.next_offset
+                        || planted(Bug::MoveForgetsRest)) =>
             {
                 current.serve(id, &from, reserved_end, now)
             }
@@ -147,7 +156,12 @@ fn state_reply(partition: impl Into<Arc<Partition>>, now: DecideContext) -> Repl
     Reply::MoveState(Some(MoveState { partition, leader_epoch }))
 }
 
-fn arrive(id: PartitionId, number: u64, step: MoveStep, now: DecideContext) -> Decision<PartitionRecord, Reply> {
+fn arrive(
+    id: PartitionId,
+    number: u64,
+    step: MoveStep,
+    now: DecideContext,
+) -> Decision<PartitionRecord, Reply> {
     let MoveStep::Arrive { stored_id, start } = step else { return Decision::reply(Reply::MoveState(None)) };
     let record = PartitionRecord::Arriving { partition: id, number, stored_id, start };
     Decision::record(record, state_reply(Partition::arriving(number, stored_id, start), now))

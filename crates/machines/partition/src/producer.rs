@@ -62,7 +62,15 @@ pub(crate) enum Admission {
 impl Producer {
     pub(crate) fn new(id: ProducerId, epoch: ProducerEpoch) -> Self {
         let window = VecDeque::with_capacity(1);
-        Self { id, epoch, last_time_ms: 0, foreign: false, last_ended_transaction: 0, coordinator_epoch: -1, window }
+        Self {
+            id,
+            epoch,
+            last_time_ms: 0,
+            foreign: false,
+            last_ended_transaction: 0,
+            coordinator_epoch: -1,
+            window,
+        }
     }
 
     /// Checks a batch's producer epoch and sequence number. An unknown producer whose state may have been dropped can start at any sequence
@@ -113,7 +121,13 @@ impl Producer {
     }
 
     /// Updates the producer's state for a commit or abort marker.
-    pub(crate) fn record_marker(&mut self, epoch: ProducerEpoch, number: u64, coordinator_epoch: i32, time_ms: i64) {
+    pub(crate) fn record_marker(
+        &mut self,
+        epoch: ProducerEpoch,
+        number: u64,
+        coordinator_epoch: i32,
+        time_ms: i64,
+    ) {
         self.raise_epoch(epoch);
         self.last_ended_transaction = self.last_ended_transaction.max(number);
         self.coordinator_epoch = coordinator_epoch;

@@ -7,7 +7,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, use_format_level};
 use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIter};
 
-use crate::{Fork, Partition, MovePhase, snapshot};
+use crate::{Fork, MovePhase, Partition, snapshot};
 
 const BATCH: u8 = 1;
 const CREATED: u8 = 2;

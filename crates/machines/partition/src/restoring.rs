@@ -7,7 +7,7 @@ use std::{ops::Range, sync::Arc};
 
 use klamm_model::{Epoch, Offset, ProducerId};
 
-use crate::{EpochStart, Partition, MoveState, Transactions};
+use crate::{EpochStart, MoveState, Partition, Transactions};
 
 impl MoveState {
     /// Returns the state that [`MoveStep::Serve`](crate::MoveStep::Serve) needs for a restored log with these offsets. Each aborted transaction is

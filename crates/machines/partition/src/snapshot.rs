@@ -12,7 +12,7 @@ use klamm_model::{Epoch, FormatLevel, ProducerId, use_format_level};
 
 use crate::{
     EpochStart, MirrorProgress, MovePhase, Transactions, layers,
-    producer::{Producer, BatchMetadata},
+    producer::{BatchMetadata, Producer},
     state::Partition,
 };
 

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
 
 use crate::{
-    EpochStart, Layer, MirrorProgress, MovePhase, ProducerSummary, Transactions, epochs, layers, producer::Producer,
+    EpochStart, Layer, MirrorProgress, MovePhase, ProducerSummary, Transactions, epochs, layers,
+    producer::Producer,
 };
 
 /// The interval between checks for idle producers, in milliseconds. It is measured by the times of the partition's journal records.

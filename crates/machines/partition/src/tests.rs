@@ -193,10 +193,18 @@ fn new_producer_must_start_at_sequence_0() {
     assert_eq!(harness.produce(0, batch(Some((9, 2, 1)), 1)), gap(1), "in a later epoch, too");
     // After a day, any producer's batch expires producer 3. From then on, every id up to 3 may have been forgotten.
     harness.time_ms += DAY_MS;
-    assert_eq!(harness.produce(0, batch(Some((3, 0, 90)), 1)), Ok(7), "after an idle day, any sequence is accepted");
+    assert_eq!(
+        harness.produce(0, batch(Some((3, 0, 90)), 1)),
+        Ok(7),
+        "after an idle day, any sequence is accepted"
+    );
     harness.time_ms += DAY_MS;
     harness.produce(0, batch(Some((9, 0, 0)), 1)).unwrap();
-    assert_eq!(harness.produce(0, batch(Some((3, 0, 91)), 1)), Ok(9), "an expired producer may use any sequence");
+    assert_eq!(
+        harness.produce(0, batch(Some((3, 0, 91)), 1)),
+        Ok(9),
+        "an expired producer may use any sequence"
+    );
     assert_eq!(harness.produce(0, batch(Some((4, 0, 1)), 1)), gap(1));
     let mut restored = Partitions::default();
     harness.machine.snapshot().into_iter().for_each(|(key, value)| restored.restore(key, value).unwrap());
@@ -218,7 +226,11 @@ fn expiry_of_foreign_producer_does_not_raise_forgotten_below() {
     assert_eq!(harness.produce(0, batch(Some((9, 0, 0)), 1)), Ok(2));
     assert_eq!(harness.machine.get(PartitionId { topic: TOPIC, index: 0 }).unwrap().producer_count(), 1);
     assert_eq!(harness.produce(0, batch(Some((4, 0, 5)), 1)), gap, "4 was never here");
-    assert_eq!(harness.produce(0, batch(Some((FOREIGN_PRODUCER_ID, 0, 41)), 1)), Ok(3), "the foreign producer may still use any sequence");
+    assert_eq!(
+        harness.produce(0, batch(Some((FOREIGN_PRODUCER_ID, 0, 41)), 1)),
+        Ok(3),
+        "the foreign producer may still use any sequence"
+    );
 }
 
 #[test]
@@ -299,7 +311,8 @@ fn finds_end_offsets_of_leader_epochs() {
     let start = |epoch, start_offset| EpochStart { epoch: Epoch(epoch), start_offset };
     let known = [start(2, 5), start(4, 10), start(5, 12)];
     let end = |requested, current| {
-        crate::epochs::end_offset_for(&known, Epoch(requested), Epoch(current), 20).map(|(epoch, end)| (epoch.0, end))
+        crate::epochs::end_offset_for(&known, Epoch(requested), Epoch(current), 20)
+            .map(|(epoch, end)| (epoch.0, end))
     };
     assert_eq!(end(1, 5), Some((1, 5)), "before all that is known");
     assert_eq!(end(2, 5), Some((2, 10)));

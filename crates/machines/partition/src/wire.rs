@@ -66,11 +66,15 @@ impl Move {
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (partition, number) = (PartitionId::from_bytes(input.array()?), input.u64()?);
         let step = match input.u8()? {
-            ARRIVE => MoveStep::Arrive { stored_id: PartitionId::from_bytes(input.array()?), start: input.i64()? },
+            ARRIVE => {
+                MoveStep::Arrive { stored_id: PartitionId::from_bytes(input.array()?), start: input.i64()? }
+            }
             IMPORT => {
                 let bytes: Bytes = input.bytes()?;
                 let batch = single(&bytes).and_then(|batch| validate(batch, &Limits::broker()));
-                MoveStep::Import(batch.map_err(|_| Corrupt::Malformed("a batch on its way to another shard"))?)
+                MoveStep::Import(
+                    batch.map_err(|_| Corrupt::Malformed("a batch on its way to another shard"))?,
+                )
             }
             LEAVE => MoveStep::Leave,
             STAY => MoveStep::Stay,

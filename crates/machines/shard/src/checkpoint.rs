@@ -131,7 +131,8 @@ fn ends_chunk(key: &[u8]) -> bool {
 fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
     let (mut chunks, mut current) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
-        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX {
+        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX
+        {
             chunks.push(current.split().freeze());
         }
         put_pair(&mut current, &key, &value);
@@ -236,8 +237,10 @@ impl Checkpoint {
         store: &dyn Snapshots,
     ) -> Result<Self, SnapshotError> {
         let known: BTreeSet<String> = store.list().await?.into_iter().collect();
-        let kept =
-            previous.into_iter().flat_map(Self::all_chunks).filter(|chunk| known.contains(&name(epoch, *chunk)));
+        let kept = previous
+            .into_iter()
+            .flat_map(Self::all_chunks)
+            .filter(|chunk| known.contains(&name(epoch, *chunk)));
         let kept: BTreeMap<u128, Slot> = kept.map(|chunk| (chunk.hash, chunk.saved_at)).collect();
         let state = chunks(machine.snapshot());
         let hashes = state.iter().map(|chunk| hash(chunk));

@@ -150,11 +150,18 @@ impl Cleaner {
     }
 
     /// Applies a finished job's result to the view, or starts a backoff if the job failed.
-    pub(crate) fn on_job_finished<M: Machine>(&mut self, outcome: CleanerOutcome, view: &mut impl View<M>, now: Duration) {
+    pub(crate) fn on_job_finished<M: Machine>(
+        &mut self,
+        outcome: CleanerOutcome,
+        view: &mut impl View<M>,
+        now: Duration,
+    ) {
         match outcome {
             CleanerOutcome::BackoffElapsed => {}
             CleanerOutcome::Deleted(Ok(())) => self.to_delete.clear(),
-            CleanerOutcome::Deleted(Err(error)) => self.log_and_back_off("can't delete segments; trying again", &error, now),
+            CleanerOutcome::Deleted(Err(error)) => {
+                self.log_and_back_off("can't delete segments; trying again", &error, now)
+            }
             CleanerOutcome::Swept(Ok(())) => self.sweep_state = SweepState::Done,
             CleanerOutcome::Swept(Err(error)) => {
                 self.log_and_back_off("can't remove what earlier owners left; trying again", &error, now);
@@ -175,7 +182,9 @@ impl Cleaner {
                     tracing::info!(shard = self.shard.0, segments, bytes, merges, "segments merged");
                 }
             }
-            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what })) if self.segments.is_newer(id) => {
+            CleanerOutcome::Merged(_, Err(SegmentError::Damaged { id, what }))
+                if self.segments.is_newer(id) =>
+            {
                 tracing::error!(shard = self.shard.0, segment = %id, "{what}; the segment is not merged");
                 view.merge_failed(Some(id));
             }
@@ -196,7 +205,8 @@ impl Cleaner {
         if self.failure_log_limit.allows(now) {
             tracing::warn!(shard = self.shard.0, %error, "{message}");
         }
-        self.job =
-            Some(tokio::time::sleep(CLEANER_BACKOFF.initial()).map(|()| CleanerOutcome::BackoffElapsed).boxed());
+        self.job = Some(
+            tokio::time::sleep(CLEANER_BACKOFF.initial()).map(|()| CleanerOutcome::BackoffElapsed).boxed(),
+        );
     }
 }

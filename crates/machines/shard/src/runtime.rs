@@ -36,7 +36,7 @@ use crate::{
     checkpoint::{Boundary, Checkpoint, ChunkHashes},
     cleaning::Cleaner,
     halt::Halt,
-    handle::{ShardProgress, QUEUE_MAX, Request},
+    handle::{QUEUE_MAX, Request, ShardProgress},
     pipeline::{InFlight, poll_written},
     recovery::{self, Loaded},
 };
@@ -275,9 +275,18 @@ struct Schedule {
 
 impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     fn new(context: &'a Context, loaded: Loaded<M>, view: &'a mut V) -> Self {
-        let Loaded { machine, ownership, boundaries, file_start, referenced_chunks, trimmed, replayed: _, last_time_ms } =
-            loaded;
-        let sweep = sweep_snapshots(context.config.shard, ownership.epoch, referenced_chunks, context.store.clone());
+        let Loaded {
+            machine,
+            ownership,
+            boundaries,
+            file_start,
+            referenced_chunks,
+            trimmed,
+            replayed: _,
+            last_time_ms,
+        } = loaded;
+        let sweep =
+            sweep_snapshots(context.config.shard, ownership.epoch, referenced_chunks, context.store.clone());
         Self {
             context,
             view,

@@ -53,7 +53,9 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
         api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
         api::HoldCommits::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
-        api::ReleaseCommits::METHOD => encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?),
+        api::ReleaseCommits::METHOD => {
+            encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?)
+        }
         api::ReadGroups::METHOD => encode_reply(&cut::groups(caller, decode_request(message)?)?),
         api::ReadLogEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
         api::ReadBatches::METHOD => {
@@ -61,7 +63,9 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
             Envelope::encode(api::REPLY, &batches, pieces)
         }
         api::Check::METHOD => encode_reply(&check::check(caller, decode_request(message)?).await?),
-        api::ListFiles::METHOD => encode_reply(&tables::list(&caller.broker, decode_request(message)?).await?),
+        api::ListFiles::METHOD => {
+            encode_reply(&tables::list(&caller.broker, decode_request(message)?).await?)
+        }
         api::ReadFile::METHOD => {
             let bytes = tables::read(caller, decode_request(message)?).await?;
             let chunk = api::FileChunk { is_missing: bytes.is_none() };
@@ -72,13 +76,23 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
             Envelope::encode(api::REPLY, &exported, pieces)
         }
         api::BeginRestore::METHOD => encode_reply(&restore::begin(caller, decode_request(message)?).await?),
-        api::ImportRegistry::METHOD => encode_reply(&registry::import(caller, decode_request(message)?, payload).await?),
-        api::CreateTopic::METHOD => encode_reply(&restore::create_topic(caller, decode_request(message)?).await?),
-        api::CreateClosedTopic::METHOD => encode_reply(&topics::create(caller, decode_request(message)?).await?),
+        api::ImportRegistry::METHOD => {
+            encode_reply(&registry::import(caller, decode_request(message)?, payload).await?)
+        }
+        api::CreateTopic::METHOD => {
+            encode_reply(&restore::create_topic(caller, decode_request(message)?).await?)
+        }
+        api::CreateClosedTopic::METHOD => {
+            encode_reply(&topics::create(caller, decode_request(message)?).await?)
+        }
         api::OpenTopics::METHOD => encode_reply(&topics::open(caller, decode_request(message)?).await?),
-        api::ImportBatches::METHOD => encode_reply(&import::batches(caller, decode_request(message)?, payload).await?),
+        api::ImportBatches::METHOD => {
+            encode_reply(&import::batches(caller, decode_request(message)?, payload).await?)
+        }
         api::CommitGroups::METHOD => encode_reply(&import::groups(caller, decode_request(message)?).await?),
-        api::WriteFile::METHOD => encode_reply(&tables::write(caller, decode_request(message)?, payload).await?),
+        api::WriteFile::METHOD => {
+            encode_reply(&tables::write(caller, decode_request(message)?, payload).await?)
+        }
         api::FinishRestore::METHOD => encode_reply(&restore::finish(caller, decode_request(message)?).await?),
         other => {
             return Err(Failure::fatal(format!("this broker does not know backup call {other}; upgrade it")));

@@ -10,7 +10,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
-use klamm_group::{GroupResponse, ClassicGroupDescription, Event, Token};
+use klamm_group::{ClassicGroupDescription, Event, GroupResponse, Token};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::MovePhase;
 use klamm_protocol::{ErrorCode, Uuid};
@@ -20,11 +20,12 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    Authorizer, GroupShard, Listener, Listeners, Loggers, LoginConfig, PartitionShard, LocalShards, TableStore,
-    Tunables,
+    Authorizer, GroupShard, Listener, Listeners, LocalShards, Loggers, LoginConfig, PartitionShard,
+    TableStore, Tunables,
     auth::sessions::LocalSessions,
     cluster::{
-        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox, read_barrier::ReadBarrier,
+        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox,
+        read_barrier::ReadBarrier,
     },
     fetch::{
         filter_pools::FilterPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
@@ -33,8 +34,8 @@ use crate::{
     groups::patterns::PatternResolver,
     mirror,
     observability::{
-        audit_queue::AuditQueue, metrics::RequestCounters, repeats::AuditDeduplicator, request_log::RequestLog,
-        share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
+        audit_queue::AuditQueue, metrics::RequestCounters, repeats::AuditDeduplicator,
+        request_log::RequestLog, share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
     },
     offsets_topic::{self, partitions::DerivedLogs},
     produce::{inflate_budget::SerialLane, producer_ids::ProducerIds},
@@ -295,7 +296,10 @@ impl Broker {
             let shard_names = positions.iter().map(|position| names[*position].clone()).collect();
             match self.coordinator_shard(&names[positions[0]]) {
                 Ok(groups) => match groups.describe(shard_names).await {
-                    Ok(descriptions) => positions.iter().zip(descriptions).for_each(|(position, description)| results[*position] = Ok(description)),
+                    Ok(descriptions) => positions
+                        .iter()
+                        .zip(descriptions)
+                        .for_each(|(position, description)| results[*position] = Ok(description)),
                     Err(code) => positions.iter().for_each(|position| results[*position] = Err(code)),
                 },
                 Err(code) => positions.iter().for_each(|position| results[*position] = Err(code)),

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use klamm_env::Env;
 use klamm_group::{
-    GroupResponse, ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupState, GroupType,
-    Token,
+    ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupResponse, GroupState,
+    GroupType, Token,
 };
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
@@ -59,7 +59,13 @@ impl GroupShard {
         let transaction_completed = Arc::<Notify>::default();
         let (cluster, consumer_config) = (Arc::clone(&local_shards.image), Arc::new(config.consumer.clone()));
         let (local_shards, notifier) = (local_shards.clone(), Arc::clone(&transaction_completed));
-        tokio::spawn(transactions::run(env.clone(), shard.clone(), Arc::clone(&image), local_shards, notifier));
+        tokio::spawn(transactions::run(
+            env.clone(),
+            shard.clone(),
+            Arc::clone(&image),
+            local_shards,
+            notifier,
+        ));
         tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, receiver));
         Self { shard, image, transaction_completed, consumer_config, requests }
     }
@@ -94,7 +100,10 @@ impl GroupShard {
         self.send(|reply| CoordinatorRequest::List(states, types, reply)).await
     }
 
-    async fn send<T>(&self, build_request: impl FnOnce(oneshot::Sender<T>) -> CoordinatorRequest) -> Result<T, ErrorCode> {
+    async fn send<T>(
+        &self,
+        build_request: impl FnOnce(oneshot::Sender<T>) -> CoordinatorRequest,
+    ) -> Result<T, ErrorCode> {
         let (reply, response) = oneshot::channel();
         self.requests.send(build_request(reply)).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         response.await.map_err(|_| ErrorCode::NOT_COORDINATOR)

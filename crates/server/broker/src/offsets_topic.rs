@@ -62,6 +62,7 @@ pub(crate) fn require_stored(id: TopicId, action: &str) -> Result<(), (ErrorCode
     if id != ID {
         return Ok(());
     }
-    let message = format!("the internal topic {NAME} is derived from the groups' state, and can't be {action}");
+    let message =
+        format!("the internal topic {NAME} is derived from the groups' state, and can't be {action}");
     Err((ErrorCode::INVALID_REQUEST, message))
 }

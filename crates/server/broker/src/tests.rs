@@ -32,8 +32,8 @@ use klamm_shard::{Image, Partitions, Shard, ShardConfig};
 use klamm_store::{ShardStore, memory::MemoryStore};
 
 use crate::{
-    ResponseAction, Authorizer, Broker, BrokerConfig, GroupShard, Listeners, LoginConfig, PartitionShard, LocalShards, Session,
-    Tunables,
+    Authorizer, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LoginConfig, PartitionShard,
+    ResponseAction, Session, Tunables,
 };
 
 const TOPIC: TopicId = TopicId([7; 16]);
@@ -134,7 +134,11 @@ fn read<R: Request>(version: i16, frame: &[u8]) -> R::Response<'_> {
 }
 
 /// Sends a request on a new session. Returns the response, or `None` if the broker closes the connection.
-async fn send_request<R: Request>(broker: &Arc<Broker>, version: i16, request: &R) -> Option<R::Response<'static>> {
+async fn send_request<R: Request>(
+    broker: &Arc<Broker>,
+    version: i16,
+    request: &R,
+) -> Option<R::Response<'static>> {
     match call(broker, frame(version, request)).await {
         ResponseAction::Frame(segments) => Some(read::<R>(version, segments.concat().leak())),
         ResponseAction::Close(_) => None,
@@ -149,7 +153,8 @@ async fn call(broker: &Arc<Broker>, frame: Bytes) -> ResponseAction {
 
 /// Produces [`two_records`] and returns the partition's error code.
 async fn append(broker: &Arc<Broker>, acks: i16, producer: Option<(i64, i16, i32)>) -> ErrorCode {
-    send_request(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0].error_code
+    send_request(broker, 9, &two_records(acks, producer)).await.unwrap().responses[0].partition_responses[0]
+        .error_code
 }
 
 /// Returns a request that produces two records with timestamps in 1970 to the topic's first partition. `producer` is the id, epoch and

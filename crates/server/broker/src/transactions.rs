@@ -86,7 +86,11 @@ impl JoinTransactionRequest {
 impl Broker {
     /// Sends a request to the coordinator of a transactional id, which must be on this broker. Waits for the previous transaction to
     /// complete, which saves clients repeated retries.
-    pub(crate) async fn call_transaction_coordinator(&self, id: &str, mut request: Request) -> Result<Reply, ErrorCode> {
+    pub(crate) async fn call_transaction_coordinator(
+        &self,
+        id: &str,
+        mut request: Request,
+    ) -> Result<Reply, ErrorCode> {
         let started = self.env.clock.monotonic();
         loop {
             let shard = self.coordinator_shard(id)?;
@@ -129,7 +133,11 @@ impl Broker {
     }
 
     /// Adds partitions or groups to a transaction, or verifies that they are part of it. Returns the transaction's number.
-    pub(crate) async fn join_transaction(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
+    pub(crate) async fn join_transaction(
+        &self,
+        id: &str,
+        joining: JoinTransactionRequest,
+    ) -> Result<u64, ErrorCode> {
         let shard = self.local_shards.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let peers = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
         let Some(peers) = peers else { return self.join_locally(id, joining).await };

@@ -73,7 +73,8 @@ impl Service {
             timeout: TIMEOUT,
             ..Options::default()
         };
-        let client = Client::new(self.broker.in_process_env(identity.principal.clone(), peer.address.ip()), options);
+        let client =
+            Client::new(self.broker.in_process_env(identity.principal.clone(), peer.address.ip()), options);
         *login = Some(CachedLogin {
             authorization: shown.map(str::to_owned),
             identity: identity.clone(),

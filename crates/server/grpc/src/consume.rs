@@ -130,7 +130,8 @@ pub(crate) async fn consume(
             drop(permit);
         });
     } else {
-        if !request.partitions.is_empty() || matches!(request.start, Some(v1::consume_request::Start::Offset(_)))
+        if !request.partitions.is_empty()
+            || matches!(request.start, Some(v1::consume_request::Start::Offset(_)))
         {
             return Err(Status::invalid_argument("partitions and offsets can't be specified with a group"));
         }
@@ -279,7 +280,11 @@ struct Member {
 
 impl Member {
     /// Streams messages and commits acknowledgements until the caller disconnects or an error occurs, then leaves the group.
-    async fn serve(mut self, mut acknowledged: mpsc::Receiver<v1::AcknowledgeRequest>, sender: &ResponseSender) {
+    async fn serve(
+        mut self,
+        mut acknowledged: mpsc::Receiver<v1::AcknowledgeRequest>,
+        sender: &ResponseSender,
+    ) {
         let mut tick = interval(COMMIT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -322,7 +327,8 @@ impl Member {
             match event {
                 Ok(GroupEvent::Assigned(_)) => {
                     self.unacknowledged.clear();
-                    let greeting = self.name.take().map(|consumer| v1::ConsumeResponse { consumer, messages: vec![] });
+                    let greeting =
+                        self.name.take().map(|consumer| v1::ConsumeResponse { consumer, messages: vec![] });
                     self.outgoing.extend(greeting);
                 }
                 Ok(GroupEvent::Fetched(all)) => all.into_iter().for_each(|fetched| self.enqueue(fetched)),

@@ -10,7 +10,10 @@ use tokio::task::JoinSet;
 use crate::{ResponseStream, caller::unauthenticated};
 
 /// Wraps a response stream so that it fails with `UNAUTHENTICATED` when the login expires.
-pub(crate) fn until_expiry<T: 'static>(identity: Identity, responses: ResponseStream<T>) -> ResponseStream<T> {
+pub(crate) fn until_expiry<T: 'static>(
+    identity: Identity,
+    responses: ResponseStream<T>,
+) -> ResponseStream<T> {
     let responses = Arc::new(Mutex::new(Some(responses)));
     // A separate task drops the stream. If the caller has stopped reading, the stream is not polled, and the caller would stay in its
     // group.

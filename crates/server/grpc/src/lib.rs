@@ -132,7 +132,12 @@ async fn serve(listener: Box<dyn Listener>, service: Service, reflection: BoxedS
 }
 
 /// Serves the calls on one connection.
-async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, service: Service, reflection: BoxedService) {
+async fn serve_connection(
+    connection: Box<dyn Connection>,
+    address: SocketAddr,
+    service: Service,
+    reflection: BoxedService,
+) {
     let peer = Arc::new(Peer::new(address));
     let calls = BrokerServiceServer::new(service.clone()).max_decoding_message_size(REQUEST_BYTES_MAX);
     let health = HealthServer::new(Health(Arc::clone(&service.broker)));
@@ -143,7 +148,8 @@ async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, 
         let (health, reflection) = (health.clone(), reflection.clone());
         let is_for =
             |name: &str| request.uri().path().strip_prefix('/').is_some_and(|path| path.starts_with(name));
-        let (is_health, is_reflection) = (is_for(health_server::SERVICE_NAME), is_for(REFLECTION_SERVICE_NAME));
+        let (is_health, is_reflection) =
+            (is_for(health_server::SERVICE_NAME), is_for(REFLECTION_SERVICE_NAME));
         async move {
             if is_health {
                 caller.mark_called();
@@ -202,7 +208,10 @@ impl BrokerService for Service {
         topics::create(&client(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn list_topics(&self, request: Request<v1::ListTopicsRequest>) -> CallResult<v1::ListTopicsResponse> {
+    async fn list_topics(
+        &self,
+        request: Request<v1::ListTopicsRequest>,
+    ) -> CallResult<v1::ListTopicsResponse> {
         topics::list(&client(&request)).await.map(Response::new)
     }
 
@@ -263,7 +272,10 @@ impl BrokerService for Service {
         Ok(Response::new(response))
     }
 
-    async fn get_metrics(&self, request: Request<v1::GetMetricsRequest>) -> CallResult<v1::GetMetricsResponse> {
+    async fn get_metrics(
+        &self,
+        request: Request<v1::GetMetricsRequest>,
+    ) -> CallResult<v1::GetMetricsResponse> {
         metrics::get(&client(&request)).await.map(Response::new)
     }
 }

@@ -23,7 +23,12 @@ impl Partition {
 
 impl Unacknowledged {
     /// Records that the messages at `offsets` were sent, and that reading continues at `next`. Returns the offset to commit.
-    pub(crate) fn record_sent(&mut self, topic_partition: &TopicPartition, offsets: impl Iterator<Item = i64>, next: i64) -> i64 {
+    pub(crate) fn record_sent(
+        &mut self,
+        topic_partition: &TopicPartition,
+        offsets: impl Iterator<Item = i64>,
+        next: i64,
+    ) -> i64 {
         let partition = self.0.entry(topic_partition.clone()).or_default();
         let mut offsets = offsets.peekable();
         // Tracked offsets at or above the new ones exist only if the topic was deleted and recreated. Drop them.
@@ -35,7 +40,12 @@ impl Unacknowledged {
 
     /// Acknowledges a message and, if `cumulative` is set, all earlier ones. Returns the offset to commit, or `None` if nothing was sent
     /// from this partition.
-    pub(crate) fn acknowledge(&mut self, topic_partition: &TopicPartition, offset: i64, cumulative: bool) -> Option<i64> {
+    pub(crate) fn acknowledge(
+        &mut self,
+        topic_partition: &TopicPartition,
+        offset: i64,
+        cumulative: bool,
+    ) -> Option<i64> {
         let partition = self.0.get_mut(topic_partition)?;
         match cumulative {
             true => partition.sent = partition.sent.split_off(&offset.saturating_add(1)),
@@ -66,5 +76,11 @@ fn commit_offset_is_the_first_unacknowledged_message() {
     assert_eq!(all.acknowledge(&topic_partition, 8, true), Some(9));
     assert_eq!(all.record_sent(&topic_partition, [].into_iter(), 12), 12);
     // The topic is recreated and restarts at offset 0.
-    assert_eq!((all.record_sent(&topic_partition, [12, 13].into_iter(), 14), all.record_sent(&topic_partition, [0].into_iter(), 1)), (12, 0));
+    assert_eq!(
+        (
+            all.record_sent(&topic_partition, [12, 13].into_iter(), 14),
+            all.record_sent(&topic_partition, [0].into_iter(), 1)
+        ),
+        (12, 0)
+    );
 }

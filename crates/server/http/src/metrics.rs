@@ -215,7 +215,9 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
     type Figure = fn(&klamm_broker::PartitionMetrics) -> i64;
     let each: [(&str, &str, Figure); 8] = [
         ("kafka_topic_partition_leader", "The broker that leads a partition", |one| one.leader.into()),
-        ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| one.high_watermark),
+        ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| {
+            one.high_watermark
+        }),
         ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.log_start),
         ("kafka_topic_partition_replicas", "Replicas of a partition", |one| wide(one.replicas)),
         ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| wide(one.in_sync)),

@@ -257,7 +257,8 @@ impl Controller {
             }
             if interval.is_some_and(|interval| now >= written + interval) && now >= beat + BEAT {
                 beat = now;
-                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.submit_one(Command::ControllerHeartbeat)).await {
+                if let Ok(Ok(_)) = timeout(BEAT, self.cluster.submit_one(Command::ControllerHeartbeat)).await
+                {
                     written = now;
                 }
             }
@@ -413,7 +414,9 @@ impl Controller {
 
     async fn fence(&self, common: &Common, known: &Registration) -> Result<(), klamm_shard::ShardError> {
         let (id, incarnation) = (known.id, known.incarnation);
-        self.cluster.submit_one(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced }).await?;
+        self.cluster
+            .submit_one(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced })
+            .await?;
         // Until then, it may have been heard again.
         self.heard.lock().remove(&id);
         self.waited.lock().remove(&id);

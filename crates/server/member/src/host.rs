@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use klamm_broker::{GroupShard, PartitionShard, LocalShards};
+use klamm_broker::{GroupShard, LocalShards, PartitionShard};
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, Bug, Epoch, ShardId, StorageClass, planted};

@@ -27,7 +27,11 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
             if let Some(known) = image.broker(holder).filter(|known| known.status == BrokerStatus::Live) {
                 let incarnation = known.registration.incarnation;
                 cluster
-                    .submit_one(Command::SetBrokerStatus { id: holder, incarnation, status: BrokerStatus::Leaving })
+                    .submit_one(Command::SetBrokerStatus {
+                        id: holder,
+                        incarnation,
+                        status: BrokerStatus::Leaving,
+                    })
                     .await?;
             }
             let step = common.parts.image.load().next_evacuation_step(id);

@@ -13,7 +13,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use crate::service::{Response, ResponseFuture, Call};
+use crate::service::{Call, Response, ResponseFuture};
 
 /// A queue that grew above this gives its memory back when it is empty.
 const KEEP: usize = 16;

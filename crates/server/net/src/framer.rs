@@ -87,7 +87,9 @@ impl Framer {
     /// Whether the buffered bytes contain a complete frame.
     pub(crate) fn has_buffered_frame(&self) -> bool {
         let length = self.buffered.first_chunk().map(|prefix| i32::from_be_bytes(*prefix));
-        length.is_some_and(|length| self.buffered.len() >= LENGTH_PREFIX_BYTES + usize::try_from(length).unwrap_or(0))
+        length.is_some_and(|length| {
+            self.buffered.len() >= LENGTH_PREFIX_BYTES + usize::try_from(length).unwrap_or(0)
+        })
     }
 
     /// Whether the next frame is blocked because it is longer than `budget` currently allows.
@@ -122,7 +124,11 @@ impl Framer {
 
     /// Consumes bytes from the front of `piece`, and returns the next frame if it is complete. After `None`, the caller must buffer the
     /// rest of `piece`.
-    pub(crate) fn next_frame(&mut self, piece: &mut &[u8], budget: FrameBudget) -> Result<Option<Bytes>, BadLength> {
+    pub(crate) fn next_frame(
+        &mut self,
+        piece: &mut &[u8],
+        budget: FrameBudget,
+    ) -> Result<Option<Bytes>, BadLength> {
         self.parse_frame(piece, budget, false)
     }
 

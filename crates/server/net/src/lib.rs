@@ -25,4 +25,4 @@ pub use counters::Counts;
 pub use framer::pieces::frames;
 pub use limits::Limits;
 pub use server::Server;
-pub use service::{Response, ResponseFuture, Call, ConnectionInfo, Service, Session};
+pub use service::{Call, ConnectionInfo, Response, ResponseFuture, Service, Session};

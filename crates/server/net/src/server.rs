@@ -84,7 +84,8 @@ impl Server {
 
     /// Stops accepting and reading, waits up to `grace` for in-flight calls to respond, then closes all connections.
     pub async fn shutdown(&self, grace: Duration) {
-        let accepting = std::mem::take(&mut *self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let accepting =
+            std::mem::take(&mut *self.accept_tasks.lock().unwrap_or_else(PoisonError::into_inner));
         for accepting in accepting {
             accepting.abort();
             // An error only means that the task was aborted.

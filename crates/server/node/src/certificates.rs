@@ -101,8 +101,13 @@ impl CertificateError {
 impl Certificates {
     /// Loads the certificates of all listeners and peer connections that use TLS, and starts the reload task.
     #[klamm_env::boxed]
-    pub(crate) async fn load(env: &Env, config: &Config, listeners: &[Door]) -> Result<Self, CertificateError> {
-        let mut watched = WatchedCertificates { env: env.clone(), all: Vec::new(), failed_reloads: Arc::default() };
+    pub(crate) async fn load(
+        env: &Env,
+        config: &Config,
+        listeners: &[Door],
+    ) -> Result<Self, CertificateError> {
+        let mut watched =
+            WatchedCertificates { env: env.clone(), all: Vec::new(), failed_reloads: Arc::default() };
         if config.peer_ssl {
             watched.all.push(Certificate::load(env, TlsSettings::of(config), true).await?);
         }
@@ -199,9 +204,16 @@ impl Certificate {
         })?;
         let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&settings), suites.clone())
             .map_err(|error| settings.invalid_pem(&error))?;
-        let peers =
-            is_for_peers.then(|| pem.peer_net(env, suites)).transpose().map_err(|error| settings.invalid_pem(&error))?;
-        Ok(Self { settings, acceptor: Arc::new(acceptor), peers: peers.map(Arc::new), last_read: Mutex::new(known) })
+        let peers = is_for_peers
+            .then(|| pem.peer_net(env, suites))
+            .transpose()
+            .map_err(|error| settings.invalid_pem(&error))?;
+        Ok(Self {
+            settings,
+            acceptor: Arc::new(acceptor),
+            peers: peers.map(Arc::new),
+            last_read: Mutex::new(known),
+        })
     }
 
     async fn reload(&self, env: &Env) -> Result<(), CertificateError> {

@@ -124,7 +124,8 @@ impl DevCluster {
         if let Some(address) = &options.control {
             let listen_error = |error| StartError::Listen { address: address.clone(), error };
             if !is_loopback(address) && !config.insecure {
-                let reason = "the controls have no login; choose a loopback HOST:PORT, or add -c insecure=true";
+                let reason =
+                    "the controls have no login; choose a loopback HOST:PORT, or add -c insecure=true";
                 return Err(DevError::Invalid(format!("--control {address}: {reason}")));
             }
             let bound = env.net.listen(address).await.map_err(listen_error)?;

@@ -7,7 +7,9 @@ use std::{
     time::Duration,
 };
 
-use klamm_broker::{Broker, ConfigType, CopyRate, CopyRates, LogConfig, LocalShards, ConfigSource, Setting, Tunables};
+use klamm_broker::{
+    Broker, ConfigSource, ConfigType, CopyRate, CopyRates, LocalShards, LogConfig, Setting, Tunables,
+};
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 use klamm_net::Server;
@@ -97,9 +99,12 @@ impl ClientOverrides {
 
     fn values_of(&self, name: &str) -> impl Iterator<Item = (ConfigSource, Option<String>)> {
         let set = |configs: &Configs, by| configs.get(name).map(|value| (by, Some(value.clone())));
-        [set(&self.this_broker, ConfigSource::DynamicBroker), set(&self.cluster_wide, ConfigSource::DynamicDefault)]
-            .into_iter()
-            .flatten()
+        [
+            set(&self.this_broker, ConfigSource::DynamicBroker),
+            set(&self.cluster_wide, ConfigSource::DynamicDefault),
+        ]
+        .into_iter()
+        .flatten()
     }
 }
 
@@ -121,7 +126,14 @@ impl DynamicConfig {
     ) -> Self {
         let (broker, server, stores) =
             (Arc::downgrade(broker), Arc::downgrade(server), Arc::downgrade(stores));
-        let state = Arc::new(DynamicConfigState { id, static_config: Mutex::new(static_config), parts, broker, server, stores });
+        let state = Arc::new(DynamicConfigState {
+            id,
+            static_config: Mutex::new(static_config),
+            parts,
+            broker,
+            server,
+            stores,
+        });
         let mut changes = state.parts.image.changes();
         let mut known = ClientOverrides::of(&state.parts, id);
         state.apply(&known);

@@ -93,7 +93,8 @@ impl MessageBroker {
         if running.is_none() {
             let klamm = Klamm::start(self.config.resolve()?, self.env.clone()).await?;
             let started_at = self.env.clock.monotonic();
-            *running = Some(Running { client: klamm.client(), klamm, started_at, sessions: Mutex::default() });
+            *running =
+                Some(Running { client: klamm.client(), klamm, started_at, sessions: Mutex::default() });
         }
         Ok(())
     }

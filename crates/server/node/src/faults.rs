@@ -7,7 +7,7 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use klamm_net::{Response, Call};
+use klamm_net::{Call, Response};
 use klamm_protocol::{ApiKey, Decoder, ErrorCode, decode_request_header};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

@@ -90,7 +90,10 @@ impl Klamm {
             client_id: "program".to_owned(),
             ..Options::default()
         };
-        Client::new(self.broker.in_process_env(Principal::program(), IpAddr::V4(Ipv4Addr::LOCALHOST)), options)
+        Client::new(
+            self.broker.in_process_env(Principal::program(), IpAddr::V4(Ipv4Addr::LOCALHOST)),
+            options,
+        )
     }
 
     /// Where gRPC is served, if it is.

@@ -4,7 +4,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_broker::{Broker, Listener};
-use klamm_net::{Response, Call, ConnectionInfo, Service, Session};
+use klamm_net::{Call, ConnectionInfo, Response, Service, Session};
 
 use crate::faults::Injector;
 

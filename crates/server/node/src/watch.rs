@@ -119,7 +119,8 @@ async fn largest_topics(broker: &Arc<Broker>) -> String {
         client_id: "disk-watch".to_owned(),
         ..Options::default()
     };
-    let client = Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+    let client =
+        Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
     let led_here = |topic: TopicMetrics| {
         (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.bytes).sum())
     };

@@ -95,9 +95,17 @@ fn unapplied_set_warning(text: &str) -> Option<String> {
     }
 }
 
-/// Parses the value at the end of a `SET statement_timeout`: milliseconds, or a number with a unit. Zero means no limit.
-fn parse_timeout(text: &str) -> PgWireResult<Option<Duration>> {
-    let value = text.trim_start_matches(|character: char| !character.is_ascii_digit()).trim_end_matches('\'');
+/// Parses the value of a `SET statement_timeout`: milliseconds, or a number with a unit. Zero and `DEFAULT` mean no limit.
+fn parse_timeout(statement: &str) -> PgWireResult<Option<Duration>> {
+    let invalid = || user_error("22023", "statement_timeout is a whole number of ms, s, min or h");
+    let statement = statement.to_ascii_lowercase();
+    let assignment = statement.rsplit("statement_timeout").next().unwrap_or_default();
+    let (_, value) =
+        assignment.split_once('=').or_else(|| assignment.split_once("to")).ok_or_else(invalid)?;
+    let value = value.trim_matches(|character: char| character.is_whitespace() || ";'\"".contains(character));
+    if value == "default" {
+        return Ok(None);
+    }
     let (number, unit) =
         value.split_at(value.find(|character: char| !character.is_ascii_digit()).unwrap_or(value.len()));
     let unit_ms = match unit.trim() {
@@ -105,13 +113,10 @@ fn parse_timeout(text: &str) -> PgWireResult<Option<Duration>> {
         "s" => 1000,
         "min" => 60_000,
         "h" => 3_600_000,
-        _ => return Err(user_error("22023", "statement_timeout is a whole number of ms, s, min or h")),
+        _ => return Err(invalid()),
     };
-    Ok(number
-        .parse::<u64>()
-        .ok()
-        .filter(|number| *number > 0)
-        .map(|number| Duration::from_millis(number.saturating_mul(unit_ms))))
+    let number = number.parse::<u64>().map_err(|_| invalid())?;
+    Ok((number > 0).then(|| Duration::from_millis(number.saturating_mul(unit_ms))))
 }
 
 /// Returns PostgreSQL's command tag, such as `INSERT 0 3`, for a statement that is not a query.
@@ -129,4 +134,13 @@ pub(crate) fn command_tag(statement: &Statement, count: u64) -> String {
         verb => verb.to_owned(),
     }
     .to_uppercase()
+}
+
+#[test]
+fn statement_timeout_refuses_invalid_values() {
+    let parse = |value: &str| parse_timeout(&format!("SET statement_timeout {value}")).ok();
+    assert_eq!(parse("= 250"), Some(Some(Duration::from_millis(250))));
+    assert_eq!(parse("TO '2 min'"), Some(Some(Duration::from_secs(120))));
+    assert_eq!([parse("= 0"), parse("= DEFAULT")], [Some(None); 2]);
+    assert_eq!([parse("= -5"), parse("= 'abc'"), parse("= 's'"), parse("= ''")], [None; 4]);
 }

@@ -114,11 +114,18 @@ impl Tiers {
 
     /// Performs the deferred deletes in the far store.
     async fn flush_pending_deletes(&self) -> Result<(), BlobError> {
-        let owed: Vec<_> = self.contents.lock().pending_deletes.iter().cloned().collect();
-        if !owed.is_empty() {
-            self.far.delete(&owed).await?;
+        let names: Vec<_> = {
+            let contents = &mut *self.contents.lock();
+            // A listing may have found these blobs after their deletes were queued. If one is still in use, its near copy is the only one.
+            for name in &contents.pending_deletes {
+                contents.far.remove(name);
+            }
+            contents.pending_deletes.iter().cloned().collect()
+        };
+        if !names.is_empty() {
+            self.far.delete(&names).await?;
         }
-        self.contents.lock().pending_deletes.retain(|name| !owed.contains(name));
+        self.contents.lock().pending_deletes.retain(|name| !names.contains(name));
         Ok(())
     }
 
@@ -317,7 +324,7 @@ fn is_within_retention(keep: &Keep, extent: &Extent, newer_bytes: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use klamm_model::{Epoch, Slot, TopicId};
-    use klamm_store::{SegmentId, SegmentInfo};
+    use klamm_store::{SegmentId, SegmentInfo, memory::MemoryBlobs};
 
     use super::*;
     use crate::parts::BlobName;
@@ -340,6 +347,25 @@ mod tests {
         let info = SegmentInfo { id, slots, bytes: 10, extents: of.iter().map(extent).collect() };
         let blob_name = BlobName { first, end: first + 1, epoch: Epoch(1), serial: 1 };
         Arc::new(StoredSegment::new(&info, blob_name, 10, 0))
+    }
+
+    #[tokio::test]
+    async fn blob_deleted_from_the_far_store_no_longer_counts_as_copied() {
+        let (near, far) = (Arc::new(MemoryBlobs::default()), Arc::new(MemoryBlobs::default()));
+        let tiers = Tiers::new(near, far);
+        let (name, data) = ("shard/segments/part", Bytes::from_static(b"records"));
+        tiers.put(name, vec![data.clone()]).await.unwrap();
+        tiers.put_far(name, data.clone()).await.unwrap();
+
+        // The shard reloads during the copy, so the part seems unused and the delete of its far copy is queued.
+        tiers.contents.lock().pending_deletes.insert(name.to_owned());
+        tiers.invalidate();
+        tiers.list_once([1; 16], "shard/segments", &BTreeMap::from([(name, 7)])).await.unwrap();
+        assert!(tiers.has_far(name));
+        tiers.flush_pending_deletes().await.unwrap();
+
+        assert!(!tiers.has_far(name), "the near copy could be evicted");
+        assert_eq!(tiers.get(name).await.unwrap(), Some(data));
     }
 
     #[test]

@@ -77,7 +77,8 @@ impl Catalog {
     /// Removes these keys, which must be sorted, from the indexes of all files.
     pub(crate) fn remove_keys(&mut self, sorted: &[Key]) {
         self.indexed_files.retain(|first| {
-            let keys = &mut self.files.get_mut(first).expect("`indexed_files` lists only existing files").keys;
+            let keys =
+                &mut self.files.get_mut(first).expect("`indexed_files` lists only existing files").keys;
             keys.remove(sorted);
             !keys.is_empty()
         });

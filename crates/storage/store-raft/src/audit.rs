@@ -14,7 +14,7 @@ use crate::{
     change_requests::ChangeRequest,
     cluster::{Introduction, JoinState},
     node::Node,
-    rpc::{Kind, Retire, Introduce},
+    rpc::{Introduce, Kind, Retire},
 };
 
 /// Logs and publishes a call if it is an operator's request to change the cluster.

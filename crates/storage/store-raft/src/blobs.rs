@@ -43,7 +43,9 @@ fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
     for bytes in value {
         if let Some(part) = find(bytes) {
             match sources.last_mut() {
-                Some(Source::Existing(last)) if last.value_name == part.value_name && last.offset + last.bytes == part.offset => {
+                Some(Source::Existing(last))
+                    if last.value_name == part.value_name && last.offset + last.bytes == part.offset =>
+                {
                     last.bytes += part.bytes;
                 }
                 _ => sources.push(Source::Existing(part)),
@@ -106,7 +108,8 @@ impl RaftBlobs {
             parts.push(match source {
                 Source::Existing(part) => part,
                 Source::New(value) => {
-                    let value_name = ValueName::Blob(format!("{name}#{attempt_id:x}-{}", pieces.len()).into());
+                    let value_name =
+                        ValueName::Blob(format!("{name}#{attempt_id:x}-{}", pieces.len()).into());
                     let bytes = value_bytes(&value) as u64;
                     group.propose(Command::Put { name: value_name.clone(), value }).await?;
                     pieces.push(value_name.clone());
@@ -218,7 +221,8 @@ fn splits_values_into_existing_parts_and_new_pieces() {
     let known = Bytes::from(vec![1; 100]);
     let part = |offset, bytes| Part { value_name: ValueName::Blob("a".into()), offset, bytes };
     let find = |bytes: &Bytes| {
-        let offset = (bytes.as_ptr() as usize).checked_sub(known.as_ptr() as usize).filter(|offset| *offset < 100)?;
+        let offset =
+            (bytes.as_ptr() as usize).checked_sub(known.as_ptr() as usize).filter(|offset| *offset < 100)?;
         Some(part(offset as u64, bytes.len() as u64))
     };
     let new = |bytes| Bytes::from(vec![2; bytes]);

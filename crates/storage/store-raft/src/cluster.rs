@@ -142,7 +142,11 @@ impl Identity {
                 Self::decode(written.into()).map_err(failed)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let identity = Self { disk: env.entropy.u64().max(1), cluster: None, peer_durable_slots: BTreeMap::new() };
+                let identity = Self {
+                    disk: env.entropy.u64().max(1),
+                    cluster: None,
+                    peer_durable_slots: BTreeMap::new(),
+                };
                 identity.save(env, folder).await.map(|()| identity)
             }
             Err(error) => Err(error),
@@ -214,13 +218,18 @@ impl PeerStatus {
     }
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Ok(Self { introduction: Introduction::decode(input)?, cluster: decode_option(input)?, refusal: input.text()? })
+        Ok(Self {
+            introduction: Introduction::decode(input)?,
+            cluster: decode_option(input)?,
+            refusal: input.text()?,
+        })
     }
 }
 
 /// Drops the statuses of brokers that belong to another cluster. A known address may have moved to another cluster with its machine.
 pub(crate) fn filter_by_cluster(cluster: &Cluster, reported: Vec<PeerStatus>) -> Vec<PeerStatus> {
-    let is_same_cluster = |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
+    let is_same_cluster =
+        |reported: &PeerStatus| reported.cluster.as_ref().is_none_or(|other| other.id == cluster.id);
     reported.into_iter().filter(is_same_cluster).collect()
 }
 
@@ -234,9 +243,14 @@ pub(crate) fn newest_cluster(reported: &[PeerStatus]) -> Option<&Cluster> {
 pub(crate) fn next_join_step(own: &Introduction, expected_brokers: usize, peers: &[PeerStatus]) -> JoinStep {
     if let Some(cluster) = newest_cluster(peers) {
         let is_known = cluster.nodes.contains_key(&own.disk);
-        return if is_known { JoinStep::Join(cluster.clone()) } else { JoinStep::RequestAdmission(cluster.clone()) };
+        return if is_known {
+            JoinStep::Join(cluster.clone())
+        } else {
+            JoinStep::RequestAdmission(cluster.clone())
+        };
     }
-    let other_brokers = || peers.iter().map(|status| &status.introduction).filter(|other| other.disk != own.disk);
+    let other_brokers =
+        || peers.iter().map(|status| &status.introduction).filter(|other| other.disk != own.disk);
     let own_id = own.info.broker;
     if let Some(other) = other_brokers().find(|other| own_id != NO_BROKER_ID && other.info.broker == own_id) {
         let address = &other.info.address;
@@ -280,9 +294,13 @@ mod tests {
     #[test]
     fn only_one_broker_founds_the_cluster() {
         let id = [7; 16];
-        let step = |disk, broker, expected_brokers, peers: &[PeerStatus]| next_join_step(&own(disk, broker), expected_brokers, peers);
+        let step = |disk, broker, expected_brokers, peers: &[PeerStatus]| {
+            next_join_step(&own(disk, broker), expected_brokers, peers)
+        };
         assert_eq!(step(10, 1, 3, &[new(20, 2)]), JoinStep::Wait, "one is missing");
-        let JoinStep::Found(nodes) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else { panic!("it founds it") };
+        let JoinStep::Found(nodes) = step(10, 1, 3, &[new(20, 2), new(30, 3)]) else {
+            panic!("it founds it")
+        };
         assert_eq!(nodes.keys().copied().collect::<Vec<_>>(), [10, 20, 30]);
         assert_eq!(step(20, 2, 3, &[new(10, 1), new(30, 3)]), JoinStep::Wait, "another one founds it");
         assert_eq!(step(10, 1, 0, &[new(20, 2), new(30, 3)]), JoinStep::Wait, "nobody said how many");
@@ -299,7 +317,11 @@ mod tests {
             ..new(40, 1)
         };
         let all = vec![new(5, 7), knows.clone(), other];
-        assert_eq!(filter_by_cluster(&cluster, all), [new(5, 7), knows.clone()], "another cluster does not count");
+        assert_eq!(
+            filter_by_cluster(&cluster, all),
+            [new(5, 7), knows.clone()],
+            "another cluster does not count"
+        );
         assert_eq!(step(30, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::Join(cluster.clone()));
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::RequestAdmission(cluster.clone()));
         let mut encoded = PayloadReader::new(to_bytes(|out| knows.encode(out)));

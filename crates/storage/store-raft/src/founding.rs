@@ -65,7 +65,8 @@ impl Group {
                 return Ok(());
             }
             // Spawn the restart, so that a cancelled caller can't leave the replica stopped.
-            let restarted = tokio::spawn(Arc::clone(self).restart_with_founders(Arc::clone(node), founders)).await;
+            let restarted =
+                tokio::spawn(Arc::clone(self).restart_with_founders(Arc::clone(node), founders)).await;
             restarted.map_err(|panic| indeterminate(panic.to_string()))?
         };
         self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
@@ -101,7 +102,8 @@ impl Node {
     pub(crate) fn founded_shards(&self) -> Vec<ShardId> {
         let Some(metadata) = self.running_group(ShardId::CLUSTER.0) else { return Vec::new() };
         // ':' is the character after '9'.
-        let range = ValueName::Blob(FOUNDERS_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_PREFIX}:").into());
+        let range =
+            ValueName::Blob(FOUNDERS_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_PREFIX}:").into());
         let shards = metadata.list(range).into_iter().filter_map(|(name, _)| match name {
             ValueName::Blob(name) => name.strip_prefix(FOUNDERS_PREFIX)?.parse::<u32>().ok().map(ShardId),
             ValueName::Journal(_) => None,

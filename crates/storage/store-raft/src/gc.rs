@@ -123,7 +123,9 @@ impl Node {
             match collected {
                 Ok(true) if is_quiet && !self.is_disk_full() => {
                     // Both a new write and the timeout lead to the next pass.
-                    let _ = timeout(next_erasure.min(IDLE_INTERVAL_MAX), self.storage.log.wait_durable(durable)).await;
+                    let _ =
+                        timeout(next_erasure.min(IDLE_INTERVAL_MAX), self.storage.log.wait_durable(durable))
+                            .await;
                 }
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "can't free space of the replicas' log; trying again"),
@@ -355,7 +357,10 @@ mod tests {
             assert!(listed / 10_000 <= FILES_PER_STRIDE, "{used}: {listed}");
             assert!(complete < COMPLETE_FILES_MAX + stride(used));
         }
-        assert_eq!([4, 5, 7].map(|complete| files_to_retire(complete, stride(1000))), [None, Some(1), Some(3)]);
+        assert_eq!(
+            [4, 5, 7].map(|complete| files_to_retire(complete, stride(1000))),
+            [None, Some(1), Some(3)]
+        );
     }
 
     #[test]

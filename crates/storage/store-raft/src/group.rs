@@ -31,7 +31,7 @@ use crate::{
     connections::Connections,
     error::{ReplicaError, closed},
     group_log::GroupLog,
-    machine::{ValueStorage, Machine},
+    machine::{Machine, ValueStorage},
     network::Network,
     pieces::StoredValue,
     placement::{Membership, Nodes},
@@ -87,7 +87,11 @@ pub(crate) fn indeterminate(text: String) -> Failure {
 
 impl Group {
     /// Starts the replica.
-    pub(crate) async fn start(log: GroupLog, storage: ValueStorage, network: Network) -> Result<Arc<Self>, Failure> {
+    pub(crate) async fn start(
+        log: GroupLog,
+        storage: ValueStorage,
+        network: Network,
+    ) -> Result<Arc<Self>, Failure> {
         let (id, disk, connections) = (log.group, log.disk, network.connections.clone());
         let failed =
             |error: String| Failure { text: format!("replica of shard {id}: {error}"), refused: true };
@@ -270,8 +274,9 @@ impl Group {
             }
         };
         let response = timeout(DEADLINE, call).await;
-        response
-            .map_err(|_| indeterminate(format!("the replicas of shard {} do not answer: {last_error}", self.id)))
+        response.map_err(|_| {
+            indeterminate(format!("the replicas of shard {} do not answer: {last_error}", self.id))
+        })
     }
 
     pub(crate) async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
@@ -339,7 +344,15 @@ impl Group {
     /// Returns the first slot of the shared log that this replica still needs.
     pub(crate) fn first_needed_slot(&self) -> Option<Slot> {
         let state = self.machine.applied.lock().state.first_needed_slot();
-        self.machine.log.index.lock().first_needed_slot().into_iter().chain(state).chain(self.staged.first_needed_slot()).min()
+        self.machine
+            .log
+            .index
+            .lock()
+            .first_needed_slot()
+            .into_iter()
+            .chain(state)
+            .chain(self.staged.first_needed_slot())
+            .min()
     }
 
     /// Returns whether this replica must take a new snapshot before the shared log can be trimmed to `horizon`.

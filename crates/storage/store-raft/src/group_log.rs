@@ -165,7 +165,8 @@ impl GroupIndex {
                     let start = record_bytes - input.remaining();
                     let log_id = wire::read_entry(input)?.log_id;
                     let end = record_bytes - input.remaining();
-                    self.entries.insert(log_id.index(), IndexedEntry { log_id, slot, start, end, entry: None });
+                    self.entries
+                        .insert(log_id.index(), IndexedEntry { log_id, slot, start, end, entry: None });
                     self.is_blank = false;
                 }
             }
@@ -186,8 +187,10 @@ impl GroupIndex {
                 if input.u8()? == 0 {
                     self.partial_snapshot = Some((slot, State::default()));
                 }
-                let (_, state) =
-                    self.partial_snapshot.as_mut().ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
+                let (_, state) = self
+                    .partial_snapshot
+                    .as_mut()
+                    .ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
                 state.read_part(input)?;
             }
             RECORD_VALUES => {}
@@ -234,7 +237,14 @@ impl GroupIndex {
     fn after_deletion(&self, vote: Vote, slot: Slot) -> Self {
         let last_log_id_before_deletion = self.highest_log_id();
         let (vote, first_slot) = (Some(vote), Some(slot));
-        Self { vote, first_slot, is_deleted: true, is_blank: true, last_log_id_before_deletion, ..Self::default() }
+        Self {
+            vote,
+            first_slot,
+            is_deleted: true,
+            is_blank: true,
+            last_log_id_before_deletion,
+            ..Self::default()
+        }
     }
 
     /// Records a snapshot that has become durable. The snapshot with the highest log id wins, and among equal ones the last. A local
@@ -299,7 +309,9 @@ impl GroupIndex {
     /// Returns the first slot of the shared log that the snapshot needs, or the group's first slot if there is no snapshot.
     fn first_slot_of_snapshot(&self) -> Option<Slot> {
         match &self.saved_snapshot {
-            Some(saved) => Some(saved.state.first_needed_slot().map_or(saved.slot, |slot| slot.min(saved.slot))),
+            Some(saved) => {
+                Some(saved.state.first_needed_slot().map_or(saved.slot, |slot| slot.min(saved.slot)))
+            }
             None => self.first_slot,
         }
     }
@@ -348,13 +360,17 @@ impl GroupLog {
     /// Deletes the replica's log and snapshot. The vote is retained, so that the replica can't vote twice in one term.
     pub(crate) async fn delete_replica(&self) -> io::Result<()> {
         *self.saving.lock().await = true;
-        self.write_tombstone_if(|_| true, |index, vote, slot| *index = index.after_deletion(vote, slot)).await.map(drop)
+        self.write_tombstone_if(|_| true, |index, vote, slot| *index = index.after_deletion(vote, slot))
+            .await
+            .map(drop)
     }
 
     /// Writes the tombstone of a deleted replica again, so that the old record can be trimmed. Does nothing if the replica has been
     /// recreated.
     pub(crate) async fn rewrite_tombstone(&self) -> io::Result<()> {
-        self.write_tombstone_if(|index| index.is_deleted, |index, _, slot| index.first_slot = Some(slot)).await.map(drop)
+        self.write_tombstone_if(|index| index.is_deleted, |index, _, slot| index.first_slot = Some(slot))
+            .await
+            .map(drop)
     }
 
     /// Writes a tombstone if `is_due` returns true, and returns whether it did. `update` gets the vote and the record's slot.
@@ -411,7 +427,8 @@ impl GroupLog {
         let slot = {
             // Hold the lock until the record has its slot, so that no newer vote can be logged before it.
             let index = self.index.lock();
-            let mut out = record(self.group, if first_slot.is_some() { RECORD_SNAPSHOT_END } else { RECORD_SNAPSHOT });
+            let mut out =
+                record(self.group, if first_slot.is_some() { RECORD_SNAPSHOT_END } else { RECORD_SNAPSHOT });
             out.u8(index.vote.is_some().into());
             if let Some(vote) = &index.vote {
                 wire::write_vote(&mut out, vote);

@@ -16,13 +16,14 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{
-        Cluster, Identity, Introduction, JoinState, NO_DISK, PeerStatus, JoinStep, newest_cluster, next_join_step, filter_by_cluster,
+        Cluster, Identity, Introduction, JoinState, JoinStep, NO_DISK, PeerStatus, filter_by_cluster,
+        newest_cluster, next_join_step,
     },
     error::{MembershipError, ReplicaError},
     node::Node,
     placement::{NodeInfo, Nodes},
     router::RemoteGroup,
-    rpc::{HasMember, Promise, Introduce},
+    rpc::{HasMember, Introduce, Promise},
 };
 
 /// The timeout of discovery calls. A broker that responds at all does so within this time.
@@ -45,7 +46,8 @@ const SUPERSEDED_MESSAGE: &str = "the cluster was recovered without this disk (`
 impl Node {
     /// Joins or founds the cluster, and from then on periodically announces this broker to its peers.
     pub(crate) async fn join(self: Arc<Self>) {
-        let (mut last_refusal, mut saved_slots, mut announcements) = (String::new(), self.peer_durable_slots.lock().clone(), 0);
+        let (mut last_refusal, mut saved_slots, mut announcements) =
+            (String::new(), self.peer_durable_slots.lock().clone(), 0);
         loop {
             let join_state = self.join_state.borrow().clone();
             let delay = match join_state {
@@ -55,7 +57,10 @@ impl Node {
                     announcements += 1;
                     let current_slots = self.peer_durable_slots.lock().clone();
                     // Save the peers' durable slots, so that they survive a restart of all brokers.
-                    if announcements % ANNOUNCEMENTS_PER_SAVE == 0 && current_slots != saved_slots && self.save_identity(Some(&cluster)).await.is_ok() {
+                    if announcements % ANNOUNCEMENTS_PER_SAVE == 0
+                        && current_slots != saved_slots
+                        && self.save_identity(Some(&cluster)).await.is_ok()
+                    {
                         saved_slots = current_slots;
                     }
                     self.announce(&cluster).await
@@ -97,7 +102,9 @@ impl Node {
     /// Adds the addresses in a peer's introduction to the known addresses.
     fn learn_addresses(&self, other: &Introduction) {
         let mut known = self.known_addresses.lock();
-        for address in other.known_addresses.iter().chain([&other.info.address]).filter(|address| !address.is_empty()) {
+        for address in
+            other.known_addresses.iter().chain([&other.info.address]).filter(|address| !address.is_empty())
+        {
             if known.len() < KNOWN_ADDRESSES_MAX {
                 known.insert(address.clone());
             }
@@ -108,7 +115,11 @@ impl Node {
     pub(crate) async fn handle_introduction(&self, other: Introduction) -> PeerStatus {
         if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
             // Omit the cluster: the caller ignores responses from other clusters, and must not learn of this one's disks.
-            return PeerStatus { introduction: self.introduction(), cluster: None, refusal: SUPERSEDED_MESSAGE.to_owned() };
+            return PeerStatus {
+                introduction: self.introduction(),
+                cluster: None,
+                refusal: SUPERSEDED_MESSAGE.to_owned(),
+            };
         }
         self.learn_addresses(&other);
         let refusal = if other.disk == 0 { String::new() } else { self.validate_disk(&other).await };
@@ -140,7 +151,10 @@ impl Node {
         // The address differs: either the broker has moved, or this is a copy of a disk that is still in use.
         let reported = self.status_at(&info.address).await;
         match reported {
-            Some(reported) if reported.introduction.disk == other.disk && reported.introduction.info.address == info.address => {
+            Some(reported)
+                if reported.introduction.disk == other.disk
+                    && reported.introduction.info.address == info.address =>
+            {
                 format!(
                     "this data folder is a copy of that of broker {}, which runs at {}; start with an empty folder",
                     info.broker, info.address
@@ -191,8 +205,9 @@ impl Node {
         let clock = &self.env.clock;
         let until = clock.monotonic() + PROMISE_DURATION / 2;
         let peers = nodes.iter().filter(|(disk, _)| **disk != self.disk);
-        let requests =
-            peers.map(|(_, info)| self.connections.call_at(Promise, &info.address, &self.disk, DISCOVERY_CALL_MAX));
+        let requests = peers.map(|(_, info)| {
+            self.connections.call_at(Promise, &info.address, &self.disk, DISCOVERY_CALL_MAX)
+        });
         let is_agreed = self.promise(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // Withdraw only the promise that this broker made to itself. A promise to another founder still holds.
@@ -238,7 +253,8 @@ impl Node {
     /// Writes the disk's identity file, which this broker needs after a restart.
     pub(crate) async fn save_identity(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
         let cluster = cluster.map(|cluster| (**cluster).clone());
-        let identity = Identity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
+        let identity =
+            Identity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
         identity.save(&self.env, &self.folder).await
     }
 

@@ -125,9 +125,9 @@ use crate::{
 
 pub use change_requests::ChangeRequest;
 pub use group_log::forced::LogFiles;
-pub use operator::{Operator, OperatorError, ClusterDisk, Settlement, VerifyError};
+pub use operator::{ClusterDisk, Operator, OperatorError, Settlement, VerifyError};
 pub use seed::Seed;
-pub use survivor::{RecoveryWrites, LocalReplica, RaftLogs, Survivor};
+pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
 
 const REPLACE_DISK_ADVICE: &str =

@@ -24,7 +24,7 @@ use tokio::{sync::mpsc, task::JoinHandle};
 
 pub(crate) use self::append::AppendPermit;
 use self::writer::Job;
-use crate::pieces::{Piece, Location};
+use crate::pieces::{Location, Piece};
 
 /// The capacity of the writer's queue. A group that appends while it is full has to wait.
 const QUEUED_JOBS_MAX: usize = 1024;

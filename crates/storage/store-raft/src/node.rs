@@ -24,7 +24,7 @@ use crate::{
     connections::Connections,
     error::closed,
     group::Group,
-    group_log::{GroupLog, GroupIndex},
+    group_log::{GroupIndex, GroupLog},
     machine::ValueStorage,
     network::Network,
     placement::{NO_BROKER_ID, NodeInfo, place_replicas},

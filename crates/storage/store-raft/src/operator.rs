@@ -14,7 +14,7 @@ use klamm_peer::{PeerError, Peers};
 use crate::{
     cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster},
     placement::NodeInfo,
-    rpc::{ClusterVersion, SetExpectedBrokers, Retire, Settled, Verify, Introduce, peer_at, peer_identity},
+    rpc::{ClusterVersion, Introduce, Retire, SetExpectedBrokers, Settled, Verify, peer_at, peer_identity},
     verification_progress::Verification,
 };
 
@@ -115,9 +115,9 @@ impl Operator {
     async fn broker_statuses(&self) -> Result<Vec<PeerStatus>, OperatorError> {
         let (mut queried, mut reported) = (BTreeSet::new(), Vec::<PeerStatus>::new());
         loop {
-            let known = reported
-                .iter()
-                .flat_map(|reported| reported.introduction.known_addresses.iter().chain([&reported.introduction.info.address]));
+            let known = reported.iter().flat_map(|reported| {
+                reported.introduction.known_addresses.iter().chain([&reported.introduction.info.address])
+            });
             let next: BTreeSet<_> =
                 self.seeds.iter().chain(known).filter(|a| !queried.contains(*a)).cloned().collect();
             if next.is_empty() {

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 
 use crate::{
     files::ValueFiles,
-    pieces::{ENCODED_PIECE_BYTES, Piece, Location, StoredValue},
+    pieces::{ENCODED_PIECE_BYTES, Location, Piece, StoredValue},
 };
 
 /// A value with more pieces than this gets a table.
@@ -88,7 +88,10 @@ fn layout_with_table(number: u64, pieces: &[Piece]) -> StoredValue {
         location: Location::Table { number, page, offset: 0 },
         bytes: pieces.iter().map(|piece| piece.bytes).sum(),
     });
-    StoredValue::with_indirect(pages, files.into_iter().map(|(location, bytes)| Piece { location, bytes }).collect())
+    StoredValue::with_indirect(
+        pages,
+        files.into_iter().map(|(location, bytes)| Piece { location, bytes }).collect(),
+    )
 }
 
 /// Writes and syncs the table of a value for which [`wants_table`] is true. Returns the value's new layout, which refers to the table.

@@ -74,7 +74,9 @@ impl StoredValue {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
             match joined.last_mut() {
-                Some(last) if last.location.advanced_by(last.bytes) == piece.location => last.bytes += piece.bytes,
+                Some(last) if last.location.advanced_by(last.bytes) == piece.location => {
+                    last.bytes += piece.bytes
+                }
                 _ => joined.push(piece),
             }
         }
@@ -109,7 +111,8 @@ impl StoredValue {
         self.0.pieces[first..].iter().zip(&self.0.ends[first..]).map_while(move |(piece, end)| {
             let start = *end - piece.bytes;
             let (from, to) = (range.start.max(start), range.end.min(*end));
-            (from < to).then(|| Piece { location: piece.location.advanced_by(from - start), bytes: to - from })
+            (from < to)
+                .then(|| Piece { location: piece.location.advanced_by(from - start), bytes: to - from })
         })
     }
 
@@ -124,8 +127,12 @@ impl StoredValue {
             let is_indirect = index >= self.pieces().len();
             let (kind, id, offset) = match piece.location {
                 Location::Log { slot, offset } => (TAG_LOG, slot.0, offset),
-                Location::File { number, offset } => (if is_indirect { TAG_INDIRECT_FILE } else { TAG_FILE }, number, offset),
-                Location::Kept { file, offset } => (if is_indirect { TAG_INDIRECT_KEPT } else { TAG_KEPT }, file.0, offset),
+                Location::File { number, offset } => {
+                    (if is_indirect { TAG_INDIRECT_FILE } else { TAG_FILE }, number, offset)
+                }
+                Location::Kept { file, offset } => {
+                    (if is_indirect { TAG_INDIRECT_KEPT } else { TAG_KEPT }, file.0, offset)
+                }
                 Location::Table { number, offset, .. } => (TAG_TABLE, number, offset),
             };
             out.u8(kind);
@@ -150,8 +157,11 @@ impl StoredValue {
                 TAG_TABLE => Location::Table { number: id, page: input.u32()?, offset },
                 _ => return Err(Corrupt::Unknown("an unknown kind of place")),
             };
-            let list =
-                if matches!(kind, TAG_INDIRECT_FILE | TAG_INDIRECT_KEPT) { &mut indirect } else { &mut pieces };
+            let list = if matches!(kind, TAG_INDIRECT_FILE | TAG_INDIRECT_KEPT) {
+                &mut indirect
+            } else {
+                &mut pieces
+            };
             list.push(Piece { location, bytes });
         }
         Ok(Self::with_indirect(pieces, indirect))
@@ -161,7 +171,8 @@ impl StoredValue {
 #[test]
 fn all_kinds_of_pieces_survive_a_round_trip() {
     let piece = |location| Piece { location, bytes: 10 };
-    let (kept, file) = (piece(Location::Kept { file: Slot(2), offset: 3 }), piece(Location::File { number: 4, offset: 5 }));
+    let (kept, file) =
+        (piece(Location::Kept { file: Slot(2), offset: 3 }), piece(Location::File { number: 4, offset: 5 }));
     let table = piece(Location::Table { number: 6, page: 7, offset: 8 });
     let direct = StoredValue::new([piece(Location::Log { slot: Slot(1), offset: 0 }), kept, file]);
     for stored in [direct, StoredValue::with_indirect([kept, table], vec![kept, file])] {

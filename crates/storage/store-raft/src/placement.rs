@@ -81,7 +81,8 @@ fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
     let (mut placed, mut racks) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
     while placed.len() < count && !candidates.is_empty() {
         let used = |info: &NodeInfo| racks.get(info.rack.as_str()).copied().unwrap_or_default();
-        let next = (0..candidates.len()).min_by_key(|index| used(candidates[*index].1)).expect("some are left");
+        let next =
+            (0..candidates.len()).min_by_key(|index| used(candidates[*index].1)).expect("some are left");
         let (disk, info) = candidates.remove(next);
         placed.insert(*disk);
         *racks.entry(&info.rack).or_default() += 1;

@@ -50,9 +50,9 @@ impl Node {
         drop(reports);
         let voters = match self.running_group(id).and_then(|group| group.voters()) {
             Some(voters) => voters.into_iter().map(|(disk, replica)| (disk, replica.is_in_sync)).collect(),
-            None => {
-                Vec::from_iter(place_replicas(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)))
-            }
+            None => Vec::from_iter(
+                place_replicas(&self.known_cluster()?.nodes, id).into_iter().map(|disk| (disk, true)),
+            ),
         };
         let of_disk = |disk: u64| if disk == self.disk { own } else { Some(peer_reports.get(&disk)?.0) };
         let in_sync = voters.iter().filter(|(_, is_in_sync)| *is_in_sync);

@@ -30,7 +30,8 @@ impl PressureReports {
         };
         self.by_disk.lock().insert(disk, (pressure, now));
         if pressure.available_bytes / SPACE_TO_MESSAGE_RATIO < MESSAGE_BYTES as u64 {
-            *self.small_messages.lock() = Some(((pressure.available_bytes / SPACE_TO_MESSAGE_RATIO) as usize, now));
+            *self.small_messages.lock() =
+                Some(((pressure.available_bytes / SPACE_TO_MESSAGE_RATIO) as usize, now));
         }
     }
 

@@ -15,7 +15,7 @@ use klamm_store::{Value, value_bytes};
 
 use crate::{
     machine::ValueStorage,
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
 };
 
 /// A value that spans more log entries than this is read with read-ahead, `READ_AHEAD_BYTES` at a time.
@@ -98,7 +98,11 @@ impl ValueStorage {
     }
 
     /// Reads byte ranges of a value, without copying and without verifying checksums. Fails if a range is incomplete.
-    pub(crate) async fn read_ranges(&self, stored: &StoredValue, ranges: &[Range<u64>]) -> io::Result<Vec<Value>> {
+    pub(crate) async fn read_ranges(
+        &self,
+        stored: &StoredValue,
+        ranges: &[Range<u64>],
+    ) -> io::Result<Vec<Value>> {
         let mut pieces = Vec::with_capacity(ranges.len());
         for range in ranges {
             if range.end > stored.bytes() {
@@ -126,7 +130,9 @@ impl ValueStorage {
         let (mut in_log, mut in_files) = (Vec::new(), BTreeMap::<u64, Vec<Range<u64>>>::new());
         for piece in pieces {
             match piece.location {
-                Location::File { number, offset } => in_files.entry(number).or_default().push(offset..offset + piece.bytes),
+                Location::File { number, offset } => {
+                    in_files.entry(number).or_default().push(offset..offset + piece.bytes)
+                }
                 _ => in_log.push(*piece),
             }
         }

@@ -13,7 +13,7 @@ use crate::{
     error::{MembershipError, ReplicaError},
     group::Group,
     node::Node,
-    placement::{Membership, NodeInfo, Nodes, next_change, place_replicas, place_metadata},
+    placement::{Membership, NodeInfo, Nodes, next_change, place_metadata, place_replicas},
     router::RemoteGroup,
 };
 
@@ -66,7 +66,9 @@ impl Node {
 
     /// Updates and returns the cached cluster, from the metadata group's applied membership.
     async fn refresh_cluster(&self, known: Arc<Cluster>) -> Arc<Cluster> {
-        let Some(metadata) = self.running_groups().into_iter().find(|group| group.id == 0) else { return known };
+        let Some(metadata) = self.running_groups().into_iter().find(|group| group.id == 0) else {
+            return known;
+        };
         let Some((version, nodes)) =
             metadata.applied_membership().filter(|(version, _)| *version > known.version)
         else {
@@ -174,7 +176,8 @@ impl Group {
             // Catch up before removing voters: a new leader may not have applied the founders of the group that needs them.
             Box::pin(self.ensure_linearizable()).await?;
         }
-        let placed = if is_metadata { node.metadata_voters(&members) } else { place_replicas(nodes, self.id) };
+        let placed =
+            if is_metadata { node.metadata_voters(&members) } else { place_replicas(nodes, self.id) };
         let wanted: Nodes =
             nodes.iter().filter(|(disk, _)| placed.contains(disk)).map(|(d, s)| (*d, s.clone())).collect();
         let (last, replication) = {

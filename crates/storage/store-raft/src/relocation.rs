@@ -13,9 +13,9 @@ use klamm_store::{Value, flatten, value_bytes};
 use crate::{
     Replicas,
     command::ValueName,
-    machine::{RelocationPlan, Machine},
+    machine::{Machine, RelocationPlan},
     piece_table::{put_table, wants_table},
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
     state::State,
 };
 
@@ -116,9 +116,14 @@ impl Machine {
     }
 
     /// Copies the pieces that are not kept into one value file, and returns the value's new layout.
-    async fn copy_unretained_pieces(&self, pieces: &[Piece], kept: &[Option<Piece>]) -> io::Result<StoredValue> {
-        let rest =
-            StoredValue::new(pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece));
+    async fn copy_unretained_pieces(
+        &self,
+        pieces: &[Piece],
+        kept: &[Option<Piece>],
+    ) -> io::Result<StoredValue> {
+        let rest = StoredValue::new(
+            pieces.iter().zip(kept).filter(|(_, kept)| kept.is_none()).map(|(piece, _)| *piece),
+        );
         if rest.bytes() == 0 {
             return Ok(StoredValue::new(kept.iter().flatten().copied()));
         }
@@ -130,7 +135,9 @@ impl Machine {
         let number = writer.finish().await?;
         let (mut relocated, mut offset) = (Vec::with_capacity(pieces.len()), 0);
         for (piece, kept) in pieces.iter().zip(kept) {
-            relocated.push(kept.unwrap_or(Piece { location: Location::File { number, offset }, bytes: piece.bytes }));
+            relocated.push(
+                kept.unwrap_or(Piece { location: Location::File { number, offset }, bytes: piece.bytes }),
+            );
             if kept.is_none() {
                 offset += piece.bytes;
             }

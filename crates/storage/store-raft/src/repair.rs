@@ -17,7 +17,7 @@ use crate::{
     founding::{FOUNDERS_PREFIX, is_founders_list},
     group::Group,
     node::Node,
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
     placement::place_replicas,
     rpc::{FetchValue, PART_BYTES, ValueRange},
 };
@@ -91,7 +91,8 @@ impl Group {
         name: &ValueName,
         bytes: u64,
     ) -> Result<Bytes, NoIntactCopy> {
-        let mut failure = NoIntactCopy { damaged: None, unresponsive: Vec::new(), error: ReplicaError::ValueGone };
+        let mut failure =
+            NoIntactCopy { damaged: None, unresponsive: Vec::new(), error: ReplicaError::ValueGone };
         for &disk in sources {
             let info = node.known_cluster().and_then(|cluster| cluster.nodes.get(&disk).cloned());
             match self.fetch_from(node, disk, name, bytes).await {
@@ -195,7 +196,8 @@ impl Group {
         );
         let _deletion_guard = self.machine.storage.deletion_lock.read().await;
         if let Ok(number) = self.machine.storage.files.put(&peer_copy).await {
-            let piece = Piece { location: Location::File { number, offset: 0 }, bytes: peer_copy.len() as u64 };
+            let piece =
+                Piece { location: Location::File { number, offset: 0 }, bytes: peer_copy.len() as u64 };
             let mut applied = self.machine.applied.lock();
             if applied.state.values.contains_key(name) {
                 applied.state.values.insert(name.clone(), StoredValue::new([piece]));

@@ -15,8 +15,8 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, ClusterVersion, SetExpectedBrokers, GroupHeader, HasMember, Kind, Promise, Propose, ReportPressure,
-        Retire, Settled, Verify, Introduce, redirect_to_any,
+        AppendEntries, ClusterVersion, GroupHeader, HasMember, Introduce, Kind, Promise, Propose,
+        ReportPressure, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
 
@@ -62,7 +62,8 @@ impl RpcHandler {
                 Ok(Promise::encode_response(&()))
             }
             Some(Kind::SetExpectedBrokers) => {
-                node.expected_brokers.store(SetExpectedBrokers::decode_request(input)? as usize, Ordering::Relaxed);
+                node.expected_brokers
+                    .store(SetExpectedBrokers::decode_request(input)? as usize, Ordering::Relaxed);
                 Ok(SetExpectedBrokers::encode_response(&()))
             }
             Some(Kind::Retire) => {
@@ -70,7 +71,9 @@ impl RpcHandler {
                 node.retire(disk, is_lost).await?;
                 Ok(Retire::encode_response(&()))
             }
-            Some(Kind::HasMember) => Ok(HasMember::encode_response(&node.has_member(HasMember::decode_request(input)?))),
+            Some(Kind::HasMember) => {
+                Ok(HasMember::encode_response(&node.has_member(HasMember::decode_request(input)?)))
+            }
             Some(Kind::Settled) => {
                 let ClusterVersion(version) = Settled::decode_request(input)?;
                 Ok(Settled::encode_response(&node.known_and_settled_groups(version)))

@@ -26,7 +26,11 @@ fn given_up_marker(id: u32) -> ValueName {
 
 impl Node {
     /// Returns the disk of a single-replica group. A group that has never been used is assigned one.
-    pub(crate) async fn single_replica_disk(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<u64, Failure> {
+    pub(crate) async fn single_replica_disk(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        id: u32,
+    ) -> Result<u64, Failure> {
         let known = self.single_replica_disks.lock().get(&id).copied();
         if let Some(disk) = known {
             return Ok(disk);
@@ -78,7 +82,8 @@ impl Node {
     }
 
     fn is_given_up(&self, id: u32) -> bool {
-        self.running_group(ShardId::CLUSTER.0).is_some_and(|metadata| metadata.find(&given_up_marker(id)).is_some())
+        self.running_group(ShardId::CLUSTER.0)
+            .is_some_and(|metadata| metadata.find(&given_up_marker(id)).is_some())
     }
 
     /// Records in the metadata group that a group is no longer needed.
@@ -104,7 +109,8 @@ impl Replicas {
     /// Returns whether a broker's disk is leaving, and no other disk has replaced it.
     pub fn is_leaving(&self, broker: BrokerId) -> bool {
         // Use the applied membership, because the cached cluster may lack a disk whose broker has already registered.
-        let applied = self.node.running_group(ShardId::CLUSTER.0).and_then(|metadata| metadata.applied_membership());
+        let applied =
+            self.node.running_group(ShardId::CLUSTER.0).and_then(|metadata| metadata.applied_membership());
         let Some((_, nodes)) = applied else { return false };
         let disks = || nodes.values().filter(|info| info.broker == broker);
         disks().next().is_some() && disks().all(|info| info.is_leaving)

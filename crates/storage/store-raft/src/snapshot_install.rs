@@ -17,7 +17,7 @@ use crate::{
     error::{ReplicaError, SnapshotError},
     group::Group,
     node::Node,
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
     repair::NoIntactCopy,
     rpc::{FetchValues, PART_BYTES, SnapshotRequest},
     state::State,
@@ -41,7 +41,8 @@ impl Group {
         let _guard = self.staged.install_lock.try_lock().map_err(|_| SnapshotError::InProgress)?;
         let last = meta.last_log_id.map(|last| last.index());
         self.staged.last_index.store(last.unwrap_or_default(), Ordering::Relaxed);
-        let is_missing = |(name, bytes): &&(ValueName, u64)| self.find_current_or_staged(name, *bytes).is_none();
+        let is_missing =
+            |(name, bytes): &&(ValueName, u64)| self.find_current_or_staged(name, *bytes).is_none();
         let missing: Vec<_> = manifest.iter().filter(is_missing).collect();
         tracing::info!(
             shard = self.id,
@@ -202,8 +203,9 @@ impl Group {
         let _deletion_guard = self.machine.storage.deletion_lock.read().await;
         let number = self.machine.storage.files.put(file).await?;
         (node.settings.on_copied)(file.len() as u64);
-        let stored =
-            |(name, offset, bytes)| (name, StoredValue::new([Piece { location: Location::File { number, offset }, bytes }]));
+        let stored = |(name, offset, bytes)| {
+            (name, StoredValue::new([Piece { location: Location::File { number, offset }, bytes }]))
+        };
         self.staged.add_values(values.into_iter().map(stored));
         Ok(())
     }

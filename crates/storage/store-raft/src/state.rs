@@ -9,7 +9,7 @@ use klamm_store::Value;
 
 use crate::{
     command::{Command, Outcome, Part, ValueName},
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
     values::Values,
 };
 

@@ -112,15 +112,17 @@ impl Survivor {
     /// Returns the cluster's other disks, sorted by broker id.
     pub fn other_disks(&self) -> Vec<ClusterDisk> {
         let others = self.nodes().into_iter().filter(|(disk, _)| *disk != self.disk);
-        let mut others: Vec<_> =
-            others.map(|(disk, info)| ClusterDisk { broker: info.broker, disk, address: info.address }).collect();
+        let mut others: Vec<_> = others
+            .map(|(disk, info)| ClusterDisk { broker: info.broker, disk, address: info.address })
+            .collect();
         others.sort_by_key(|other| other.broker);
         others
     }
 
     /// Returns the other brokers that should have a replica of a shard.
     pub fn placement(&self, shard: ShardId) -> BTreeSet<BrokerId> {
-        let disks = place_replicas(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
+        let disks =
+            place_replicas(&self.cluster.nodes, shard.0).into_iter().filter(|disk| *disk != self.disk);
         disks.map(|disk| self.cluster.nodes[&disk].broker).collect()
     }
 
@@ -142,7 +144,12 @@ impl Survivor {
 
     /// Builds the writes that make this disk the only member of all groups, and that append `journals` to their shards. A shard that has no
     /// replica here gets one. The first record must go to the slot `first` of the shared log.
-    pub fn force(mut self, env: &Env, first: Slot, journals: &BTreeMap<ShardId, Vec<Entry>>) -> RecoveryWrites {
+    pub fn force(
+        mut self,
+        env: &Env,
+        first: Slot,
+        journals: &BTreeMap<ShardId, Vec<Entry>>,
+    ) -> RecoveryWrites {
         let (disk, info) = (env.entropy.u64().max(1), NodeInfo { is_leaving: false, ..self.info.clone() });
         let nodes = Nodes::from([(disk, info.clone())]);
         let mut superseded = self.nodes();
@@ -209,8 +216,12 @@ impl LocalReplica {
             value.push(match piece.location {
                 Location::Log { slot, offset } => self.log.payload(slot, offset, piece.bytes).await?,
                 Location::Kept { file, offset } => self.log.file(file, offset, piece.bytes).await?,
-                Location::File { number, offset } => self.files.read(number, offset..offset + piece.bytes).await?,
-                Location::Table { .. } => return Err(io::Error::other("a piece table points into another one")),
+                Location::File { number, offset } => {
+                    self.files.read(number, offset..offset + piece.bytes).await?
+                }
+                Location::Table { .. } => {
+                    return Err(io::Error::other("a piece table points into another one"));
+                }
             });
         }
         if value_bytes(&value) as u64 != stored.bytes() {

@@ -21,9 +21,9 @@ use tokio::{sync::Semaphore, time::timeout};
 use crate::{
     LOG_SHARD,
     files::ValueFiles,
-    group_log::{GroupLog, GroupIndex, split_group_id},
+    group_log::{GroupIndex, GroupLog, split_group_id},
     log::{LogError, SharedLog, claim},
-    machine::{ValueStorage, Machine},
+    machine::{Machine, ValueStorage},
     state::State,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
 };
@@ -72,9 +72,11 @@ async fn group(
     start: u8,
     wrap: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
 ) -> (Arc<FileStore>, GroupLog) {
-    let (Opened { store, files, .. }, index) = (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
+    let (Opened { store, files, .. }, index) =
+        (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
     let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };
-    let replay = |slot, record| split_group_id(record).and_then(|(_, record)| index.lock().replay(slot, record));
+    let replay =
+        |slot, record| split_group_id(record).and_then(|(_, record)| index.lock().replay(slot, record));
     let log = SharedLog::open(store, claim(LOG_SHARD, 1, [start; 16], 0), FILE_BYTES, replay).await;
     let log = Arc::new(log.expect("it opens"));
     (files, GroupLog { group: 1, disk: 1, log, index, saving: Arc::default() })
@@ -87,7 +89,9 @@ fn log_id(term: u64, index: u64) -> Option<LogId> {
 #[tokio::test]
 async fn an_older_snapshot_does_not_replace_a_newer_one() {
     let (folder, state) = (TempDir::fast(), Arc::new(State::default()));
-    let saved_log_id = |group: &GroupLog| group.index.lock().saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id);
+    let saved_log_id = |group: &GroupLog| {
+        group.index.lock().saved_snapshot.as_ref().and_then(|saved| saved.meta.last_log_id)
+    };
     let (files, log) = group(folder.path(), 1, |journal| journal).await;
     for last_log_id in [log_id(3, 195), log_id(1, 129)] {
         let meta = SnapshotMeta { last_log_id, ..SnapshotMeta::default() };

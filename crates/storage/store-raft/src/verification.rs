@@ -9,7 +9,7 @@ use crate::{
     error::ReplicaError,
     node::Node,
     scrub::ScrubOutcome,
-    verification_progress::{VerificationJob, Verification},
+    verification_progress::{Verification, VerificationJob},
 };
 
 /// The duration of one step: a call starts no further value after this time.
@@ -25,7 +25,12 @@ impl Node {
         jobs.retain(|_, job| started < job.last_called + IDLE_MAX);
         let job = jobs.entry(leaving).or_insert_with(|| {
             let [groups, _] = self.known_and_settled_groups(0);
-            VerificationJob { groups, end: Bound::Unbounded, progress: Verification::default(), last_called: started }
+            VerificationJob {
+                groups,
+                end: Bound::Unbounded,
+                progress: Verification::default(),
+                last_called: started,
+            }
         });
         job.last_called = started;
         while let Some(&id) = job.groups.last()

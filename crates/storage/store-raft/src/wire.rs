@@ -133,7 +133,8 @@ pub(crate) fn write_append_request(out: &mut PayloadWriter, request: &AppendEntr
 
 pub(crate) fn read_append_request(input: &mut PayloadReader) -> DecodeResult<AppendEntriesRequest<Types>> {
     let (vote, prev_log_id, leader_commit) = (read_vote(input)?, read_log_id(input)?, read_log_id(input)?);
-    let entries = (0..input.count(ENTRY_BYTES_MIN)?).map(|_| read_entry(input)).collect::<DecodeResult<_>>()?;
+    let entries =
+        (0..input.count(ENTRY_BYTES_MIN)?).map(|_| read_entry(input)).collect::<DecodeResult<_>>()?;
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 

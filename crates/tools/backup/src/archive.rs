@@ -264,7 +264,12 @@ impl Archive {
     }
 
     /// The body of a part, and its aborted transactions. `of` says whose data it has.
-    pub(crate) async fn part(&self, folder: &str, part: &Part, of: &str) -> Result<(Bytes, Vec<AbortedTransaction>)> {
+    pub(crate) async fn part(
+        &self,
+        folder: &str,
+        part: &Part,
+        of: &str,
+    ) -> Result<(Bytes, Vec<AbortedTransaction>)> {
         let name = format!("{folder}/{}", part.name());
         let contents =
             self.get(&name, part.bytes.saturating_add(OVERHEAD_BYTES), &format!(" ({of})")).await?;

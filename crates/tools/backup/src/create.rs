@@ -192,7 +192,8 @@ impl Run<'_> {
 /// Whether the cluster has a store for tables, and where the partitions end that have a leader.
 async fn ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>)> {
     let status = cluster.status().await?;
-    let logs = cluster.call_each(&status.brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|ends| ends.logs);
+    let logs =
+        cluster.call_each(&status.brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|ends| ends.logs);
     Ok((status.has_table_store, logs.map(|log| (log.partition.clone(), log)).collect()))
 }
 

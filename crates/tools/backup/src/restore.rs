@@ -10,7 +10,9 @@ mod until;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use klamm_backup_api::{BeginRestore, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile};
+use klamm_backup_api::{
+    BeginRestore, CommitGroups, CreateTopic, FinishRestore, Group, ImportRegistry, Topic, WriteFile,
+};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 

@@ -48,7 +48,8 @@ impl Mirroring {
             timeout: TIMEOUT,
             ..Options::default()
         };
-        let target = Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
+        let target =
+            Client::new(broker.in_process_env(Principal::program(), Ipv4Addr::LOCALHOST.into()), options);
         let service = Arc::new(Service {
             host: Host::new(broker),
             env,

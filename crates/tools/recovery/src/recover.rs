@@ -127,7 +127,8 @@ async fn read_shards(
 /// The report's lines about the disks, the shards that this one lacks, and the object store.
 fn describe(survivor: &Survivor, shards: &Shards) -> Report {
     let (cluster, present, mut report) = (&shards.metadata.machine, survivor.shards(), Report::default());
-    let others = survivor.other_disks().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
+    let others =
+        survivor.other_disks().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
     report.found.push(format!(
         "this is the disk of broker {}; the other brokers are {}",
         survivor.broker(),

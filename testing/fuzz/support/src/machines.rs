@@ -5,7 +5,7 @@ use klamm_cluster::{BrokerStatus, Cluster, ConfigChange, ConfigsChange, Endpoint
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
 use klamm_machine::{DecideContext, Machine, PayloadWriter, Record as _, ReplayContext};
 use klamm_model::{Epoch, PartitionId, ShardId, Slot, StorageClass, TopicId, TopicName};
-use klamm_partition::{TransactionEnd, Partitions, MoveStep};
+use klamm_partition::{MoveStep, Partitions, TransactionEnd};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
 use klamm_transaction::{Participants, Producer};
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use klamm_node::Env;
-use klamm_store_raft::{Operator, ClusterDisk};
+use klamm_store_raft::{ClusterDisk, Operator};
 use parking_lot::Mutex;
 use tokio::time::sleep;
 

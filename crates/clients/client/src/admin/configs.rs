@@ -78,7 +78,13 @@ impl Resource {
 
     /// Returns the resource of a group. Groups are not a variant of [`ConfigOwner`], because users' programs match that enum exhaustively.
     fn group(name: &str) -> Self {
-        Self { kind: 32, name: name.to_owned(), own_source: 8, broker: None, description: format!("group {name}") }
+        Self {
+            kind: 32,
+            name: name.to_owned(),
+            own_source: 8,
+            broker: None,
+            description: format!("group {name}"),
+        }
     }
 }
 
@@ -112,7 +118,12 @@ impl Client {
         };
         let request = DescribeConfigsRequest { resources: vec![requested], ..Default::default() };
         let raw_response = match resource.broker {
-            Some(id) => self.registered_broker_connection(id).await?.request(&request, i16::MAX, self.timeout()).await?,
+            Some(id) => {
+                self.registered_broker_connection(id)
+                    .await?
+                    .request(&request, i16::MAX, self.timeout())
+                    .await?
+            }
             None => self.send_to_any(&request).await?,
         };
         let mut entries = Vec::new();
@@ -149,7 +160,11 @@ impl Client {
             AlterableConfig { name: name.clone().into(), config_operation, value }
         };
         let configs = changes.iter().map(change).collect();
-        let altered = AlterConfigsResource { resource_type: resource.kind, resource_name: resource.name.clone().into(), configs };
+        let altered = AlterConfigsResource {
+            resource_type: resource.kind,
+            resource_name: resource.name.clone().into(),
+            configs,
+        };
         let request = IncrementalAlterConfigsRequest { resources: vec![altered], validate_only: false };
         let first_error = |response: &IncrementalAlterConfigsResponse<'_>| {
             response.responses.first().map_or(ErrorCode::NONE, |owner| owner.error_code)
@@ -157,7 +172,10 @@ impl Client {
         let raw_response = match resource.broker {
             // Log levels are local to each broker, so this request does not go to the controller.
             Some(id) if resource.kind == BROKER_LOGGER => {
-                self.registered_broker_connection(id).await?.request(&request, i16::MAX, self.timeout()).await?
+                self.registered_broker_connection(id)
+                    .await?
+                    .request(&request, i16::MAX, self.timeout())
+                    .await?
             }
             _ => self.send_to_controller(&request, first_error).await?,
         };

@@ -56,7 +56,8 @@ impl Client {
             include_fenced_brokers: true,
             ..Default::default()
         };
-        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        let raw_response =
+            self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         let mut brokers = Vec::new();
         {
             let response = raw_response.get()?;

@@ -73,7 +73,8 @@ impl Client {
         let mut all = Vec::new();
         for broker in metadata.brokers.keys() {
             let connection = self.broker_connection(*broker).await?;
-            let raw_response = connection.request(&ListGroupsRequest::default(), i16::MAX, self.timeout()).await?;
+            let raw_response =
+                connection.request(&ListGroupsRequest::default(), i16::MAX, self.timeout()).await?;
             let response = raw_response.get()?;
             Error::check(response.error_code, None, || format!("listing the groups of broker {broker}"))?;
             all.extend(response.groups.into_iter().map(|group| ListedGroup {
@@ -148,9 +149,11 @@ impl Client {
             topics: partitions.map(|_| by_topic.iter().map(topics).collect()),
             ..Default::default()
         };
-        let version = self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSETS_VERSION_MAX)?;
+        let version =
+            self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSETS_VERSION_MAX)?;
         let require_stable = wants_stable && version >= 7;
-        let newer = OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
+        let newer =
+            OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
         let older = OffsetFetchRequest {
             require_stable,
             group_id: group.into(),
@@ -169,7 +172,8 @@ impl Client {
             let mut codes = newer.map(|one| one.error_code).chain(older.map(|one| one.error_code));
             codes.find(|code| *code == ErrorCode::UNSTABLE_OFFSET_COMMIT).unwrap_or_else(|| code(response))
         };
-        let raw_response = self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, unstable_or_group_error).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, unstable_or_group_error).await?;
         let response = raw_response.get()?;
         let what = || format!("fetching the offsets of group {group}");
         Error::check(code(&response), None, what)?;
@@ -211,7 +215,8 @@ impl Client {
             .map(|(name, partitions)| OffsetDeleteRequestTopic { name: name.into(), partitions })
             .collect();
         let request = OffsetDeleteRequest { group_id: group.into(), topics };
-        let raw_response = self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, i16::MAX, |response| response.error_code).await?;
         let response = raw_response.get()?;
         Error::check(response.error_code, None, || format!("can't delete offsets of group {group}"))?;
         for topic in &response.topics {

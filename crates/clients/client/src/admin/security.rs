@@ -52,8 +52,12 @@ impl Client {
             |user: &klamm_protocol::describe_user_scram_credentials::DescribeUserScramCredentialsResult<
                 '_,
             >| {
-                let mechanisms = user.credential_infos.iter().filter_map(|info| Mechanism::of(info.mechanism));
-                ListedUser { name: user.user.to_string(), mechanisms: mechanisms.map(Mechanism::name).collect() }
+                let mechanisms =
+                    user.credential_infos.iter().filter_map(|info| Mechanism::of(info.mechanism));
+                ListedUser {
+                    name: user.user.to_string(),
+                    mechanisms: mechanisms.map(Mechanism::name).collect(),
+                }
             };
         Ok(response.results.iter().map(user).collect())
     }
@@ -114,7 +118,8 @@ impl Client {
 
     #[klamm_env::boxed]
     async fn alter_users_at_once(&self, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
-        let raw_response = self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
+        let raw_response =
+            self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.results {
             Error::check(result.error_code, result.error_message.as_deref(), || {
                 format!("changing user {}", result.user)
@@ -165,9 +170,12 @@ impl Client {
         };
         let entries = vec![RequestEntryData { entity, ops: changes.iter().map(op).collect() }];
         let request = AlterClientQuotasRequest { entries, validate_only: false };
-        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        let raw_response =
+            self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.entries {
-            Error::check(result.error_code, result.error_message.as_deref(), || "changing quotas".to_owned())?;
+            Error::check(result.error_code, result.error_message.as_deref(), || {
+                "changing quotas".to_owned()
+            })?;
         }
         Ok(())
     }
@@ -209,7 +217,8 @@ impl Client {
             permission_type: acl.permission.code(),
         };
         let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
-        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        let raw_response =
+            self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.results {
             let what = || "adding an access control list".to_owned();
             Error::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -229,7 +238,8 @@ impl Client {
             permission_type: acl.permission.code(),
         };
         let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
-        let raw_response = self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
+        let raw_response =
+            self.controller_connection().await?.request(&request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.filter_results {
             let what = || "removing an access control list".to_owned();
             Error::check(result.error_code, result.error_message.as_deref(), what)?;

@@ -35,7 +35,11 @@ impl Client {
             let partitions =
                 response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
             first_retriable(
-                response.groups.iter().map(|group| group.error_code).chain(partitions.map(|one| one.error_code)),
+                response
+                    .groups
+                    .iter()
+                    .map(|group| group.error_code)
+                    .chain(partitions.map(|one| one.error_code)),
             )
         };
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
@@ -108,7 +112,9 @@ impl Client {
         let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic.into() }];
         let request = DeleteShareGroupOffsetsRequest { group_id: group.into(), topics };
         let code = |response: &DeleteShareGroupOffsetsResponse<'_>| {
-            first_retriable(response.responses.iter().map(|topic| topic.error_code).chain([response.error_code]))
+            first_retriable(
+                response.responses.iter().map(|topic| topic.error_code).chain([response.error_code]),
+            )
         };
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;

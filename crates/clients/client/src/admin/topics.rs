@@ -38,8 +38,10 @@ impl Client {
     ) -> Result<Answer<R>> {
         let mut backoff = self.backoff();
         loop {
-            let raw_response = self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
-            let (code, throttle_ms) = raw_response.get().map(|response| (code(&response), response.throttle_time_ms()))?;
+            let raw_response =
+                self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
+            let (code, throttle_ms) =
+                raw_response.get().map(|response| (code(&response), response.throttle_time_ms()))?;
             if code == ErrorCode::THROTTLING_QUOTA_EXCEEDED
                 && self.wait_for_quota(&backoff, throttle_ms).await
             {

@@ -61,9 +61,12 @@ impl Client {
         let request = ListTransactionsRequest { duration_filter: -1, ..Default::default() };
         let mut all = Vec::new();
         for broker in metadata.brokers.keys() {
-            let raw_response = self.broker_connection(*broker).await?.request(&request, i16::MAX, self.timeout()).await?;
+            let raw_response =
+                self.broker_connection(*broker).await?.request(&request, i16::MAX, self.timeout()).await?;
             let response = raw_response.get()?;
-            Error::check(response.error_code, None, || format!("listing the transactions of broker {broker}"))?;
+            Error::check(response.error_code, None, || {
+                format!("listing the transactions of broker {broker}")
+            })?;
             all.extend(response.transaction_states.into_iter().map(|one| ListedTransaction {
                 id: one.transactional_id.into_owned(),
                 producer: one.producer_id,
@@ -80,8 +83,11 @@ impl Client {
         let code = |response: &klamm_protocol::DescribeTransactionsResponse<'_>| {
             response.transaction_states.first().map_or(ErrorCode::NONE, |one| one.error_code)
         };
-        let raw_response = self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, i16::MAX, code).await?;
-        let Some(described) = raw_response.get()?.transaction_states.into_iter().next() else { return Ok(None) };
+        let raw_response =
+            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, i16::MAX, code).await?;
+        let Some(described) = raw_response.get()?.transaction_states.into_iter().next() else {
+            return Ok(None);
+        };
         if described.error_code == ErrorCode::TRANSACTIONAL_ID_NOT_FOUND {
             return Ok(None);
         }
@@ -110,7 +116,8 @@ impl Client {
             let partition_indexes = partitions.iter().map(|tp| tp.partition).collect();
             let topics = vec![TopicRequest { name: topic.into(), partition_indexes }];
             let request = DescribeProducersRequest { topics };
-            let raw_response = self.broker_connection(leader).await?.request(&request, i16::MAX, self.timeout()).await?;
+            let raw_response =
+                self.broker_connection(leader).await?.request(&request, i16::MAX, self.timeout()).await?;
             for result in raw_response.get()?.topics.iter().flat_map(|topic| &topic.partitions) {
                 let what = || format!("describing the producers of {topic}[{}]", result.partition_index);
                 Error::check(result.error_code, result.error_message.as_deref(), what)?;
@@ -142,7 +149,8 @@ impl Client {
             producer_epoch: -1,
         };
         let code = |response: &klamm_protocol::InitProducerIdResponse| response.error_code;
-        let raw_response = self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, i16::MAX, code).await?;
+        let raw_response =
+            self.send_to_coordinator(CoordinatorKey::Transaction(id), &request, i16::MAX, code).await?;
         Error::check(raw_response.get()?.error_code, None, || format!("aborting the transaction of {id}"))
     }
 
@@ -163,8 +171,11 @@ impl Client {
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
         let leader = self.by_leader([&tp]).into_keys().next().flatten().unwrap_or(-1);
-        let raw_response = self.broker_connection(leader).await?.request(&request, i16::MAX, self.timeout()).await?;
-        for result in raw_response.get()?.markers.iter().flat_map(|one| &one.topics).flat_map(|one| &one.partitions) {
+        let raw_response =
+            self.broker_connection(leader).await?.request(&request, i16::MAX, self.timeout()).await?;
+        for result in
+            raw_response.get()?.markers.iter().flat_map(|one| &one.topics).flat_map(|one| &one.partitions)
+        {
             Error::check(result.error_code, None, || format!("aborting a transaction in {tp}"))?;
         }
         Ok(())

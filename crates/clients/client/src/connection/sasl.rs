@@ -59,7 +59,11 @@ impl Session {
     }
 
     /// Waits for earlier callers, re-authenticates if that is due, and returns the permit to queue one request.
-    pub(super) async fn acquire_permit(&self, connection: &Connection, wait_max: Duration) -> Result<SendPermit<'_>> {
+    pub(super) async fn acquire_permit(
+        &self,
+        connection: &Connection,
+        wait_max: Duration,
+    ) -> Result<SendPermit<'_>> {
         let mut renew_at = self.renew_at.lock().await;
         if self.env.clock.monotonic() < *renew_at {
             return Ok(renew_at);
@@ -143,7 +147,11 @@ impl Exchange<'_> {
         // The token was rejected. The broker reports the reason only after the client has acknowledged the rejection.
         self.send(vec![1]).await?;
         let message = Some(String::from_utf8_lossy(&status).into_owned());
-        Err(Error::Refused { what: self.error_context.clone(), code: ErrorCode::SASL_AUTHENTICATION_FAILED, message })
+        Err(Error::Refused {
+            what: self.error_context.clone(),
+            code: ErrorCode::SASL_AUTHENTICATION_FAILED,
+            message,
+        })
     }
 
     async fn handshake(&self, mechanism: &str) -> Result<()> {

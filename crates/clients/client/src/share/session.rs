@@ -126,7 +126,8 @@ impl Session {
         options: &ShareOptions,
         now: Duration,
     ) -> Option<SessionRequest> {
-        let needs_own_request = self.pending.iter().any(|(id, acks)| acks.has_renewal() || !wanted.contains(id));
+        let needs_own_request =
+            self.pending.iter().any(|(id, acks)| acks.has_renewal() || !wanted.contains(id));
         if self.is_busy || needs_own_request || wanted.is_empty() || self.is_backing_off(now) {
             return self.acknowledge();
         }
@@ -213,7 +214,9 @@ impl Session {
     pub(super) fn receive(&mut self, reply: Result<SessionResponse>, inbox: &mut Inbox, now: Duration) {
         let read = match reply {
             Ok(SessionResponse::Fetch(raw_response)) => self.process_fetch_response(&raw_response, inbox),
-            Ok(SessionResponse::Acknowledge(raw_response)) => self.process_acknowledge_response(&raw_response, inbox).map(|()| None),
+            Ok(SessionResponse::Acknowledge(raw_response)) => {
+                self.process_acknowledge_response(&raw_response, inbox).map(|()| None)
+            }
             Err(error) => Err(error),
         };
         let failure = match read {
@@ -345,7 +348,13 @@ impl Session {
     }
 
     /// Records the result of a partition's acknowledgements, if the request carried any.
-    fn complete_acks(&mut self, partition: PartitionId, code: ErrorCode, message: Option<&str>, inbox: &mut Inbox) {
+    fn complete_acks(
+        &mut self,
+        partition: PartitionId,
+        code: ErrorCode,
+        message: Option<&str>,
+        inbox: &mut Inbox,
+    ) {
         if self.sent.remove(&partition) {
             let tp = inbox.topic_partition(partition);
             let result = Error::check(code, message, || ack_error_context(&tp));

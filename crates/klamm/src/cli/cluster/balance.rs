@@ -113,7 +113,10 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
     let replica_lists = moves.iter().map(|(topic_partition, leader)| {
         let others = replicas[topic_partition].iter().copied().filter(|broker| broker != leader);
         // Keep the length of the replica list: a longer list would request an additional replica.
-        (topic_partition.clone(), std::iter::once(*leader).chain(others).take(replicas[topic_partition].len().max(1)).collect())
+        (
+            topic_partition.clone(),
+            std::iter::once(*leader).chain(others).take(replicas[topic_partition].len().max(1)).collect(),
+        )
     });
     client.reassign(&replica_lists.collect()).await?;
     print_stderr(PINNING_NOTICE);

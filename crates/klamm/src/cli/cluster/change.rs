@@ -6,11 +6,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use klamm::Env;
 use klamm_env::Backoff;
-use klamm_store_raft::{Operator, OperatorError, ClusterDisk, Settlement, Verification};
+use klamm_store_raft::{ClusterDisk, Operator, OperatorError, Settlement, Verification};
 use tokio::time::sleep;
 
 use crate::cli::{
-    ServeArgs, CliError,
+    CliError, ServeArgs,
     listing::print,
     recovery::{self, RepairArgs},
     say::{plural, print_stderr},
@@ -125,7 +125,9 @@ Examples:
 /// Runs a membership change.
 pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
     match change {
-        MembershipChange::Init { expect, if_not_exists, at } => init(&operator(at).await?, expect, if_not_exists).await,
+        MembershipChange::Init { expect, if_not_exists, at } => {
+            init(&operator(at).await?, expect, if_not_exists).await
+        }
         MembershipChange::Join { broker, at } => {
             let operator = operator(at).await?;
             operator.join(&broker).await.map_err(CliError::failed)?;
@@ -151,7 +153,13 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
             let mut progress = Progress::default();
-            while operator.disks().await.map_err(CliError::failed)?.iter().any(|member| member.disk == leaving) {
+            while operator
+                .disks()
+                .await
+                .map_err(CliError::failed)?
+                .iter()
+                .any(|member| member.disk == leaving)
+            {
                 if let Ok(settlement) = operator.settlement().await {
                     progress.report(|| settlement_progress(&settlement));
                 }
@@ -215,7 +223,8 @@ async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
-    let all: Vec<_> = brokers.iter().map(|member| format!("{} at {}", member.broker, member.address)).collect();
+    let all: Vec<_> =
+        brokers.iter().map(|member| format!("{} at {}", member.broker, member.address)).collect();
     print(&format!("the cluster begins with {expected} brokers: {}\n", all.join(", ")))
 }
 
@@ -241,7 +250,11 @@ fn settlement_progress(Settlement { shards, pending_shards, silent_brokers }: &S
 }
 
 /// Has the other brokers verify their replicas, and fails if the leaving disk may have the last intact copy of some data.
-async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lost: bool) -> Result<(), CliError> {
+async fn verify_other_replicas(
+    operator: &Operator,
+    leaving: &ClusterDisk,
+    is_lost: bool,
+) -> Result<(), CliError> {
     let mut progress = Progress::default();
     let report = |done: &Verification| {
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
@@ -267,7 +280,11 @@ async fn verify_other_replicas(operator: &Operator, leaving: &ClusterDisk, is_lo
 }
 
 /// Retires a broker's unresponsive disks, and returns their ids. A broker has two disks if its new disk joined before the old one left.
-async fn retire_lost(operator: &Operator, disks: Vec<ClusterDisk>, no_verify: bool) -> Result<Vec<u64>, CliError> {
+async fn retire_lost(
+    operator: &Operator,
+    disks: Vec<ClusterDisk>,
+    no_verify: bool,
+) -> Result<Vec<u64>, CliError> {
     let (mut lost, mut last_error) = (Vec::new(), None);
     for member in disks {
         if !no_verify {
@@ -305,7 +322,9 @@ async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, CliE
     let seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();
     if seeds.is_empty() {
-        return Err(CliError::failed("specify the peer address of a broker of the cluster: --seeds HOST:PORT"));
+        return Err(CliError::failed(
+            "specify the peer address of a broker of the cluster: --seeds HOST:PORT",
+        ));
     }
     Ok(Operator::new(env, seeds, &config.cluster_secret))
 }

@@ -33,8 +33,9 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), CliErro
     };
     let mut reported_at = clock.monotonic();
     loop {
-        let page =
-            check_page(client, args.topic.as_deref(), total.next.as_deref()).await.map_err(CliError::failed)?;
+        let page = check_page(client, args.topic.as_deref(), total.next.as_deref())
+            .await
+            .map_err(CliError::failed)?;
         (total.partitions, total.bytes, total.next) =
             (total.partitions + page.partitions, total.bytes + page.bytes, page.next);
         total.findings.extend(page.findings);
@@ -43,11 +44,17 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), CliErro
         }
         if clock.monotonic() >= reported_at + PROGRESS_INTERVAL {
             reported_at = clock.monotonic();
-            print_stderr(format!("{} so far, with {}", checked(&total), plural(total.findings.len(), "finding")));
+            print_stderr(format!(
+                "{} so far, with {}",
+                checked(&total),
+                plural(total.findings.len(), "finding")
+            ));
         }
     }
     if args.list.output == OutputFormat::Json {
-        print_json(&json!({ "partitions": total.partitions, "bytes": total.bytes, "findings": total.findings }))?;
+        print_json(
+            &json!({ "partitions": total.partitions, "bytes": total.bytes, "findings": total.findings }),
+        )?;
     } else if total.findings.is_empty() {
         print(&format!("{}; all records are intact\n", checked(&total)))?;
     } else {

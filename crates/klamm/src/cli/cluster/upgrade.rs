@@ -44,10 +44,12 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
     }
     let features = client.feature_levels(FormatLevel::FEATURE).await?;
     let before = features.finalized.unwrap_or(FormatLevel::FIRST.0);
-    let highest = features.brokers.iter().filter_map(supported_levels).map(|supported_levels| *supported_levels.end());
+    let highest =
+        features.brokers.iter().filter_map(supported_levels).map(|supported_levels| *supported_levels.end());
     let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
     let target = args.level.unwrap_or(newest);
-    let refusal = if target == before { None } else { raise(client, &features, target, args.dry_run).await? };
+    let refusal =
+        if target == before { None } else { raise(client, &features, target, args.dry_run).await? };
     let (result, level, line) = if refusal.is_some() {
         ("refused", before, format!("the cluster stays at format level {before}"))
     } else if target == before {
@@ -81,8 +83,11 @@ async fn raise(
 ) -> Result<Option<String>, CliError> {
     // A controller that does not know the feature can't list the brokers that lack it, so list them here.
     if features.controller_supports.is_none() {
-        let is_behind = |broker: &&BrokerFeature| supported_levels(broker).is_some_and(|supported_levels| *supported_levels.end() < level);
-        let behind = features.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
+        let is_behind = |broker: &&BrokerFeature| {
+            supported_levels(broker).is_some_and(|supported_levels| *supported_levels.end() < level)
+        };
+        let behind =
+            features.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
         let behind = behind.collect::<Vec<_>>().join(", ");
         return Ok(Some(format!(
             "format level {level} is not supported by {behind}; start them with a newer release (docs/operate/upgrading.md)"

@@ -9,7 +9,10 @@ use std::time::Duration;
 use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions, GroupProtocol};
 use tokio::time::{Interval, interval, timeout};
 
-use super::{ConsumeArgs, UnfinishedPartitions, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, printer::Printer, start::StartPosition};
+use super::{
+    ConsumeArgs, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, UnfinishedPartitions, printer::Printer,
+    start::StartPosition,
+};
 use crate::cli::{CliError, say::print_stderr, signals::Signals};
 
 const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
@@ -65,7 +68,12 @@ struct GroupReader<'a> {
 }
 
 impl GroupReader<'_> {
-    async fn consume(&mut self, group: &str, protocol: GroupProtocol, exit_eof: bool) -> Result<(), CliError> {
+    async fn consume(
+        &mut self,
+        group: &str,
+        protocol: GroupProtocol,
+        exit_eof: bool,
+    ) -> Result<(), CliError> {
         let mut unfinished = None;
         while !self.stopped && !self.printer.is_done()? {
             let event = tokio::select! { biased;
@@ -90,7 +98,9 @@ impl GroupReader<'_> {
                         if !self.deliver(fetched).await? {
                             break;
                         }
-                        unfinished.iter_mut().for_each(|unfinished: &mut UnfinishedPartitions| unfinished.record_fetch(fetched));
+                        unfinished.iter_mut().for_each(|unfinished: &mut UnfinishedPartitions| {
+                            unfinished.record_fetch(fetched)
+                        });
                     }
                 }
             }

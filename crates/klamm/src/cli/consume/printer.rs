@@ -89,7 +89,11 @@ impl Printer {
     }
 
     /// Buffers a record for `Printer::deliver`. Returns false if it can't be decoded. If the future is dropped, nothing is buffered.
-    pub(super) async fn add(&mut self, partition: &TopicPartition, record: &Record) -> Result<bool, CliError> {
+    pub(super) async fn add(
+        &mut self,
+        partition: &TopicPartition,
+        record: &Record,
+    ) -> Result<bool, CliError> {
         let decoded = match &self.decoder {
             Some(decoder) => Some(decoder.decode(record).await?),
             None => None,

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use klamm_client::{At, Client, Isolation, TopicPartition};
 
-use crate::cli::{InvalidValue, CliError, datetime};
+use crate::cli::{CliError, InvalidValue, datetime};
 
 /// The position at which consuming starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,8 @@ mod tests {
 
     #[test]
     fn parses_start_positions() {
-        let check = |text: &str, expected: Option<StartPosition>| assert_eq!(text.parse().ok(), expected, "{text}");
+        let check =
+            |text: &str, expected: Option<StartPosition>| assert_eq!(text.parse().ok(), expected, "{text}");
         check("beginning", Some(StartPosition::Beginning));
         check("latest", Some(StartPosition::End));
         check("stored", Some(StartPosition::Stored));

@@ -15,7 +15,9 @@ use klamm::Env;
 use klamm_mirror_api::{Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use super::client_file;
-use crate::cli::{InvalidValue, CliError, remote::addresses, say::print_stderr, text, tls_files::MIRROR_PASSWORDS, units};
+use crate::cli::{
+    CliError, InvalidValue, remote::addresses, say::print_stderr, text, tls_files::MIRROR_PASSWORDS, units,
+};
 
 /// The environment variable with the password of `--from-user`.
 const PASSWORD_VARIABLE: &str = "KLAMM_MIRROR_PASSWORD";
@@ -130,7 +132,9 @@ impl SettingsArgs {
             (Some(text), _) => (text, "--from"),
             (None, Some(text)) => (text, "bootstrap.servers"),
             (None, None) => {
-                return Err(CliError::failed("the file has no bootstrap.servers; name the source with --from"));
+                return Err(CliError::failed(
+                    "the file has no bootstrap.servers; name the source with --from",
+                ));
             }
         };
         let bootstrap = addresses(text).filter(|_| !text.contains('@')).ok_or_else(|| {
@@ -142,8 +146,9 @@ impl SettingsArgs {
     }
 
     async fn tls(&self, env: &Env) -> Result<Option<Tls>, CliError> {
-        let key_pair =
-            MIRROR_PASSWORDS.key_pair(env, self.from_tls_cert.as_deref(), self.from_tls_key.as_deref()).await?;
+        let key_pair = MIRROR_PASSWORDS
+            .key_pair(env, self.from_tls_cert.as_deref(), self.from_tls_key.as_deref())
+            .await?;
         let tls = client_file::tls(MIRROR_PASSWORDS.roots(env, self.from_tls_ca.as_deref()).await?, key_pair);
         Ok((self.from_tls || tls != Tls::default()).then_some(tls))
     }
@@ -172,13 +177,17 @@ impl SettingsArgs {
         let has_flag = self.registry.is_some() || self.registry_ca.is_some();
         let (url, origin) = match (&self.registry, variable(REGISTRY_VARIABLE)?) {
             _ if self.skip.contains(&Part::Schemas) && has_flag => {
-                return Err(CliError::failed("--skip schemas can't be used with --registry or --registry-ca"));
+                return Err(CliError::failed(
+                    "--skip schemas can't be used with --registry or --registry-ca",
+                ));
             }
             _ if self.skip.contains(&Part::Schemas) => return Ok(None),
             (Some(url), _) => (url.clone(), "--registry"),
             (None, Some(url)) => (url, REGISTRY_VARIABLE),
             (None, None) if has_flag => {
-                return Err(CliError::failed(format!("--registry-ca needs --registry or {REGISTRY_VARIABLE}")));
+                return Err(CliError::failed(format!(
+                    "--registry-ca needs --registry or {REGISTRY_VARIABLE}"
+                )));
             }
             (None, None) => return Ok(None),
         };

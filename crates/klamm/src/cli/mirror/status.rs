@@ -38,11 +38,19 @@ pub(super) async fn run(
             Some(name) => vec![mirrors.status(name).await?],
             None => mirrors.list().await?,
         };
-        let failure = match all.iter().filter_map(lag_reason).min_by_key(|reason| matches!(reason, LagReason::Transient(_))) {
+        let failure = match all
+            .iter()
+            .filter_map(lag_reason)
+            .min_by_key(|reason| matches!(reason, LagReason::Transient(_)))
+        {
             _ if wait.is_none() => None,
             None => all.is_empty().then(|| "there is no mirror to wait for".to_owned()),
             Some(LagReason::Stuck(reason)) => Some(reason),
-            Some(LagReason::Transient(reason)) if progress.wait_for_next_poll(&format!("waiting: {reason}")).await => continue,
+            Some(LagReason::Transient(reason))
+                if progress.wait_for_next_poll(&format!("waiting: {reason}")).await =>
+            {
+                continue;
+            }
             Some(LagReason::Transient(reason)) => Some(format!("the time is up: {reason}")),
         };
         break (all, failure);
@@ -86,7 +94,9 @@ fn format_progress(mirror: &MirrorStatus) -> String {
     let throttle = mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", size(bytes)));
     let left = match (mirror.lag, mirror.seconds_left) {
         (None | Some(0), _) => String::new(),
-        (_, Some(seconds)) if mirror.error.is_none() => format!(", about {} left", format_duration(seconds.max(1))),
+        (_, Some(seconds)) if mirror.error.is_none() => {
+            format!(", about {} left", format_duration(seconds.max(1)))
+        }
         _ => ", time left not known".to_owned(),
     };
     format!("lag {lag}, copying {}/s{throttle}{left}", size(mirror.bytes_per_second))
@@ -138,8 +148,10 @@ fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
         MirrorState::Running => {
             let age =
                 mirror.synced_at_ms.map(|at| u64::try_from(now_ms.saturating_sub(at)).unwrap_or(0) / 1000);
-            let synced =
-                age.map_or_else(|| "not synced yet".to_owned(), |age| format!("synced {} ago", format_duration(age)));
+            let synced = age.map_or_else(
+                || "not synced yet".to_owned(),
+                |age| format!("synced {} ago", format_duration(age)),
+            );
             format!("running, {synced}\n{}", format_progress(mirror))
         }
         MirrorState::Stopped => "stopped".to_owned(),

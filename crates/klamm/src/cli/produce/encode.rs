@@ -5,7 +5,7 @@ use klamm_registry_client::{Encoders, SchemaChoice};
 use klamm_schema::Side;
 
 use crate::cli::{
-    Remote, CliError,
+    CliError, Remote,
     registry::{RegistryArgs, Sides},
 };
 
@@ -55,7 +55,10 @@ impl EncodeArgs {
             (Side::Value, "--subject, --schema-version and --message"),
         ] {
             if !sides.contains(&side) && flags_of(side) != (None, None, None) {
-                return Err(CliError::failed(format!("{flags} need --encode {} or --encode both", side.name())));
+                return Err(CliError::failed(format!(
+                    "{flags} need --encode {} or --encode both",
+                    side.name()
+                )));
             }
         }
         if sides.is_empty() && self.registry.is_given() {

@@ -44,7 +44,8 @@ mod tests {
     #[test]
     fn formats_the_location_of_failed_lines() {
         let check = |files: &[&str], input, count, expected: &str| {
-            let failures = FailureReporter { files: files.iter().map(Into::into).collect(), has_progress_line: false };
+            let failures =
+                FailureReporter { files: files.iter().map(Into::into).collect(), has_progress_line: false };
             assert_eq!(failures.location(Origin { input, line: 7 }, count), expected);
         };
         check(&[], 0, 1, "line 7");

@@ -83,7 +83,11 @@ impl Feed {
     }
 
     /// Reads all inputs. A signal stops the reading, but the records that were already read are still sent.
-    pub(super) async fn read_all(&mut self, files: &[PathBuf], signals: &mut Signals) -> Result<(), CliError> {
+    pub(super) async fn read_all(
+        &mut self,
+        files: &[PathBuf],
+        signals: &mut Signals,
+    ) -> Result<(), CliError> {
         let reading = async {
             if files.is_empty() {
                 return self.read_standard_input().await;

@@ -30,9 +30,9 @@ impl Scope {
     /// Fails if the subject looks like a value whose flag was forgotten. Otherwise the command would silently set nothing.
     fn reject_value_as_subject(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), CliError> {
         match self.subject.as_deref().filter(|_| !has_value && !self.unset) {
-            Some(word) if values.iter().any(|value| value.eq_ignore_ascii_case(word)) => {
-                Err(CliError::failed(format!("`{flag} {word}` sets it; a subject of that name is `:.:{word}`")))
-            }
+            Some(word) if values.iter().any(|value| value.eq_ignore_ascii_case(word)) => Err(
+                CliError::failed(format!("`{flag} {word}` sets it; a subject of that name is `:.:{word}`")),
+            ),
             _ => Ok(()),
         }
     }
@@ -96,7 +96,9 @@ async fn run(
         api.unset(setting, subject).await?;
     }
     let value_of = async |subject, inherit| {
-        Ok::<_, CliError>(api.setting(setting, subject, inherit).await?.and_then(|mut values| values.remove(key)))
+        Ok::<_, CliError>(
+            api.setting(setting, subject, inherit).await?.and_then(|mut values| values.remove(key)),
+        )
     };
     let own = value_of(subject, false).await?;
     let is_inherited = own.is_none();

@@ -6,7 +6,7 @@ use klamm_schema::SchemaId;
 use serde_json::json;
 
 use crate::cli::{
-    InvalidValue, CliError,
+    CliError, InvalidValue,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
     say::print_stderr,
 };
@@ -71,7 +71,12 @@ pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), CliErro
             api.versions(&subject, deleted).await?
         };
         let rows = versions.iter().map(|version| {
-            let row = [json!(subject), json!(version.version), json!(version.id), json!(version.definition.type_name())];
+            let row = [
+                json!(subject),
+                json!(version.version),
+                json!(version.id),
+                json!(version.definition.type_name()),
+            ];
             row.into_iter().chain(deleted.then_some(json!(version.deleted))).collect::<Vec<_>>()
         });
         Ok(rows.collect::<Vec<_>>())

@@ -64,9 +64,9 @@ impl Server {
             out.write_all(frame.data_ref().map_or(&[], |data| data))?;
             warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS).cloned()).or(warnings);
         }
-        warnings
-            .map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes()))
-            .map_err(|error| CliError::failed(format!("the warnings from {} can't be read: {error}", self.url)))
+        warnings.map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes())).map_err(|error| {
+            CliError::failed(format!("the warnings from {} can't be read: {error}", self.url))
+        })
     }
 
     async fn request(&self, statement: &Statement, format: ResultFormat) -> Result<Request<Bytes>, CliError> {

@@ -56,8 +56,9 @@ impl Completer for WordCompleter {
     type Candidate = String;
 
     fn complete(&self, line: &str, at: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
-        let start =
-            line[..at].trim_end_matches(|character: char| character.is_alphanumeric() || "_.-".contains(character)).len();
+        let start = line[..at]
+            .trim_end_matches(|character: char| character.is_alphanumeric() || "_.-".contains(character))
+            .len();
         let typed = line[start..at].to_lowercase();
         let is_match = |word: &&String| !typed.is_empty() && word.to_lowercase().starts_with(&typed);
         Ok((start, self.0.iter().filter(is_match).cloned().collect()))
@@ -85,8 +86,9 @@ pub(super) async fn run(mut runner: StatementRunner) -> Result<(), CliError> {
     loop {
         if text.is_empty() {
             let tables = runner.first_column("SHOW TABLES").await;
-            editor
-                .set_helper(Some(WordCompleter(WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect())));
+            editor.set_helper(Some(WordCompleter(
+                WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect(),
+            )));
         }
         let prompt = if text.is_empty() { "klamm> " } else { "  ...> " };
         match busy(|| editor.readline(prompt)) {

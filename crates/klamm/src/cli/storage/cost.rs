@@ -21,7 +21,7 @@ use serde_json::{Number, json};
 use tokio::sync::oneshot;
 
 use crate::cli::{
-    InvalidValue, CliError,
+    CliError, InvalidValue,
     listing::{ListArgs, Listing, OutputFormat, print, print_json},
     log,
     say::print_stderr,

@@ -8,8 +8,8 @@ use super::{
     heartbeat::successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, LeavingMember, MemberId,
-    Protocol, Sync, Synced,
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, LeavingMember,
+    MemberId, Protocol, Sync, Synced,
 };
 
 impl Draft<'_> {

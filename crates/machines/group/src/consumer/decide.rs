@@ -8,7 +8,9 @@ use super::{
     ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::Draft,
     migration::empty_generation,
 };
-use crate::{GroupResponse, Generation, Group, GroupError, GroupRecord, Groups, MemberId, RemovalReason, Reply};
+use crate::{
+    Generation, Group, GroupError, GroupRecord, GroupResponse, Groups, MemberId, RemovalReason, Reply,
+};
 
 impl Groups {
     pub(crate) fn decide_consumer(
@@ -74,7 +76,9 @@ impl Draft<'_> {
             Operation::Heartbeat(heartbeat) => GroupResponse::ConsumerHeartbeat(self.heartbeat(heartbeat)),
             Operation::ClassicJoin(join) => GroupResponse::Join(self.classic_join(join)),
             Operation::ClassicSync(sync) => GroupResponse::Sync(self.classic_sync(sync)),
-            Operation::ClassicHeartbeat(heartbeat) => GroupResponse::Heartbeat(self.classic_heartbeat(heartbeat)),
+            Operation::ClassicHeartbeat(heartbeat) => {
+                GroupResponse::Heartbeat(self.classic_heartbeat(heartbeat))
+            }
             Operation::Leave(leaving) => GroupResponse::Leave(Ok(self.classic_leave(leaving))),
             Operation::Evict(member, reason) => {
                 GroupResponse::Leave(self.evict(member, *reason).map(|()| Vec::new()))

@@ -6,8 +6,8 @@ use klamm_model::{TopicId, TopicName};
 
 use super::{Assignor, ConsumerMember, Partitions, Pattern, TopicNames};
 use crate::{
-    GroupResponse, Group, GroupConfig, GroupError, GroupId, Heartbeat, InstanceId, Join, JoinRefused, LeavingMember,
-    MemberId, RemovalReason, Sync,
+    Group, GroupConfig, GroupError, GroupId, GroupResponse, Heartbeat, InstanceId, Join, JoinRefused,
+    LeavingMember, MemberId, RemovalReason, Sync,
 };
 
 /// The member epoch that a heartbeat carries to leave the group.
@@ -142,7 +142,9 @@ impl Operation {
     pub(crate) fn error_response(&self, error: GroupError) -> GroupResponse {
         match self {
             Self::Heartbeat(_) => GroupResponse::ConsumerHeartbeat(Err(Refusal { error, message: None })),
-            Self::ClassicJoin(join) => GroupResponse::Join(Err(JoinRefused { error, member: join.member.clone() })),
+            Self::ClassicJoin(join) => {
+                GroupResponse::Join(Err(JoinRefused { error, member: join.member.clone() }))
+            }
             Self::ClassicSync(_) => GroupResponse::Sync(Err(error)),
             Self::ClassicHeartbeat(_) => GroupResponse::Heartbeat(Err(error)),
             Self::Leave(_) | Self::Evict(..) => GroupResponse::Leave(Err(error)),

@@ -257,7 +257,11 @@ impl Coordinator {
         let old = before.and_then(|group| group.member(member.as_str()));
         // `Some(true)` restarts the rebalance timer, `Some(false)` cancels it, and None leaves it unchanged.
         let restart = match response {
-            GroupResponse::ConsumerHeartbeat(Ok(_)) if old.is_some_and(|old| old.progress == state.progress) => None,
+            GroupResponse::ConsumerHeartbeat(Ok(_))
+                if old.is_some_and(|old| old.progress == state.progress) =>
+            {
+                None
+            }
             GroupResponse::ConsumerHeartbeat(Ok(_)) => Some(state.progress.state == MemberState::Unrevoked),
             GroupResponse::Join(Ok(_)) => Some(true),
             GroupResponse::Sync(Ok(_)) => Some(false),

@@ -221,7 +221,10 @@ impl ClassicGroup {
 
     /// Adds a new member. The caller parks the member's JoinGroup request afterward.
     pub(crate) fn insert(&mut self, mut member: Member) {
-        assert!(member.join.is_none() && !self.members.contains_key(&member.id), "a member is inserted once, without a parked join");
+        assert!(
+            member.join.is_none() && !self.members.contains_key(&member.id),
+            "a member is inserted once, without a parked join"
+        );
         member.join_order = self.next_join_order;
         self.next_join_order += 1;
         self.pending_join.remove(&member.id);

@@ -141,7 +141,9 @@ impl GroupHandle<'_> {
             GroupState::Stable if !unchanged || self.group.is_leader(&join.member) => {}
             // The member missed its response, or only wants the current generation, so no rebalance is needed.
             GroupState::CompletingRebalance | GroupState::Stable if unchanged => {
-                return self.context.respond(token, GroupResponse::Join(Ok(self.group.join_response(&join.member))));
+                return self
+                    .context
+                    .respond(token, GroupResponse::Join(Ok(self.group.join_response(&join.member))));
             }
             GroupState::Empty => unreachable!("an empty group has no members"),
             _ => {}

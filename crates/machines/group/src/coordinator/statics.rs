@@ -71,8 +71,10 @@ impl GroupHandle<'_> {
         }
         // The session timer may have fired during the write, so restart it.
         self.renew_session(&replacement.member);
-        self.context
-            .respond(replacement.token, GroupResponse::Join(Ok(self.group.replacement_response(&replacement))));
+        self.context.respond(
+            replacement.token,
+            GroupResponse::Join(Ok(self.group.replacement_response(&replacement))),
+        );
     }
 }
 

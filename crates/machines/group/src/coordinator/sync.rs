@@ -43,7 +43,9 @@ impl GroupHandle<'_> {
             self.context.timers.cancel(&Timer::Sync(self.id.clone()));
         }
         if self.group.is(GroupState::Stable) {
-            return self.context.respond(token, GroupResponse::Sync(Ok(self.group.sync_response(&sync.member))));
+            return self
+                .context
+                .respond(token, GroupResponse::Sync(Ok(self.group.sync_response(&sync.member))));
         }
         let member = self.group.members.get_mut(&sync.member).expect("checked");
         if let Some(superseded) = member.sync.replace(token) {

@@ -1,7 +1,8 @@
 //! Handles the state machine's replies, and resumes the work that was waiting for the journal.
 
 use super::{
-    Coordinator, context::Pending, event::Ticket, output::GroupResponse, rebalance::WRITE_RETRY_MS, timers::Timer,
+    Coordinator, context::Pending, event::Ticket, output::GroupResponse, rebalance::WRITE_RETRY_MS,
+    timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
 

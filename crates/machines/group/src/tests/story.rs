@@ -31,9 +31,9 @@ use klamm_machine::{
 use klamm_model::{Epoch, Slot, TopicId, TopicName};
 
 use crate::{
-    GroupResponse, Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, Groups, Heartbeat,
-    InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply, Request, Sync, Ticket,
-    Token, Topics, Transaction,
+    Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, GroupResponse, Groups,
+    Heartbeat, InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply, Request,
+    Sync, Ticket, Token, Topics, Transaction,
 };
 
 /// Encodes a version 1 consumer subscription to the comma-separated `topics`, without owned partitions.
@@ -383,7 +383,9 @@ impl Story {
             "beats" => Event::Heartbeat(token, Heartbeat { group, member, instance, generation }),
             "polls" => Event::ConsumerHeartbeat(token, action.consumer_heartbeat()),
             "shares" => Event::Share(token, group, action.share_heartbeat()),
-            "leaves" => Event::Leave(token, Leave { group, members: vec![LeavingMember { member, instance }] }),
+            "leaves" => {
+                Event::Leave(token, Leave { group, members: vec![LeavingMember { member, instance }] })
+            }
             "commits" => Event::Commit(token, action.commit()),
             _ => panic!("{verb:?}?"),
         };

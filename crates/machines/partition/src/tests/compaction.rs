@@ -3,7 +3,7 @@
 use klamm_records::{DecompressCap, RecordIter, decompress};
 
 use super::*;
-use crate::{AbortedTransaction, Compaction, TransactionEnd, LastOffsets, Transactions};
+use crate::{AbortedTransaction, Compaction, LastOffsets, TransactionEnd, Transactions};
 
 const SECRET: [u64; 2] = [1, 2];
 const RETENTION_MS: i64 = 100;
@@ -135,7 +135,11 @@ fn removes_aborted_records_and_later_their_markers() {
     log.compact(0, 7, 0);
     assert_eq!(log.read(), "0:a=1 1:b=1 2:marker 4:marker 5:c=1 6:marker");
     log.compact(7, 7, RETENTION_MS);
-    assert_eq!(log.read(), "0:a=1 1:b=1 4:marker 5:c=1", "the aborted transaction is still reported to readers");
+    assert_eq!(
+        log.read(),
+        "0:a=1 1:b=1 4:marker 5:c=1",
+        "the aborted transaction is still reported to readers"
+    );
 
     harness.apply(Command::Compacted { partition: id, until: 7 });
     log.transactions = harness.machine.get(id).unwrap().transactions.clone();

@@ -3,7 +3,7 @@
 use klamm_records::EndTxnMarker;
 
 use super::*;
-use crate::{MirrorError, MirrorStep, MirrorProgress};
+use crate::{MirrorError, MirrorProgress, MirrorStep};
 
 const ID: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -26,7 +26,9 @@ fn abort_marker(offset: i64, producer: i64) -> ValidBatch {
 impl Harness {
     /// Applies a mirror step, and checks that the state survives a snapshot.
     fn mirror(&mut self, step: MirrorStep) -> Result<MirrorProgress, MirrorError> {
-        let Reply::MirrorProgress(result) = self.apply(Command::Mirror { partition: ID, step }) else { panic!() };
+        let Reply::MirrorProgress(result) = self.apply(Command::Mirror { partition: ID, step }) else {
+            panic!()
+        };
         let mut restored = Partitions::default();
         for (key, value) in self.machine.snapshot() {
             restored.restore(key, value).unwrap();
@@ -52,7 +54,10 @@ fn keeps_offsets_and_gaps_but_no_epoch_or_producer() {
     assert_eq!(harness.copy(100, source_batch(100, Some(4)), false), Ok(102));
     assert_eq!(harness.copy(102, source_batch(150, None), false), Ok(152));
     let partition = harness.machine.get(ID).unwrap();
-    assert_eq!((partition.log_start_offset, partition.producer_count(), harness.last_stable_offset()), (100, 0, 152));
+    assert_eq!(
+        (partition.log_start_offset, partition.producer_count(), harness.last_stable_offset()),
+        (100, 0, 152)
+    );
     assert_eq!(partition.epochs, [EpochStart { epoch: Epoch(3), start_offset: 100 }]);
     // A local producer with the same id as the source's producer starts at sequence 0, like any other.
     harness.mirror(MirrorStep::Seal).unwrap();

@@ -6,7 +6,8 @@ use klamm_records::{Limits, ValidBatch, single, validate};
 
 use super::{Harness, TOPIC, batch};
 use crate::{
-    Command, Move, MoveError, PartitionRecord, MovePhase, ProduceError, Reply, SequenceError, MoveState, MoveStep,
+    Command, Move, MoveError, MovePhase, MoveState, MoveStep, PartitionRecord, ProduceError, Reply,
+    SequenceError,
 };
 
 const MOVED: PartitionId = PartitionId { topic: TOPIC, index: 0 };
@@ -37,7 +38,8 @@ impl Shard {
         let end = |harness: &Harness| harness.machine.get(MOVED).map(|partition| partition.next_offset);
         let (before, offset) = (end(&self.harness), self.harness.produce(0, batch.clone())?);
         if end(&self.harness) > before {
-            let leader_epoch = self.harness.machine.get(MOVED).unwrap().leader_epoch(Epoch(self.harness.epoch));
+            let leader_epoch =
+                self.harness.machine.get(MOVED).unwrap().leader_epoch(Epoch(self.harness.epoch));
             let (head, rest) =
                 klamm_records::PatchedHead::assign_offset(&batch, offset, leader_epoch.leader_epoch());
             self.log.push(validate(single(&head.join(&rest)).unwrap(), &Limits::broker()).unwrap());
@@ -60,7 +62,10 @@ impl Shard {
     fn import(&mut self, from: &Self) {
         let next = self.harness.machine.get(MOVED).unwrap().next_offset;
         for batch in from.log.iter().filter(|batch| batch.header().base_offset >= next) {
-            assert!(matches!(self.harness.apply(command(5, MoveStep::Import(batch.clone()))), Reply::Imported));
+            assert!(matches!(
+                self.harness.apply(command(5, MoveStep::Import(batch.clone()))),
+                Reply::Imported
+            ));
         }
     }
 }

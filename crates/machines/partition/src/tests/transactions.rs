@@ -3,7 +3,7 @@
 use klamm_records::{BatchBuilder, Codec, Compression};
 
 use super::*;
-use crate::{AbortedTransaction, EndError, TransactionEnd, Partition};
+use crate::{AbortedTransaction, EndError, Partition, TransactionEnd};
 
 const ID: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -70,40 +70,68 @@ fn oldest_open_transaction_holds_back_last_stable_offset() {
 fn stale_writes_and_markers_change_nothing() {
     let mut harness = Harness::new();
     let over = Err(ProduceError::TransactionOver);
-    assert_eq!(harness.end(ending(1, 0, 1, false)), Ok(()), "the marker arrives before the transaction's batch");
-    assert_eq!(harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 0)), over, "the delayed batch is rejected");
+    assert_eq!(
+        harness.end(ending(1, 0, 1, false)),
+        Ok(()),
+        "the marker arrives before the transaction's batch"
+    );
+    assert_eq!(
+        harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 0)),
+        over,
+        "the delayed batch is rejected"
+    );
     assert_eq!(harness.produce_in_transaction(Some(2), 0, transactional_batch(1, 0, 0)), Ok(1));
     assert_eq!(harness.end(ending(1, 0, 1, false)), Ok(()));
     assert_eq!(harness.stable(), 1, "the later transaction goes on");
-    assert_eq!(harness.produce_in_transaction(Some(3), 0, transactional_batch(1, 0, 1)), over, "a producer has only one open transaction");
+    assert_eq!(
+        harness.produce_in_transaction(Some(3), 0, transactional_batch(1, 0, 1)),
+        over,
+        "a producer has only one open transaction"
+    );
     assert_eq!(harness.produce(0, batch(Some((1, 0, 1)), 1)), Err(ProduceError::InTransaction));
-    assert_eq!(harness.produce_in_transaction(Some(2), 0, transactional_batch(1, 0, 0)), Ok(1), "a duplicate");
+    assert_eq!(
+        harness.produce_in_transaction(Some(2), 0, transactional_batch(1, 0, 0)),
+        Ok(1),
+        "a duplicate"
+    );
     assert_eq!(harness.end(ending(1, 1, 2, true)), Ok(()));
     let stale = Err(ProduceError::Sequence(SequenceError::StaleEpoch { current: 1 }));
     assert_eq!(harness.produce_in_transaction(Some(2), 0, transactional_batch(1, 0, 1)), stale);
     let out_of_order = Err(ProduceError::Sequence(SequenceError::OutOfOrder { expected: 0, got: 1 }));
-    assert_eq!(harness.produce_in_transaction(Some(3), 0, transactional_batch(1, 1, 1)), out_of_order, "a new epoch begins at 0");
+    assert_eq!(
+        harness.produce_in_transaction(Some(3), 0, transactional_batch(1, 1, 1)),
+        out_of_order,
+        "a new epoch begins at 0"
+    );
     assert_eq!(harness.produce_in_transaction(Some(3), 0, transactional_batch(1, 1, 0)), Ok(3));
 }
 
 #[test]
 fn administrator_aborts_open_transaction() {
     let mut harness = Harness::new();
-    let admin_abort =
-        |epoch, coordinator_epoch| TransactionEnd { number: None, coordinator_epoch, ..ending(1, epoch, 0, false) };
+    let admin_abort = |epoch, coordinator_epoch| TransactionEnd {
+        number: None,
+        coordinator_epoch,
+        ..ending(1, epoch, 0, false)
+    };
     harness.produce_in_transaction(Some(4), 0, transactional_batch(1, 3, 0)).unwrap();
     assert_eq!(harness.end(admin_abort(2, 9)), Err(EndError::StaleEpoch));
     assert_eq!(harness.end(admin_abort(3, 9)), Ok(()));
     assert_eq!(harness.aborted(0, 9), [(1, 0, 1)]);
     assert_eq!(harness.end(admin_abort(3, 8)), Err(EndError::StaleCoordinator));
-    assert_eq!(harness.produce_in_transaction(Some(4), 0, transactional_batch(1, 3, 1)), Err(ProduceError::TransactionOver));
+    assert_eq!(
+        harness.produce_in_transaction(Some(4), 0, transactional_batch(1, 3, 1)),
+        Err(ProduceError::TransactionOver)
+    );
 }
 
 #[test]
 fn aborted_transactions_are_found_by_range_and_forgotten_with_their_records() {
     let mut harness = Harness::new();
     for number in 1..=100 {
-        harness.produce_in_transaction(Some(number), 0, transactional_batch(1, 0, number as i32 - 1)).unwrap();
+        harness
+            .produce_in_transaction(Some(number), 0, transactional_batch(1, 0, number as i32 - 1))
+            .unwrap();
         harness.end(ending(1, 0, number, number % 2 == 0)).unwrap();
     }
     assert_eq!(harness.aborted(0, 200).len(), 50);
@@ -122,6 +150,10 @@ fn the_producer_of_an_open_transaction_is_not_forgotten() {
     harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 0)).unwrap();
     harness.time_ms += 2 * DAY_MS;
     harness.produce(0, batch(Some((2, 0, 0)), 1)).unwrap();
-    assert_eq!(harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 0)), Ok(0), "a duplicate");
+    assert_eq!(
+        harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 0)),
+        Ok(0),
+        "a duplicate"
+    );
     assert_eq!(harness.produce_in_transaction(Some(1), 0, transactional_batch(1, 0, 1)), Ok(2));
 }

@@ -15,8 +15,8 @@ use klamm_store::{ManifestEntry, SegmentError, ShardStore, SnapshotError, Snapsh
 use parking_lot::Mutex;
 
 use super::{
-    CONCURRENT_CALLS_MAX, CHUNK_BYTES_MAX, Checkpoint, Chunk, LoadError, PAIR_FRAME_BYTES, ends_chunk, hash, name,
-    pairs, put_pair,
+    CHUNK_BYTES_MAX, CONCURRENT_CALLS_MAX, Checkpoint, Chunk, LoadError, PAIR_FRAME_BYTES, ends_chunk, hash,
+    name, pairs, put_pair,
 };
 
 /// The maximum number of new chunks in an incremental update, which holds them all in memory. Above it, the whole manifest is streamed.
@@ -109,7 +109,8 @@ impl Manifest {
     /// Saves the chunks that the store lacks, and returns references to all chunks. At most [`CONCURRENT_CALLS_MAX`] are in memory at a time.
     pub(super) async fn save(&self, target: &SaveTarget<'_>) -> Result<Vec<Chunk>, SnapshotError> {
         let saves: Vec<_> = self.parts.iter().map(|part| self.save_part(part, target)).collect();
-        let saved: Vec<(Option<u128>, Chunk)> = stream::iter(saves).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
+        let saved: Vec<(Option<u128>, Chunk)> =
+            stream::iter(saves).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
         let hashes = saved.iter().filter_map(|(fingerprint, chunk)| Some(((*fingerprint)?, chunk.hash)));
         *self.hashes.0.lock() = hashes.collect();
         Ok(saved.into_iter().map(|(_, chunk)| chunk).collect())
@@ -129,7 +130,8 @@ impl Manifest {
         }
         let bytes = part.encode();
         let hash = hash(&bytes);
-        let chunk = Chunk { hash, saved_at: target.previous_chunks.get(&hash).copied().unwrap_or(target.slot) };
+        let chunk =
+            Chunk { hash, saved_at: target.previous_chunks.get(&hash).copied().unwrap_or(target.slot) };
         let name = name(target.epoch, chunk);
         if !target.stored_names.contains(&name) {
             target.store.put(&name, bytes).await?;
@@ -169,7 +171,8 @@ impl Checkpoint {
             return Ok(Ok(false));
         }
         let loads: Vec<_> = new.iter().map(|chunk| self.load_part(*chunk, store)).collect();
-        let parts: Vec<Vec<SnapshotPair>> = stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
+        let parts: Vec<Vec<SnapshotPair>> =
+            stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
 
         let referenced: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
         let obsolete = loaded.0.iter().filter(|(hash, _)| !referenced.contains(*hash));

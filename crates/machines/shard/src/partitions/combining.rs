@@ -64,7 +64,10 @@ pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
 
 /// Returns the first run of adjacent segments that can't grow any further. `segments` is in slot order, with None for a segment that can't
 /// be an input.
-pub(super) fn choose(segments: impl Iterator<Item = Option<SegmentSize>>, bytes_max: u64) -> Option<Range<usize>> {
+pub(super) fn choose(
+    segments: impl Iterator<Item = Option<SegmentSize>>,
+    bytes_max: u64,
+) -> Option<Range<usize>> {
     let (mut start, mut sum) = (0, SegmentSize::default());
     for (index, size) in segments.enumerate() {
         let size = size.filter(|size| size.fits(INPUTS_MIN, bytes_max));
@@ -115,7 +118,8 @@ mod tests {
             segments.push(size(FILE_BYTES, 4096, 5));
             live += FILE_BYTES;
             while let Some(run) = choose(segments.iter().copied().map(Some), bytes_max(FILE_BYTES, live)) {
-                let sum = segments[run.clone()].iter().copied().fold(SegmentSize::default(), SegmentSize::plus);
+                let sum =
+                    segments[run.clone()].iter().copied().fold(SegmentSize::default(), SegmentSize::plus);
                 indexed += sum.bytes;
                 segments.splice(run, [SegmentSize { segments: 1, ..sum }]);
             }

@@ -160,7 +160,9 @@ impl Partitions {
             let end = rules.until().min(extent.last_offset + 1);
             let mut at = extent.base_offset.max(view.watermarks().log_start);
             while at < end {
-                let fetched = self.read(view, at, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true).await?;
+                let fetched = self
+                    .read(view, at, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true)
+                    .await?;
                 at = if fetched.bytes == 0 { end } else { fetched.end };
                 let bytes = flatten(fetched.pieces);
                 let changes = busy(|| changes_any(&rules, &bytes));
@@ -218,7 +220,12 @@ impl Partitions {
             let CompactionPass { partitions, at, done } = walk.take().expect("it is there");
             drop(walk);
             let _ = done.send(
-                partitions.iter().filter_map(|(id, partition_plan)| Some((*id, self.compacted_until(*id, partition_plan, at)?))).collect(),
+                partitions
+                    .iter()
+                    .filter_map(|(id, partition_plan)| {
+                        Some((*id, self.compacted_until(*id, partition_plan, at)?))
+                    })
+                    .collect(),
             );
             return None;
         };

@@ -224,8 +224,10 @@ fn a_pass_follows_replaced_segments_and_reports_damaged_ones() {
     for is_damaged in [false, true] {
         let segments = [0, 10, 20, 30].map(|first| SegmentId::sealed(Slot(first))).to_vec();
         let (done, mut receiver) = oneshot::channel();
-        let mut erasure =
-            ErasureState { queue: Some(RewriteQueue { segments, is_damaged: false, done }), ..ErasureState::default() };
+        let mut erasure = ErasureState {
+            queue: Some(RewriteQueue { segments, is_damaged: false, done }),
+            ..ErasureState::default()
+        };
         let holder = |slot: Slot| match slot.0 {
             0 => Some((SegmentId::sealed(slot), is_damaged)),
             10 | 20 => Some((merged, false)),

@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use klamm_store::{BatchAt, SegmentError, Value};
 
 use super::{
-    fetch_plan::{FetchBudget, PartitionRead, FetchPlan, StoreRead},
+    fetch_plan::{FetchBudget, FetchPlan, PartitionRead, StoreRead},
     read::{Fetched, ReadError, Verifier, report_unreadable},
 };
 

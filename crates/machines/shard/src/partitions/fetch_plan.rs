@@ -70,7 +70,11 @@ pub(super) struct FetchPlan<'a> {
 
 impl PartitionRead<'_> {
     pub(super) fn limits(&self, remaining: FetchBudget) -> ReadLimits {
-        ReadLimits { bytes: remaining.bytes.min(self.bytes_max), stored_bytes: remaining.stored_bytes, end: self.end }
+        ReadLimits {
+            bytes: remaining.bytes.min(self.bytes_max),
+            stored_bytes: remaining.stored_bytes,
+            end: self.end,
+        }
     }
 }
 
@@ -112,7 +116,8 @@ impl<'a> FetchPlan<'a> {
         for (read_index, read) in reads.iter().enumerate() {
             let (partitions, view, offset) = (read.partitions, read.view, read.offset);
             let at_least_one = budget.at_least_one && plan.first.is_none();
-            let limits = read.limits(if is_full { FetchBudget { stored_bytes: 0, ..remaining } } else { remaining });
+            let limits =
+                read.limits(if is_full { FetchBudget { stored_bytes: 0, ..remaining } } else { remaining });
             let result = match partitions.locate(view, offset, limits, at_least_one).await {
                 Ok(Located::Done(result)) => result,
                 Ok(Located::Stored { batches, .. }) if batches.is_empty() => {
@@ -123,7 +128,8 @@ impl<'a> FetchPlan<'a> {
                 }
                 Ok(Located::Stored { batches, decoded }) => {
                     let is_interleaved = partitions.segments.is_interleaved();
-                    let count = if is_interleaved { count_fitting(&batches, share).max(1) } else { batches.len() };
+                    let count =
+                        if is_interleaved { count_fitting(&batches, share).max(1) } else { batches.len() };
                     let bytes = total_bytes(&batches[..count]);
                     remaining.spend(bytes, bytes);
                     spare_bytes += total_bytes(&batches[count..]);

@@ -215,7 +215,8 @@ impl SegmentTracker {
         } else {
             self.dead.remove(&id);
         }
-        if self.nothing_to_join.is_some_and(|(_, file_bytes)| policy::is_joinable(segment.bytes, file_bytes)) {
+        if self.nothing_to_join.is_some_and(|(_, file_bytes)| policy::is_joinable(segment.bytes, file_bytes))
+        {
             self.nothing_to_join = None;
         }
         self.invalidate_caches();
@@ -261,7 +262,8 @@ impl SegmentTracker {
             return Vec::new();
         }
         self.swept = Some(below);
-        let dead: Vec<_> = self.dead.iter().copied().filter(|id| self.tracked[id].slots.end <= below).collect();
+        let dead: Vec<_> =
+            self.dead.iter().copied().filter(|id| self.tracked[id].slots.end <= below).collect();
         for id in &dead {
             self.remove(*id);
         }
@@ -288,7 +290,8 @@ impl SegmentTracker {
         if has_garbage || self.merge_bytes_max.is_some() || self.nothing_to_join != Some((below, file_bytes))
         {
             let eligible = self.tracked.iter().take_while(|(_, segment)| segment.slots.end <= below);
-            let (ids, candidates): (Vec<_>, Vec<_>) = eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
+            let (ids, candidates): (Vec<_>, Vec<_>) =
+                eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
             let run = match self.merge_bytes_max {
                 Some(bytes_max) => policy::choose_under_pressure(&candidates, file_bytes, bytes_max),
                 None => policy::choose(&candidates, file_bytes),
@@ -327,7 +330,8 @@ impl SegmentTracker {
 
     /// Returns the segment that contains `slot`, if it ends at or before `below`, and whether it is damaged.
     pub(super) fn holder(&self, slot: Slot, below: Slot) -> Option<(SegmentId, bool)> {
-        let (id, segment) = self.tracked.range(..=SegmentId { first: slot, generation: u32::MAX }).next_back()?;
+        let (id, segment) =
+            self.tracked.range(..=SegmentId { first: slot, generation: u32::MAX }).next_back()?;
         (slot < segment.slots.end && segment.slots.end <= below).then_some((*id, segment.is_damaged))
     }
 
@@ -347,7 +351,12 @@ impl SegmentTracker {
             return None;
         }
         let Totals { bytes, live_bytes, .. } = self.totals;
-        Some(SegmentMetrics { segments: self.tracked.len(), bytes, live_bytes, merged_bytes: self.merged_bytes })
+        Some(SegmentMetrics {
+            segments: self.tracked.len(),
+            bytes,
+            live_bytes,
+            merged_bytes: self.merged_bytes,
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId};
-use klamm_partition::{OpenTransaction, MovePhase, Transactions, epochs};
+use klamm_partition::{MovePhase, OpenTransaction, Transactions, epochs};
 use parking_lot::Mutex;
 
 use super::{state::PartitionState, waiters::Waiters};
@@ -33,7 +33,12 @@ pub struct Watermarks {
 
 impl PartitionView {
     pub(super) fn new(id: PartitionId, state: PartitionState) -> Self {
-        Self { id, state: Mutex::new(state), waiters: Waiters::default(), last_failed_offset: Mutex::default() }
+        Self {
+            id,
+            state: Mutex::new(state),
+            waiters: Waiters::default(),
+            last_failed_offset: Mutex::default(),
+        }
     }
 
     /// Records that a read at `offset` failed. Returns true if the previous failure, if any, was at a different offset.

@@ -113,7 +113,9 @@ fn extend_run(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usi
         let before = run.start.checked_sub(1).filter(fits);
         let after = Some(run.end).filter(|index| *index < segments.len()).filter(fits);
         let next = match (before, after) {
-            (Some(before), Some(after)) if segments[before].has_higher_garbage_ratio(&segments[after]) => before,
+            (Some(before), Some(after)) if segments[before].has_higher_garbage_ratio(&segments[after]) => {
+                before
+            }
             (before, after) => match after.or(before) {
                 Some(next) => next,
                 None => return run,
@@ -137,8 +139,7 @@ fn small_run(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
         if run.len() >= JOIN_MIN {
             return Some(run);
         }
-        (run, needed) =
-            if is_small { (index..index + 1, segment.needed) } else { (index + 1..index + 1, 0) };
+        (run, needed) = if is_small { (index..index + 1, segment.needed) } else { (index + 1..index + 1, 0) };
     }
     (run.len() >= JOIN_MIN).then_some(run)
 }

@@ -154,9 +154,13 @@ impl Partitions {
             };
             match read {
                 Ok(fetched) => return Ok(fetched),
-                Err(SegmentError::Gone(_)) => "the file went away while it was read".clone_into(&mut last_error),
+                Err(SegmentError::Gone(_)) => {
+                    "the file went away while it was read".clone_into(&mut last_error)
+                }
                 Err(SegmentError::Damaged { id, .. })
-                    if !is_repaired && !self.segments.is_newer(id) && self.repair(id, first).await == Ok(true) =>
+                    if !is_repaired
+                        && !self.segments.is_newer(id)
+                        && self.repair(id, first).await == Ok(true) =>
                 {
                     is_repaired = true;
                 }
@@ -206,7 +210,10 @@ impl Partitions {
         let part = &batches[..self.segments.count_in_first_part(&batches)];
         let count = count_fitting(part, stored_max).max(usize::from(at_least_one));
         let ends_soon = count > 0 && count_fitting(&part[count..], PREFETCH_BYTES) == part.len() - count;
-        if ends_soon && count_fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len() && part[0].segment().is_some() {
+        if ends_soon
+            && count_fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len()
+            && part[0].segment().is_some()
+        {
             self.prefetch(view, part[part.len() - 1].last_offset + 1);
         }
         batches.truncate(count);
@@ -223,7 +230,11 @@ impl Partitions {
     }
 
     /// Reads an extent's batch positions from its segment's index. The result may also include batches before the extent.
-    pub(super) async fn read_index(&self, id: SegmentId, extent: &Extent) -> Result<Vec<BatchAt>, SegmentError> {
+    pub(super) async fn read_index(
+        &self,
+        id: SegmentId,
+        extent: &Extent,
+    ) -> Result<Vec<BatchAt>, SegmentError> {
         let mut batches = self.segments.index(id, extent).await?;
         batches.truncate(batches.partition_point(|batch| batch.base_offset <= extent.last_offset));
         Ok(batches)

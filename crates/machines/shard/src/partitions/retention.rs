@@ -89,7 +89,11 @@ impl From<&Extent> for BatchRun {
 impl Partitions {
     /// Returns the log start offset that retention by `keep` leads to, which is never below the current one. While the first batch is
     /// retained, it reads the store only once after each change of the log start offset.
-    pub async fn retention_start_offset(&self, view: &PartitionView, keep: &Keep) -> Result<Offset, ReadError> {
+    pub async fn retention_start_offset(
+        &self,
+        view: &PartitionView,
+        keep: &Keep,
+    ) -> Result<Offset, ReadError> {
         let Some(first) = self.first_batch(view).await? else { return self.start_after_gap(view).await };
         let (mut prefix, extents, layers, open) = {
             let state = view.state.lock();
@@ -113,12 +117,15 @@ impl Partitions {
         };
         for (id, extent) in extents.iter() {
             // An extent's totals overstate its live data if a part of it belongs to another partition or lies below the log start.
-            let is_fully_live = extent.base_offset >= first.log_start && !ends_at_layer_boundary(&layers, &extent);
+            let is_fully_live =
+                extent.base_offset >= first.log_start && !ends_at_layer_boundary(&layers, &extent);
             if is_fully_live && prefix.evaluate(&BatchRun::from(&extent)) == RetentionDecision::Delete {
                 prefix.try_extend(&BatchRun::from(&extent));
                 continue;
             }
-            let Some(batches) = self.read_index_if_exists(id, &extent).await? else { return Ok(prefix.start) };
+            let Some(batches) = self.read_index_if_exists(id, &extent).await? else {
+                return Ok(prefix.start);
+            };
             let inside = batches.iter().filter(|batch| batch.last_offset >= first.log_start);
             for batch in inside {
                 if !prefix.try_extend(&BatchRun::from(batch)) {
@@ -138,7 +145,10 @@ impl Partitions {
     async fn start_after_gap(&self, view: &PartitionView) -> Result<Offset, ReadError> {
         let (log_start, front) = {
             let state = view.state.lock();
-            (state.log_start, state.extents.first().filter(|(_, extent)| state.ends_at_layer_boundary(extent)))
+            (
+                state.log_start,
+                state.extents.first().filter(|(_, extent)| state.ends_at_layer_boundary(extent)),
+            )
         };
         let Some((id, extent)) = front else { return Ok(log_start) };
         let batches = self.read_index_if_exists(id, &extent).await?;
@@ -156,7 +166,8 @@ impl Partitions {
             }
             let Some(front) = state.extents.first() else {
                 let first = state.open.get(state.unsealed_index_at(log_start));
-                let edge = |first: &BatchAt| FirstBatch { log_start, segment: None, first: *first, below_bytes: 0 };
+                let edge =
+                    |first: &BatchAt| FirstBatch { log_start, segment: None, first: *first, below_bytes: 0 };
                 return Ok(first.map(edge));
             };
             (log_start, front)
@@ -191,7 +202,8 @@ mod tests {
     /// Checks the new log start offset for runs of one offset each, given as (time or -1, bytes).
     fn check(keep: (Option<i64>, Option<u64>), runs: &[(i64, u64)], start: Offset) {
         let remaining_bytes = runs.iter().map(|(_, bytes)| bytes).sum();
-        let mut prefix = DeletablePrefix { keep: Keep { since_ms: keep.0, bytes: keep.1 }, remaining_bytes, start: 0 };
+        let mut prefix =
+            DeletablePrefix { keep: Keep { since_ms: keep.0, bytes: keep.1 }, remaining_bytes, start: 0 };
         for (last_offset, (time, bytes)) in (0..).zip(runs) {
             let age_from_ms = Some(*time).filter(|time| *time >= 0);
             if !prefix.try_extend(&BatchRun { last_offset, age_from_ms, bytes: *bytes }) {

@@ -124,8 +124,8 @@ impl PartitionState {
     pub(super) fn push(&mut self, batch: BatchAt, stored: &StoredBatch, served: ServedBytes) {
         // A moved or mirrored copy of a compacted log has offset gaps.
         let is_next = batch.base_offset == self.high_watermark;
-        let is_copy =
-            (self.phase == MovePhase::Arriving || stored.is_mirrored) && batch.base_offset > self.high_watermark;
+        let is_copy = (self.phase == MovePhase::Arriving || stored.is_mirrored)
+            && batch.base_offset > self.high_watermark;
         assert!(is_next || is_copy, "published batches are contiguous");
         let epoch = Epoch(stored.header().partition_leader_epoch as u32);
         epochs::record_batch(&mut self.epochs, epoch, batch.base_offset);
@@ -273,7 +273,9 @@ impl PartitionState {
             let (first, last) = (extents[replaced.start].1, extents[replaced.end - 1].1);
             // A log may start, and a fork's layer may end, in a gap that compaction left.
             assert!(
-                last.last_offset == extent.last_offset || ends_at_layer_boundary(layers, &last) || ends_at_layer_boundary(layers, &extent),
+                last.last_offset == extent.last_offset
+                    || ends_at_layer_boundary(layers, &last)
+                    || ends_at_layer_boundary(layers, &extent),
                 "a merged extent ends where its inputs end"
             );
             assert!(
@@ -290,7 +292,8 @@ impl PartitionState {
     pub(super) fn remove_gap_extents(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, LiveSize)> {
         let (layers, log_start) = (&self.layers[..], self.log_start);
         self.extents.edit(slots_of(inputs), |extents| {
-            let gaps = extents.extract_if(.., |(id, extent)| inputs.contains(id) && ends_at_layer_boundary(layers, extent));
+            let gaps = extents
+                .extract_if(.., |(id, extent)| inputs.contains(id) && ends_at_layer_boundary(layers, extent));
             gaps.map(|(id, extent)| (id, LiveSize::of(&extent, log_start))).collect()
         })
     }
@@ -310,8 +313,9 @@ impl PartitionState {
             self.open.drain(..self.open.partition_point(|batch| batch.base_offset < gone.end));
         }
         let changed = self.extents.iter().take_while(|(_, extent)| extent.base_offset < to);
-        let changed =
-            changed.map(|(id, extent)| (id, LiveSize::of(&extent, from), LiveSize::of(&extent, to))).collect();
+        let changed = changed
+            .map(|(id, extent)| (id, LiveSize::of(&extent, from), LiveSize::of(&extent, to)))
+            .collect();
         self.extents.remove_before(to);
         changed
     }
@@ -378,7 +382,8 @@ impl PartitionState {
 
     /// Returns the cached first live batch, if the cache is still valid.
     pub(super) fn cached_first_batch(&self) -> Option<FirstBatch> {
-        self.first_batch.filter(|edge| (edge.log_start, edge.segment) == (self.log_start, self.first_segment()))
+        self.first_batch
+            .filter(|edge| (edge.log_start, edge.segment) == (self.log_start, self.first_segment()))
     }
 
     /// Returns the bytes of the first segment that lie before the log start offset, or 0 if its index has not been read.

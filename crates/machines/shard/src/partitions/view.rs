@@ -12,7 +12,7 @@ use std::{
 use klamm_env::MemoryLease;
 use klamm_model::{FormatLevel, Offset, PartitionId, Slot, TopicId};
 use klamm_partition::{
-    Fork, Partition, PartitionRecord, Partitions as Machine, MovePhase, StoredBatch, Transactions, layers,
+    Fork, MovePhase, Partition, PartitionRecord, Partitions as Machine, StoredBatch, Transactions, layers,
 };
 use klamm_store::{
     BatchAt, BatchTime, CompressedSegment, Extent, ExtentList, Key, Merge, Place, SegmentId, SegmentInfo,
@@ -170,7 +170,12 @@ impl PartitionsView {
     }
 
     /// Advances a partition's log start offset. Readers see the effect of `prepare` atomically with it.
-    fn advance_log_start(&mut self, partition: PartitionId, to: Offset, prepare: impl FnOnce(&mut PartitionState)) {
+    fn advance_log_start(
+        &mut self,
+        partition: PartitionId,
+        to: Offset,
+        prepare: impl FnOnce(&mut PartitionState),
+    ) {
         let Some(view) = self.shared.get(partition) else { return };
         let mut state = view.state.lock();
         prepare(&mut state);
@@ -307,7 +312,8 @@ impl View<Machine> for PartitionsView {
         old.sort_unstable_by_key(|(id, _)| *id);
         self.borrowers.clear();
         for (id, partition) in machine.iter() {
-            let mut state = PartitionState::new(partition.log_start_offset, layers::all(&partition.layers, id));
+            let mut state =
+                PartitionState::new(partition.log_start_offset, layers::all(&partition.layers, id));
             state.high_watermark = partition.next_offset;
             state.epochs.clone_from(&partition.epochs);
             state.transactions = partition.transactions.clone();

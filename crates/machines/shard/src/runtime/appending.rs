@@ -19,7 +19,7 @@ use super::Owner;
 use crate::{
     PublishedEntry, View,
     handle::Ack,
-    pipeline::{EntryContent, Draft, InFlight, Waiting, WriteNotice},
+    pipeline::{Draft, EntryContent, InFlight, Waiting, WriteNotice},
 };
 
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {

@@ -137,7 +137,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     async fn append_empty(&mut self) {
         let time_ms = self.entry_time_ms();
-        self.append(EntryKind::Records, Vec::new(), EntryContent::Records(Vec::new()), Vec::new(), time_ms).await;
+        self.append(EntryKind::Records, Vec::new(), EntryContent::Records(Vec::new()), Vec::new(), time_ms)
+            .await;
     }
 
     /// Starts a new journal file, unless the active one is empty or an earlier one still waits for its checkpoint.

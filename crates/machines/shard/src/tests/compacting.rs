@@ -106,7 +106,11 @@ async fn with_gap(store: &ShardStore) -> Served {
 }
 
 async fn delete_before(served: &Served, index: i32, offset: i64) {
-    served.shard.submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+    served
+        .shard
+        .submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) })
+        .await
+        .unwrap();
 }
 
 async fn fork(served: &Served, index: i32, end: i64) {

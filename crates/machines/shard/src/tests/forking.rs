@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use klamm_model::{Offset, PartitionId, TopicId};
-use klamm_partition::{Command, Fork, Move, Produce, Reply, MoveState, MoveStep};
+use klamm_partition::{Command, Fork, Move, MoveState, MoveStep, Produce, Reply};
 use klamm_records::{DecompressCap, Limits, ValidBatch, batches, validate};
 use klamm_store::{ShardStore, flatten};
 use klamm_testing::TempDir;

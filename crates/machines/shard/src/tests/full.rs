@@ -114,7 +114,8 @@ async fn a_roll_without_space_is_asked_for_again_and_costs_nothing() {
     // On a disk that has no room at all records can be deleted.
     grudging.room.store(0, Ordering::Relaxed);
     assert_eq!(served.send(0, batch("x", 0, None)).await.unwrap(), Err(ProduceError::Full));
-    let deleted = served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
+    let deleted =
+        served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
     assert!(matches!(deleted, Ok(Reply::Moved(Ok(5)))), "{deleted:?}");
     grudging.room.store(u64::MAX, Ordering::Relaxed);
     grudging.no_file.store(false, Ordering::Relaxed);

@@ -250,8 +250,11 @@ async fn records_before_the_log_start_are_gone() {
         served.send(0, batch(&format!("{number:0>100}"), 1000 - number, None)).await.unwrap().unwrap();
     }
     eventually(async || store.segments.list().await.unwrap().len() > 1).await;
-    let moved =
-        served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(50) }).await.unwrap();
+    let moved = served
+        .shard
+        .submit_one(Command::MoveLogStart { partition: partition(0), to: Some(50) })
+        .await
+        .unwrap();
     assert!(matches!(moved, klamm_partition::Reply::Moved(Ok(50))));
     let check = async |served: &super::Served| {
         let view = served.view(0);

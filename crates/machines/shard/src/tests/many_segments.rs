@@ -184,7 +184,11 @@ async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
             assert_eq!(extents, 120);
         }
 
-        served.shard.submit_one(Command::MoveLogStart { partition: partition(4), to: Some(8) }).await.unwrap();
+        served
+            .shard
+            .submit_one(Command::MoveLogStart { partition: partition(4), to: Some(8) })
+            .await
+            .unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(write_round_robin(&served, &store).await.1, 120, "a small shard has small files again");
         served.shard.stop().await;

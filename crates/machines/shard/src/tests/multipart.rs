@@ -108,7 +108,11 @@ fn values(from: usize) -> Vec<String> {
 }
 
 async fn delete_before(served: &Served, index: i32, offset: i64) {
-    served.shard.submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) }).await.unwrap();
+    served
+        .shard
+        .submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) })
+        .await
+        .unwrap();
 }
 
 #[tokio::test(start_paused = true)]

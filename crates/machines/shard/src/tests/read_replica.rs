@@ -58,7 +58,11 @@ async fn follows_checkpoints_and_merges() {
         checkpoint(&owner, &journal, &mut replica).await;
         owner.write(0, &format!("open {round}")).await;
         if round == 20 {
-            owner.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(25) }).await.unwrap();
+            owner
+                .shard
+                .submit_one(Command::MoveLogStart { partition: partition(0), to: Some(25) })
+                .await
+                .unwrap();
         }
         replica.advance_to(owner.shard.durable()).await.unwrap();
         for index in 0..2 {

@@ -27,7 +27,8 @@ impl Served {
     }
 
     async fn begin_at(&self, to: i64) {
-        let moved = self.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await;
+        let moved =
+            self.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await;
         assert!(matches!(moved, Ok(Reply::Moved(Ok(start))) if start == to), "{moved:?}");
     }
 }
@@ -59,7 +60,10 @@ async fn the_start_is_exact_to_a_batch_in_every_source() {
             served.begin_at(start).await;
             assert_eq!(served.retention_start_offset(None, Some((100 - start as u64) * size)).await, start);
             assert_eq!(served.view(0).bytes(), (100 - start as u64) * size, "its index was read");
-            assert_eq!(served.retention_start_offset(None, Some((90 - start as u64) * size)).await, start + 10);
+            assert_eq!(
+                served.retention_start_offset(None, Some((90 - start as u64) * size)).await,
+                start + 10
+            );
             assert_eq!(served.retention_start_offset(Some(2), None).await, start, "never back");
             assert_eq!(served.retention_start_offset(Some(start + 1), None).await, start + 1);
         }

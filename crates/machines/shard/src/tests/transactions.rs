@@ -1,6 +1,6 @@
 //! What readers see of transactions, wherever the batches lie.
 
-use klamm_partition::{TransactionEnd, Reply};
+use klamm_partition::{Reply, TransactionEnd};
 
 use super::*;
 use crate::ReadLimits;

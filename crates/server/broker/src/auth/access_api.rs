@@ -37,7 +37,8 @@ async fn dispatch(
     body: &[u8],
 ) -> Result<Value, Failure> {
     if body.len() > REQUEST_BYTES_MAX {
-        let message = format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
+        let message =
+            format!("the request is larger than {REQUEST_BYTES_MAX} bytes; send fewer members at once");
         return Err(Failure::Invalid(message));
     }
     let request: Request = serde_json::from_slice(body)

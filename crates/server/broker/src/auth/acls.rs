@@ -104,7 +104,8 @@ impl Broker {
         if changes.is_empty() {
             return Ok(());
         }
-        let submitted = async { self.local_shards.cluster()?.submit_one(Command::AlterSecurity(changes)).await };
+        let submitted =
+            async { self.local_shards.cluster()?.submit_one(Command::AlterSecurity(changes)).await };
         match submitted.await.map_err(|error| errors::of_shard(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
@@ -124,8 +125,10 @@ impl Broker {
             let credential = Credential::from_password(mechanism, password, salt);
             SecurityChange::SetCredential { user: user.clone(), mechanism, credential }
         };
-        let changes =
-            users.iter().flat_map(|user| Mechanism::ALL.map(|mechanism| set_credential(user, mechanism))).collect();
+        let changes = users
+            .iter()
+            .flat_map(|user| Mechanism::ALL.map(|mechanism| set_credential(user, mechanism)))
+            .collect();
         // A failure is ignored, because the next controller submits the same command.
         let _ = cluster.submit_one(Command::AddFirstUser(changes)).await;
     }

@@ -191,7 +191,8 @@ impl Broker {
     /// has expired, or if the password was changed or deleted.
     pub fn reauthenticate(&self, earlier: &Identity) -> Option<Identity> {
         if let VerifiedCredential::Password(mechanism, credential) = &earlier.verified
-            && self.local_shards.image.load().credential(earlier.principal.name(), *mechanism) != Some(credential)
+            && self.local_shards.image.load().credential(earlier.principal.name(), *mechanism)
+                != Some(credential)
         {
             return None;
         }

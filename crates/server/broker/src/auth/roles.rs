@@ -126,7 +126,10 @@ impl Broker {
     }
 
     /// Applies security changes on the controller, and waits until they have reached the other brokers.
-    pub(super) async fn alter_security_and_propagate(&self, changes: Vec<SecurityChange>) -> Result<(), Failure> {
+    pub(super) async fn alter_security_and_propagate(
+        &self,
+        changes: Vec<SecurityChange>,
+    ) -> Result<(), Failure> {
         let unavailable = |error| Failure::Unavailable(format!("the change may not have been made: {error}"));
         let cluster = self.local_shards.cluster().map_err(unavailable)?;
         match cluster.submit_one(Command::AlterSecurity(changes)).await.map_err(unavailable)? {

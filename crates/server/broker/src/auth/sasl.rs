@@ -155,7 +155,12 @@ impl Login {
 
     /// Selects the mechanism that a SaslHandshake request names. Returns false if that mechanism is not enabled, and an error if no
     /// handshake is expected now.
-    pub(crate) fn select_mechanism(&self, mechanism: &str, enabled: &[Sasl], is_raw: bool) -> Result<bool, SaslError> {
+    pub(crate) fn select_mechanism(
+        &self,
+        mechanism: &str,
+        enabled: &[Sasl],
+        is_raw: bool,
+    ) -> Result<bool, SaslError> {
         let mut state = self.0.lock();
         let is_expected = state.has_sasl && matches!(state.exchange, Exchange::None);
         if !is_expected {
@@ -225,7 +230,9 @@ impl State {
         };
         let image = broker.local_shards.image.load();
         match std::mem::replace(&mut self.exchange, Exchange::None) {
-            Exchange::None | Exchange::Failed => Err(SaslError::IllegalState("SaslAuthenticate is not expected now")),
+            Exchange::None | Exchange::Failed => {
+                Err(SaslError::IllegalState("SaslAuthenticate is not expected now"))
+            }
             Exchange::Chosen(Sasl::Plain) => {
                 let login = plain::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 self.attempt.1 = Some(login.user.to_owned());
@@ -235,9 +242,9 @@ impl State {
                 };
                 match is_valid {
                     true => Ok((Vec::new(), Some(AuthenticatedUser::without_expiry(login.user)))),
-                    false => {
-                        Err(SaslError::Failed("Authentication failed: Invalid username or password".to_owned()))
-                    }
+                    false => Err(SaslError::Failed(
+                        "Authentication failed: Invalid username or password".to_owned(),
+                    )),
                 }
             }
             Exchange::Chosen(Sasl::Scram(mechanism)) => {
@@ -246,23 +253,29 @@ impl State {
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
                 self.attempt.1 = Some(user.clone());
                 let token = image.token(&user).filter(|token| token.expires_ms > broker.env.clock.wall_ms());
-                let (authenticated, credential) = match (first.is_token, token, image.credential(&user, mechanism)) {
-                    (true, Some(token), _) => {
-                        let principal = Principal::named(&token.owner).by_token(true);
-                        let credential = busy(|| token.credential(mechanism, &secret));
-                        (Some(AuthenticatedUser { principal, expires_ms: Some(token.expires_ms) }), credential)
-                    }
-                    (false, _, Some(stored)) => (Some(AuthenticatedUser::without_expiry(&user)), stored.as_ref().clone()),
-                    // A decoy credential hides from the client that the user does not exist.
-                    _ => (None, Credential::decoy(mechanism, &secret, &user)),
-                };
+                let (authenticated, credential) =
+                    match (first.is_token, token, image.credential(&user, mechanism)) {
+                        (true, Some(token), _) => {
+                            let principal = Principal::named(&token.owner).by_token(true);
+                            let credential = busy(|| token.credential(mechanism, &secret));
+                            (
+                                Some(AuthenticatedUser { principal, expires_ms: Some(token.expires_ms) }),
+                                credential,
+                            )
+                        }
+                        (false, _, Some(stored)) => {
+                            (Some(AuthenticatedUser::without_expiry(&user)), stored.as_ref().clone())
+                        }
+                        // A decoy credential hides from the client that the user does not exist.
+                        _ => (None, Credential::decoy(mechanism, &secret, &user)),
+                    };
                 let (pending, token) = first.challenge(mechanism, credential, broker.env.entropy.bytes16());
                 self.exchange = Exchange::Scram { authenticated, pending: Box::new(pending) };
                 Ok((token, None))
             }
             Exchange::Chosen(Sasl::Token) => {
-                let token =
-                    klamm_bearer::extract_token(token).map_err(|error| SaslError::Failed(error.to_string()))?;
+                let token = klamm_bearer::extract_token(token)
+                    .map_err(|error| SaslError::Failed(error.to_string()))?;
                 match broker.check_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
@@ -278,7 +291,9 @@ impl State {
             }
             Exchange::Scram { authenticated, pending } => {
                 let token = pending.finish(token).map_err(|_| invalid("SCRAM"))?;
-                authenticated.map(|authenticated| (token, Some(authenticated))).ok_or_else(|| invalid("SCRAM"))
+                authenticated
+                    .map(|authenticated| (token, Some(authenticated)))
+                    .ok_or_else(|| invalid("SCRAM"))
             }
         }
     }

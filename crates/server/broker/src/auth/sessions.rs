@@ -110,7 +110,8 @@ impl Broker {
         };
         let (clock, principal) = (&self.env.clock, identity.principal.clone());
         let remaining = identity.expires_at.map(|at| at.saturating_sub(clock.monotonic()));
-        let lifetime_ms = remaining.and_then(|remaining| i64::try_from(remaining.as_millis()).ok()).unwrap_or(i64::MAX);
+        let lifetime_ms =
+            remaining.and_then(|remaining| i64::try_from(remaining.as_millis()).ok()).unwrap_or(i64::MAX);
         let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
         let binding = self.binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
@@ -123,7 +124,8 @@ impl Broker {
     pub fn resume_session(&self, session: &str, address: SocketAddr) -> Option<Identity> {
         let (claims, verified) = self.verify_session(session)?;
         let clock = &self.env.clock;
-        let remaining_ms = u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|remaining| *remaining > 0)?;
+        let remaining_ms =
+            u64::try_from(claims.expires_ms - clock.wall_ms()).ok().filter(|remaining| *remaining > 0)?;
         let is_ended = self.sessions.ended.lock().contains(claims.principal.as_str(), claims.id);
         let mut identity =
             self.create_identity(claims.principal, address, verified).ok().filter(|_| !is_ended)?;
@@ -205,11 +207,11 @@ impl Broker {
         match claims.method {
             LoginMethod::ScramSha256 => password(Mechanism::Sha256),
             LoginMethod::ScramSha512 => password(Mechanism::Sha512),
-            LoginMethod::PlainUser => (is_enabled(Sasl::Plain) && logins.plain_users.digest_of(user).is_some())
-                .then_some(VerifiedCredential::PlainUser),
-            LoginMethod::Token => {
-                (is_enabled(Sasl::Token) && logins.tokens.is_some()).then_some(VerifiedCredential::Token { expires_ms })
-            }
+            LoginMethod::PlainUser => (is_enabled(Sasl::Plain)
+                && logins.plain_users.digest_of(user).is_some())
+            .then_some(VerifiedCredential::PlainUser),
+            LoginMethod::Token => (is_enabled(Sasl::Token) && logins.tokens.is_some())
+                .then_some(VerifiedCredential::Token { expires_ms }),
             LoginMethod::SingleSignOn => {
                 (!logins.single_sign_on.is_empty()).then_some(VerifiedCredential::SingleSignOn { expires_ms })
             }
@@ -220,7 +222,9 @@ impl Broker {
     fn binding(&self, verified: &VerifiedCredential, principal: &Principal) -> Vec<u8> {
         let logins = &self.config.logins;
         match verified {
-            VerifiedCredential::Password(_, credential) => [&credential.salt[..], &credential.stored_key[..]].concat(),
+            VerifiedCredential::Password(_, credential) => {
+                [&credential.salt[..], &credential.stored_key[..]].concat()
+            }
             VerifiedCredential::PlainUser => {
                 logins.plain_users.digest_of(principal.name()).unwrap_or_default().to_vec()
             }

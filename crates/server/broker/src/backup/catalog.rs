@@ -29,7 +29,13 @@ pub(super) fn probe(broker: &Broker) -> Result<api::Status, Failure> {
 
 pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Result<api::Catalog, Failure> {
     let broker = &caller.broker;
-    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map_err(Failure::retriable)?;
+    broker
+        .local_shards
+        .cluster()
+        .map_err(Failure::retriable)?
+        .prove_ownership()
+        .await
+        .map_err(Failure::retriable)?;
     let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
     if let Some(backup) = image.restoring_backup() {
         return Err(Failure::fatal(format!(

@@ -15,7 +15,8 @@ const FINDINGS_MAX: usize = 100;
 pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::CheckReply, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Describe, Resource::Topic(&request.topic))?;
-    let topic = broker.local_shards.image.load().topic_named(&request.topic).cloned().ok_or_else(not_leader)?;
+    let topic =
+        broker.local_shards.image.load().topic_named(&request.topic).cloned().ok_or_else(not_leader)?;
     let located = broker.locate(topic, request.partition).map_err(|_| not_leader())?;
     let (view, _) = located.leading_view(-1).map_err(|_| not_leader())?;
     let end = request.end.min(view.watermarks().high_watermark);

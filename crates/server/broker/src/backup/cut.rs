@@ -37,7 +37,10 @@ pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<a
     Err(Failure::retriable(reason))
 }
 
-pub(super) async fn release(broker: &Broker, request: api::ReleaseCommits) -> Result<api::Coordinators, Failure> {
+pub(super) async fn release(
+    broker: &Broker,
+    request: api::ReleaseCommits,
+) -> Result<api::Coordinators, Failure> {
     if !broker.commit_gate.open(request.lease, broker.env.clock.monotonic()) {
         return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE_DURATION.as_secs())));
     }
@@ -46,7 +49,8 @@ pub(super) async fn release(broker: &Broker, request: api::ReleaseCommits) -> Re
     let mut proofs = Vec::new();
     for id in epochs.keys() {
         let groups = shards.get(&ShardId(*id));
-        proofs.push(groups.ok_or_else(|| Failure::retriable(ShardError::NotServing))?.shard.prove_ownership());
+        proofs
+            .push(groups.ok_or_else(|| Failure::retriable(ShardError::NotServing))?.shard.prove_ownership());
     }
     let proofs: Result<Vec<()>, ShardError> = join_all(proofs).await.into_iter().collect();
     proofs.map_err(Failure::retriable)?;
@@ -146,7 +150,9 @@ fn has_group_configs(broker: &Broker) -> bool {
 pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
     let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
     for (id, metadata) in image.shards() {
-        shards.extend(broker.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)));
+        shards.extend(
+            broker.local_shards.shard(id).filter(|_| metadata.partitions > 0).map(|shard| (id, shard)),
+        );
     }
     // Confirming ownership also makes writes durable that were acknowledged with acks=1.
     let mut proofs = Vec::new();

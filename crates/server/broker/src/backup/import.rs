@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use futures_util::future::join_all;
 use klamm_backup_api::{self as api, Failure};
-use klamm_group::{GroupResponse, Commit, ConsumerHeartbeat, Event, GroupError, NewOffset};
+use klamm_group::{Commit, ConsumerHeartbeat, Event, GroupError, GroupResponse, NewOffset};
 use klamm_model::{FormatLevel, PartitionId, TopicId};
-use klamm_partition::{Command, Move, MovePhase, Reply, MoveState, MoveStep};
+use klamm_partition::{Command, Move, MovePhase, MoveState, MoveStep, Reply};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
@@ -42,8 +42,11 @@ pub(super) async fn batches(
     }
 
     let stored_id = PartitionId { topic: TopicId(broker.env.entropy.bytes16()), index: id.index };
-    let arrive =
-        || Move { partition: id, number: MOVE_NUMBER_IMPORT, step: MoveStep::Arrive { stored_id, start: request.start } };
+    let arrive = || Move {
+        partition: id,
+        number: MOVE_NUMBER_IMPORT,
+        step: MoveStep::Arrive { stored_id, start: request.start },
+    };
     let forget = Move { partition: id, number: MOVE_NUMBER_CREATED, step: MoveStep::Forget };
     let mut standing = submit(&shard, vec![forget, arrive()]).await?;
     if standing.partition.phase != MovePhase::Arriving || standing.partition.next_offset < request.after {
@@ -64,13 +67,19 @@ pub(super) async fn batches(
     let offsets = standing.partition.log_start_offset..=standing.partition.next_offset;
     if seal.end != *offsets.end() || !offsets.contains(&seal.start) {
         let (name, start, end) = (&topic.name, seal.start, seal.end);
-        return Err(Failure::fatal(format!("{name}[{}] has offsets {offsets:?}, not {start}..={end}", id.index)));
+        return Err(Failure::fatal(format!(
+            "{name}[{}] has offsets {offsets:?}, not {start}..={end}",
+            id.index
+        )));
     }
     if location.reserved_end < seal.end {
         return Err(Failure::retriable("this broker has not heard of the partition's reserved offsets yet"));
     }
-    let aborted =
-        seal.aborted.iter().map(|transaction| (transaction.producer_id, transaction.first_offset, transaction.last_offset)).collect();
+    let aborted = seal
+        .aborted
+        .iter()
+        .map(|transaction| (transaction.producer_id, transaction.first_offset, transaction.last_offset))
+        .collect();
     // When a topic is restored into a running cluster, that cluster's producers continue with their old sequence numbers.
     let forgotten_below = match image.restoring_backup() {
         Some(_) => seal.next_producer_id,
@@ -83,7 +92,10 @@ pub(super) async fn batches(
 
 fn position(standing: &MoveState) -> api::ImportProgress {
     let partition = &standing.partition;
-    api::ImportProgress { next_offset: partition.next_offset, is_sealed: partition.phase != MovePhase::Arriving }
+    api::ImportProgress {
+        next_offset: partition.next_offset,
+        is_sealed: partition.phase != MovePhase::Arriving,
+    }
 }
 
 /// Parses and validates the batches, with their leader epoch set to 0 (see `Standing::restored`). The CRC does not cover that field.
@@ -113,7 +125,10 @@ async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, F
     last.ok_or_else(|| Failure::retriable("the partition changed during its import"))
 }
 
-pub(super) async fn groups(caller: &Caller, request: api::CommitGroups) -> Result<api::CommittedGroups, Failure> {
+pub(super) async fn groups(
+    caller: &Caller,
+    request: api::CommitGroups,
+) -> Result<api::CommittedGroups, Failure> {
     caller.require_restoring(&request.backup)?;
     let mut commits = Vec::new();
     for group in request.groups {

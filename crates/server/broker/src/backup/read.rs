@@ -13,7 +13,10 @@ use crate::{Operation, Resource};
 /// The maximum number of reads in one call. Each may be a request to a remote store.
 const READS_MAX: usize = 128;
 
-pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(api::Batches, Vec<Bytes>), Failure> {
+pub(super) async fn read(
+    caller: &Caller,
+    request: api::ReadBatches,
+) -> Result<(api::Batches, Vec<Bytes>), Failure> {
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     let topic = broker.local_shards.image.load().topic(id.topic).cloned();
     let Some(topic) = topic else {
@@ -46,12 +49,16 @@ pub(super) async fn read(caller: &Caller, request: api::ReadBatches) -> Result<(
         if next >= end || (bytes_left == 0 && !is_first) {
             break;
         }
-        let fetched =
-            match located.shard.view.read(&view, next, ReadLimits { end, ..ReadLimits::from(bytes_left) }, is_first).await {
-                Ok(fetched) => fetched,
-                Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
-                Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
-            };
+        let fetched = match located
+            .shard
+            .view
+            .read(&view, next, ReadLimits { end, ..ReadLimits::from(bytes_left) }, is_first)
+            .await
+        {
+            Ok(fetched) => fetched,
+            Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
+            Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
+        };
         if fetched.bytes == 0 {
             break;
         }

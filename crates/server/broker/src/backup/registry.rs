@@ -25,7 +25,13 @@ pub(super) async fn export(
     request: api::ExportRegistry,
 ) -> Result<(api::RegistryPieces, Vec<Bytes>), Failure> {
     let broker = &caller.broker;
-    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map_err(Failure::retriable)?;
+    broker
+        .local_shards
+        .cluster()
+        .map_err(Failure::retriable)?
+        .prove_ownership()
+        .await
+        .map_err(Failure::retriable)?;
     let image = broker.local_shards.image.load();
     if !is_used(&image) {
         return Ok(Default::default());

@@ -29,7 +29,13 @@ const ID_BYTES_MAX: usize = 64;
 
 pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
-    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map_err(Failure::retriable)?;
+    broker
+        .local_shards
+        .cluster()
+        .map_err(Failure::retriable)?
+        .prove_ownership()
+        .await
+        .map_err(Failure::retriable)?;
     check_permissions(caller, &request)?;
     check_contents(broker, &request)?;
     let image = broker.local_shards.image.load();
@@ -157,7 +163,8 @@ fn check_retention(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> 
     for topic in &catalog.topics {
         let Some(existing) = image.topic(topic_id(&topic.id)?) else { continue };
         let effective = retention(&broker.tunables().log.with(&existing.configs));
-        if let Some((key, value)) = topic.retention.iter().find(|(key, value)| effective.get(*key) != Some(value))
+        if let Some((key, value)) =
+            topic.retention.iter().find(|(key, value)| effective.get(*key) != Some(value))
         {
             return Err(Failure::fatal(format!(
                 "an earlier run created topic {} without {key}={value}; repeat that run's choice of --no-retention, or \
@@ -245,7 +252,8 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
     }
     match broker.create_topic(new).await {
         Ok(()) => caller.audit("topic restored", name.as_str()),
-        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.local_shards.image.load().topic(id).is_some() => {}
+        Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) if broker.local_shards.image.load().topic(id).is_some() => {
+        }
         Err((ErrorCode::REQUEST_TIMED_OUT, reason)) => return Err(Failure::retriable(reason)),
         Err((_, reason)) => return Err(Failure::fatal(reason)),
     }
@@ -271,7 +279,8 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
 /// Adapts a backed-up topic to this cluster. Returns the topic to create, and a note for each difference.
 pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
-    let (image, mut configs, mut notes) = (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
+    let (image, mut configs, mut notes) =
+        (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
     let has_class =
         |class: &str| StorageClass::parse(class).and_then(|class| image.shard_for(class)).is_some();
     if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {
@@ -287,7 +296,8 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
         }
     }
     let new = broker.plan_topic(name, topic.partitions, configs, default);
-    let new = new.map_err(|(_, reason)| Failure::fatal(format!("topic {name} can't be restored: {reason}")))?;
+    let new =
+        new.map_err(|(_, reason)| Failure::fatal(format!("topic {name} can't be restored: {reason}")))?;
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
 }
 
@@ -304,13 +314,17 @@ pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Resu
     for change in decode_security_changes(&request.security)? {
         has_acls |= matches!(change, SecurityChange::AddAcl(_));
         match change {
-            SecurityChange::SetCredential { user, .. } if users.contains(&user) => drop(existing_users.insert(user)),
+            SecurityChange::SetCredential { user, .. } if users.contains(&user) => {
+                drop(existing_users.insert(user))
+            }
             change => changes.push(change),
         }
     }
     // Submit everything at once, because the restored ACLs may deny the caller a second call.
-    let mut commands: Vec<_> =
-        changes.chunks(SECURITY_CHANGES_PER_RECORD_MAX).map(|chunk| Command::AlterSecurity(chunk.to_vec())).collect();
+    let mut commands: Vec<_> = changes
+        .chunks(SECURITY_CHANGES_PER_RECORD_MAX)
+        .map(|chunk| Command::AlterSecurity(chunk.to_vec()))
+        .collect();
     commands.push(Command::set_restored(&request.backup));
     submit(broker, commands).await?;
     caller.audit("restore finished, with users, ACLs and quotas", &request.backup);

@@ -44,7 +44,9 @@ pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTop
     check_level(broker)?;
     let all = positions(broker, group, topics)?;
     for batch in batched(all) {
-        if let Err((code, reason)) = broker.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await {
+        if let Err((code, reason)) =
+            broker.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await
+        {
             // A member that joined just before the restore is removed once its session expires, so a retry can succeed.
             let retriable = [
                 ErrorCode::NOT_COORDINATOR,
@@ -58,7 +60,11 @@ pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTop
     Ok(())
 }
 
-fn positions(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<Vec<PartitionProgress>, Failure> {
+fn positions(
+    broker: &Broker,
+    group: &str,
+    topics: &[api::ShareTopic],
+) -> Result<Vec<PartitionProgress>, Failure> {
     let (image, mut all) = (broker.local_shards.image.load(), Vec::new());
     for topic in topics {
         for partition in &topic.partitions {

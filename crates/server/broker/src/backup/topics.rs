@@ -32,7 +32,8 @@ pub(super) async fn create(
     if let Some(reason) = restoring::unfinished_message(broker) {
         return Err(Failure::fatal(reason));
     }
-    if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len()) || request.restore.contains(char::is_control)
+    if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len())
+        || request.restore.contains(char::is_control)
     {
         return Err(Failure::fatal("the backup's id is malformed"));
     }
@@ -60,7 +61,14 @@ pub(super) async fn create(
 
 /// Confirms that this broker is still the controller, so that its metadata is current.
 async fn require_controller(broker: &Broker) -> Result<(), Failure> {
-    broker.local_shards.cluster().map_err(Failure::retriable)?.prove_ownership().await.map(drop).map_err(Failure::retriable)
+    broker
+        .local_shards
+        .cluster()
+        .map_err(Failure::retriable)?
+        .prove_ownership()
+        .await
+        .map(drop)
+        .map_err(Failure::retriable)
 }
 
 /// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.

@@ -42,7 +42,11 @@ impl Broker {
     ) -> Result<Assignment, ShardError> {
         // A single broker leads all partitions, and spreads them over its shards.
         if self.local_shards.peers().is_none() {
-            return Ok(Assignment { shards: vec![None; replica_lists.len()], replica_lists, pins: BTreeMap::new() });
+            return Ok(Assignment {
+                shards: vec![None; replica_lists.len()],
+                replica_lists,
+                pins: BTreeMap::new(),
+            });
         }
         self.fill_pool(pool).await?;
         let image = self.local_shards.image.load();
@@ -79,7 +83,9 @@ impl Broker {
         let (Some(_), Ok(cluster)) = (self.local_shards.peers(), self.local_shards.cluster()) else { return };
         let orders: Vec<_> = (first..).map(|index| PartitionId { topic, index }).zip(replica_lists).collect();
         let mut commands = vec![Command::PinShards(pins.clone().into_iter().collect())];
-        commands.extend(orders.chunks(REPLICA_ORDERS_PER_RECORD_MAX).map(|chunk| Command::OrderReplicas(chunk.to_vec())));
+        commands.extend(
+            orders.chunks(REPLICA_ORDERS_PER_RECORD_MAX).map(|chunk| Command::OrderReplicas(chunk.to_vec())),
+        );
         if cluster.submit(commands, Ack::Durable).await.is_ok() {
             self.await_pins(&pins).await;
             self.followers.await_propagation(cluster.durable()).await;

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, ShardId, Slot};
-use klamm_partition::{TransactionEnd, Move, MoveState};
+use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::{Raw, Repeated};
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
-use crate::{ResponseAction, Principal};
+use crate::{Principal, ResponseAction};
 
 /// The lowest call number that [`Broker::handle_peer_call`](crate::Broker::handle_peer_call) serves. Lower numbers belong to the member crate.
 pub const CALL_KIND_MIN: u16 = 16;

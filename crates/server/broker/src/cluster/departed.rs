@@ -30,7 +30,8 @@ fn stopped_broker_stays_listed_for_grace_period() {
     let node = |id| Node { id, host: format!("h{id}"), port: 1, rack: None };
     let departed = DepartedBrokers::default();
     let listed = |live: &[BrokerId], at| {
-        let nodes = departed.merge_with_live(live.iter().copied().map(node).collect(), Duration::from_secs(at));
+        let nodes =
+            departed.merge_with_live(live.iter().copied().map(node).collect(), Duration::from_secs(at));
         nodes.iter().map(|node| node.id).collect::<Vec<_>>()
     };
     assert_eq!(listed(&[1, 2], 0), [1, 2]);

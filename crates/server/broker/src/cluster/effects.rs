@@ -3,7 +3,7 @@
 use klamm_cluster::{Effect, EffectKind};
 use klamm_group::{Command as GroupCommand, Reply as GroupReply, Request};
 use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, ShardId, TopicId};
-use klamm_partition::{Command, Fork, Move, Reply, MoveStep};
+use klamm_partition::{Command, Fork, Move, MoveStep, Reply};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
 
@@ -88,7 +88,11 @@ impl LocalShards {
     }
 
     /// Submits commands to a local partition shard. Fails if any of them is rejected for lack of space.
-    pub(crate) async fn submit_commands(&self, shard: ShardId, commands: Vec<Command>) -> Result<(), EffectError> {
+    pub(crate) async fn submit_commands(
+        &self,
+        shard: ShardId,
+        commands: Vec<Command>,
+    ) -> Result<(), EffectError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
         // Wait until the shard is ready, so that repeated retries don't fill its queue while it loads.
         shard.shard.ready().await.map_err(|_| ShardError::NotServing)?;

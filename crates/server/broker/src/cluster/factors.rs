@@ -14,13 +14,15 @@ use crate::Broker;
 impl Broker {
     /// Whether topics of this storage class can choose their replication factor.
     pub(crate) fn supports_replication_factor(&self, class: StorageClass) -> bool {
-        class.has_replicas() && self.local_shards.image.load().format_level() >= FormatLevel::REPLICATION_FACTORS
+        class.has_replicas()
+            && self.local_shards.image.load().format_level() >= FormatLevel::REPLICATION_FACTORS
     }
 
     /// Sets a new topic's replication factor to the requested one. Without a request, the factor in its configurations applies, or else the
     /// default.
     pub(crate) fn set_factor(&self, new: &mut NewTopic, requested: Option<usize>) {
-        if !self.supports_replication_factor(new.class) || (requested.is_none() && new.configs.contains_key(REPLICATION_FACTOR))
+        if !self.supports_replication_factor(new.class)
+            || (requested.is_none() && new.configs.contains_key(REPLICATION_FACTOR))
         {
             return;
         }

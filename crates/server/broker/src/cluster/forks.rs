@@ -96,12 +96,16 @@ impl Broker {
         let (name, id, source) = (new.name.clone(), new.id, fork.source.id);
         let end_offsets = cuts.iter().map(|cut| cut.end).collect();
         let failed = || errors::timed_out("the topic may have been created");
-        let reply =
-            self.change_topic(id, Command::ForkTopic { source, new, end_offsets }).await.map_err(|_| failed())?;
+        let reply = self
+            .change_topic(id, Command::ForkTopic { source, new, end_offsets })
+            .await
+            .map_err(|_| failed())?;
         check_created(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.partial_batch {
-                self.append_internal_batch(PartitionId { topic: id, index }, batch).await.map_err(|_| failed())?;
+                self.append_internal_batch(PartitionId { topic: id, index }, batch)
+                    .await
+                    .map_err(|_| failed())?;
             }
         }
         // The fork's storage class may differ from its source's, so the mover may have to move its partitions.

@@ -42,7 +42,12 @@ pub(crate) struct Mover {
 impl Mover {
     /// Starts the task. It notifies `outbox_waker` whenever a partition has moved, so that the outbox drops the partition from its old
     /// shard.
-    pub(crate) fn start(local_shards: LocalShards, env: Env, outbox_waker: Arc<Notify>, controller: BrokerId) -> Self {
+    pub(crate) fn start(
+        local_shards: LocalShards,
+        env: Env,
+        outbox_waker: Arc<Notify>,
+        controller: BrokerId,
+    ) -> Self {
         let wake = Arc::new(Notify::new());
         let mover = MoverTask {
             throttles: Arc::new(Throttles::new(local_shards.clone(), Arc::clone(&env.clock), controller)),
@@ -71,7 +76,10 @@ impl Drop for Mover {
 }
 
 /// Makes shard 0 choose target shards for all misplaced partitions. Returns whether any topic was misplaced.
-pub(crate) async fn place_partitions(cluster: &Shard<Cluster>, image: &Image<Cluster>) -> Result<bool, ShardError> {
+pub(crate) async fn place_partitions(
+    cluster: &Shard<Cluster>,
+    image: &Image<Cluster>,
+) -> Result<bool, ShardError> {
     let mut placed_any = false;
     loop {
         let Some(topic) = image.load().misplaced().next() else { return Ok(placed_any) };
@@ -144,8 +152,10 @@ impl MoverTask {
             }
             self.track_topic(&image, id.topic);
             self.in_progress.insert(id);
-            let (local_shards, env, throttles) = (self.local_shards.clone(), self.env.clone(), Arc::clone(&self.throttles));
-            moves.push(async move { (id, move_partition(&local_shards, &env, &throttles, id).await) }.boxed());
+            let (local_shards, env, throttles) =
+                (self.local_shards.clone(), self.env.clone(), Arc::clone(&self.throttles));
+            moves
+                .push(async move { (id, move_partition(&local_shards, &env, &throttles, id).await) }.boxed());
         }
     }
 

@@ -26,7 +26,12 @@ impl Node {
     fn registered(broker: &klamm_cluster::Broker, endpoint: &Endpoint) -> Self {
         let registration = &broker.registration;
         let (host, port) = registration.address(&endpoint.listener.name);
-        Self { id: registration.id, host: host.to_owned(), port: port.into(), rack: registration.rack.clone() }
+        Self {
+            id: registration.id,
+            host: host.to_owned(),
+            port: port.into(),
+            rack: registration.rack.clone(),
+        }
     }
 }
 
@@ -64,7 +69,8 @@ const LARGE_CLUSTER_BROKERS_MIN: usize = 10;
 const LARGE_CLUSTER_REPLICAS: usize = 3;
 
 /// The errors that make a client look up the partition's leader again.
-const LEADER_CHANGED_ERRORS: [ErrorCode; 2] = [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH];
+const LEADER_CHANGED_ERRORS: [ErrorCode; 2] =
+    [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH];
 
 /// Collects the current leaders of partitions that this broker does not lead, so that clients need no Metadata request to find them
 /// (KIP-951).
@@ -191,7 +197,9 @@ impl Broker {
         let current_shard = image.partition(id).map(|location| location.shard);
         let current_shard = current_shard.filter(|shard| image.pool_of(*shard) == Some(pool));
         let count = match current_shard.or_else(|| image.shards_in(pool).next()) {
-            Some(shard) => self.leadership(id, &TopicPartition { shard, reserved_end: Offset::MAX }).replicas.len(),
+            Some(shard) => {
+                self.leadership(id, &TopicPartition { shard, reserved_end: Offset::MAX }).replicas.len()
+            }
             None => image.brokers().count().clamp(1, pool.replicas),
         };
         i16::try_from(count).unwrap_or(i16::MAX)
@@ -219,7 +227,10 @@ impl Broker {
         let is_live = |id: &BrokerId| image.broker(*id).is_some_and(|broker| broker.is_live());
         let disk_replicas = image.replicas(location.shard);
         let [mut replicas, mut in_sync] = if !disk_replicas.is_empty() {
-            [disk_replicas.iter().map(|replica| replica.broker).collect(), image.in_sync(disk_replicas).collect()]
+            [
+                disk_replicas.iter().map(|replica| replica.broker).collect(),
+                image.in_sync(disk_replicas).collect(),
+            ]
         } else if image.class_of(location.shard) == Some(StorageClass::Memory) {
             [Vec::new(), Vec::new()]
         } else {

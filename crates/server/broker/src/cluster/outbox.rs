@@ -19,7 +19,7 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Broker, LocalShards,
-    cluster::effects::{EffectError, create_commands, check_not_full},
+    cluster::effects::{EffectError, check_not_full, create_commands},
     produce::producer_ids::ProducerIds,
 };
 
@@ -92,7 +92,11 @@ impl Progress {
 
 impl Outbox {
     /// Starts the task. Returns once each pending effect has been tried once.
-    pub(crate) async fn start(local_shards: LocalShards, producer_ids: Arc<ProducerIds>, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) async fn start(
+        local_shards: LocalShards,
+        producer_ids: Arc<ProducerIds>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let (progress_sender, progress) = watch::channel(Progress::default());
         let wake = Arc::new(Notify::new());
         let next_producer_id_at_start = local_shards.image.load().next_producer_id();
@@ -197,7 +201,8 @@ impl OutboxWorker {
             let mut delivered = self.progress.borrow().is_delivered(sequence);
             if !delivered && is_deferred(&image, effect) {
                 has_deferred = true;
-                self.progress.send_modify(|progress| progress.record_attempt(sequence, DeliveryOutcome::Failed));
+                self.progress
+                    .send_modify(|progress| progress.record_attempt(sequence, DeliveryOutcome::Failed));
                 continue;
             }
             let is_unblocked = effect.topics().all(|topic| !blocked_topics.contains(&topic));
@@ -348,7 +353,10 @@ impl OutboxWorker {
             *end = if reply == Reply::Full { *start } else { *end };
         }
         if self.local_shards.serves(shard) {
-            return self.local_shards.submit_commands(shard, create_commands(topic.id, &partitions, forgotten_below)).await;
+            return self
+                .local_shards
+                .submit_commands(shard, create_commands(topic.id, &partitions, forgotten_below))
+                .await;
         }
         let (owner, _) = image.owner(shard).ok_or(EffectError::NoOwner)?;
         let peers = self.local_shards.peers().ok_or(EffectError::NoOwner)?;

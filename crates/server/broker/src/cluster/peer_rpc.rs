@@ -10,7 +10,7 @@ use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, repeats_calls};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Raw, Refusal, UnknownKind, Unreachable, serve};
 
 use super::calls::{self, ForwardedRequest, Kind};
-use crate::{ResponseAction, Broker, Session};
+use crate::{Broker, ResponseAction, Session};
 
 /// The timeout of a forwarded request. It allows for topic changes, which wait up to 10 s for their effects.
 const FORWARD_MAX: Duration = Duration::from_secs(30);
@@ -122,7 +122,11 @@ impl PeerClient {
     }
 
     /// Forwards a client's request to the controller.
-    pub(crate) async fn forward_to_controller(&self, image: &Cluster, request: &ForwardedRequest) -> Result<ResponseAction, PeerError> {
+    pub(crate) async fn forward_to_controller(
+        &self,
+        image: &Cluster,
+        request: &ForwardedRequest,
+    ) -> Result<ResponseAction, PeerError> {
         self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_MAX).await
     }
 
@@ -157,7 +161,11 @@ impl Broker {
     ///
     /// # Errors
     /// If the call is unknown, malformed or fails. The error is sent to the caller.
-    pub fn handle_peer_call(self: &Arc<Self>, kind: u16, body: Bytes) -> BoxFuture<'_, Result<Bytes, Refusal>> {
+    pub fn handle_peer_call(
+        self: &Arc<Self>,
+        kind: u16,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let Some(kind) = Kind::from_number(kind) else { return Err(Refusal::new(UnknownKind(kind))) };
             if repeats_calls() && matches!(kind, Kind::ApplyEffect | Kind::EndTransaction) {
@@ -175,7 +183,9 @@ impl Broker {
     async fn dispatch_call(self: &Arc<Self>, kind: Kind, input: PayloadReader) -> Result<Bytes, Refusal> {
         let local_shards = &self.local_shards;
         match kind {
-            Kind::ForwardToController if local_shards.cluster().is_err() => Err(RoutingError::NotController.into()),
+            Kind::ForwardToController if local_shards.cluster().is_err() => {
+                Err(RoutingError::NotController.into())
+            }
             // Both calls have the same request and response types.
             Kind::ForwardToController | Kind::ForwardToBroker => {
                 serve(calls::ForwardToBroker, input, |request| self.handle_forwarded(request)).await
@@ -189,25 +199,34 @@ impl Broker {
             Kind::TakeMoveSteps => {
                 serve(calls::TakeMoveSteps, input, |request| local_shards.handle_move_steps(request)).await
             }
-            Kind::ReadBatches => serve(calls::ReadBatches, input, |request| local_shards.handle_read_batches(request)).await,
-            Kind::FindForkCut => serve(calls::FindForkCut, input, |request| self.handle_find_cut(request)).await,
+            Kind::ReadBatches => {
+                serve(calls::ReadBatches, input, |request| local_shards.handle_read_batches(request)).await
+            }
+            Kind::FindForkCut => {
+                serve(calls::FindForkCut, input, |request| self.handle_find_cut(request)).await
+            }
             Kind::AppendBatch => {
                 serve(calls::AppendBatch, input, |request| self.handle_append(request)).await
             }
-            Kind::ReserveOffsets => serve(calls::ReserveOffsets, input, |id| self.handle_reserve_offsets(id)).await,
+            Kind::ReserveOffsets => {
+                serve(calls::ReserveOffsets, input, |id| self.handle_reserve_offsets(id)).await
+            }
             Kind::JoinTransaction => {
                 serve(calls::JoinTransaction, input, |request| self.serve_join_transaction(request)).await
             }
             Kind::EndTransaction => {
-                serve(calls::EndTransaction, input, |endings| local_shards.serve_end_transaction(endings)).await
+                serve(calls::EndTransaction, input, |endings| local_shards.serve_end_transaction(endings))
+                    .await
             }
             Kind::Relay => serve(calls::Relay, input, |request| self.handle_relay(request)).await,
             Kind::PullBatches => {
                 serve(calls::PullBatches, input, |request| Box::pin(local_shards.handle_pull(request))).await
             }
             Kind::GetOffsetRange => {
-                serve(calls::GetOffsetRange, input, |request| Box::pin(local_shards.handle_offset_range(request)))
-                    .await
+                serve(calls::GetOffsetRange, input, |request| {
+                    Box::pin(local_shards.handle_offset_range(request))
+                })
+                .await
             }
             Kind::StartReadReplica => {
                 serve(calls::StartReadReplica, input, |follow| ready(self.handle_follow(follow))).await
@@ -234,7 +253,10 @@ impl Broker {
         }
     }
 
-    async fn handle_forwarded(self: &Arc<Self>, request: ForwardedRequest) -> Result<ResponseAction, Refusal> {
+    async fn handle_forwarded(
+        self: &Arc<Self>,
+        request: ForwardedRequest,
+    ) -> Result<ResponseAction, Refusal> {
         let ForwardedRequest { principal, listener, local, peer, frame } = request;
         let listener = self.config.listeners.named(&listener);
         let mut session = Session::open(Arc::clone(self), listener, local, peer).with_principal(principal);

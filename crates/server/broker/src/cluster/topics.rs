@@ -93,7 +93,8 @@ impl Broker {
 
     /// Returns the ids of all registered brokers. As in Kafka, fenced ones count, so that topics can be created during a rolling restart.
     fn registered_brokers(&self) -> Vec<BrokerId> {
-        let ids: Vec<_> = self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
+        let ids: Vec<_> =
+            self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
         if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 

@@ -73,7 +73,8 @@ pub(crate) async fn apply_all(
             Ok(Change::Drain(broker, drains)) => drain(incoming, broker, drains).await,
             Err(refusal) => Err(refusal),
         };
-        results.push(result.err().map_or((ErrorCode::NONE, None), |(code, reason)| (code, Some(reason.into()))));
+        results
+            .push(result.err().map_or((ErrorCode::NONE, None), |(code, reason)| (code, Some(reason.into()))));
     }
     results
 }
@@ -115,7 +116,8 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
         }
         BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
         BROKER => {
-            let registered = name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
+            let registered =
+                name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
             match registered {
                 Some(id) => Ok(Target::Owner(ConfigOwner::Broker(id))),
                 None => broker
@@ -153,7 +155,11 @@ pub(crate) fn check_value(
 }
 
 /// Builds the change of a group's configuration, after validating the configuration that would result.
-pub(crate) fn group_change(incoming: &Incoming, group: &str, change: ConfigsChange) -> Result<Change, Refusal> {
+pub(crate) fn group_change(
+    incoming: &Incoming,
+    group: &str,
+    change: ConfigsChange,
+) -> Result<Change, Refusal> {
     let change = incoming.broker.check_group_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
     let image = incoming.broker.local_shards.image.load();

@@ -8,7 +8,8 @@ use crate::{
     Broker,
     config::{
         entries::{
-            BUCKETS_BROKER, ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT, ConfigSource, Setting, bucket, synonyms,
+            BUCKETS_BROKER, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting, bucket,
+            synonyms,
         },
         topic_configs,
     },
@@ -48,7 +49,8 @@ impl Broker {
             row.value = Some(format!("{}://{host}:{port}", endpoint.listener.name));
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
-        let is_default_factor = |row: &&mut ConfigRow| row.name == DEFAULT_FACTOR && row.source == SOURCE_DEFAULT;
+        let is_default_factor =
+            |row: &&mut ConfigRow| row.name == DEFAULT_FACTOR && row.source == SOURCE_DEFAULT;
         if self.config.storage_class.has_replicas()
             && let Some(row) = rows.iter_mut().find(is_default_factor)
         {
@@ -97,14 +99,15 @@ impl Broker {
         let image = self.local_shards.image.load();
         let cluster = self.local_shards.cluster().ok().map(|_| format!("0:metadata:{}", image.topic_count()));
         let groups = self.local_shards.groups();
-        let held =
-            image.shards().filter(|(id, _)| self.local_shards.serves(*id)).map(|(id, shard)| match shard.role {
+        let held = image.shards().filter(|(id, _)| self.local_shards.serves(*id)).map(|(id, shard)| {
+            match shard.role {
                 ShardRole::Partitions(class) => format!("{id}:{}:{}", class.name(), shard.partitions),
                 ShardRole::Groups => {
                     let count = groups.get(&id).map_or(0, |groups| groups.image().groups.count());
                     format!("{id}:groups:{count}")
                 }
-            });
+            }
+        });
         cluster.into_iter().chain(held).collect()
     }
 

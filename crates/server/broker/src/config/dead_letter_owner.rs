@@ -57,7 +57,8 @@ fn owner_after(
     };
     let copies_records =
         |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
-    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies_records(before) || !copies_records(after)) {
+    if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies_records(before) || !copies_records(after))
+    {
         return Ok(before.get(OWNER_KEY).cloned());
     }
     if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {

@@ -12,7 +12,7 @@ use klamm_cluster::{
 use klamm_protocol::ErrorCode;
 
 use super::{
-    entries::{ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
+    entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
     group_keys::{
         CONSUMER_HEARTBEAT, CONSUMER_SESSION, DEAD_LETTER_TOPIC, GroupValues, NUMBER_KEYS, OFFSET_RESET,
         SHARE_HEARTBEAT, SHARE_SESSION, TEXT_KEYS,
@@ -63,7 +63,16 @@ impl GroupValues {
         let own = self.overrides.contains_key(name).then(|| (name, Some(value.clone()), SOURCE_GROUP));
         let synonyms: Vec<_> = own.into_iter().chain(inherited).collect();
         let source = synonyms.first().map_or(SOURCE_DEFAULT, |(.., source)| *source);
-        ConfigRow { name, synonyms, value: Some(value), source, read_only: false, sensitive: false, kind, doc }
+        ConfigRow {
+            name,
+            synonyms,
+            value: Some(value),
+            source,
+            read_only: false,
+            sensitive: false,
+            kind,
+            doc,
+        }
     }
 }
 
@@ -111,7 +120,8 @@ impl Broker {
         canonicalize(&mut change).map_err(invalid)?;
         let owner = ConfigOwner::Group(group.to_owned());
         let after = self.local_shards.image.load().configs_after(&owner, &change).map_err(invalid)?;
-        check_limits(&GroupValues { overrides: Arc::new(after), tunables: self.tunables() }).map_err(invalid)?;
+        check_limits(&GroupValues { overrides: Arc::new(after), tunables: self.tunables() })
+            .map_err(invalid)?;
         Ok(change)
     }
 }

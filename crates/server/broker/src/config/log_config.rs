@@ -214,7 +214,7 @@ impl LogConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ConfigType, ConfigSource};
+    use crate::{ConfigSource, ConfigType};
 
     #[test]
     fn topic_overrides_apply_over_defaults() {
@@ -223,8 +223,11 @@ mod tests {
         assert_eq!((log.retention_ms, log.retention_bytes, log.compression), (Some(604_800_000), None, None));
         let configs =
             |pairs: &[(&str, &str)]| pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        let overrides =
-            configs(&[("retention.ms", " -1 "), ("retention.bytes", "7"), ("cleanup.policy", "compact, delete")]);
+        let overrides = configs(&[
+            ("retention.ms", " -1 "),
+            ("retention.bytes", "7"),
+            ("cleanup.policy", "compact, delete"),
+        ]);
         let log = log.with(&overrides).into_owned();
         assert_eq!((log.retention_ms, log.retention_bytes), (None, Some(7)));
         assert_eq!((log.cleanup_delete, log.cleanup_compact), (true, true));
@@ -233,8 +236,10 @@ mod tests {
         assert_eq!((log.compression, log.cleanup_delete), (Some(Codec::None), false));
         assert_eq!(log.with(&configs(&[("compression.type", "producer")])).compression, None);
         assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (None, false));
-        let overrides =
-            configs(&[("max.decompressed.message.bytes", "9"), ("errors.deadletterqueue.group.enable", "true")]);
+        let overrides = configs(&[
+            ("max.decompressed.message.bytes", "9"),
+            ("errors.deadletterqueue.group.enable", "true"),
+        ]);
         let log = log.with(&overrides).into_owned();
         assert_eq!((log.record_bytes_max, log.accepts_dead_letters), (Some(9), true));
     }

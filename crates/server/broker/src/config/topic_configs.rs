@@ -5,7 +5,7 @@ use klamm_model::StorageClass;
 
 use crate::{
     Tunables,
-    config::entries::{ConfigType, ConfigRow, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
+    config::entries::{ConfigRow, ConfigType, SOURCE_DEFAULT, SOURCE_TOPIC, Setting, synonyms},
 };
 
 fn kind(value_type: &ValueType) -> ConfigType {
@@ -28,12 +28,17 @@ fn is_klamm_key(config: &Config) -> bool {
 /// Klamm's own keys mean nothing to Kafka's tools, so except for the storage class they are listed only if the topic sets them. They are
 /// marked read-only although they can be changed: MirrorMaker skips only read-only keys, and Kafka rejects a topic's whole configuration if
 /// it has one unknown key.
-pub(crate) fn rows(overrides: &Configs, class: StorageClass, broker: &Tunables) -> impl Iterator<Item = ConfigRow> {
+pub(crate) fn rows(
+    overrides: &Configs,
+    class: StorageClass,
+    broker: &Tunables,
+) -> impl Iterator<Item = ConfigRow> {
     let is_shown = |config: &&Config| {
         !is_klamm_key(config) || config.name == STORAGE_CLASS || overrides.contains_key(config.name)
     };
     CONFIGS.iter().filter(is_shown).map(move |config| {
-        let overrides = overrides.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
+        let overrides =
+            overrides.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
         let inherited = match config.broker_key {
             Some(key) if is_set(&key) => synonyms(&broker.settings, key),

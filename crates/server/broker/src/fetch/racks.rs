@@ -124,7 +124,8 @@ async fn fetch_in_rack(
     let (mut requested, mut followed, mut behind) = (requested.clone(), BTreeMap::new(), Vec::new());
     for (position, (key, requested)) in requested.iter_mut().enumerate() {
         let Ok(topic) = incoming.topic(Operation::Read, &key.name, key.id) else { continue };
-        let Some(shard) = shard_of(&topic, key.index).filter(|shard| !broker.local_shards.serves(*shard)) else {
+        let Some(shard) = shard_of(&topic, key.index).filter(|shard| !broker.local_shards.serves(*shard))
+        else {
             continue;
         };
         requested.from_replica = true;
@@ -189,7 +190,8 @@ impl Broker {
     pub(crate) fn locate_replica(&self, topic: &Topic, index: i32) -> Result<LocatedPartition, ErrorCode> {
         let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
-        let shard = shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let shard =
+            shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })
     }
 }

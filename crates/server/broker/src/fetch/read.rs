@@ -8,7 +8,9 @@ use bytes::Bytes;
 use klamm_model::{ShardId, TopicId};
 use klamm_partition::{AbortedTransaction, MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
-use klamm_shard::{Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, read_partitions};
+use klamm_shard::{
+    Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, read_partitions,
+};
 
 use crate::{
     PartitionShard,
@@ -143,7 +145,8 @@ impl<'a> Reader<'a> {
             volumes: Vec::new(),
             scan: ScanProgress::default(),
         };
-        let mut remaining = ReadLimits { stored_bytes: STORED_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
+        let mut remaining =
+            ReadLimits { stored_bytes: STORED_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
             let (reads, states) = self.plan(chunk.clone());
@@ -153,7 +156,8 @@ impl<'a> Reader<'a> {
                 }
                 None => {
                     let at_least_one = output.volumes.is_empty();
-                    let fetched = read_partitions(&reads, remaining.bytes, remaining.stored_bytes, at_least_one).await;
+                    let fetched =
+                        read_partitions(&reads, remaining.bytes, remaining.stored_bytes, at_least_one).await;
                     fetched.into_iter().map(|fetched| fetched.map(without_empty_batches)).collect()
                 }
             };
@@ -238,7 +242,11 @@ impl<'a> Reader<'a> {
                 Ok(fetched) => {
                     if fetched.bytes > 0 {
                         let offsets = fetched.end - self.requested[position].offset;
-                        output.volumes.push(ReadVolume { topic: view.id.topic, bytes: fetched.bytes, offsets });
+                        output.volumes.push(ReadVolume {
+                            topic: view.id.topic,
+                            bytes: fetched.bytes,
+                            offsets,
+                        });
                     }
                     self.result_with_records(view, before, fetched)
                 }

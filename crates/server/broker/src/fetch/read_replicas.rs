@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     Broker, PartitionShard,
-    cluster::calls::{StartReplicaRequest, PollRequest, PollDurable},
+    cluster::calls::{PollDurable, PollRequest, StartReplicaRequest},
     fetch::replica_calls::{CALL_MAX, can_follow},
 };
 
@@ -138,7 +138,10 @@ impl Broker {
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
-    pub(crate) fn handle_follow(&self, StartReplicaRequest(shard): StartReplicaRequest) -> Result<(), Refusal> {
+    pub(crate) fn handle_follow(
+        &self,
+        StartReplicaRequest(shard): StartReplicaRequest,
+    ) -> Result<(), Refusal> {
         let starts = self.read_replicas.starts.get().ok_or(StartError::Disabled)?;
         let used_at = self.env.clock.monotonic();
         let mut shards = self.read_replicas.shards.write();
@@ -176,7 +179,8 @@ impl ReplicaTask {
         let (replicas, shard) = (&self.broker.read_replicas, self.shard);
         let result = Box::pin(self.follow()).await;
         let has_failed = result.is_err();
-        replicas.update(shard, |followed| *followed = FollowedShard { has_failed, ..FollowedShard::default() });
+        replicas
+            .update(shard, |followed| *followed = FollowedShard { has_failed, ..FollowedShard::default() });
         // Notify the owner, so that it stops redirecting consumers here. If this call is lost, the owner notices that the polls have
         // stopped.
         if self.can_follow() {
@@ -198,7 +202,8 @@ impl ReplicaTask {
 
     fn can_follow(&self) -> bool {
         let local_shards = &self.broker.local_shards;
-        !local_shards.serves(self.shard) && can_follow(&local_shards.image.load(), self.shard, self.broker.config.id)
+        !local_shards.serves(self.shard)
+            && can_follow(&local_shards.image.load(), self.shard, self.broker.config.id)
     }
 
     /// Follows the shard for as long as consumers use it.
@@ -210,7 +215,8 @@ impl ReplicaTask {
         let mut replica = self.load().await?;
         tracing::info!(shard = shard.0, "read replica started");
         while replicas.is_in_use(shard, self.now())? && self.can_follow() {
-            let is_serving = !self.broker.local_shards.is_cut_off() && replicas.serving(shard, self.now()).is_some();
+            let is_serving =
+                !self.broker.local_shards.is_cut_off() && replicas.serving(shard, self.now()).is_some();
             let Some(end) = self.poll(replica.next(), is_serving).await else {
                 sleep(POLL_BACKOFF.initial()).await;
                 continue;
@@ -234,7 +240,8 @@ impl ReplicaTask {
     }
 
     async fn load(&self) -> Result<ReadReplica, ReplicaError> {
-        let class = self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
+        let class =
+            self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
         let mut tries = 1;
         loop {
             let store = self.stores.open(self.shard, class).ok_or(ReplicaError::NoStore)?;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::calls::{DurableSlot, StartReplicaRequest, PollRequest, StartReadReplica},
+    cluster::calls::{DurableSlot, PollRequest, StartReadReplica, StartReplicaRequest},
     fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
 };
 
@@ -109,7 +109,11 @@ impl Broker {
         let in_rack = image.brokers().filter(|broker| broker.registration.rack.as_deref() == Some(rack));
         let candidates: Vec<BrokerId> = in_rack
             .map(|broker| broker.registration.id)
-            .filter(|id| *id != self.config.id && !self.local_shards.is_broker_down(*id) && can_follow(&image, shard, *id))
+            .filter(|id| {
+                *id != self.config.id
+                    && !self.local_shards.is_broker_down(*id)
+                    && can_follow(&image, shard, *id)
+            })
             .collect();
         if let Some(follower) = selector.serving(shard, &candidates, now) {
             return Some(follower);

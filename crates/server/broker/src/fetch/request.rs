@@ -22,7 +22,8 @@ pub(crate) fn requested_partitions(
     request: &FetchRequest<'_>,
 ) -> Result<RequestedPartitions, NoResponse> {
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let (mut requested, mut unknown) = (RequestedPartitions::with_capacity(count), UnknownPartitions::default());
+    let (mut requested, mut unknown) =
+        (RequestedPartitions::with_capacity(count), UnknownPartitions::default());
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);

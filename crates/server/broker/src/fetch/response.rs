@@ -110,7 +110,8 @@ fn partition_response<'a>(
         high_watermark: result.high_watermark,
         last_stable_offset: result.last_stable_offset,
         log_start_offset: result.log_start,
-        aborted_transactions: lists_aborted.then(|| result.aborted.into_iter().map(aborted_transaction).collect()),
+        aborted_transactions: lists_aborted
+            .then(|| result.aborted.into_iter().map(aborted_transaction).collect()),
         preferred_read_replica: preferred.get(&result.position).copied().unwrap_or(-1),
         records: Some(Records::Segments(result.pieces)),
         ..Default::default()

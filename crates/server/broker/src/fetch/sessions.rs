@@ -195,7 +195,8 @@ mod tests {
         let sessions = FetchSessions::new(10);
         let half = PARTITIONS_MAX as i32 / 2;
         let mut ids = 1..;
-        let mut create = |count| sessions.create(partitions(0..count), Duration::ZERO, || ids.next().unwrap());
+        let mut create =
+            |count| sessions.create(partitions(0..count), Duration::ZERO, || ids.next().unwrap());
         let (first, second) = (create(half).unwrap(), create(half).unwrap());
         assert!(create(1).is_err(), "no room");
         let mut session = sessions.take(first, 1).unwrap();

@@ -32,7 +32,7 @@ impl NoticeLog {
             }
             Notice::Empty { group, generation } => info!(%group, generation, "group is empty"),
             Notice::Dead { group } => {
-                info!(%group, "group is dead: it has no members, and its offsets expired");
+                info!(%group, "group is dead: it has no members, and its offsets expired or were deleted");
             }
         }
     }

@@ -42,8 +42,9 @@ impl PatternResolver {
         incoming: &Incoming,
         regex: &Arc<str>,
     ) -> Result<(Pattern, TopicNames), regex::Error> {
-        let all =
-            self.matching_topics(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex).await?;
+        let all = self
+            .matching_topics(&*incoming.broker.env.clock, incoming.broker.local_shards.image.load(), regex)
+            .await?;
         let may_describe = |name: &&Arc<str>| incoming.may(Operation::Describe, Resource::Topic(name));
         let regex = Arc::clone(regex);
         if all.iter().all(|name| may_describe(&name)) {

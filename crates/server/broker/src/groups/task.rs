@@ -10,7 +10,8 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use klamm_group::{
-    GroupResponse, Coordinator, Event, GroupConfig, Output, Reply, Request, Ticket, Token, TopicLookup, Topics,
+    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, Ticket, Token, TopicLookup,
+    Topics,
 };
 use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};

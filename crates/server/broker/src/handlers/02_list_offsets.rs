@@ -109,7 +109,9 @@ fn empty_response(partition_index: i32) -> ListOffsetsPartitionResponse {
 }
 
 fn check_version(incoming: &Incoming, requested: &ListOffsetsPartition) -> Result<(), ErrorCode> {
-    let is_too_old = SPECIAL_TIMESTAMPS_SINCE.iter().any(|&(time, first)| requested.timestamp == time && incoming.version < first);
+    let is_too_old = SPECIAL_TIMESTAMPS_SINCE
+        .iter()
+        .any(|&(time, first)| requested.timestamp == time && incoming.version < first);
     if is_too_old { Err(ErrorCode::UNSUPPORTED_VERSION) } else { Ok(()) }
 }
 
@@ -120,7 +122,8 @@ async fn find_derived_offset(
     requested: &ListOffsetsPartition,
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let broker = &incoming.broker;
-    let partition = broker.locate_derived(topic, requested.partition_index, requested.current_leader_epoch)?;
+    let partition =
+        broker.locate_derived(topic, requested.partition_index, requested.current_leader_epoch)?;
     check_version(incoming, requested)?;
     let found = match requested.timestamp {
         EARLIEST | EARLIEST_LOCAL => Some((0, -1)),

@@ -53,21 +53,23 @@ pub(crate) async fn handle<'a>(
                 if !seen.insert((topic.name.clone(), topic.topic_id)) {
                     continue;
                 }
-                topics.push(match find_or_create_topic(incoming, &topic, request.allow_auto_topic_creation).await {
-                    Ok(topic) => describe(&topic),
-                    Err(error_code) => MetadataResponseTopic {
-                        error_code,
-                        topic_authorized_operations: match topic.name.as_deref() {
-                            Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
-                                operations(name)
-                            }
-                            _ => OPERATIONS_OMITTED,
+                topics.push(
+                    match find_or_create_topic(incoming, &topic, request.allow_auto_topic_creation).await {
+                        Ok(topic) => describe(&topic),
+                        Err(error_code) => MetadataResponseTopic {
+                            error_code,
+                            topic_authorized_operations: match topic.name.as_deref() {
+                                Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
+                                    operations(name)
+                                }
+                                _ => OPERATIONS_OMITTED,
+                            },
+                            name: topic.name.or_else(|| (incoming.version < BY_ID_SINCE).then(Str::default)),
+                            topic_id: topic.topic_id,
+                            ..Default::default()
                         },
-                        name: topic.name.or_else(|| (incoming.version < BY_ID_SINCE).then(Str::default)),
-                        topic_id: topic.topic_id,
-                        ..Default::default()
                     },
-                });
+                );
             }
             topics
         }
@@ -78,7 +80,8 @@ pub(crate) async fn handle<'a>(
         port: node.port,
         rack: node.rack.map(Into::into),
     };
-    let brokers = broker.departed.merge_with_live(broker.nodes(&incoming.endpoint), broker.env.clock.monotonic());
+    let brokers =
+        broker.departed.merge_with_live(broker.nodes(&incoming.endpoint), broker.env.clock.monotonic());
     let cluster_id = broker.local_shards.image.load().id().map(|id| Uuid(id).to_string().into());
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),

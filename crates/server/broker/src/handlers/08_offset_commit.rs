@@ -2,7 +2,7 @@
 //! last offset wins, and all response entries for the partition report its result.
 
 use indexmap::IndexMap;
-use klamm_group::{GroupResponse, Commit, Event, NewOffset};
+use klamm_group::{Commit, Event, GroupResponse, NewOffset};
 use klamm_protocol::{
     ErrorCode, OffsetCommitRequest, OffsetCommitResponse,
     offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic},
@@ -48,7 +48,8 @@ pub(crate) async fn handle<'a>(
                         leader_epoch: partition.committed_leader_epoch,
                         metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
                     };
-                    let (offset_index, _) = offsets.insert_full((topic.id, partition.partition_index), offset);
+                    let (offset_index, _) =
+                        offsets.insert_full((topic.id, partition.partition_index), offset);
                     response_positions.push((topics.len(), partitions.len(), offset_index));
                     ErrorCode::NONE
                 }
@@ -58,7 +59,11 @@ pub(crate) async fn handle<'a>(
                 error_code,
             });
         }
-        topics.push(OffsetCommitResponseTopic { name: requested.name, topic_id: requested.topic_id, partitions });
+        topics.push(OffsetCommitResponseTopic {
+            name: requested.name,
+            topic_id: requested.topic_id,
+            partitions,
+        });
     }
     if !offsets.is_empty() {
         let commit = Commit {
@@ -87,9 +92,10 @@ pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<E
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
     match incoming.broker.ask_group(&group, move |token| Event::Commit(token, commit)).await {
-        Ok(GroupResponse::Offsets(Ok(results))) => {
-            results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code)).collect()
-        }
+        Ok(GroupResponse::Offsets(Ok(results))) => results
+            .into_iter()
+            .map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code))
+            .collect(),
         Ok(GroupResponse::Offsets(Err(error))) => vec![groups::wire_code(error); count],
         Ok(_) => vec![ErrorCode::UNKNOWN_SERVER_ERROR; count],
         Err(error_code) => vec![error_code; count],

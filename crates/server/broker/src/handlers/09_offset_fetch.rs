@@ -110,7 +110,11 @@ fn fetch_group<'a>(
     let image = match incoming.broker.coordinator_shard(&requested.group_id) {
         Ok(groups) => &groups.image(),
         Err(error_code) => {
-            return Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics: Vec::new(), error_code });
+            return Ok(OffsetFetchResponseGroup {
+                group_id: requested.group_id,
+                topics: Vec::new(),
+                error_code,
+            });
         }
     };
     if let Some(group) = image.groups.get(&requested.group_id).and_then(|group| group.consumer())
@@ -124,8 +128,9 @@ fn fetch_group<'a>(
     state.images.push(Arc::clone(image));
     let topics = match requested.topics {
         Some(topics) => {
-            let topics =
-                topics.into_iter().map(|topic| requested_offsets(incoming, image, state, &requested.group_id, topic));
+            let topics = topics
+                .into_iter()
+                .map(|topic| requested_offsets(incoming, image, state, &requested.group_id, topic));
             topics.collect::<Result<_, NoResponse>>()?
         }
         None => all_offsets(incoming, image, state, &requested.group_id)?,
@@ -135,7 +140,10 @@ fn fetch_group<'a>(
 
 /// Returns the response for a partition whose offset an open transaction is committing.
 fn unstable_response<'a>(index: i32) -> OffsetFetchResponsePartitions<'a> {
-    OffsetFetchResponsePartitions { error_code: ErrorCode::UNSTABLE_OFFSET_COMMIT, ..partition_response(index, None) }
+    OffsetFetchResponsePartitions {
+        error_code: ErrorCode::UNSTABLE_OFFSET_COMMIT,
+        ..partition_response(index, None)
+    }
 }
 
 fn partition_response<'a>(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponsePartitions<'a> {
@@ -170,15 +178,17 @@ fn requested_offsets<'a>(
         if !known.is_some_and(|topic| topic.has_partition(*index)) {
             state.unknown.count_one()?;
         }
-        let (name, id) = known.map_or((&*requested.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));
+        let (name, id) =
+            known.map_or((&*requested.name, TopicId::ZERO), |topic| (topic.name.as_str(), topic.id));
         match &topic {
             Ok(_) if known.is_some_and(|topic| state.is_unstable(image, group, &topic.name, *index)) => {
                 Ok(unstable_response(*index))
             }
             Ok(_) => state.offset_response(*index, image.groups.offset(group, name, id, *index)),
-            Err(error_code) => {
-                Ok(OffsetFetchResponsePartitions { error_code: *error_code, ..partition_response(*index, None) })
-            }
+            Err(error_code) => Ok(OffsetFetchResponsePartitions {
+                error_code: *error_code,
+                ..partition_response(*index, None)
+            }),
         }
     };
     let partitions = requested.partition_indexes.iter().map(partition).collect::<Result<_, NoResponse>>()?;

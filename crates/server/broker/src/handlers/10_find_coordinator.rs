@@ -31,7 +31,8 @@ pub(crate) async fn handle<'a>(
     }
     let found = find_coordinator(incoming, request.key, request.key_type);
     // Before version 4, Kafka sends an error message even on success.
-    let message = if found.error_code.is_ok() { ErrorCode::NONE.name() } else { kafka_message(found.error_code) };
+    let message =
+        if found.error_code.is_ok() { ErrorCode::NONE.name() } else { kafka_message(found.error_code) };
     Ok(FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: Some(message.into()),
@@ -65,7 +66,8 @@ fn find_coordinator<'a>(incoming: &Incoming, key: Str<'a>, key_type: i8) -> Coor
         _ => ErrorCode::INVALID_REQUEST,
     };
     if error_code.is_err() {
-        let error_message = Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_message(error_code) }.into());
+        let error_message =
+            Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_message(error_code) }.into());
         return Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() };
     }
     let broker = &incoming.broker;

@@ -2,7 +2,7 @@
 //! (KIP-345). v9: the leader may skip the assignment (KIP-814).
 
 use bytes::Bytes;
-use klamm_group::{GroupResponse, Event, Join, Joined, Protocol};
+use klamm_group::{Event, GroupResponse, Join, Joined, Protocol};
 use klamm_protocol::{
     Blob, ErrorCode, JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember,
 };

@@ -1,6 +1,6 @@
 //! Heartbeat v0-4.
 
-use klamm_group::{GroupResponse, Event, Heartbeat};
+use klamm_group::{Event, GroupResponse, Heartbeat};
 use klamm_protocol::{ErrorCode, HeartbeatRequest, HeartbeatResponse};
 
 use crate::{
@@ -25,7 +25,9 @@ pub(crate) async fn handle(
     };
     match incoming.broker.ask_group(&request.group_id, move |token| Event::Heartbeat(token, heartbeat)).await
     {
-        Ok(GroupResponse::Heartbeat(result)) => respond(result.err().map_or(ErrorCode::NONE, groups::wire_code)),
+        Ok(GroupResponse::Heartbeat(result)) => {
+            respond(result.err().map_or(ErrorCode::NONE, groups::wire_code))
+        }
         Ok(_) => respond(ErrorCode::UNKNOWN_SERVER_ERROR),
         Err(error_code) => respond(error_code),
     }

@@ -1,6 +1,6 @@
 //! LeaveGroup v0-5. v3: several members at once, static ones by their instance id (KIP-345).
 
-use klamm_group::{GroupResponse, Event, Leave, LeavingMember};
+use klamm_group::{Event, GroupResponse, Leave, LeavingMember};
 use klamm_protocol::{
     ErrorCode, LeaveGroupRequest, LeaveGroupResponse,
     leave_group::{MemberIdentity, MemberResponse},
@@ -33,7 +33,8 @@ pub(crate) async fn handle<'a>(
         member: (&*identity.member_id).into(),
         instance: identity.group_instance_id.as_deref().map(Into::into),
     };
-    let leave = Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
+    let leave =
+        Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
     let results =
         match incoming.broker.ask_group(&request.group_id, move |token| Event::Leave(token, leave)).await {
             Ok(GroupResponse::Leave(Ok(results))) => results,

@@ -1,7 +1,7 @@
 //! SyncGroup v0-5. The response waits for the group leader's assignment.
 
 use bytes::Bytes;
-use klamm_group::{GroupResponse, Event, Sync};
+use klamm_group::{Event, GroupResponse, Sync};
 use klamm_protocol::{Blob, ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 use crate::{

@@ -67,7 +67,11 @@ fn response_bytes(group: &ClassicGroupDescription) -> usize {
     size_of::<DescribedGroup<'_>>() + group.members.iter().map(member).sum::<usize>()
 }
 
-fn missing_group<'a>(incoming: &Incoming, group_id: Str<'a>, authorized_operations: i32) -> DescribedGroup<'a> {
+fn missing_group<'a>(
+    incoming: &Incoming,
+    group_id: Str<'a>,
+    authorized_operations: i32,
+) -> DescribedGroup<'a> {
     let is_error = incoming.version >= NOT_FOUND_SINCE;
     let image = incoming.broker.coordinator_shard(&group_id).map(|groups| groups.image());
     let is_other_type = image.is_ok_and(|image| {

@@ -10,11 +10,12 @@ pub(crate) async fn handle<'a>(
     request: SaslHandshakeRequest<'a>,
 ) -> Result<SaslHandshakeResponse<'a>, NoResponse> {
     let enabled = &incoming.endpoint.listener.mechanisms;
-    let (error_code, advertised) = match incoming.login.select_mechanism(&request.mechanism, enabled, incoming.version == 0) {
-        Ok(true) => (ErrorCode::NONE, &enabled[..]),
-        Ok(false) => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, &enabled[..]),
-        Err(_) => (ErrorCode::ILLEGAL_SASL_STATE, &[][..]),
-    };
+    let (error_code, advertised) =
+        match incoming.login.select_mechanism(&request.mechanism, enabled, incoming.version == 0) {
+            Ok(true) => (ErrorCode::NONE, &enabled[..]),
+            Ok(false) => (ErrorCode::UNSUPPORTED_SASL_MECHANISM, &enabled[..]),
+            Err(_) => (ErrorCode::ILLEGAL_SASL_STATE, &[][..]),
+        };
     let mechanisms = advertised.iter().map(|sasl| sasl.name().into()).collect();
     Ok(SaslHandshakeResponse { error_code, mechanisms })
 }

@@ -29,7 +29,9 @@ pub(crate) async fn handle<'a>(
     let is_valid_name = |text: &str| {
         let is_valid_edge = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
         let is_valid_char = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-        text.chars().all(is_valid_char) && is_valid_edge(text.chars().next()) && is_valid_edge(text.chars().last())
+        text.chars().all(is_valid_char)
+            && is_valid_edge(text.chars().next())
+            && is_valid_edge(text.chars().last())
     };
     if incoming.version >= 3
         && !(is_valid_name(&request.client_software_name) && is_valid_name(&request.client_software_version))

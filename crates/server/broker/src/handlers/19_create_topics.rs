@@ -59,7 +59,8 @@ async fn create(
     let mut configs = Configs::new();
     for config in &topic.configs {
         let Some(value) = &config.value else {
-            let message = format!("Null value not supported for topic configs: {}", config.name.escape_debug());
+            let message =
+                format!("Null value not supported for topic configs: {}", config.name.escape_debug());
             return Err((ErrorCode::INVALID_CONFIG, message));
         };
         configs.insert(config.name.to_string(), value.to_string());
@@ -156,7 +157,10 @@ fn replica_lists(topic: &CreatableTopic<'_>) -> Vec<Vec<BrokerId>> {
     assignments.into_iter().map(|assignment| assignment.broker_ids.clone()).collect()
 }
 
-fn error_result<'a>(topic: CreatableTopic<'a>, (error_code, message): TopicError) -> CreatableTopicResult<'a> {
+fn error_result<'a>(
+    topic: CreatableTopic<'a>,
+    (error_code, message): TopicError,
+) -> CreatableTopicResult<'a> {
     CreatableTopicResult {
         name: topic.name,
         error_code,
@@ -167,7 +171,11 @@ fn error_result<'a>(topic: CreatableTopic<'a>, (error_code, message): TopicError
     }
 }
 
-fn success_result<'a>(incoming: &Incoming, topic: CreatableTopic<'a>, new: &NewTopic) -> CreatableTopicResult<'a> {
+fn success_result<'a>(
+    incoming: &Incoming,
+    topic: CreatableTopic<'a>,
+    new: &NewTopic,
+) -> CreatableTopicResult<'a> {
     let config = |row: ConfigRow| CreatableTopicConfigs {
         name: row.name.into(),
         value: row.value.map(Into::into),

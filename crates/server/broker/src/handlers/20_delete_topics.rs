@@ -29,7 +29,8 @@ pub(crate) async fn handle<'a>(
         .map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
     let mut all: Vec<_> = request.topics.into_iter().chain(named).collect();
     if !incoming.broker.tunables().delete_topics {
-        let responses = all.into_iter().map(|requested| deletion_disabled_result(requested, incoming.version)).collect();
+        let responses =
+            all.into_iter().map(|requested| deletion_disabled_result(requested, incoming.version)).collect();
         return Ok(DeleteTopicsResponse { responses, ..Default::default() });
     }
     // Handle names first: a topic that is listed both by name and by id must not be deleted by its id before the conflict is detected.
@@ -69,7 +70,8 @@ fn invalid_request_result(requested: DeleteTopicState<'_>, message: String) -> D
 }
 
 fn deletion_disabled_result(requested: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<'_> {
-    let mut result = invalid_request_result(requested, "The brokers have delete.topic.enable=false.".to_owned());
+    let mut result =
+        invalid_request_result(requested, "The brokers have delete.topic.enable=false.".to_owned());
     if version >= DISABLED_SINCE {
         result.error_code = ErrorCode::TOPIC_DELETION_DISABLED;
     }
@@ -87,7 +89,10 @@ async fn delete<'a>(
             return invalid_request_result(requested, "Neither topic name nor id were specified.".to_owned());
         }
         (Some(_), id) if id != Uuid::ZERO => {
-            return invalid_request_result(requested, "You may not specify both topic name and topic id.".to_owned());
+            return invalid_request_result(
+                requested,
+                "You may not specify both topic name and topic id.".to_owned(),
+            );
         }
         _ => {}
     }

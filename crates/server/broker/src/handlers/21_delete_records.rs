@@ -43,7 +43,11 @@ pub(crate) async fn handle<'a>(
                     Ok(low_watermark) => (low_watermark, ErrorCode::NONE),
                     Err(error_code) => (-1, error_code),
                 };
-            DeleteRecordsPartitionResult { partition_index: requested.partition_index, low_watermark, error_code }
+            DeleteRecordsPartitionResult {
+                partition_index: requested.partition_index,
+                low_watermark,
+                error_code,
+            }
         });
         let partitions = join_all(deleted).await;
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });

@@ -65,7 +65,11 @@ async fn init_transactional_id(
     }
     let previous = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let previous = (previous.id >= 0).then_some(previous);
-    match incoming.broker.call_transaction_coordinator(id, Request::Begin { timeout_ms, was: previous, fresh: None }).await? {
+    match incoming
+        .broker
+        .call_transaction_coordinator(id, Request::Begin { timeout_ms, was: previous, fresh: None })
+        .await?
+    {
         Reply::Producer(producer) => Ok(producer),
         _ => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
     }

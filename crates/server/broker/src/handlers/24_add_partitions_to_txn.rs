@@ -38,7 +38,8 @@ pub(crate) async fn handle<'a>(
         let (id, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let topics = request.v3_and_below_topics;
         let transactional_id = &request.v3_and_below_transactional_id;
-        let results = add_partitions(incoming, transactional_id, Producer { id, epoch }, topics, true).await?;
+        let results =
+            add_partitions(incoming, transactional_id, Producer { id, epoch }, topics, true).await?;
         return Ok(AddPartitionsToTxnResponse {
             results_by_topic_v3_and_below: results,
             ..Default::default()
@@ -52,8 +53,11 @@ pub(crate) async fn handle<'a>(
     for requested in request.transactions {
         let producer = Producer { id: requested.producer_id, epoch: requested.producer_epoch };
         let should_add = !requested.verify_only;
-        let topic_results = add_partitions(incoming, &requested.transactional_id, producer, requested.topics, should_add).await?;
-        results.push(AddPartitionsToTxnResult { transactional_id: requested.transactional_id, topic_results });
+        let topic_results =
+            add_partitions(incoming, &requested.transactional_id, producer, requested.topics, should_add)
+                .await?;
+        results
+            .push(AddPartitionsToTxnResult { transactional_id: requested.transactional_id, topic_results });
     }
     Ok(AddPartitionsToTxnResponse { results_by_transaction: results, ..Default::default() })
 }
@@ -66,7 +70,8 @@ async fn add_partitions<'a>(
     should_add: bool,
 ) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
-    let (mut partitions, mut unknown, mut results) = (BTreeSet::new(), UnknownPartitions::default(), Vec::new());
+    let (mut partitions, mut unknown, mut results) =
+        (BTreeSet::new(), UnknownPartitions::default(), Vec::new());
     for requested in topics {
         let topic = incoming.find_topic(Operation::Write, &requested.name, Uuid::ZERO);
         let mut results_by_partition = Vec::with_capacity(requested.partitions.len());
@@ -98,11 +103,15 @@ async fn add_partitions<'a>(
     } else if partitions.is_empty() {
         return Ok(results);
     } else {
-        let joined =
-            incoming.broker.join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add)).await;
+        let joined = incoming
+            .broker
+            .join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add))
+            .await;
         let (supports_fenced, supports_abortable) =
             (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
-        joined.err().map_or(ErrorCode::NONE, |code| downgrade_error_code(code, supports_fenced, supports_abortable))
+        joined
+            .err()
+            .map_or(ErrorCode::NONE, |code| downgrade_error_code(code, supports_fenced, supports_abortable))
     };
     for result in results.iter_mut().flat_map(|topic| &mut topic.results_by_partition) {
         if result.partition_error_code.is_ok() {

@@ -27,7 +27,8 @@ pub(crate) async fn handle(
         ErrorCode::INVALID_REQUEST
     } else {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joined = incoming.broker.join_transaction(id, JoinTransactionRequest::group(producer, group, true)).await;
+        let joined =
+            incoming.broker.join_transaction(id, JoinTransactionRequest::group(producer, group, true)).await;
         joined.err().unwrap_or(ErrorCode::NONE)
     };
     let (supports_fenced, supports_abortable) =

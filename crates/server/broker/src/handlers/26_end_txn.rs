@@ -17,7 +17,10 @@ const ABORTABLE_SINCE: i16 = 4;
 /// The first version whose clients continue with a bumped producer epoch after each transaction.
 const EPOCH_BUMP_SINCE: i16 = 5;
 
-pub(crate) async fn handle(incoming: &Incoming, request: EndTxnRequest<'_>) -> Result<EndTxnResponse, NoResponse> {
+pub(crate) async fn handle(
+    incoming: &Incoming,
+    request: EndTxnRequest<'_>,
+) -> Result<EndTxnResponse, NoResponse> {
     let (supports_fenced, supports_abortable) =
         (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
     match end_transaction(incoming, &request).await {

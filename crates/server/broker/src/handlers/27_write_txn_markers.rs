@@ -1,7 +1,7 @@
 //! WriteTxnMarkers v1-2: ends a producer's open transaction in partitions, without its coordinator. Administrators use it for hanging
 //! transactions (KIP-664, `kafka-transactions abort`). Klamm's own coordinators use a peer call instead.
 
-use klamm_partition::{Command, EndError, TransactionEnd, Reply};
+use klamm_partition::{Command, EndError, Reply, TransactionEnd};
 use klamm_protocol::{
     ErrorCode, Uuid, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     write_txn_markers::{
@@ -25,7 +25,8 @@ pub(crate) async fn handle<'a>(
 ) -> Result<WriteTxnMarkersResponse<'a>, NoResponse> {
     let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Alter, Resource::Cluster);
-    let (mut markers, mut unknown) = (Vec::with_capacity(request.markers.len()), UnknownPartitions::default());
+    let (mut markers, mut unknown) =
+        (Vec::with_capacity(request.markers.len()), UnknownPartitions::default());
     for marker in request.markers {
         let ending = TransactionEnd {
             producer_id: marker.producer_id,

@@ -72,11 +72,16 @@ pub(crate) async fn handle<'a>(
             };
             partitions.push(TxnOffsetCommitResponsePartition { partition_index, error_code });
         }
-        topics.push(TxnOffsetCommitResponseTopic { name: requested.name, topic_id: requested.topic_id, partitions });
+        topics.push(TxnOffsetCommitResponseTopic {
+            name: requested.name,
+            topic_id: requested.topic_id,
+            partitions,
+        });
     }
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joining = JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
+        let joining =
+            JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
         let results = match incoming.broker.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {
@@ -91,7 +96,9 @@ pub(crate) async fn handle<'a>(
                 };
                 commit_offsets(incoming, commit).await
             }
-            Err(code) => vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()],
+            Err(code) => {
+                vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()]
+            }
         };
         for (topic, partition, offset_index) in response_positions {
             topics[topic].partitions[partition].error_code = results[offset_index];

@@ -7,7 +7,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::{
-        acls::{Refusal, AclFields, with_default_message, security_disabled},
+        acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
     request::context::{Incoming, NoResponse},

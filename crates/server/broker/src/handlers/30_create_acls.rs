@@ -6,7 +6,7 @@ use klamm_security::Acl;
 
 use crate::{
     auth::{
-        acls::{Refusal, AclFields, with_default_message, security_disabled},
+        acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -44,7 +44,9 @@ pub(crate) async fn handle<'a>(
         valid.iter().for_each(|acl| audit::acl_changed(incoming, "added", acl));
     }
     let result = |rule: Result<Acl, Refusal>| match (rule, &failed) {
-        (Err((error_code, message)), _) => AclCreationResult { error_code, error_message: Some(message.into()) },
+        (Err((error_code, message)), _) => {
+            AclCreationResult { error_code, error_message: Some(message.into()) }
+        }
         (Ok(_), Some(code)) => {
             AclCreationResult { error_code: *code, error_message: Some(code.text().into()) }
         }

@@ -9,7 +9,7 @@ use klamm_security::Acl;
 
 use crate::{
     auth::{
-        acls::{Refusal, AclFields, with_default_message, security_disabled},
+        acls::{AclFields, Refusal, security_disabled, with_default_message},
         authorizer::{Operation, Resource},
     },
     observability::audit,
@@ -28,9 +28,11 @@ pub(crate) async fn handle<'a>(
                 error_message: None,
                 ..Default::default()
             },
-            Err((error_code, message)) => {
-                DeleteAclsFilterResult { error_code, error_message: Some(message.into()), ..Default::default() }
-            }
+            Err((error_code, message)) => DeleteAclsFilterResult {
+                error_code,
+                error_message: Some(message.into()),
+                ..Default::default()
+            },
         });
     }
     Ok(DeleteAclsResponse { filter_results, ..Default::default() })

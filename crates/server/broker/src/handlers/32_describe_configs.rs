@@ -12,8 +12,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::{
         entries::{
-            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigType, GROUP, Refusal, ConfigRow, TOPIC,
-            bucket,
+            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigRow, ConfigType, GROUP, Refusal,
+            TOPIC, bucket,
         },
         topic_configs,
     },
@@ -66,7 +66,9 @@ pub(crate) async fn handle<'a>(
             Err(refusal) => refusal.clone(),
         };
         let requested_keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
-        let is_requested = |row: &ConfigRow| requested_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name));
+        let is_requested = |row: &ConfigRow| {
+            requested_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| key == row.name))
+        };
         Ok(DescribeConfigsResult {
             error_code,
             error_message: Some(message.into()),
@@ -83,7 +85,10 @@ fn synonym<'a>((name, value, source): (&'static str, Option<String>, i8)) -> Des
     DescribeConfigsSynonym { name: name.into(), value: value.map(Into::into), source }
 }
 
-fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigRow>, Refusal> {
+fn resource_configs(
+    incoming: &Incoming,
+    resource: &DescribeConfigsResource<'_>,
+) -> Result<Vec<ConfigRow>, Refusal> {
     let broker = &incoming.broker;
     let with_message = |code: ErrorCode| (code, code.text().to_owned());
     let name = &*resource.resource_name;
@@ -105,9 +110,9 @@ fn resource_configs(incoming: &Incoming, resource: &DescribeConfigsResource<'_>)
             Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
         }
         BROKER if name.is_empty() => Ok(broker.cluster_default_rows()),
-        BROKER => {
-            broker.check_id("Broker", name, " or empty string").map(|()| broker.config_rows(&incoming.endpoint))
-        }
+        BROKER => broker
+            .check_id("Broker", name, " or empty string")
+            .map(|()| broker.config_rows(&incoming.endpoint)),
         BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
         GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {
             Err(with_message(ErrorCode::GROUP_AUTHORIZATION_FAILED))

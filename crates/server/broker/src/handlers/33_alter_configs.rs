@@ -18,13 +18,15 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AlterConfigsRequest<'a>,
 ) -> Result<AlterConfigsResponse<'a>, NoResponse> {
-    let name = |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
+    let name =
+        |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
     let changes = alter::changes(&request.resources, name, |resource| parse_change(incoming, resource));
     let results = alter::apply_all(incoming, changes, request.validate_only).await;
-    let responses = request.resources.into_iter().zip(results).map(|(resource, (error_code, error_message))| {
-        let AlterConfigsResource { resource_type, resource_name, .. } = resource;
-        AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
-    });
+    let responses =
+        request.resources.into_iter().zip(results).map(|(resource, (error_code, error_message))| {
+            let AlterConfigsResource { resource_type, resource_name, .. } = resource;
+            AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+        });
     Ok(AlterConfigsResponse { responses: responses.collect(), ..Default::default() })
 }
 
@@ -39,7 +41,9 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
             configs.iter().try_for_each(|(name, value)| alter::check_value(incoming, &owner, name, value))?;
             Ok(Change::Owner(owner, ConfigsChange::Replace(configs)))
         }
-        Target::Group => alter::group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs)),
+        Target::Group => {
+            alter::group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs))
+        }
         Target::Loggers => {
             Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {BROKER_LOGGER}")))
         }

@@ -47,7 +47,13 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Succeeds if the partition ends up in the log directory `dir` without any change.
-fn check_log_dir(broker: &Broker, topic: &str, index: i32, class: StorageClass, dir: &str) -> Result<(), ErrorCode> {
+fn check_log_dir(
+    broker: &Broker,
+    topic: &str,
+    index: i32,
+    class: StorageClass,
+    dir: &str,
+) -> Result<(), ErrorCode> {
     // As in DescribeLogDirs, only the leader has a partition in its directories.
     let located = broker.locate(broker.topic(topic, Uuid::ZERO)?, index).map_err(|code| match code {
         ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,

@@ -30,7 +30,9 @@ pub(crate) async fn handle<'a>(
         let result = match occurrences.next(&*topic.name) {
             Occurrence::Duplicate => continue,
             Occurrence::First => Err(errors::duplicate_topic()),
-            Occurrence::Only if request.timeout_ms < 0 => Err((errors::TIMEOUT_ALREADY_EXPIRED, String::new())),
+            Occurrence::Only if request.timeout_ms < 0 => {
+                Err((errors::TIMEOUT_ALREADY_EXPIRED, String::new()))
+            }
             Occurrence::Only => add_partitions(incoming, &topic, request.validate_only).await,
         };
         let (error_code, message) = match result {
@@ -68,7 +70,12 @@ async fn add_partitions(
     let assigned = requested.assignments.as_ref().map(Vec::len);
     let refused = |error| to_topic_error(&topic.name, requested.count, error);
     // The state machine checks this too, but Kafka reports an invalid partition count before an invalid assignment.
-    broker.local_shards.image.load().check_add_partitions(topic.id, requested.count, assigned).map_err(refused)?;
+    broker
+        .local_shards
+        .image
+        .load()
+        .check_add_partitions(topic.id, requested.count, assigned)
+        .map_err(refused)?;
     for assignment in requested.assignments.iter().flatten() {
         broker.check_assignment(&assignment.broker_ids)?;
         broker.check_list_length(&topic, &assignment.broker_ids, &[])?;

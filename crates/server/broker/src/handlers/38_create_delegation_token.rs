@@ -37,7 +37,8 @@ pub(crate) async fn handle<'a>(
         (Some(kind), Some(name)) => format!("{kind}:{name}"),
         _ => requester.clone(),
     };
-    let is_authorized = || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
+    let is_authorized =
+        || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
     let renewers_are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
     let refused = match () {
         () if !incoming.principal.may_have_tokens() => Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED),
@@ -56,8 +57,10 @@ pub(crate) async fn handle<'a>(
     } else {
         request.max_lifetime_ms.min(LIFETIME_MAX_MS)
     };
-    let renewers =
-        request.renewers.iter().map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
+    let renewers = request
+        .renewers
+        .iter()
+        .map(|renewer| format!("{}:{}", renewer.principal_type, renewer.principal_name));
     let mut token = DelegationToken {
         id: BASE64_URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         owner,

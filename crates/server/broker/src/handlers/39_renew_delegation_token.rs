@@ -18,7 +18,10 @@ pub(crate) async fn handle(
         let period_ms = if request.renew_period_ms < 0 { EXPIRY_MS } else { request.renew_period_ms };
         let expires_ms =
             incoming.broker.env.clock.wall_ms().saturating_add(period_ms).min(token.max_expires_ms);
-        incoming.broker.alter_security(vec![SecurityChange::RenewToken { id: token.id.clone(), expires_ms }]).await?;
+        incoming
+            .broker
+            .alter_security(vec![SecurityChange::RenewToken { id: token.id.clone(), expires_ms }])
+            .await?;
         audit::token_changed(incoming, "renewed", &token);
         Ok(expires_ms)
     };

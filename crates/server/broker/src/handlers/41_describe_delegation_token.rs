@@ -9,7 +9,7 @@ use klamm_security::DelegationToken;
 use crate::{
     auth::{
         authorizer::{Operation, Resource},
-        delegation_tokens::{split_principal, requester},
+        delegation_tokens::{requester, split_principal},
     },
     request::context::{Incoming, NoResponse},
 };

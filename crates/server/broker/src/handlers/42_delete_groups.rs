@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use klamm_group::{GroupResponse, Event, GroupId};
+use klamm_group::{Event, GroupId, GroupResponse};
 use klamm_protocol::{
     DeleteGroupsRequest, DeleteGroupsResponse, ErrorCode, delete_groups::DeletableGroupResult,
 };

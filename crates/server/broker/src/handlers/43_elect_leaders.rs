@@ -42,7 +42,8 @@ pub(crate) async fn handle<'a>(
             true => elect(incoming, &topic.topic, index, request.election_type),
             false => denied(),
         };
-        let partition_result = topic.partitions.iter().map(|index| to_partition_result(*index, result(*index))).collect();
+        let partition_result =
+            topic.partitions.iter().map(|index| to_partition_result(*index, result(*index))).collect();
         response
             .replica_election_results
             .push(ReplicaElectionResult { topic: topic.topic, partition_result });

@@ -10,7 +10,7 @@ use klamm_protocol::{
 use crate::{
     config::{
         alter::{self, Change, DRAIN, Target},
-        entries::{BROKER_LOGGER, ConfigType, Refusal, ConfigSource, Setting, synonyms},
+        entries::{BROKER_LOGGER, ConfigSource, ConfigType, Refusal, Setting, synonyms},
     },
     observability::loggers,
     request::context::{Incoming, NoResponse},
@@ -25,13 +25,15 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: IncrementalAlterConfigsRequest<'a>,
 ) -> Result<IncrementalAlterConfigsResponse<'a>, NoResponse> {
-    let name = |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
+    let name =
+        |resource: &AlterConfigsResource<'a>| (resource.resource_type, resource.resource_name.to_string());
     let changes = alter::changes(&request.resources, name, |resource| parse_change(incoming, resource));
     let results = alter::apply_all(incoming, changes, request.validate_only).await;
-    let responses = request.resources.into_iter().zip(results).map(|(resource, (error_code, error_message))| {
-        let AlterConfigsResource { resource_type, resource_name, .. } = resource;
-        AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
-    });
+    let responses =
+        request.resources.into_iter().zip(results).map(|(resource, (error_code, error_message))| {
+            let AlterConfigsResource { resource_type, resource_name, .. } = resource;
+            AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
+        });
     Ok(IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() })
 }
 
@@ -41,8 +43,12 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     alter::check_keys(resource.configs.iter().map(|config| (&*config.name, valueless(config))))?;
     if let [config] = &resource.configs[..]
         && config.name == DRAIN
-        && let Some(drain) =
-            alter::parse_drain(incoming, resource.resource_type, &resource.resource_name, config.value.as_deref())
+        && let Some(drain) = alter::parse_drain(
+            incoming,
+            resource.resource_type,
+            &resource.resource_name,
+            config.value.as_deref(),
+        )
     {
         return drain;
     }
@@ -52,8 +58,10 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     };
     match alter::target(incoming, resource.resource_type, &resource.resource_name)? {
         Target::Topic(topic) => {
-            let changes =
-                resource.configs.iter().map(|config| change(config, &|| topic_list_default(config, &tunables.settings)));
+            let changes = resource
+                .configs
+                .iter()
+                .map(|config| change(config, &|| topic_list_default(config, &tunables.settings)));
             Ok(Change::Topic(topic, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
         Target::Owner(owner) => {
@@ -83,7 +91,8 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
                 DELETE => loggers::change(&config.name, None),
                 other => {
                     let operation = if other == APPEND { "APPEND" } else { "SUBTRACT" };
-                    let message = format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
+                    let message =
+                        format!("{operation} operation is not allowed for the BROKER_LOGGER resource");
                     Err((ErrorCode::INVALID_REQUEST, message))
                 }
             });
@@ -101,7 +110,10 @@ pub(crate) fn alters_loggers(incoming: &Incoming) -> bool {
         .is_ok_and(|request| request.resources.iter().any(|resource| resource.resource_type == BROKER_LOGGER))
 }
 
-fn parse_operation(config: &AlterableConfig<'_>, default: &dyn Fn() -> Option<String>) -> Result<ConfigChange, Refusal> {
+fn parse_operation(
+    config: &AlterableConfig<'_>,
+    default: &dyn Fn() -> Option<String>,
+) -> Result<ConfigChange, Refusal> {
     let items = || {
         let not_a_list = || {
             let operation = if config.config_operation == APPEND { "APPEND" } else { "SUBTRACT" };
@@ -133,8 +145,10 @@ fn topic_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> 
 /// Returns the value that a list-valued broker configuration has without dynamic overrides. None if the key is not a list; as in Kafka, the
 /// client metrics configurations do not count as lists.
 fn broker_list_default(requested: &AlterableConfig<'_>, settings: &[Setting]) -> Option<String> {
-    let setting =
-        settings.iter().find(|setting| setting.name == &*requested.name && setting.kind == ConfigType::List)?;
-    let static_value = setting.values.iter().find(|(by, _)| *by == ConfigSource::Static).map(|(_, value)| value);
+    let setting = settings
+        .iter()
+        .find(|setting| setting.name == &*requested.name && setting.kind == ConfigType::List)?;
+    let static_value =
+        setting.values.iter().find(|(by, _)| *by == ConfigSource::Static).map(|(_, value)| value);
     Some(static_value.unwrap_or(&setting.default).clone().unwrap_or_default())
 }

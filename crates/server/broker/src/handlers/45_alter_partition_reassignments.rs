@@ -120,7 +120,8 @@ async fn reassign<'a>(
     shard_loads: &mut ShardLoads,
     requested: ReassignableTopic<'a>,
 ) -> ReassignableTopicResponse<'a> {
-    let unknown = |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
+    let unknown =
+        |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
     let topic = incoming.broker.topic(&requested.name, Uuid::ZERO);
     let topic = topic.map_err(|_| unknown(format!("a topic named {}", requested.name.escape_debug())));
     let placement = |partition: &ReassignablePartition| {
@@ -143,10 +144,14 @@ async fn reassign<'a>(
     if let (Ok(topic), false) = (&topic, changes.is_empty())
         && let Err(error) = apply(incoming, topic, changes, pins, orders).await
     {
-        placements.iter_mut().filter(|placement| placement.is_ok()).for_each(|placement| *placement = Err(error.clone()));
+        placements
+            .iter_mut()
+            .filter(|placement| placement.is_ok())
+            .for_each(|placement| *placement = Err(error.clone()));
     }
     let to_response = |(partition, placement): (&ReassignablePartition, Result<_, TopicError>)| {
-        let (error_code, message) = placement.err().map_or((ErrorCode::NONE, None), |(code, message)| (code, Some(message)));
+        let (error_code, message) =
+            placement.err().map_or((ErrorCode::NONE, None), |(code, message)| (code, Some(message)));
         // As in Kafka, the error has no message if there is no reassignment to cancel.
         let message = message.filter(|_| error_code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
         let partition_index = partition.partition_index;
@@ -180,7 +185,8 @@ fn target_shard(
         return Ok((index, current_shard));
     }
     let shard = shard_loads.allocate(topic.pool(), leader).ok_or_else(|| {
-        let message = format!("broker {leader} has no shard for topics of the storage class {}", class.name());
+        let message =
+            format!("broker {leader} has no shard for topics of the storage class {}", class.name());
         (ErrorCode::INVALID_REPLICA_ASSIGNMENT, message)
     })?;
     Ok((index, shard))

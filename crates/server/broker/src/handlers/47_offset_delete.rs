@@ -1,6 +1,6 @@
 //! OffsetDelete v0 (KIP-496).
 
-use klamm_group::{GroupResponse, DeleteOffsets, Event};
+use klamm_group::{DeleteOffsets, Event, GroupResponse};
 use klamm_protocol::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, Uuid,
     offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic},
@@ -63,7 +63,8 @@ pub(crate) async fn handle<'a>(
         audit::offsets_deleted(incoming, &request.group_id, deleted);
     }
     for ((topic, partition), result) in response_positions.into_iter().zip(results) {
-        topics[topic].partitions[partition].error_code = result.err().map_or(ErrorCode::NONE, groups::wire_code);
+        topics[topic].partitions[partition].error_code =
+            result.err().map_or(ErrorCode::NONE, groups::wire_code);
     }
     Ok(OffsetDeleteResponse { topics, ..Default::default() })
 }

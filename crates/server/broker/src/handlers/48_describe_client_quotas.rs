@@ -29,7 +29,11 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeClientQuotasResponse { error_code, entries: None, ..Default::default() });
     }
-    let refused = request.components.iter().find_map(component_error).or_else(|| combination_error(&request.components));
+    let refused = request
+        .components
+        .iter()
+        .find_map(component_error)
+        .or_else(|| combination_error(&request.components));
     if let Some((error_code, message)) = refused {
         let error_message = Some(message.into());
         return Ok(DescribeClientQuotasResponse {
@@ -109,7 +113,8 @@ fn component_error(component: &ComponentData<'_>) -> Option<(ErrorCode, String)>
 fn combination_error(components: &[ComponentData<'_>]) -> Option<(ErrorCode, String)> {
     let mut kinds = BTreeSet::new();
     if let Some(duplicate) = components.iter().find(|component| !kinds.insert(&*component.entity_type)) {
-        let message = format!("Entity type {} cannot appear more than once in the filter.", duplicate.entity_type);
+        let message =
+            format!("Entity type {} cannot appear more than once in the filter.", duplicate.entity_type);
         return Some((ErrorCode::INVALID_REQUEST, message));
     }
     (kinds.contains("ip") && kinds.len() > 1).then(|| {

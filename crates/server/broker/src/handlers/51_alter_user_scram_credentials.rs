@@ -26,15 +26,19 @@ pub(crate) async fn handle<'a>(
 ) -> Result<AlterUserScramCredentialsResponse<'a>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Alter, Resource::Cluster);
     let image = incoming.broker.local_shards.image.load();
-    let requested = request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));
-    let requested = requested.chain(request.upsertions.iter().map(|to_upsert| (&to_upsert.name, parse_upsertion(to_upsert))));
+    let requested =
+        request.deletions.iter().map(|to_delete| (&to_delete.name, parse_deletion(&image, to_delete)));
+    let requested = requested
+        .chain(request.upsertions.iter().map(|to_upsert| (&to_upsert.name, parse_upsertion(to_upsert))));
     // The changes of one user are atomic: if one is invalid, none is applied.
     let mut users = BTreeMap::<&str, Result<Vec<SecurityChange>, Refusal>>::new();
     for (user, change) in requested {
         let user_changes = users.entry(user).or_insert_with(|| Ok(Vec::new()));
         let Ok(changes) = user_changes else { continue };
         match change {
-            _ if !is_authorized => *user_changes = Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)),
+            _ if !is_authorized => {
+                *user_changes = Err(with_default_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED))
+            }
             Err(refusal) => *user_changes = Err(refusal),
             Ok(change) if changes.iter().any(|other| mechanism(other) == mechanism(&change)) => {
                 let message = "A user credential cannot be altered twice in the same request";
@@ -81,10 +85,15 @@ fn parse_mechanism(user: &str, code: i8) -> Result<Mechanism, Refusal> {
     Mechanism::of(code).ok_or_else(unknown)
 }
 
-fn parse_deletion(image: &Cluster, to_delete: &ScramCredentialDeletion<'_>) -> Result<SecurityChange, Refusal> {
+fn parse_deletion(
+    image: &Cluster,
+    to_delete: &ScramCredentialDeletion<'_>,
+) -> Result<SecurityChange, Refusal> {
     let mechanism = parse_mechanism(&to_delete.name, to_delete.mechanism)?;
     match image.credential(&to_delete.name, mechanism) {
-        Some(_) => Ok(SecurityChange::RemoveCredential { user: to_delete.name.as_ref().to_owned(), mechanism }),
+        Some(_) => {
+            Ok(SecurityChange::RemoveCredential { user: to_delete.name.as_ref().to_owned(), mechanism })
+        }
         None => {
             let message = "Attempt to delete a user credential that does not exist";
             Err((ErrorCode::RESOURCE_NOT_FOUND, message.to_owned()))
@@ -102,6 +111,7 @@ fn parse_upsertion(to_upsert: &ScramCredentialUpsertion<'_>) -> Result<SecurityC
         _ => return refuse("Too few iterations"),
     };
     let salt = to_upsert.salt.as_ref().to_vec();
-    let credential = Credential::from_salted_password(mechanism, &to_upsert.salted_password, salt, iterations);
+    let credential =
+        Credential::from_salted_password(mechanism, &to_upsert.salted_password, salt, iterations);
     Ok(SecurityChange::SetCredential { user: to_upsert.name.as_ref().to_owned(), mechanism, credential })
 }

@@ -86,7 +86,9 @@ fn check_update(
         if level > image.format_level() && upgrade_type != UPGRADE {
             return refuse("Can't downgrade to a newer version.");
         }
-        return image.check_raise(level).map_err(|error| invalid_update(feature, requested_level, &error.to_string()));
+        return image
+            .check_raise(level)
+            .map_err(|error| invalid_update(feature, requested_level, &error.to_string()));
     }
     let Some(known) = kafka_feature(feature) else {
         return refuse("Local controller 1 does not support this feature.");
@@ -99,7 +101,9 @@ fn check_update(
         () if requested_level < current_level && upgrade_type == UPGRADE => refuse(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ),
-        () if requested_level > current_level && upgrade_type != UPGRADE => refuse("Can't downgrade to a newer version."),
+        () if requested_level > current_level && upgrade_type != UPGRADE => {
+            refuse("Can't downgrade to a newer version.")
+        }
         () if requested_level == 0 => Ok(()),
         () => {
             // The same request may raise the format level, which is applied first.
@@ -141,7 +145,8 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
 
 async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let cluster = broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
+    let cluster =
+        broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
     let reply = cluster.submit_one(Command::RaiseFormatLevel(level)).await;
     match reply.map_err(|error| with_default_message(errors::of_shard(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
@@ -163,9 +168,11 @@ async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) ->
         false => ConfigChange::Set(level.to_string()),
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
-    let cluster = broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
+    let cluster =
+        broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
     let reply = cluster.submit_one(Command::Configure { owner: ConfigOwner::Features, change }).await;
-    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::of_shard(&error)))? else {
+    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::of_shard(&error)))?
+    else {
         return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };
     audit::feature_changed(incoming, feature.name, level);

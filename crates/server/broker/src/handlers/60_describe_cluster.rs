@@ -44,11 +44,19 @@ pub(crate) async fn handle<'a>(
         is_fenced,
     };
     let live = broker.nodes(&incoming.endpoint).into_iter().map(|node| describe(node, false));
-    let fenced = if request.include_fenced_brokers { broker.fenced_nodes(&incoming.endpoint) } else { Vec::new() };
+    let fenced =
+        if request.include_fenced_brokers { broker.fenced_nodes(&incoming.endpoint) } else { Vec::new() };
     let fenced = fenced.into_iter().map(|node| describe(node, true));
     Ok(DescribeClusterResponse {
         endpoint_type: ENDPOINT_TYPE_BROKER,
-        cluster_id: broker.local_shards.image.load().id().map(|id| Uuid(id).to_string()).unwrap_or_default().into(),
+        cluster_id: broker
+            .local_shards
+            .image
+            .load()
+            .id()
+            .map(|id| Uuid(id).to_string())
+            .unwrap_or_default()
+            .into(),
         controller_id: broker.controller_id(),
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {

@@ -34,7 +34,9 @@ pub(crate) async fn handle<'a>(
                 unknown.count_one()?;
             }
             let found = match &found {
-                Ok(found) => describe_producers(incoming, found, partition_index).await.map_err(|code| (code, None)),
+                Ok(found) => {
+                    describe_producers(incoming, found, partition_index).await.map_err(|code| (code, None))
+                }
                 Err(refusal) => Err(refusal.clone()),
             };
             let mut response = PartitionResponse { partition_index, ..Default::default() };
@@ -65,7 +67,10 @@ fn find_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorC
     if let Err(error) = TopicName::parse(name) {
         return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(errors::of_name(name, &error).into())));
     }
-    incoming.broker.topic(name, Uuid::ZERO).map_err(|code| (code, Some(errors::UNKNOWN_PARTITION_MESSAGE.into())))
+    incoming
+        .broker
+        .topic(name, Uuid::ZERO)
+        .map_err(|code| (code, Some(errors::UNKNOWN_PARTITION_MESSAGE.into())))
 }
 
 /// Returns the partition's id and the state of its producers.

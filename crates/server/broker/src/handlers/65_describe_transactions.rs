@@ -57,7 +57,11 @@ fn describe<'a>(incoming: &Incoming, id: &str) -> Result<TransactionState<'a>, E
         transaction_state: transaction.stage.name().into(),
         transaction_timeout_ms: transaction.timeout_ms,
         // As in Kafka, a transaction has a start time both while it is open and while it is being completed.
-        transaction_start_time_ms: if transaction.stage == Stage::Empty { -1 } else { transaction.started_ms },
+        transaction_start_time_ms: if transaction.stage == Stage::Empty {
+            -1
+        } else {
+            transaction.started_ms
+        },
         producer_id: transaction.producer.id,
         producer_epoch: transaction.producer.epoch,
         topics,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use klamm_group::{
-    GroupResponse, Assignor, ConsumerConfig, ConsumerHeartbeat, Event, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH,
-    TOPICS_MAX,
+    Assignor, ConsumerConfig, ConsumerHeartbeat, Event, GroupResponse, LEAVE_EPOCH, Partitions,
+    STATIC_LEAVE_EPOCH, TOPICS_MAX,
 };
 use klamm_model::{FormatLevel, PartitionId, TopicId};
 use klamm_protocol::{
@@ -92,7 +92,9 @@ async fn heartbeat<'a>(
             assignment: progress.assigned.as_ref().map(assignment),
             ..Default::default()
         }),
-        GroupResponse::ConsumerHeartbeat(Err(refusal)) => Err((groups::wire_code(refusal.error), refusal.message)),
+        GroupResponse::ConsumerHeartbeat(Err(refusal)) => {
+            Err((groups::wire_code(refusal.error), refusal.message))
+        }
         _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
     }
 }

@@ -27,10 +27,8 @@ pub(crate) async fn handle<'a>(
     let mut repeats = RepeatBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
-        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
-            error_code,
-            error_message: message.map(Into::into),
-            ..Default::default()
+        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| {
+            DescribedGroup { error_code, error_message: message.map(Into::into), ..Default::default() }
         });
         repeats.charge(group_id.clone(), response_bytes(&group))?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()

@@ -6,7 +6,7 @@
 use klamm_protocol::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse, Uuid};
 
 use crate::{
-    observability::telemetry::{PUSH_BYTES_MAX, Client, Subscription},
+    observability::telemetry::{Client, PUSH_BYTES_MAX, Subscription},
     request::context::{Incoming, NoResponse},
 };
 

@@ -32,7 +32,9 @@ pub(crate) async fn handle<'a>(
     let all_topics = names.is_empty();
     let (mut first_topic, mut first_partition) = (String::new(), 0);
     if let Some(cursor) = request.cursor {
-        let Ok(index) = usize::try_from(cursor.partition_index) else { return Ok(invalid_cursor_response(names)) };
+        let Ok(index) = usize::try_from(cursor.partition_index) else {
+            return Ok(invalid_cursor_response(names));
+        };
         if !all_topics && !names.contains(&*cursor.topic_name) {
             return Ok(invalid_cursor_response(names));
         }
@@ -42,7 +44,8 @@ pub(crate) async fn handle<'a>(
         // Filter out unauthorized topics up front, because the response's cursor also reveals the name of the next topic.
         let may_describe = |name: &String| incoming.may(Operation::Describe, Resource::Topic(name));
         let derived = offsets_topic::derived(&image);
-        names = image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may_describe).collect();
+        names =
+            image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may_describe).collect();
     }
     let mut remaining = request.response_partition_limit.clamp(1, PARTITIONS_MAX) as usize;
     let (mut topics, mut next_cursor) = (Vec::new(), None);
@@ -62,8 +65,9 @@ pub(crate) async fn handle<'a>(
         };
         let from = if *name == first_topic { first_partition } else { 0 };
         let page = topic.partitions.iter().enumerate().skip(from).take(remaining);
-        let partitions: Vec<_> =
-            page.map(|(index, metadata)| describe_partition(broker, topic.id, index as i32, metadata)).collect();
+        let partitions: Vec<_> = page
+            .map(|(index, metadata)| describe_partition(broker, topic.id, index as i32, metadata))
+            .collect();
         let end = from + partitions.len();
         remaining -= partitions.len();
         topics.push(DescribeTopicPartitionsResponseTopic {
@@ -84,14 +88,25 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Returns the error entry for a requested topic that does not exist, or that the client may not describe.
-fn missing_topic<'a>(incoming: &Incoming, name: String, may_describe: bool) -> DescribeTopicPartitionsResponseTopic<'a> {
+fn missing_topic<'a>(
+    incoming: &Incoming,
+    name: String,
+    may_describe: bool,
+) -> DescribeTopicPartitionsResponseTopic<'a> {
     let code = match TopicName::parse(&name) {
         _ if !may_describe => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
         Ok(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     };
-    let operations = if may_describe { incoming.authorized_operations(Resource::Topic(&name)) } else { OPERATIONS_OMITTED };
-    DescribeTopicPartitionsResponseTopic { topic_authorized_operations: operations, ..topic_error(name, code) }
+    let operations = if may_describe {
+        incoming.authorized_operations(Resource::Topic(&name))
+    } else {
+        OPERATIONS_OMITTED
+    };
+    DescribeTopicPartitionsResponseTopic {
+        topic_authorized_operations: operations,
+        ..topic_error(name, code)
+    }
 }
 
 fn describe_partition(

@@ -19,10 +19,12 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareGroupHeartbeatRequest<'a>,
 ) -> Result<ShareGroupHeartbeatResponse<'a>, NoResponse> {
-    Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, message)| ShareGroupHeartbeatResponse {
-        error_code,
-        error_message: message.map(Into::into),
-        ..Default::default()
+    Ok(heartbeat(incoming, request).await.unwrap_or_else(|(error_code, message)| {
+        ShareGroupHeartbeatResponse {
+            error_code,
+            error_message: message.map(Into::into),
+            ..Default::default()
+        }
     }))
 }
 
@@ -52,8 +54,10 @@ async fn heartbeat<'a>(
         session_timeout_ms: limits.session_timeout_ms,
         members_max: limits.members_max,
     };
-    let progress =
-        incoming.broker.call_share_coordinator(&request.group_id, ShareOperation::Heartbeat(heartbeat)).await?;
+    let progress = incoming
+        .broker
+        .call_share_coordinator(&request.group_id, ShareOperation::Heartbeat(heartbeat))
+        .await?;
     Ok(ShareGroupHeartbeatResponse {
         member_id: Some(request.member_id),
         member_epoch: progress.epoch,

@@ -23,13 +23,13 @@ pub(crate) async fn handle<'a>(
     let mut repeats = RepeatBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
-        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| DescribedGroup {
-            error_code,
-            error_message: message.map(Into::into),
-            ..Default::default()
+        let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| {
+            DescribedGroup { error_code, error_message: message.map(Into::into), ..Default::default() }
         });
-        repeats
-            .charge(group_id.clone(), size_of_val(&group) + group.members.iter().map(response_bytes).sum::<usize>())?;
+        repeats.charge(
+            group_id.clone(),
+            size_of_val(&group) + group.members.iter().map(response_bytes).sum::<usize>(),
+        )?;
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
             true => incoming.authorized_operations(Resource::Group(&group_id)),

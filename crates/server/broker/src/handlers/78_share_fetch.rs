@@ -24,7 +24,7 @@ use crate::{
         response_budget::UnknownPartitions,
     },
     share::{
-        exchange::{FetchLimits, Exchange, PartitionOutcome, PartitionOutcomes},
+        exchange::{Exchange, FetchLimits, PartitionOutcome, PartitionOutcomes},
         requests::{Refusal, session_key},
         sessions::{FINAL_EPOCH, OPENING_EPOCH, ShareSession},
     },
@@ -92,7 +92,9 @@ pub(crate) async fn handle<'a>(
     })
 }
 
-fn requested_partitions<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator<Item = (PartitionId, &'r FetchPartition)> {
+fn requested_partitions<'r>(
+    request: &'r ShareFetchRequest<'_>,
+) -> impl Iterator<Item = (PartitionId, &'r FetchPartition)> {
     request.topics.iter().flat_map(|topic| {
         let id = |partition: &FetchPartition| PartitionId {
             topic: TopicId(topic.topic_id.0),
@@ -102,11 +104,15 @@ fn requested_partitions<'r>(request: &'r ShareFetchRequest<'_>) -> impl Iterator
     })
 }
 
-fn open_or_resume_session(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> Result<Arc<ShareSession>, Refusal> {
+fn open_or_resume_session(
+    incoming: &Incoming,
+    request: &ShareFetchRequest<'_>,
+) -> Result<Arc<ShareSession>, Refusal> {
     let key = session_key(incoming, request.group_id.as_ref(), request.member_id.as_ref())?;
     let (broker, epoch) = (&incoming.broker, request.share_session_epoch);
     let fetches = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records] != [0; 4];
-    let acknowledges = requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
+    let acknowledges =
+        requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
     if request.is_renew_ack && fetches
         || epoch == OPENING_EPOCH && acknowledges
         || ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&request.share_acquire_mode)
@@ -150,11 +156,13 @@ fn charge_quota(incoming: &Incoming, outcomes: &PartitionOutcomes) {
 }
 
 fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {
-    let (mut responses, mut hints) = (Vec::<ShareFetchableTopicResponse<'a>>::new(), LeaderHints::new(incoming));
+    let (mut responses, mut hints) =
+        (Vec::<ShareFetchableTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {
         let topic_id = Uuid(id.topic.0);
         let (error_code, error_message) = outcome.fetch_error.unwrap_or_default();
-        let (acknowledge_error_code, acknowledge_message) = outcome.acknowledged.and_then(Result::err).unwrap_or_default();
+        let (acknowledge_error_code, acknowledge_message) =
+            outcome.acknowledged.and_then(Result::err).unwrap_or_default();
         let leader = [error_code, acknowledge_error_code]
             .into_iter()
             .find_map(|code| hints.leader(code, "", topic_id, id.index));

@@ -44,7 +44,8 @@ pub(crate) async fn handle<'a>(
             });
         }
     };
-    let (image, mut unknown, mut acknowledgements) = (broker.local_shards.image.load(), UnknownPartitions::default(), Vec::new());
+    let (image, mut unknown, mut acknowledgements) =
+        (broker.local_shards.image.load(), UnknownPartitions::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };
@@ -75,12 +76,14 @@ pub(crate) async fn handle<'a>(
 }
 
 fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareAcknowledgeResponse<'a> {
-    let (mut responses, mut hints) = (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), LeaderHints::new(incoming));
+    let (mut responses, mut hints) =
+        (Vec::<ShareAcknowledgeTopicResponse<'a>>::new(), LeaderHints::new(incoming));
     for (id, outcome) in outcomes {
         let Some(acknowledged) = outcome.acknowledged else { continue };
         let (topic_id, (error_code, message)) = (Uuid(id.topic.0), acknowledged.err().unwrap_or_default());
         let default_leader = if error_code == ErrorCode::NOT_LEADER_OR_FOLLOWER { (-1, -1) } else { (0, 0) };
-        let (leader_id, leader_epoch) = hints.leader(error_code, "", topic_id, id.index).unwrap_or(default_leader);
+        let (leader_id, leader_epoch) =
+            hints.leader(error_code, "", topic_id, id.index).unwrap_or(default_leader);
         let partition = PartitionData {
             partition_index: id.index,
             error_code,

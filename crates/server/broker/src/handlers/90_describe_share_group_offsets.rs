@@ -8,7 +8,8 @@ use klamm_model::{PartitionId, TopicId};
 use klamm_protocol::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, ErrorCode, Str, Uuid,
     describe_share_group_offsets::{
-        DescribeShareGroupOffsetsRequestGroup as RequestGroup, DescribeShareGroupOffsetsResponseGroup as Group,
+        DescribeShareGroupOffsetsRequestGroup as RequestGroup,
+        DescribeShareGroupOffsetsResponseGroup as Group,
         DescribeShareGroupOffsetsResponsePartition as Partition,
         DescribeShareGroupOffsetsResponseTopic as Topic,
     },
@@ -34,9 +35,10 @@ pub(crate) async fn handle<'a>(
     for requested in request.groups {
         let group_id = requested.group_id.clone();
         let group = match share_group(incoming, &group_id) {
-            Ok(found) => {
-                Group { topics: describe(incoming, &found, requested, &mut unknown).await?, ..Default::default() }
-            }
+            Ok(found) => Group {
+                topics: describe(incoming, &found, requested, &mut unknown).await?,
+                ..Default::default()
+            },
             Err((error_code, message)) => {
                 Group { error_code, error_message: message.map(Into::into), ..Default::default() }
             }

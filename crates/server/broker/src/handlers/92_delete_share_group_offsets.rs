@@ -57,7 +57,10 @@ async fn delete<'a>(
     let topics = deleted.len();
     incoming
         .broker
-        .call_share_coordinator(&request.group_id, ShareOperation::DeleteOffsets(deleted.into_iter().collect()))
+        .call_share_coordinator(
+            &request.group_id,
+            ShareOperation::DeleteOffsets(deleted.into_iter().collect()),
+        )
         .await?;
     if topics > 0 {
         audit::share_offsets_deleted(incoming, &request.group_id, topics);

@@ -117,7 +117,8 @@ impl Broker {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
                 let view = self.local_shards.shard(partition.shard).and_then(|shard| shard.view.get(id));
-                let view = view.filter(|view| view.phase() == MovePhase::Serving && image.move_of(id).is_none());
+                let view =
+                    view.filter(|view| view.phase() == MovePhase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
                 let previous = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
                 let schedule = Schedule::renew(previous, view, Arc::clone(topic), log.clone().into_owned());
@@ -159,7 +160,12 @@ impl Broker {
         due
     }
 
-    async fn compact_shard(&self, shard: &PartitionShard, due: Vec<(DueReason, &mut Schedule)>, keys_max: usize) {
+    async fn compact_shard(
+        &self,
+        shard: &PartitionShard,
+        due: Vec<(DueReason, &mut Schedule)>,
+        keys_max: usize,
+    ) {
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
         // Tombstone expiry and the minimum compaction lag depend on the clock, so skip the round while the clock is not trusted.
         if !self.env.clock.may_expire() {
@@ -200,7 +206,8 @@ impl Broker {
         }
         if !reached.is_empty() {
             let took_ms = (self.env.clock.monotonic() - started).as_millis() as u64;
-            let rewritten_bytes = shard.view.segment_metrics().merged_bytes.saturating_sub(before.merged_bytes);
+            let rewritten_bytes =
+                shard.view.segment_metrics().merged_bytes.saturating_sub(before.merged_bytes);
             tracing::info!(
                 partitions = reached.len(),
                 keys,
@@ -264,7 +271,10 @@ impl Broker {
         let mut offset = dirt.compacted.max(marks.log_start);
         // A pass for expired tombstones reads no new keys. That would set new delete horizons, and each of them would cause another pass.
         'reading: while offset < end && due != DueReason::Tombstones {
-            let fetched = shard.view.read(view, offset, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true).await?;
+            let fetched = shard
+                .view
+                .read(view, offset, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true)
+                .await?;
             if fetched.bytes == 0 {
                 break;
             }

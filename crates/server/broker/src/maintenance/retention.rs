@@ -152,7 +152,8 @@ impl LogStartMoves<'_> {
     async fn send(&mut self) {
         let image = self.image.load();
         // Skip topics whose configuration has changed since, because the new one may retain the records. The next round checks them again.
-        let is_unchanged = |topic: &Topic| image.topic(topic.id).is_some_and(|current| current.configs == topic.configs);
+        let is_unchanged =
+            |topic: &Topic| image.topic(topic.id).is_some_and(|current| current.configs == topic.configs);
         let commands = self.commands.drain(..).filter(|(topic, _)| is_unchanged(topic));
         let commands: Vec<_> = commands.map(|(_, command)| command).collect();
         if commands.is_empty() {

@@ -112,9 +112,9 @@ impl Host {
     #[klamm_env::boxed]
     pub async fn reserve_offsets(&self, ends: Vec<(PartitionId, Offset)>) -> Result<(), ChangeError> {
         let image = self.image();
-        let insufficient = ends
-            .into_iter()
-            .filter(|(id, end)| image.partition(*id).is_some_and(|partition_state| partition_state.reserved_end < *end));
+        let insufficient = ends.into_iter().filter(|(id, end)| {
+            image.partition(*id).is_some_and(|partition_state| partition_state.reserved_end < *end)
+        });
         let reserve = |(partition, end): (PartitionId, Offset)| Command::ReserveOffsets {
             partition,
             end: end.saturating_add(OFFSETS_RESERVED),

@@ -6,7 +6,7 @@ use klamm_env::watch;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
-use crate::config::entries::{ConfigType, Refusal, ConfigRow, SOURCE_LOGGER};
+use crate::config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_LOGGER};
 
 /// The name of the root logger, whose level applies to all loggers without a level of their own.
 const ROOT: &str = "root";

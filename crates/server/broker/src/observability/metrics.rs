@@ -206,13 +206,16 @@ impl Broker {
         }
         let (image, groups) = (self.local_shards.image.load(), self.local_shards.groups());
         let is_served = |shard| {
-            let serves_groups =
-                groups.get(&shard).is_some_and(|group_shard| matches!(group_shard.shard.state(), ShardState::Serving(_)));
+            let serves_groups = groups
+                .get(&shard)
+                .is_some_and(|group_shard| matches!(group_shard.shard.state(), ShardState::Serving(_)));
             self.local_shards.serves(shard) || serves_groups
         };
         let owned = image.shards().filter(|(_, shard)| shard.owner == Some(self.config.id));
         reasons.extend(
-            owned.filter(|(id, _)| !is_served(*id)).map(|(id, _)| format!("shard {} is not served yet", id.0)),
+            owned
+                .filter(|(id, _)| !is_served(*id))
+                .map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
         reasons.extend(crate::request::restoring::unfinished_message(self));
         let behind = self.local_shards.catching_up().into_iter();

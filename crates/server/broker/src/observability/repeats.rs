@@ -75,9 +75,13 @@ impl AuditDeduplicator {
                 event,
                 count,
             }));
-            counts.extend((omitted > 0).then_some(SuppressedEvents::Omitted { source: Some(source), count: omitted }));
+            counts.extend(
+                (omitted > 0).then_some(SuppressedEvents::Omitted { source: Some(source), count: omitted }),
+            );
         }
-        counts.extend((ended.omitted > 0).then_some(SuppressedEvents::Omitted { source: None, count: ended.omitted }));
+        counts.extend(
+            (ended.omitted > 0).then_some(SuppressedEvents::Omitted { source: None, count: ended.omitted }),
+        );
         counts
     }
 }
@@ -119,6 +123,9 @@ mod tests {
         let lines =
             (0..100_000).filter(|number| repeats.admit(&number.to_string(), "a", START)).count() as u64;
         assert!(repeats.bytes < BYTES_MAX + 4 * ENTRY_BYTES);
-        assert_eq!(repeats.expire(Duration::MAX), [SuppressedEvents::Omitted { source: None, count: 100_000 - lines }]);
+        assert_eq!(
+            repeats.expire(Duration::MAX),
+            [SuppressedEvents::Omitted { source: None, count: 100_000 - lines }]
+        );
     }
 }

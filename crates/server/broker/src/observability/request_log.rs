@@ -8,7 +8,7 @@ use klamm_filter::FilterError;
 use klamm_protocol::{ApiKey, ErrorCode, produce::TopicProduceResponse};
 use tracing::{debug, info, warn};
 
-use crate::request::context::{ResponseAction, CompletedRequest, Incoming};
+use crate::request::context::{CompletedRequest, Incoming, ResponseAction};
 
 /// The `tracing` target of the request log. Users refer to it in `klamm.log` filters.
 const TARGET: &str = "klamm_broker::request_log";
@@ -88,7 +88,13 @@ impl RequestLog {
     }
 
     /// Warns that the record filter in a client id can't be parsed. All fetches of that client fail.
-    pub(crate) fn log_invalid_filter(&self, now: Duration, error: &FilterError, client: &str, address: SocketAddr) {
+    pub(crate) fn log_invalid_filter(
+        &self,
+        now: Duration,
+        error: &FilterError,
+        client: &str,
+        address: SocketAddr,
+    ) {
         if self.refused_lines.allows(now) {
             warn!(target: TARGET, %error, client, %address, "the condition in a client id can't be read");
         }
@@ -96,8 +102,9 @@ impl RequestLog {
 
     /// Logs the batches of a Produce request that were refused, if any.
     pub(crate) fn log_refused_batches(&self, incoming: &Incoming, topics: &[TopicProduceResponse<'_>]) {
-        let partitions =
-            topics.iter().flat_map(|topic| topic.partition_responses.iter().map(move |partition_response| (topic, partition_response)));
+        let partitions = topics.iter().flat_map(|topic| {
+            topic.partition_responses.iter().map(move |partition_response| (topic, partition_response))
+        });
         let mut refused = partitions.filter(|(_, partition)| partition.error_code.is_err()).peekable();
         if refused.peek().is_none() {
             return;

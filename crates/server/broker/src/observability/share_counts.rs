@@ -39,7 +39,8 @@ impl ShareCounts {
 
     pub(crate) fn acknowledged(&self, ranges: &[(Range<Offset>, Acknowledgement)]) {
         for (offsets, acknowledgement) in ranges {
-            self.acknowledged[*acknowledgement as usize].fetch_add(offsets.end.abs_diff(offsets.start), Relaxed);
+            self.acknowledged[*acknowledgement as usize]
+                .fetch_add(offsets.end.abs_diff(offsets.start), Relaxed);
         }
     }
 }
@@ -51,7 +52,9 @@ impl Broker {
         ShareMetrics {
             first_deliveries: counts.first_deliveries.load(Relaxed),
             redeliveries: counts.redeliveries.load(Relaxed),
-            acknowledged: std::array::from_fn(|index| (names[index], counts.acknowledged[index].load(Relaxed))),
+            acknowledged: std::array::from_fn(|index| {
+                (names[index], counts.acknowledged[index].load(Relaxed))
+            }),
         }
     }
 }

@@ -63,7 +63,8 @@ impl Broker {
             let Some(topic) = cluster.topic(topic_id) else { continue };
             for (index, window) in share_topic.windows() {
                 let id = PartitionId { topic: topic_id, index };
-                let shard = cluster.partition(id).and_then(|partition| self.local_shards.shard(partition.shard));
+                let shard =
+                    cluster.partition(id).and_then(|partition| self.local_shards.shard(partition.shard));
                 let marks = shard.and_then(|shard| shard.view.get(id)).map(|view| view.watermarks());
                 all.push(SharePartitionMetrics {
                     topic: topic.name.to_string(),

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::Broker;
 
-pub(crate) use self::subscribing::{PUSH_BYTES_MAX, Client, Subscription, check, rows};
+pub(crate) use self::subscribing::{Client, PUSH_BYTES_MAX, Subscription, check, rows};
 
 /// The maximum number of clients whose metrics are cached. `CLIENT_METRICS_MAX` limits the data points of each.
 const CLIENTS_MAX: usize = 1000;

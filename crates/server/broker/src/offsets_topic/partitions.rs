@@ -140,7 +140,10 @@ impl DerivedLogs {
             let entry = CacheEntry { log: None, next_start_offset: first_offset(epoch), was_read: false };
             entries.insert(shard, (epoch, Arc::new(SharedEntry::new(entry))));
         }
-        entries.get(&shard).filter(|(cached_epoch, _)| *cached_epoch == epoch).map(|(_, entry)| Arc::clone(entry))
+        entries
+            .get(&shard)
+            .filter(|(cached_epoch, _)| *cached_epoch == epoch)
+            .map(|(_, entry)| Arc::clone(entry))
     }
 }
 
@@ -182,7 +185,8 @@ impl Broker {
         let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
         let shard_id = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.shard;
         let shard = self.local_shards.groups().get(&shard_id).cloned();
-        let shard = shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let shard =
+            shard.filter(|_| !self.local_shards.is_cut_off()).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let ShardState::Serving(epoch) = shard.shard.state() else {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };

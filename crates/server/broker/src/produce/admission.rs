@@ -165,8 +165,8 @@ impl<'r> Admission<'r> {
         let batch = validated?;
 
         let header = batch.header();
-        let foreign_producer =
-            header.has_producer_id() && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
+        let foreign_producer = header.has_producer_id()
+            && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
         // If a producer expired too early, its retries would be appended a second time.
         let producer_expiration_ms =
             if broker.env.clock.may_expire() { tunables.producer_expiration_ms } else { i64::MAX };

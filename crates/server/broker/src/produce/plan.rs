@@ -48,7 +48,8 @@ impl AppendPlan<'_> {
 
     /// Adds a batch whose result goes into the response at `at`.
     pub(super) fn add(&mut self, at: ResponseIndex, batch: AdmittedBatch) {
-        let AdmittedBatch { located: LocatedPartition { id, shard_id, shard }, command, replicas_required } = batch;
+        let AdmittedBatch { located: LocatedPartition { id, shard_id, shard }, command, replicas_required } =
+            batch;
         let batches = self.shards.entry(shard_id).or_insert_with(|| ShardBatches {
             shard,
             commands: Vec::new(),

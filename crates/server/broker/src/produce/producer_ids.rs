@@ -33,7 +33,10 @@ impl Broker {
             let first = match (self.local_shards.cluster(), self.local_shards.peers()) {
                 (Err(_), Some(peers)) => {
                     let image = self.local_shards.image.load();
-                    peers.reserve_producer_ids(&image).await.map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?
+                    peers
+                        .reserve_producer_ids(&image)
+                        .await
+                        .map_err(|_| ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?
                 }
                 _ => self.reserve_producer_ids().await?,
             };

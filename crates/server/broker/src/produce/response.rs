@@ -66,8 +66,9 @@ pub(crate) async fn with_leader_hints<'a>(
 ) -> ProduceResponse<'a> {
     let mut hints = LeaderHints::new(incoming);
     let errors = responses.iter().flat_map(|topic| {
-        let error_entry =
-            |response: &PartitionProduceResponse<'_>| (response.error_code, &*topic.name, topic.topic_id, response.index);
+        let error_entry = |response: &PartitionProduceResponse<'_>| {
+            (response.error_code, &*topic.name, topic.topic_id, response.index)
+        };
         topic.partition_responses.iter().map(error_entry)
     });
     hints.await_leaders(errors).await;

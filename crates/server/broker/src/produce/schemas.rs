@@ -98,8 +98,17 @@ impl<'a> SchemaCheck<'a> {
             let check = SideCheck { view, topic, side, rule, valid_prefix: None, registered: Vec::new() };
             (rule.validation != SchemaValidation::Off).then_some(check)
         };
-        let (keys, values) = (side_check(Side::Key, log.key_schema), side_check(Side::Value, log.value_schema));
-        Self { keys, values, record_errors: Vec::new(), may_lag: false, view, examined: 0, is_timed_out: false }
+        let (keys, values) =
+            (side_check(Side::Key, log.key_schema), side_check(Side::Value, log.value_schema));
+        Self {
+            keys,
+            values,
+            record_errors: Vec::new(),
+            may_lag: false,
+            view,
+            examined: 0,
+            is_timed_out: false,
+        }
     }
 
     /// Validates the next record. In a batch from a client, a record's offset delta is its index.
@@ -129,8 +138,10 @@ impl<'a> SchemaCheck<'a> {
         for (check, payload) in [(&mut self.keys, record.key), (&mut self.values, record.value)] {
             let (Some(check), Some(payload)) = (check, payload) else { continue };
             if let Err(violation) = check.examine(check.header(record), payload) {
-                self.may_lag = matches!(violation, SchemaViolation::Unregistered(_)) && !check.view.is_current;
-                self.record_errors.push((record.offset_delta, format!("{:.REASON_CHARS_MAX$}", check.reason(&violation))));
+                self.may_lag =
+                    matches!(violation, SchemaViolation::Unregistered(_)) && !check.view.is_current;
+                self.record_errors
+                    .push((record.offset_delta, format!("{:.REASON_CHARS_MAX$}", check.reason(&violation))));
                 return;
             }
         }
@@ -246,7 +257,9 @@ impl SideCheck<'_> {
     fn reason(&self, violation: &SchemaViolation) -> String {
         let (side, topic) = (self.side.name(), self.topic);
         match violation {
-            SchemaViolation::Unframed(mismatch) => format!("the {side} needs a registered schema, but {mismatch}"),
+            SchemaViolation::Unframed(mismatch) => {
+                format!("the {side} needs a registered schema, but {mismatch}")
+            }
             SchemaViolation::Unregistered(id) => {
                 let subject = match self.rule.strategy {
                     SubjectStrategy::Topic => self.side.subject(topic),
@@ -255,13 +268,17 @@ impl SideCheck<'_> {
                 };
                 format!("the {side} has schema {id}, which is not registered under the subject {subject}")
             }
-            SchemaViolation::Nonconforming(id, mismatch) => format!("the {side} does not fit schema {id}: {mismatch}"),
+            SchemaViolation::Nonconforming(id, mismatch) => {
+                format!("the {side} does not fit schema {id}: {mismatch}")
+            }
             SchemaViolation::NonconformingRedacted(id) => {
                 format!(
                     "the {side} does not fit schema {id}; the reason needs the right to read it and its references"
                 )
             }
-            SchemaViolation::Unreadable(id, error) => format!("the {side} has schema {id}, which can't be parsed: {error}"),
+            SchemaViolation::Unreadable(id, error) => {
+                format!("the {side} has schema {id}, which can't be parsed: {error}")
+            }
         }
     }
 }

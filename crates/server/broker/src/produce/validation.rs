@@ -61,7 +61,8 @@ impl LogValidator<'_> {
         let target_codec = self.log.compression.unwrap_or(batch.codec());
         if self.registry.is_some() {
             let is_light = target_codec == batch.codec() && !self.log.validates(SchemaValidation::Payload);
-            return match is_light.then(|| budget.decompress_inline(target_codec, &batch.payload())).flatten() {
+            return match is_light.then(|| budget.decompress_inline(target_codec, &batch.payload())).flatten()
+            {
                 Some(plain) => self.check_plain(batch, &plain, target_codec, budget),
                 None => busy(|| self.decompress_and_check(batch, target_codec, budget)),
             };
@@ -191,7 +192,8 @@ impl LogValidator<'_> {
             earliest => earliest < NO_TIMESTAMP,
         };
         let late_or_early = times.into_iter().any(|time| self.is_out_of_bounds(time));
-        (self.log.cleanup_compact && info.has_keyless) || (self.checks_timestamps() && (is_inconclusive || late_or_early))
+        (self.log.cleanup_compact && info.has_keyless)
+            || (self.checks_timestamps() && (is_inconclusive || late_or_early))
     }
 
     /// Checks each record's key and timestamp, and refuses the batch if any is bad.
@@ -201,7 +203,8 @@ impl LogValidator<'_> {
         plain: &Bytes,
         budget: &mut InflateBudget,
     ) -> Result<(), Refused> {
-        let (mut records, mut first_errors, mut count, mut bad_time) = (Vec::new(), Vec::new(), 0usize, false);
+        let (mut records, mut first_errors, mut count, mut bad_time) =
+            (Vec::new(), Vec::new(), 0usize, false);
         for (index, record) in (0..).zip(RecordIter::new(plain, header.record_count)) {
             let record = record?;
             let timestamp = record.timestamp(header);
@@ -351,7 +354,10 @@ mod tests {
         assert_eq!(reported.sum::<usize>(), 5000);
         // Even when that limit is used up, the batch's error message lists the first errors.
         let refused = validator.validate(&batch, &mut budget).unwrap_err();
-        assert!(refused.records.is_empty() && refused.message.matches("RecordError").count() == RECORD_ERRORS_IN_MESSAGE);
+        assert!(
+            refused.records.is_empty()
+                && refused.message.matches("RecordError").count() == RECORD_ERRORS_IN_MESSAGE
+        );
     }
 
     #[test]
@@ -383,7 +389,10 @@ mod tests {
         let kept: usize = (0..3).map(|_| admit(&of(1_000_000)).unwrap()).sum();
         assert_eq!(admit(&of(1_000_000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE);
         assert_eq!(admit(&of(1000)).unwrap_err().code, ErrorCode::MESSAGE_TOO_LARGE, "the budget is spent");
-        assert!(admit(&build_batch(Codec::None, &[(1, None)])).is_ok(), "an uncompressed batch needs no budget");
+        assert!(
+            admit(&build_batch(Codec::None, &[(1, None)])).is_ok(),
+            "an uncompressed batch needs no budget"
+        );
         assert_eq!(memory.bytes(), kept);
         drop(budget);
         assert_eq!(memory.bytes(), 0);
@@ -407,7 +416,8 @@ mod tests {
                 (-5, &[-5], -1),
                 (i64::MIN, &[-1, -7], -1),
             ] {
-                let admitted = admit(&LogConfig::default(), &batch_with_max_timestamp(claim, codec, times)).unwrap();
+                let admitted =
+                    admit(&LogConfig::default(), &batch_with_max_timestamp(claim, codec, times)).unwrap();
                 assert_eq!(admitted.header().max_timestamp, max_timestamp, "{codec} {claim} {times:?}");
             }
         }

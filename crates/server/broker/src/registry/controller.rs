@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     Broker,
-    cluster::calls::{RegistryDecision, GetRegistryRevision, Kind, SubmitToRegistry},
+    cluster::calls::{GetRegistryRevision, Kind, RegistryDecision, SubmitToRegistry},
 };
 
 /// The total time for which a call is retried. It covers a controller failover, and the controller's wait for a follower that has stopped.
@@ -57,7 +57,8 @@ async fn retry_until_timeout<T, F: Future<Output = Result<T, AttemptError>>>(
     };
     let done = timeout(RETRY_TIMEOUT, attempts).await;
     done.map_err(|_| {
-        let (seconds, error) = (RETRY_TIMEOUT.as_secs(), last_error.map(|error| format!(" ({error})")).unwrap_or_default());
+        let (seconds, error) =
+            (RETRY_TIMEOUT.as_secs(), last_error.map(|error| format!(" ({error})")).unwrap_or_default());
         HostError::Unavailable(format!(
             "the cluster's metadata could not be reached for {seconds} s{error}; {hint}"
         ))
@@ -71,7 +72,8 @@ impl Broker {
         let allowed = self.local_shards.image.load().check_registry_level();
         allowed.map_err(|error| HostError::Refused(error.to_string()))?;
         let decided =
-            retry_until_timeout(|| self.try_submit(&command), "the change may have been made; try again").await?;
+            retry_until_timeout(|| self.try_submit(&command), "the change may have been made; try again")
+                .await?;
         match decided {
             RegistryDecision::Applied { outcome, .. } => Ok(outcome),
             RegistryDecision::Refused(message) => Err(HostError::Refused(message)),
@@ -125,9 +127,9 @@ impl Broker {
         // A stalled controller may leave a call pending long after it was replaced, so also watch for a controller change.
         let replaced = async {
             let mut changes = self.local_shards.image.changes();
-            while self.local_shards.image.load().controller() == Some(controller) && changes.changed().await.is_ok()
-            {
-            }
+            while self.local_shards.image.load().controller() == Some(controller)
+                && changes.changed().await.is_ok()
+            {}
         };
         tokio::select! { biased;
             response = peers.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(AttemptError::Peer),
@@ -137,7 +139,9 @@ impl Broker {
 
     async fn await_revision(&self, revision: u64) {
         let mut changes = self.local_shards.image.changes();
-        while self.local_shards.image.load().registry().revision() < revision && changes.changed().await.is_ok() {}
+        while self.local_shards.image.load().registry().revision() < revision
+            && changes.changed().await.is_ok()
+        {}
     }
 
     /// Decides a registry command on the controller. Waits for the followers, so that every broker knows a schema id before a producer uses

@@ -12,7 +12,11 @@ pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 impl Broker {
     /// Returns the check of a caller's read permission on subjects, or None if the cluster has no ACLs. The check audits denials.
-    pub fn subject_read_check(self: &Arc<Self>, principal: Principal, address: SocketAddr) -> Option<MayReadAny> {
+    pub fn subject_read_check(
+        self: &Arc<Self>,
+        principal: Principal,
+        address: SocketAddr,
+    ) -> Option<MayReadAny> {
         if !self.authorizer.has_acls() {
             return None;
         }

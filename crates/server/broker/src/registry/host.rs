@@ -165,8 +165,14 @@ fn subjects_use_the_acls_of_topics() {
         ("shop.Order", "shop.Order"),
         ("-value", "-value"),
     ] {
-        assert_eq!(required_permission(Action::Write, Some(subject)), Some((Operation::Write, Resource::Topic(topic))));
+        assert_eq!(
+            required_permission(Action::Write, Some(subject)),
+            Some((Operation::Write, Resource::Topic(topic)))
+        );
     }
     assert_eq!(required_permission(Action::Read, None), None);
-    assert_eq!(required_permission(Action::Configure, None), Some((Operation::AlterConfigs, Resource::Cluster)));
+    assert_eq!(
+        required_permission(Action::Configure, None),
+        Some((Operation::AlterConfigs, Resource::Cluster))
+    );
 }

@@ -24,7 +24,9 @@ pub(crate) struct ClientId {
 
 impl ClientId {
     pub(crate) fn new(raw: &str) -> Self {
-        let marked = FILTER_MARKERS.into_iter().filter_map(|(marker, whole_batches)| Some((raw.split_once(marker)?, whole_batches)));
+        let marked = FILTER_MARKERS
+            .into_iter()
+            .filter_map(|(marker, whole_batches)| Some((raw.split_once(marker)?, whole_batches)));
         let first = marked.min_by_key(|((name, _), _)| name.len());
         let (name, condition) = match first {
             None => (raw.into(), None),

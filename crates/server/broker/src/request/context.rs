@@ -136,7 +136,12 @@ impl Incoming {
 
     /// Looks up a topic by `id`, or by `name` if the id is zero, and authorizes `operation` on it. A name is authorized before the lookup,
     /// so that an unauthorized principal can't learn whether the topic exists.
-    pub(crate) fn find_topic(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
+    pub(crate) fn find_topic(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: Uuid,
+    ) -> Result<Arc<Topic>, ErrorCode> {
         let may = |name: &str| match self.authorize(operation, Resource::Topic(name)) {
             true => Ok(()),
             false => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),

@@ -11,7 +11,7 @@ use crate::{
     handlers,
     request::apis::with_apis,
     request::{
-        context::{ResponseAction, CompletedRequest, Incoming, NoResponse},
+        context::{CompletedRequest, Incoming, NoResponse, ResponseAction},
         throttling::RequestTimeMeter,
     },
 };

@@ -24,7 +24,8 @@ use tokio::{
 };
 
 use crate::{
-    ResponseAction, Broker, Listener, Principal, Session, cluster::calls::ForwardedRequest, request::listener::Endpoint,
+    Broker, Listener, Principal, ResponseAction, Session, cluster::calls::ForwardedRequest,
+    request::listener::Endpoint,
 };
 
 /// The address of the local broker on the in-process network.
@@ -138,8 +139,8 @@ impl ServerConnection {
         mut writer: WriteHalf<DuplexStream>,
     ) {
         let Endpoint { listener, local } = self.endpoint.clone();
-        let mut session =
-            Session::open(Arc::clone(&self.broker), listener, local, self.from).with_principal(self.principal.clone());
+        let mut session = Session::open(Arc::clone(&self.broker), listener, local, self.from)
+            .with_principal(self.principal.clone());
         let mut in_flight = FuturesOrdered::new();
         loop {
             let action = tokio::select! { biased;
@@ -189,7 +190,8 @@ impl ServerConnection {
             peer: self.from,
             frame,
         };
-        let response = peers.forward_to_broker(&self.broker.local_shards.image.load(), self.to, &request).await;
+        let response =
+            peers.forward_to_broker(&self.broker.local_shards.image.load(), self.to, &request).await;
         response.unwrap_or_else(|error| ResponseAction::Close(error.to_string()))
     }
 }

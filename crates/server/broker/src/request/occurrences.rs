@@ -74,7 +74,13 @@ mod tests {
         let classified: Vec<_> = names.iter().map(|name| occurrences.next(*name)).collect();
         assert_eq!(
             classified,
-            [Occurrence::First, Occurrence::Only, Occurrence::Duplicate, Occurrence::Duplicate, Occurrence::Duplicate]
+            [
+                Occurrence::First,
+                Occurrence::Only,
+                Occurrence::Duplicate,
+                Occurrence::Duplicate,
+                Occurrence::Duplicate
+            ]
         );
         assert!(
             occurrences.is_repeated("a") && !occurrences.is_repeated("b") && !occurrences.is_repeated("d")

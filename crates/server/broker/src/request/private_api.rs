@@ -12,7 +12,7 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::{Buf as _, Bytes};
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use crate::{ResponseAction, Broker, Principal};
+use crate::{Broker, Principal, ResponseAction};
 
 /// The future of a response's body, as a list of buffers.
 pub(crate) type Response = BoxFuture<'static, Vec<Bytes>>;

@@ -40,7 +40,10 @@ pub(crate) struct RepeatBudget<N> {
 
 impl<N: Eq + Hash> RepeatBudget<N> {
     pub(crate) fn of(incoming: &Incoming) -> Self {
-        Self { seen: HashSet::new(), left_bytes: REPEAT_FRAME_MULTIPLE * incoming.frame.len() + REPEAT_EXTRA_BYTES }
+        Self {
+            seen: HashSet::new(),
+            left_bytes: REPEAT_FRAME_MULTIPLE * incoming.frame.len() + REPEAT_EXTRA_BYTES,
+        }
     }
 
     /// Records a response entry of `bytes` for `name`. Only repeats are charged; if they exceed the budget, the error closes the

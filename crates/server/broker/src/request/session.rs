@@ -34,7 +34,7 @@ use crate::{
     request::{
         apis::{self, BEFORE_LOGIN},
         client_id::ClientId,
-        context::{ResponseAction, CompletedRequest, Incoming},
+        context::{CompletedRequest, Incoming, ResponseAction},
         dispatch,
         listener::Endpoint,
         private_api::{Caller, PrivateApi},
@@ -143,7 +143,9 @@ async fn handle_request(incoming: Incoming) -> ResponseAction {
     }
     let started = broker.env.clock.monotonic();
     let completed = match (restoring::refusal(&incoming), forwarding_client(&incoming)) {
-        (Some(reason), _) => CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE },
+        (Some(reason), _) => {
+            CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
+        }
         (None, Some(peers)) => forward(&incoming, &peers).await,
         (None, None) => match confirm_freshness(&incoming).await {
             Ok(()) => dispatch::dispatch(&incoming).await,
@@ -253,7 +255,9 @@ impl Session {
             true => (false, Err(self.handle_raw_token(&frame))),
             false => match self.parse_request(frame) {
                 // Throttled requests don't overlap, so that they stay in order.
-                Ok((served, incoming)) => (served.overlaps && self.throttle_remaining().is_zero(), Ok(incoming)),
+                Ok((served, incoming)) => {
+                    (served.overlaps && self.throttle_remaining().is_zero(), Ok(incoming))
+                }
                 Err(action) => (false, Err(action)),
             },
         };

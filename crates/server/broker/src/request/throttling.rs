@@ -15,7 +15,7 @@ use crate::{
     request::{
         apis::BEFORE_LOGIN,
         context::Incoming,
-        quotas::{BURST, AccountKey, WAIT_MAX},
+        quotas::{AccountKey, BURST, WAIT_MAX},
     },
 };
 
@@ -112,7 +112,9 @@ impl Incoming {
     pub(crate) fn throttle_delay(&self) -> Duration {
         let now = self.broker.env.clock.monotonic();
         if self.is_proxied {
-            for quota in Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates_partitions()) {
+            for quota in
+                Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates_partitions())
+            {
                 self.charge(quota, 0.0);
             }
         }

@@ -51,7 +51,11 @@ pub(crate) fn read<'a>(
             }
             let end = if types.len() == 1 { next } else { offset + 1 };
             match ranges.last_mut() {
-                Some((previous, previous_type)) if (previous.end, *previous_type) == (offset, acknowledgement) => previous.end = end,
+                Some((previous, previous_type))
+                    if (previous.end, *previous_type) == (offset, acknowledgement) =>
+                {
+                    previous.end = end
+                }
                 _ => ranges.push((offset..end, acknowledgement)),
             }
             if ranges.len() > ranges_max {
@@ -59,7 +63,9 @@ pub(crate) fn read<'a>(
             }
         }
     }
-    if renewal == Renewal::Disabled && ranges.iter().any(|(_, acknowledgement)| *acknowledgement == Acknowledgement::Renew) {
+    if renewal == Renewal::Disabled
+        && ranges.iter().any(|(_, acknowledgement)| *acknowledgement == Acknowledgement::Renew)
+    {
         return Err((
             ErrorCode::INVALID_RECORD_STATE,
             Some("Renewing acquisition locks is not enabled for the group."),

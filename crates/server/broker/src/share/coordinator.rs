@@ -45,7 +45,8 @@ impl Broker {
             return self.deliver_locally(delivery).await;
         };
         let image = self.local_shards.image.load();
-        let replies = peers.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_TIMEOUT).await?;
+        let replies =
+            peers.call_or_relay(DeliverShares, &image, coordinator, &delivery, CALL_TIMEOUT).await?;
         match replies.len() == delivery.partitions.len() {
             true => Ok(replies),
             false => Err(Corrupt::Malformed("a reply about other partitions").into()),
@@ -53,7 +54,8 @@ impl Broker {
     }
 
     async fn deliver_locally(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
-        let groups = self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
+        let groups =
+            self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
         match timeout(CALL_TIMEOUT, ask_groups(&groups.shard, command))
             .await
@@ -84,7 +86,8 @@ impl Broker {
             let Some(peers) = self.local_shards.peers().filter(|_| leader != self.id()) else {
                 return self.local_log_ranges(ids);
             };
-            let response = peers.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_TIMEOUT).await;
+            let response =
+                peers.call_or_relay(GetLogRanges, image, leader, &Repeated(ids), CALL_TIMEOUT).await;
             response.map(|Repeated(ranges)| ranges).unwrap_or_default()
         });
         join_all(calls).await.into_iter().flatten().map(|(id, start, end)| (id, start..end)).collect()

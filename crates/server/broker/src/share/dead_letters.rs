@@ -62,9 +62,13 @@ async fn archive(
     let (leading, settings) = (broker.leader_partition(id)?, broker.share_settings(group.as_str()));
     let mut archived = cursor.copied.lock().clone();
     if archived.is_empty() {
-        archived =
-            copy_or_drop(broker, (group, &leading), &cursor.dead_letters(), settings.dead_letter_topic.as_ref())
-                .await?;
+        archived = copy_or_drop(
+            broker,
+            (group, &leading),
+            &cursor.dead_letters(),
+            settings.dead_letter_topic.as_ref(),
+        )
+        .await?;
         cursor.copied.lock().clone_from(&archived);
     }
     let delivery = Delivery {
@@ -175,8 +179,10 @@ async fn copy(
         }
         let mut next_offset = start.max(marks.log_start).min(end);
         while next_offset < end && letters.batch.bytes() < BATCH_BYTES {
-            let fetched =
-                leading.partitions.read(&leading.view, next_offset, ReadLimits { end, ..ReadLimits::from(0) }, true).await;
+            let fetched = leading
+                .partitions
+                .read(&leading.view, next_offset, ReadLimits { end, ..ReadLimits::from(0) }, true)
+                .await;
             let first = batches(fetched.map_err(|error| errors::of_read(&error))?.pieces).next();
             next_offset = match first {
                 Some(stored) => offload(|| letters.add_batch(&stored, next_offset..end, pending)).await,
@@ -254,7 +260,11 @@ impl DeadLetterBatch<'_> {
                 // The destination's schema validation also applies to dead letters. A dead letter without key and value always passes, and
                 // its headers still identify the record.
                 let has_contents = self.copies_records && schemas.accepts(record.key, record.value);
-                self.add(offset, if has_contents { (record.key, record.value) } else { (None, None) }, pending);
+                self.add(
+                    offset,
+                    if has_contents { (record.key, record.value) } else { (None, None) },
+                    pending,
+                );
                 *next_offset = offset + 1;
                 if self.batch.bytes() >= BATCH_BYTES {
                     return Ok(());

@@ -92,8 +92,11 @@ impl Exchange<'_> {
             let is_due = has_failed || clock.monotonic() >= deadline;
             let was_known = parts.iter().all(|part| part.cursor.is_known());
             let Some(has_response) = self.run_round(&parts, is_first, is_due).await else {
-                let retry_time =
-                    if self.acknowledgements.is_empty() { Duration::ZERO } else { ACKNOWLEDGE_RETRY_TIME_MAX };
+                let retry_time = if self.acknowledgements.is_empty() {
+                    Duration::ZERO
+                } else {
+                    ACKNOWLEDGE_RETRY_TIME_MAX
+                };
                 if clock.monotonic() >= deadline.max(started + retry_time) {
                     break;
                 }

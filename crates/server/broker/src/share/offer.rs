@@ -103,8 +103,11 @@ impl Offer {
                 ));
                 at = offsets.end;
                 if is_wanted {
-                    let count =
-                        offer.add(intersect(&candidates.ranges, offsets.clone()), left, budget.splits_batches);
+                    let count = offer.add(
+                        intersect(&candidates.ranges, offsets.clone()),
+                        left,
+                        budget.splits_batches,
+                    );
                     offer.batches.extend((count > 0).then(|| (offsets, batch.pieces())));
                     (left, budget.records) = (left - count, budget.records - count);
                     budget.is_first_batch &= count == 0;

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use klamm_group::{GroupResponse, ConsumerProgress, Event, GroupId, MemberId, ShareOperation};
+use klamm_group::{ConsumerProgress, Event, GroupId, GroupResponse, MemberId, ShareOperation};
 use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
 use super::{
     acknowledgements::{self, RANGES_MAX, Renewal},
-    exchange::{FetchLimits, Exchange, PartitionOutcomes},
+    exchange::{Exchange, FetchLimits, PartitionOutcomes},
     sessions::ShareSession,
 };
 use crate::{
@@ -26,7 +26,11 @@ const MEMBER_ID_BYTES_MAX: usize = 36;
 pub(crate) type Refusal = (ErrorCode, Option<String>);
 
 /// Checks that share groups are enabled in the cluster, and that the principal may perform `operation` on the group.
-pub(crate) fn check_share_access(incoming: &Incoming, operation: Operation, group: &str) -> Result<(), Refusal> {
+pub(crate) fn check_share_access(
+    incoming: &Incoming,
+    operation: Operation,
+    group: &str,
+) -> Result<(), Refusal> {
     let level = incoming.broker.local_shards.image.load().format_level();
     let unsupported = |message: String| (ErrorCode::UNSUPPORTED_VERSION, Some(message));
     level
@@ -43,7 +47,11 @@ pub(crate) fn check_share_access(incoming: &Incoming, operation: Operation, grou
 
 /// Returns the error message for a topic's or partition's error code. Kafka's tools print it.
 pub(crate) fn message(code: ErrorCode) -> &'static str {
-    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION { errors::UNKNOWN_PARTITION_MESSAGE } else { code.text() }
+    if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
+        errors::UNKNOWN_PARTITION_MESSAGE
+    } else {
+        code.text()
+    }
 }
 
 /// Authorizes a ShareFetch or ShareAcknowledge request, and returns its validated group id and member id.
@@ -75,7 +83,9 @@ impl Broker {
             .await
             .map_err(|code| (code, None))?
         {
-            GroupResponse::Share(result) => result.map_err(|refusal| (groups::wire_code(refusal.error), refusal.message)),
+            GroupResponse::Share(result) => {
+                result.map_err(|refusal| (groups::wire_code(refusal.error), refusal.message))
+            }
             _ => Err((ErrorCode::UNKNOWN_SERVER_ERROR, None)),
         }
     }

@@ -75,7 +75,11 @@ pub(crate) struct ConnectionSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)
 
 impl ShareSessions {
     pub(crate) fn new() -> Self {
-        Self { sessions: Mutex::default(), cursors: Mutex::default(), log_limit: LogLimit::for_client_events() }
+        Self {
+            sessions: Mutex::default(),
+            cursors: Mutex::default(),
+            log_limit: LogLimit::for_client_events(),
+        }
     }
 
     /// Looks up the session for a request, then checks and advances its epoch. A final request removes the session instead.
@@ -223,7 +227,10 @@ impl ShareSession {
         for partition in &mut delivery.partitions {
             partition.unsent = self.state.lock().unsent.remove(&partition.id).unwrap_or_default();
             let current_offer = (!partition.offered.is_empty()).then_some(delivery.offer);
-            in_doubt.push((partition.id, partition.unsent.iter().copied().chain(current_offer).collect::<Vec<_>>()));
+            in_doubt.push((
+                partition.id,
+                partition.unsent.iter().copied().chain(current_offer).collect::<Vec<_>>(),
+            ));
         }
         let sent = broker.env.clock.monotonic();
         let result = broker.deliver_shares(delivery).await;

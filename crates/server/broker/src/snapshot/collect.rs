@@ -48,7 +48,8 @@ impl Broker {
     pub async fn snapshot(&self, principal: &Principal, from: IpAddr) -> Snapshot {
         let host = self.host.get().map(|host| host()).unwrap_or_default();
         let disk = self.fullest_disk(host.space).await;
-        let can_describe: CanDescribe<'_> = &|resource| self.may(principal, from, Operation::Describe, resource);
+        let can_describe: CanDescribe<'_> =
+            &|resource| self.may(principal, from, Operation::Describe, resource);
         let requests = self.request_metrics();
         let latency = |api| requests.iter().find(|of| of.api == api).map(|of| of.latency.steps.clone());
         let (storage, topics, lost_records) = self.led_partitions(can_describe);
@@ -91,7 +92,10 @@ impl Broker {
         Some(DiskSpace { total: fullest.total, usable: fullest.usable })
     }
 
-    fn led_partitions(&self, can_describe: CanDescribe<'_>) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
+    fn led_partitions(
+        &self,
+        can_describe: CanDescribe<'_>,
+    ) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
         let (image, mut lost_records) = (self.local_shards.image.load(), Vec::new());
         let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
         for topic in image.topics() {
@@ -102,7 +106,8 @@ impl Broker {
             let mut ranges = TopicRanges { name: name.to_owned(), ..TopicRanges::default() };
             for (index, location) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
-                let Some(view) = self.local_shards.shard(location.shard).and_then(|shard| shard.view.get(id)) else {
+                let Some(view) = self.local_shards.shard(location.shard).and_then(|shard| shard.view.get(id))
+                else {
                     continue;
                 };
                 let marks = view.watermarks();
@@ -139,21 +144,22 @@ impl Broker {
 
     fn group_offsets(&self, can_describe: CanDescribe<'_>) -> Vec<GroupOffsets> {
         let mut all = Vec::new();
-        let mut add = |name: String,
-                       members: usize,
-                       positions: &mut dyn Iterator<Item = (Position, Option<u64>)>| {
-            if !can_describe(Resource::Group(&name)) {
-                return;
-            }
-            let mut group = GroupOffsets { name, members: members as u64, ..GroupOffsets::default() };
-            for (position, lag) in positions.filter(|(position, _)| can_describe(Resource::Topic(&position.topic))) {
-                match lag {
-                    Some(lag) => group.local_lag = group.local_lag.saturating_add(lag),
-                    None => group.remote.push(position),
+        let mut add =
+            |name: String, members: usize, positions: &mut dyn Iterator<Item = (Position, Option<u64>)>| {
+                if !can_describe(Resource::Group(&name)) {
+                    return;
                 }
-            }
-            all.push(group);
-        };
+                let mut group = GroupOffsets { name, members: members as u64, ..GroupOffsets::default() };
+                for (position, lag) in
+                    positions.filter(|(position, _)| can_describe(Resource::Topic(&position.topic)))
+                {
+                    match lag {
+                        Some(lag) => group.local_lag = group.local_lag.saturating_add(lag),
+                        None => group.remote.push(position),
+                    }
+                }
+                all.push(group);
+            };
         for group in self.group_metrics() {
             // A negative offset means that nothing is committed.
             let committed = group.offsets.into_iter().filter(|(_, _, offset, _)| *offset >= 0);

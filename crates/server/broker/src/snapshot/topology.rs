@@ -64,7 +64,10 @@ impl Broker {
                 let (leader, lacks_replica) = *shards.entry(location.shard).or_insert_with(|| {
                     let led = self.leadership(PartitionId { topic: topic.id, index }, location);
                     let local_leader = self.local_shards.serves(location.shard).then_some(self.config.id);
-                    (local_leader.or(led.leader.map(|(leader, _)| leader)), led.in_sync.len() < led.replicas.len())
+                    (
+                        local_leader.or(led.leader.map(|(leader, _)| leader)),
+                        led.in_sync.len() < led.replicas.len(),
+                    )
                 });
                 topology.under_replicated += usize::from(lacks_replica);
                 match leader {

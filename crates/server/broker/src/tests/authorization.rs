@@ -9,8 +9,10 @@ use klamm_protocol::{self as kafka, ErrorCode, Request, Str, Uuid};
 use klamm_records::{BatchBuilder, Codec, Compression};
 use parking_lot::Mutex;
 
-use super::{Stores, TOPIC as ID, send_request, broker, call, frame, new_topic, read};
-use crate::{ResponseAction, Authorizer, Operation, Principal, Resource, config::entries, request::apis::served};
+use super::{Stores, TOPIC as ID, broker, call, frame, new_topic, read, send_request};
+use crate::{
+    Authorizer, Operation, Principal, Resource, ResponseAction, config::entries, request::apis::served,
+};
 
 /// An operation on a resource, as the authorizer checks it.
 type Permission = (Operation, Resource<'static>);
@@ -275,8 +277,8 @@ async fn create_share_groups(broker: &Arc<crate::Broker>) {
     assert!(send_request(broker, 0, &no_offsets).await.unwrap().error_code.is_ok());
     // A share session that was opened by a forwarded request outlives its connection.
     let address = ([127, 0, 0, 1], 9092).into();
-    let mut forwarded =
-        crate::Session::open(Arc::clone(broker), Arc::default(), address, address).with_principal(Principal::anonymous());
+    let mut forwarded = crate::Session::open(Arc::clone(broker), Arc::default(), address, address)
+        .with_principal(Principal::anonymous());
     forwarded
         .call(frame(
             2,
@@ -495,7 +497,12 @@ async fn every_api_authorizes_before_acting() {
         tested_keys.insert(key);
         authorizer.0.lock().clone_from(&row.needs);
         let response = send_row(&broker, &row).await;
-        assert_eq!((row.is_denied)(&response), !row.needs.is_empty(), "row {number}, API {key}: {:?}", row.needs);
+        assert_eq!(
+            (row.is_denied)(&response),
+            !row.needs.is_empty(),
+            "row {number}, API {key}: {:?}",
+            row.needs
+        );
         // A denied response may echo the resource's name, but must reveal nothing else about it.
         assert!(row.needs.is_empty() || response.len() < 200, "row {number}, API {key} reveals too much");
     }
@@ -522,7 +529,10 @@ async fn any_one_required_permission_is_enough() {
             let mut denied = row.needs.clone();
             denied.remove(allowed);
             authorizer.0.lock().clone_from(&denied);
-            assert!(!(row.is_denied)(&send_row(&broker, &row).await), "row {number} is denied for {denied:?}");
+            assert!(
+                !(row.is_denied)(&send_row(&broker, &row).await),
+                "row {number} is denied for {denied:?}"
+            );
         }
     }
 }

@@ -11,7 +11,7 @@ use klamm_protocol::{
     offset_fetch::OffsetFetchRequestGroup,
 };
 
-use super::{Stores, TOPIC, append, send_request, broker, new_topic, outbox::GatedJournal};
+use super::{Stores, TOPIC, append, broker, new_topic, outbox::GatedJournal, send_request};
 use crate::{AllowClients, Broker, groups::coordinators::ask_groups};
 
 /// Starts a broker that has the topic `secret` with two partitions.
@@ -50,7 +50,8 @@ async fn second_concurrent_delete_gets_unknown_topic_id() {
         let delete =
             |topic| DeleteTopicsRequest { topics: vec![topic], timeout_ms: 1000, ..Default::default() };
         let (first, second) = (delete(by_id.clone()), delete(second));
-        let (first, second) = tokio::join!(send_request(&broker, 6, &first), send_request(&broker, 6, &second));
+        let (first, second) =
+            tokio::join!(send_request(&broker, 6, &first), send_request(&broker, 6, &second));
         let codes = [first, second].map(|response| response.unwrap().responses[0].error_code);
         assert_eq!(codes, [ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_ID]);
     }
@@ -82,7 +83,8 @@ async fn recreated_topic_does_not_inherit_committed_offsets() {
     for version in [8, 10] {
         let response = send_request(&broker, version, &all).await.unwrap();
         let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
-        let offsets: Vec<_> = partitions.map(|response| (response.partition_index, response.committed_offset)).collect();
+        let offsets: Vec<_> =
+            partitions.map(|response| (response.partition_index, response.committed_offset)).collect();
         assert_eq!(offsets, [(1, 7)], "v{version}");
     }
 }

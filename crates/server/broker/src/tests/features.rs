@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_model::FormatLevel;
 use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
 
-use super::{Stores, send_request, broker};
+use super::{Stores, broker, send_request};
 use crate::{AllowClients, Broker};
 
 const UPGRADE: i8 = 1;

@@ -6,8 +6,8 @@ use klamm_cluster::Command;
 use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
-use super::{Stores, send_request, broker};
-use crate::{AllowClients, Broker, ConfigType, ConfigSource, Setting, Tunables, config::entries::GROUP};
+use super::{Stores, broker, send_request};
+use crate::{AllowClients, Broker, ConfigSource, ConfigType, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";

@@ -24,7 +24,7 @@ use klamm_store::{
 use klamm_store_blobs::BlockCache;
 use tokio::time::sleep;
 
-use super::{Stores, TOPIC, append, send_request, broker, new_topic};
+use super::{Stores, TOPIC, append, broker, new_topic, send_request};
 use crate::{AllowClients, Retention};
 
 /// A wrapper around a remote store that counts its requests.

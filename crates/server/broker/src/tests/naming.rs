@@ -9,7 +9,7 @@ use klamm_protocol::{
     fetch, list_offsets, offset_commit, offset_fetch,
 };
 
-use super::{Stores, TOPIC, send_request, broker, new_topic};
+use super::{Stores, TOPIC, broker, new_topic, send_request};
 use crate::{AllowClients, Broker, config::entries};
 
 /// Starts a broker that has the topic `secret` with two partitions.

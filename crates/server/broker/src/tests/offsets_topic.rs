@@ -18,7 +18,7 @@ use klamm_records::{RecordIter, single};
 use klamm_shard::Ack;
 use tokio::time::{sleep, timeout};
 
-use super::{Stores, TOPIC, append, send_request, broker, new_topic, two_records};
+use super::{Stores, TOPIC, append, broker, new_topic, send_request, two_records};
 use crate::{
     AllowClients, Broker, Either,
     offsets_topic::{ID, NAME},
@@ -83,7 +83,11 @@ async fn read(broker: &Arc<Broker>, offset: i64) -> (String, i64) {
 /// Requests a topic's metadata, with automatic topic creation allowed.
 async fn describe(broker: &Arc<Broker>, name: &'static str) -> MetadataResponseTopic<'static> {
     let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
-    send_request(broker, 12, &MetadataRequest { topics, ..Default::default() }).await.unwrap().topics.remove(0)
+    send_request(broker, 12, &MetadataRequest { topics, ..Default::default() })
+        .await
+        .unwrap()
+        .topics
+        .remove(0)
 }
 
 async fn delete(broker: &Arc<Broker>) -> ErrorCode {
@@ -140,8 +144,9 @@ async fn offsets_grow_across_idle_times_and_restarts() {
     let partitions =
         vec![OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: epoch }];
     let topics = vec![OffsetForLeaderTopic { topic: NAME.into(), partitions }];
-    let response =
-        send_request(&broker, 4, &OffsetForLeaderEpochRequest { topics, ..Default::default() }).await.unwrap();
+    let response = send_request(&broker, 4, &OffsetForLeaderEpochRequest { topics, ..Default::default() })
+        .await
+        .unwrap();
     let epoch_end = response.topics[0].partitions[0].end_offset;
     assert!(end < epoch_end && epoch_end < later_end, "nothing was truncated");
 }
@@ -173,13 +178,17 @@ async fn a_waiting_fetch_wakes_for_commits_and_for_stored_records() {
 #[tokio::test]
 async fn a_session_fetches_by_id() {
     let broker = start(&mut Stores::default()).await;
-    let mut request = FetchRequest { session_epoch: 0, ..fetch_request(&[("", read(&broker, 0).await.1)], 0) };
+    let mut request =
+        FetchRequest { session_epoch: 0, ..fetch_request(&[("", read(&broker, 0).await.1)], 0) };
     request.topics[0].topic_id = Uuid(ID.0);
     let session_id = send_request(&broker, 16, &request).await.unwrap().session_id;
     let next = |session_epoch| FetchRequest { session_id, session_epoch, ..fetch_request(&[], 0) };
     assert!(send_request(&broker, 16, &next(1)).await.unwrap().responses.is_empty());
     write(&broker, vec![commit(0, 1, None)]).await;
-    assert_eq!(format_records(&send_request(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]), "0=1");
+    assert_eq!(
+        format_records(&send_request(&broker, 16, &next(2)).await.unwrap().responses[0].partitions[0]),
+        "0=1"
+    );
 }
 
 #[tokio::test]
@@ -203,7 +212,8 @@ async fn internal_names_are_neither_created_nor_changed() {
     assert_eq!(broker.topic_count(), 0);
     let mut produce = two_records(-1, None);
     produce.topic_data[0].name = NAME.into();
-    let produced = send_request(&broker, 9, &produce).await.unwrap().responses[0].partition_responses[0].error_code;
+    let produced =
+        send_request(&broker, 9, &produce).await.unwrap().responses[0].partition_responses[0].error_code;
     assert_eq!(produced, ErrorCode::INVALID_TOPIC_EXCEPTION);
     assert_eq!(delete(&broker).await, ErrorCode::INVALID_REQUEST);
 }

@@ -22,7 +22,7 @@ use klamm_store::{
 };
 use tokio::sync::Semaphore;
 
-use super::{Stores, TOPIC, append, send_request, broker, new_topic};
+use super::{Stores, TOPIC, append, broker, new_topic, send_request};
 use crate::AllowClients;
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
@@ -198,7 +198,8 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
     let leader = async || {
-        let response = send_request(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
+        let response =
+            send_request(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
         let partition = &response.topics[0].partitions[0];
         let seen = (partition.error_code, partition.leader_id);
         let response = send_request(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();

@@ -14,8 +14,11 @@ use klamm_protocol::{
     share_fetch::{FetchPartition, FetchTopic},
 };
 
-use super::{Stores, TOPIC, append, send_request, broker, call, frame, new_topic, outbox::GatedJournal, read, two_records};
-use crate::{AllowClients, ResponseAction, Broker, Session};
+use super::{
+    Stores, TOPIC, append, broker, call, frame, new_topic, outbox::GatedJournal, read, send_request,
+    two_records,
+};
+use crate::{AllowClients, Broker, ResponseAction, Session};
 
 /// Starts a broker on which the share group `g` is at the start of two partitions with four batches each.
 async fn broker_with_backlog() -> Arc<Broker> {
@@ -70,7 +73,9 @@ fn fetch(share_session_epoch: i32, indexes: std::ops::Range<i32>) -> ShareFetchR
 
 /// Sends a ShareFetch request, and returns the partitions in which it acquired records.
 async fn acquired_partitions(connection: &mut Session, request: &ShareFetchRequest<'_>) -> Vec<i32> {
-    let ResponseAction::Frame(segments) = connection.call(frame(2, request)).1.await else { panic!("no response") };
+    let ResponseAction::Frame(segments) = connection.call(frame(2, request)).1.await else {
+        panic!("no response")
+    };
     let bytes = segments.concat();
     let partitions =
         read::<ShareFetchRequest<'_>>(2, &bytes).responses.into_iter().flat_map(|topic| topic.partitions);

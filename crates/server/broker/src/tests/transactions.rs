@@ -9,7 +9,7 @@ use klamm_protocol::{
 };
 use klamm_records::{BatchBuilder, Codec, Compression};
 
-use super::{Stores, TOPIC, send_request, broker, new_topic};
+use super::{Stores, TOPIC, broker, new_topic, send_request};
 use crate::{AllowClients, Broker};
 
 /// A producer with a transactional id.
@@ -30,7 +30,11 @@ impl Client {
         };
         let response = send_request(broker, 4, &request).await.unwrap();
         assert_eq!(response.error_code, ErrorCode::NONE);
-        Self { broker: Arc::clone(broker), producer: (response.producer_id, response.producer_epoch), uses_kip_890 }
+        Self {
+            broker: Arc::clone(broker),
+            producer: (response.producer_id, response.producer_epoch),
+            uses_kip_890,
+        }
     }
 
     async fn add(&self, partition: i32) -> ErrorCode {
@@ -66,7 +70,8 @@ impl Client {
             topic_data: vec![topic],
         };
         let version = if self.uses_kip_890 { 12 } else { 10 };
-        send_request(&self.broker, version, &request).await.unwrap().responses[0].partition_responses[0].error_code
+        send_request(&self.broker, version, &request).await.unwrap().responses[0].partition_responses[0]
+            .error_code
     }
 
     async fn commit_offset(&self, offset: i64) -> ErrorCode {
@@ -99,7 +104,8 @@ impl Client {
             producer_epoch: self.producer.1,
             committed,
         };
-        let response = send_request(&self.broker, if self.uses_kip_890 { 5 } else { 3 }, &request).await.unwrap();
+        let response =
+            send_request(&self.broker, if self.uses_kip_890 { 5 } else { 3 }, &request).await.unwrap();
         if self.uses_kip_890 && response.error_code.is_ok() {
             self.producer = (response.producer_id, response.producer_epoch);
         }

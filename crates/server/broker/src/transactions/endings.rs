@@ -23,7 +23,11 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl LocalShards {
     /// Delivers a transaction's outcome to its participants in one shard. Repeating the call is harmless.
-    pub(super) async fn end_transaction(&self, image: &Cluster, endings: &EndTransactionRequest) -> Result<(), EffectError> {
+    pub(super) async fn end_transaction(
+        &self,
+        image: &Cluster,
+        endings: &EndTransactionRequest,
+    ) -> Result<(), EffectError> {
         if self.serves(endings.shard) {
             return self.end_transaction_locally(endings).await;
         }

@@ -69,14 +69,16 @@ impl MarkerSender {
         let mut changes = image.changes();
         let (mut finishing, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut expired_at, mut has_backlog) = (self.env.clock.monotonic(), false);
-        let (mut next_check, mut checks) = (self.env.clock.monotonic() + CHECK_INTERVAL, FuturesUnordered::new());
+        let (mut next_check, mut checks) =
+            (self.env.clock.monotonic() + CHECK_INTERVAL, FuturesUnordered::new());
         let (mut previous, mut completed, mut deadlines) =
             (Arc::<Coordinators>::default(), None, Deadlines::default());
         while self.shard.state() == ShardState::Serving(self.epoch) {
             drop(changes.borrow_and_see());
             let state = image.load();
             // An id that was just completed may already have its next transaction ending, which the diff between the states does not show.
-            for id in state.transactions.newly_ending(&previous.transactions).chain(completed.take().as_ref()) {
+            for id in state.transactions.newly_ending(&previous.transactions).chain(completed.take().as_ref())
+            {
                 if let Some(transaction) = state.transactions.get(id.as_str())
                     && transaction.stage.is_ending()
                     && in_flight.insert((id.clone(), transaction.number))
@@ -135,7 +137,12 @@ impl MarkerSender {
     }
 
     /// Aborts the overdue transactions and, if `expires` is set, expires unused ids. Returns whether more ids may be due to expire.
-    async fn check_timeouts(&self, state: Arc<Coordinators>, overdue: Vec<TransactionalId>, expires: bool) -> bool {
+    async fn check_timeouts(
+        &self,
+        state: Arc<Coordinators>,
+        overdue: Vec<TransactionalId>,
+        expires: bool,
+    ) -> bool {
         self.time_out(&state, &overdue).await;
         expires && self.expire(&state).await
     }
@@ -153,7 +160,9 @@ impl MarkerSender {
     }
 
     async fn expire(&self, state: &Coordinators) -> bool {
-        let Some(expiration_ms) = self.id_expiration_ms().filter(|_| self.env.clock.may_expire()) else { return false };
+        let Some(expiration_ms) = self.id_expiration_ms().filter(|_| self.env.clock.may_expire()) else {
+            return false;
+        };
         let unchanged_since_ms = self.env.clock.steady_ms().saturating_sub(expiration_ms);
         let old = state
             .transactions
@@ -209,7 +218,11 @@ impl MarkerSender {
 
     /// Notifies the remaining participants, and removes from `remaining` those that were notified or have been deleted. If any notification
     /// fails, returns one of the errors.
-    async fn notify_participants(&self, ending: TransactionEnd, remaining: &mut Participants) -> Result<(), EffectError> {
+    async fn notify_participants(
+        &self,
+        ending: TransactionEnd,
+        remaining: &mut Participants,
+    ) -> Result<(), EffectError> {
         let image = self.local_shards.image.load();
         remaining.partitions.retain(|partition| image.partition(*partition).is_some());
         let mut by_shard = BTreeMap::new();
@@ -220,12 +233,14 @@ impl MarkerSender {
         }
         for group in &remaining.groups {
             if let Some(shard) = self.local_shards.shard_of_group(group) {
-                let endings = by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
+                let endings =
+                    by_shard.entry(shard).or_insert_with(|| EndTransactionRequest::new(shard, ending));
                 endings.groups.push(Arc::clone(group));
             }
         }
-        let all =
-            by_shard.values().map(|endings| self.local_shards.end_transaction(&image, endings).map(move |outcome| (endings, outcome)));
+        let all = by_shard.values().map(|endings| {
+            self.local_shards.end_transaction(&image, endings).map(move |outcome| (endings, outcome))
+        });
         let mut result = Ok(());
         for (endings, outcome) in join_all(all).await {
             match outcome {

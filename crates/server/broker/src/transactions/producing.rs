@@ -62,7 +62,11 @@ pub(crate) async fn join(
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
                 let partitions = joining.remove(new.key()).expect("each producer is asked for once");
-                let joining = JoinTransactionRequest::partitions(producer, partitions, incoming.version >= IMPLICIT_ADD_SINCE);
+                let joining = JoinTransactionRequest::partitions(
+                    producer,
+                    partitions,
+                    incoming.version >= IMPLICIT_ADD_SINCE,
+                );
                 *new.insert(incoming.broker.join_transaction(id, joining).await)
             }
         };

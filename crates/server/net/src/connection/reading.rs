@@ -16,7 +16,7 @@ use crate::{
     calls::guard,
     close_reason::CloseReason,
     counters::add,
-    framer::{PIECE_BYTES, FrameBudget},
+    framer::{FrameBudget, PIECE_BYTES},
     limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
     memory::{PARTIAL_FRAME_CHARGE_DURATION, SMALL_FRAME_BYTES},
     service::Session,
@@ -47,8 +47,10 @@ impl<S: Session> Driver<S> {
     pub(super) fn charge_memory(&mut self) -> Option<Duration> {
         let reserved = self.framer.reserved_bytes();
         self.reserved_since = (reserved > SMALL_FRAME_BYTES).then(|| self.reserved_since.unwrap_or(self.now));
-        let until =
-            self.reserved_since.map(|since| since + PARTIAL_FRAME_CHARGE_DURATION).filter(|until| self.now < *until);
+        let until = self
+            .reserved_since
+            .map(|since| since + PARTIAL_FRAME_CHARGE_DURATION)
+            .filter(|until| self.now < *until);
         self.held.set(self.calls.frame_bytes() + until.map_or(0, |_| reserved));
         until
     }

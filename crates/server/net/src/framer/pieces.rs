@@ -2,7 +2,7 @@
 
 use bytes::{BufMut as _, Bytes};
 
-use super::{BadLength, Framer, FrameBudget, LARGE_BUFFER_BYTES};
+use super::{BadLength, FrameBudget, Framer, LARGE_BUFFER_BYTES};
 
 pub(super) struct Reader<'a> {
     pub(super) framer: Framer,

@@ -19,7 +19,7 @@ use std::{
 
 use bytes::{BufMut as _, Bytes};
 use klamm_env::{Connection, Env};
-use klamm_net::{Response, Call, ConnectionInfo, Limits, Server, Service, Session};
+use klamm_net::{Call, ConnectionInfo, Limits, Response, Server, Service, Session};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     time::{sleep, timeout},
@@ -88,7 +88,8 @@ impl Session for TestSession {
             panic!("as the frame {name} said");
         }
         let overlaps = matches!(frame[0], b'o' | b'n' | b's' | b'k' | b'w' | b'g');
-        let (extra_bytes, extra_bytes_total) = (if frame[0] == b'k' { 1 << 20 } else { 0 }, Arc::clone(&self.1));
+        let (extra_bytes, extra_bytes_total) =
+            (if frame[0] == b'k' { 1 << 20 } else { 0 }, Arc::clone(&self.1));
         let answer = async move {
             log.add(format!("start {name}"));
             extra_bytes_total.fetch_add(extra_bytes, Ordering::Relaxed);

@@ -113,7 +113,8 @@ impl Material {
 
     fn open_key_store(&self, bytes: &[u8]) -> Result<KeyPair, CertificateError> {
         let passwords = Passwords { store: &self.store_password, key: &self.key_password };
-        open_key_store(bytes, passwords, Role::Server).map_err(|error| self.key.store_error(&error, KEY_STORE_PASSWORD_KEY))
+        open_key_store(bytes, passwords, Role::Server)
+            .map_err(|error| self.key.store_error(&error, KEY_STORE_PASSWORD_KEY))
     }
 
     fn open_roots(&self, bytes: &[u8]) -> Result<Vec<u8>, CertificateError> {

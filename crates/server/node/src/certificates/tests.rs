@@ -97,7 +97,10 @@ async fn errors_name_the_key_to_correct() {
         ),
     ] {
         let error = load(&format!("{STORE}\n{more}")).await.err().expect(more);
-        assert!(error.contains(expected) && !error.contains("hunter2") && !error.contains("-secret"), "{error}");
+        assert!(
+            error.contains(expected) && !error.contains("hunter2") && !error.contains("-secret"),
+            "{error}"
+        );
     }
 }
 

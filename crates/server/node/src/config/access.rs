@@ -44,7 +44,8 @@ impl Config {
 
     /// Returns the single sign-on settings, or `None` if single sign-on is not configured.
     pub(crate) fn oidc_settings(&self, listeners: &[&Door]) -> Result<Option<OidcSettings>, ConfigError> {
-        let bad_issuer = |expected| self.bad_value_error("http.oidc.issuer", &self.http_oidc_issuer, expected);
+        let bad_issuer =
+            |expected| self.bad_value_error("http.oidc.issuer", &self.http_oidc_issuer, expected);
         let (issuer, client_id) =
             match (non_empty(&self.http_oidc_issuer), non_empty(&self.http_oidc_client_id)) {
                 (None, None) => return Ok(None),
@@ -52,7 +53,11 @@ impl Config {
                     return Err(bad_issuer("the provider's URL, since http.oidc.client.id is set"));
                 }
                 (Some(_), None) => {
-                    return Err(self.bad_value_error("http.oidc.client.id", "", "the console's id at the provider"));
+                    return Err(self.bad_value_error(
+                        "http.oidc.client.id",
+                        "",
+                        "the console's id at the provider",
+                    ));
                 }
                 (Some(issuer), Some(client_id)) => (issuer, client_id),
             };

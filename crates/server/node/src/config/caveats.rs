@@ -25,8 +25,10 @@ impl Config {
                     .to_owned(),
             );
         }
-        let for_acls =
-            [("super.users", !self.super_users.is_empty()), (ALLOW_EVERYONE_KEY, self.sources.of(ALLOW_EVERYONE_KEY).is_set())];
+        let for_acls = [
+            ("super.users", !self.super_users.is_empty()),
+            (ALLOW_EVERYONE_KEY, self.sources.of(ALLOW_EVERYONE_KEY).is_set()),
+        ];
         for (key, _) in for_acls.into_iter().filter(|(_, is_set)| *is_set && self.allows_everything()) {
             all.push(format!(
                 "{key} has no effect, because no ACLs are enforced: every user is an administrator; set authorization=acls"
@@ -37,7 +39,9 @@ impl Config {
 
     fn allows_everything(&self) -> bool {
         match self.authorization.as_str() {
-            "auto" => self.listeners().is_ok_and(|listeners| !listeners.iter().any(|listener| self.authenticates_clients(listener))),
+            "auto" => self.listeners().is_ok_and(|listeners| {
+                !listeners.iter().any(|listener| self.authenticates_clients(listener))
+            }),
             other => other == "none",
         }
     }

@@ -26,7 +26,8 @@ impl Config {
     pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, ConfigError> {
         let (list, expected) =
             (&self.http_trusted_proxies, "IP addresses or CIDR ranges, such as 10.0.0.0/8,::1");
-        TrustedProxies::parse(list).ok_or_else(|| self.bad_value_error("http.trusted.proxies", list, expected))
+        TrustedProxies::parse(list)
+            .ok_or_else(|| self.bad_value_error("http.trusted.proxies", list, expected))
     }
 
     /// Returns the console's URL for a browser on this machine, given the HTTP listener's `address`. Returns `None` if the console is off.

@@ -116,7 +116,12 @@ impl Config {
         Ok(())
     }
 
-    fn check_within(&self, value: NumericSetting, min: NumericSetting, max: NumericSetting) -> Result<(), ConfigError> {
+    fn check_within(
+        &self,
+        value: NumericSetting,
+        min: NumericSetting,
+        max: NumericSetting,
+    ) -> Result<(), ConfigError> {
         if min.1 > max.1 {
             return Err(self.conflict(min.0, "it must not be above", max.0));
         }

@@ -131,7 +131,8 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
         } else {
             vec![fate(key, value)]
         };
-        let uses_provider = blocking::uses_config_provider(value, get("config.providers").unwrap_or_default());
+        let uses_provider =
+            blocking::uses_config_provider(value, get("config.providers").unwrap_or_default());
         let fates = fates.into_iter().map(|fate| match fate {
             Fate::Applies { .. } | Fate::Unfit { .. } if uses_provider => Fate::Unfit {
                 expected: "the value itself, because config.providers are not asked".to_owned(),
@@ -185,8 +186,9 @@ fn fate(name: &str, value: &str) -> Fate {
         return Fate::Unfit { expected: expected.to_owned() };
     }
     // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.MECHANISM`.
-    let is_whole_listener_name =
-        |listener: &str| klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_name(name) == listener);
+    let is_whole_listener_name = |listener: &str| {
+        klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_name(name) == listener)
+    };
     let overridden = overrides::split(klamm_key).filter(|(listener, _)| is_whole_listener_name(listener));
     match Key::named(overridden.map_or(klamm_key, |(_, key)| key)) {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: klamm_key.to_owned(), value },
@@ -235,9 +237,10 @@ impl fmt::Display for Translated {
         // A line break would end the comment.
         let one_line = |text: &str| text.replace(char::is_control, " ");
         // The value of an unknown key might be a secret.
-        let is_unknown =
-            Key::named(renamed(kafka_key).unwrap_or(kafka_key)).is_none() && ignore_reason(kafka_key).is_none();
-        let is_hidden = is_unknown || security::is_security(kafka_key) || secrets::looks_secret(kafka_key, given);
+        let is_unknown = Key::named(renamed(kafka_key).unwrap_or(kafka_key)).is_none()
+            && ignore_reason(kafka_key).is_none();
+        let is_hidden =
+            is_unknown || security::is_security(kafka_key) || secrets::looks_secret(kafka_key, given);
         let given = if is_hidden { "…".to_owned() } else { one_line(given) };
         let kafka_key = &one_line(kafka_key);
         match fate {

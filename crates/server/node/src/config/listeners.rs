@@ -90,7 +90,11 @@ impl Config {
         for (name, address) in entries(&self.listen) {
             let protocol = protocols.get(name).copied().or_else(|| Protocol::named(name));
             let protocol = protocol.ok_or_else(|| {
-                bad_value("listen", name, format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"))
+                bad_value(
+                    "listen",
+                    name,
+                    format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"),
+                )
             })?;
             if listeners.iter().any(|listener| normalize_name(&listener.name) == normalize_name(name)) {
                 return Err(bad_value("listen", name, "each name once".to_owned()));
@@ -138,11 +142,18 @@ impl Config {
 
     /// Returns the non-loopback addresses that accept clients without authentication.
     pub(crate) fn unauthenticated_addresses(&self, listeners: &[Door]) -> Vec<String> {
-        let open = listeners.iter().filter(|listener| !self.authenticates_clients(listener)).map(|listener| &listener.address);
+        let open = listeners
+            .iter()
+            .filter(|listener| !self.authenticates_clients(listener))
+            .map(|listener| &listener.address);
         // HTTP, gRPC and PostgreSQL clients must authenticate if any Kafka listener authenticates its clients.
         let authenticates = listeners.iter().any(|listener| self.authenticates_clients(listener));
-        let other_protocols = [&self.http, &self.registry, &self.grpc, &self.postgres].into_iter().filter(|_| !authenticates);
-        open.chain(other_protocols).filter(|address| !address.is_empty() && !is_loopback(address)).cloned().collect()
+        let other_protocols =
+            [&self.http, &self.registry, &self.grpc, &self.postgres].into_iter().filter(|_| !authenticates);
+        open.chain(other_protocols)
+            .filter(|address| !address.is_empty() && !is_loopback(address))
+            .cloned()
+            .collect()
     }
 
     /// Whether a listener authenticates all its clients, with SASL or with required client certificates.

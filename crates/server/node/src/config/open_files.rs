@@ -39,7 +39,8 @@ impl Config {
         }
         self.max_connections = available;
         self.sources.0.insert(KEY, Source::OpenFiles(limit));
-        let message = format!("this process may have {limit} files open, which leaves {available} for connections");
+        let message =
+            format!("this process may have {limit} files open, which leaves {available} for connections");
         match available < CONNECTIONS_WARNING_THRESHOLD {
             true => Fit::Short(format!("{message}: raise the limit (ulimit -n, LimitNOFILE=) for more")),
             false => Fit::GaveWay(message),

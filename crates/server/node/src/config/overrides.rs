@@ -88,7 +88,9 @@ pub(super) fn join(listener: &str, key: &str) -> String {
 /// Splits `listener.name.NAME.KEY` into the normalized listener name and the key. Returns `None` for any other key.
 pub(super) fn split(name: &str) -> Option<(String, &'static str)> {
     let rest = name.strip_prefix(PREFIX)?;
-    LISTENER_KEYS.into_iter().find_map(|key| Some((normalize_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
+    LISTENER_KEYS
+        .into_iter()
+        .find_map(|key| Some((normalize_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
 }
 
 /// Returns the key that a `KLAMM_LISTENER_NAME_…` variable sets.
@@ -126,7 +128,9 @@ impl Config {
                 source: setting.source.clone(),
                 why: reason,
             };
-            let Some(configured) = listeners.iter().find(|configured| normalize_name(&configured.name) == *listener) else {
+            let Some(configured) =
+                listeners.iter().find(|configured| normalize_name(&configured.name) == *listener)
+            else {
                 let known: Vec<_> = listeners.iter().map(|configured| configured.name.as_str()).collect();
                 return Err(refuse(format!("there is no such listener; name one of {}", known.join(", "))));
             };

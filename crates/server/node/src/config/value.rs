@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::address::{is_listener_list, entries, is_address, is_unspecified};
+use super::address::{entries, is_address, is_listener_list, is_unspecified};
 
 /// The type and range of a key's value. `Display` describes the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

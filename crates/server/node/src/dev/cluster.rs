@@ -169,7 +169,8 @@ impl Cluster {
         };
         let description = format!("partition {} of topic {}", target.partition, target.topic);
         let metadata = client.refresh(Some(std::slice::from_ref(&target.topic)), false).await?;
-        let current = partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {description}")))?;
+        let current =
+            partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {description}")))?;
         if self.brokers.len() == 1 {
             return Ok(());
         }
@@ -247,7 +248,8 @@ impl Cluster {
                 }
             }
         };
-        let timed_out = |_| DevError::Failed(format!("waited {} s for {description}", SETTLE_TIMEOUT.as_secs()));
+        let timed_out =
+            |_| DevError::Failed(format!("waited {} s for {description}", SETTLE_TIMEOUT.as_secs()));
         timeout(SETTLE_TIMEOUT, all).await.map_err(timed_out)
     }
 }

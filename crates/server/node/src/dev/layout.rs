@@ -51,9 +51,14 @@ pub(super) fn brokers(config: &Config, count: usize) -> Result<Vec<Config>, DevE
             "memory:".clone_into(&mut broker_config.sql_store);
         }
         if index > 0 {
-            [&mut broker_config.http, &mut broker_config.registry, &mut broker_config.grpc, &mut broker_config.postgres]
-                .into_iter()
-                .for_each(String::clear);
+            [
+                &mut broker_config.http,
+                &mut broker_config.registry,
+                &mut broker_config.grpc,
+                &mut broker_config.postgres,
+            ]
+            .into_iter()
+            .for_each(String::clear);
         }
         broker_config
     };

@@ -4,7 +4,9 @@ use std::{io, ops::Range, sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use klamm_broker::{Broker, IN_PROCESS_ADDRESS, Operation, Principal, Resource, TableStore, TableStoreError, audit};
+use klamm_broker::{
+    Broker, IN_PROCESS_ADDRESS, Operation, Principal, Resource, TableStore, TableStoreError, audit,
+};
 use klamm_client::{Client, Options};
 use klamm_env::{Connection, Env, Listener, Net};
 use klamm_model::StorageClass;
@@ -125,13 +127,20 @@ impl Host for InBroker {
         env.net = Arc::new(OnThreads { net: env.net, threads: self.threads.clone() });
         Some(Client::new(
             env,
-            Options { bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()], client_id: "sql".to_owned(), ..Options::default() },
+            Options {
+                bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
+                client_id: "sql".to_owned(),
+                ..Options::default()
+            },
         ))
     }
 
     fn registry(&self, caller: &Caller) -> Option<RegistryClient> {
         let registry = self.registry.as_ref()?;
-        Some(registry.restricted_to(self.broker.subject_read_check(principal(caller), (caller.from, 0).into())))
+        Some(
+            registry
+                .restricted_to(self.broker.subject_read_check(principal(caller), (caller.from, 0).into())),
+        )
     }
 
     fn allows(&self, caller: &Caller, access: Access, name: &str) -> bool {

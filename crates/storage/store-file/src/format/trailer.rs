@@ -1,5 +1,5 @@
 //! The last bytes of a segment, version 2. The trailer is the same as in version 1, but the directory before it is
-//! different (`footer.rs`).
+//! different (`klamm_store::index`).
 //!
 //! A journal file is sealed if and only if its trailer is valid: everything before the trailer was durable when the
 //! trailer was written. A merged segment always has a valid trailer, because it gets its name only when all of it is

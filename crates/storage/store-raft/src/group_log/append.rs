@@ -7,7 +7,9 @@ use klamm_model::{Bug, Slot, planted};
 use klamm_store::Written;
 use openraft::storage::IOFlushed;
 
-use super::{RECORD_ENTRIES, GroupLog, GroupIndex, IndexedEntry, RECORD_BYTES_MAX, noop_callback, journal_put, record};
+use super::{
+    GroupIndex, GroupLog, IndexedEntry, RECORD_BYTES_MAX, RECORD_ENTRIES, journal_put, noop_callback, record,
+};
 use crate::{
     log::{AppendPermit, DurableCallback},
     types::{Entry, Types, value_bytes_of},

@@ -10,9 +10,12 @@ use klamm_model::Slot;
 use klamm_store::{Value, value_bytes};
 use openraft::EntryPayload;
 
-use super::{GroupIndex, RECORD_BYTES_MAX, RECORD_SNAPSHOT, RECORD_SNAPSHOT_END, RECORD_SNAPSHOT_PART, RECORD_VALUES, record};
+use super::{
+    GroupIndex, RECORD_BYTES_MAX, RECORD_SNAPSHOT, RECORD_SNAPSHOT_END, RECORD_SNAPSHOT_PART, RECORD_VALUES,
+    record,
+};
 use crate::{
-    pieces::{Piece, Location, StoredValue},
+    pieces::{Location, Piece, StoredValue},
     placement::{Membership, NodeInfo, Nodes},
     state::State,
     types::{LogId, SnapshotMeta, StoredMembership, Vote},
@@ -79,7 +82,10 @@ impl GroupIndex {
 /// Builds a record with a value's bytes for `slot` of the shared log. Returns the record and the value's location in it.
 pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, StoredValue) {
     let mut out = record(group, RECORD_VALUES);
-    let piece = Piece { location: Location::Log { slot, offset: out.len() as u64 }, bytes: value_bytes(value) as u64 };
+    let piece = Piece {
+        location: Location::Log { slot, offset: out.len() as u64 },
+        bytes: value_bytes(value) as u64,
+    };
     value.iter().for_each(|bytes| out.shared(bytes));
     (out.finish(), StoredValue::new([piece]))
 }

@@ -39,7 +39,12 @@ impl AppendPermit<'_> {
     }
 
     /// Like [`Self::append`], but also signals `written` when the entry is written, before its sync.
-    pub(crate) fn append_signalling(self, payload: Value, written: Vec<Written>, done: DurableCallback) -> Slot {
+    pub(crate) fn append_signalling(
+        self,
+        payload: Value,
+        written: Vec<Written>,
+        done: DurableCallback,
+    ) -> Slot {
         let (log, mut permits) = (self.log, self.jobs.into_iter());
         let mut enqueue = |job: Job| {
             permits.next().expect("two were reserved").send(job);

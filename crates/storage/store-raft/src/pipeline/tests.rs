@@ -13,7 +13,9 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{AppendResult, WINDOW_BYTES_MAX, Call, WINDOW_REQUESTS_MAX, Request, Response, Transport, replicate};
+use super::{
+    AppendResult, Call, Request, Response, Transport, WINDOW_BYTES_MAX, WINDOW_REQUESTS_MAX, replicate,
+};
 use crate::{
     command::{Command, ValueName},
     types::{Entry, LogId, Types, Vote},
@@ -112,7 +114,9 @@ async fn acknowledged(stream: &mut BoxStream<'_, AppendResult>) -> Option<LogId>
 
 #[tokio::test(start_paused = true)]
 async fn the_window_is_bounded() {
-    for (reorders, bytes, window) in [(false, 1, WINDOW_REQUESTS_MAX), (false, WINDOW_BYTES_MAX / 2, 2), (true, 1, 1)] {
+    for (reorders, bytes, window) in
+        [(false, 1, WINDOW_REQUESTS_MAX), (false, WINDOW_BYTES_MAX / 2, 2), (true, 1, 1)]
+    {
         let follower = Follower { reorders, ..Follower::default() };
         let (_input, mut stream) = follower.stream((1..7).map(|index| append(index, bytes)).collect());
         assert!(is_waiting(&mut stream));

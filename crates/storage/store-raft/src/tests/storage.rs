@@ -22,8 +22,8 @@ use super::group;
 use crate::{
     command::ValueName,
     files::ValueFiles,
-    machine::{ValueStorage, Machine},
-    pieces::{ENCODED_PIECE_BYTES, Piece, Location, StoredValue},
+    machine::{Machine, ValueStorage},
+    pieces::{ENCODED_PIECE_BYTES, Location, Piece, StoredValue},
 };
 
 const BATCH_BYTES: usize = 100;
@@ -88,7 +88,8 @@ impl Replica {
         log.put_values(Vec::new()).await.expect("the third file begins");
         let mut order: Vec<usize> = (0..count).collect();
         order.sort_by_key(|number| number % PARTITIONS);
-        let pieces = order.iter().map(|number| Piece { location: locations[*number], bytes: BATCH_BYTES as u64 });
+        let pieces =
+            order.iter().map(|number| Piece { location: locations[*number], bytes: BATCH_BYTES as u64 });
         let disk = ValueStorage {
             log: Arc::clone(&log.log),
             files,

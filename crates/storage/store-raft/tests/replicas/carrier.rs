@@ -72,5 +72,6 @@ async fn passes_the_journal_suite() {
 async fn passes_the_blob_suite() {
     let cluster = TestCluster::new().await;
     let next = AtomicU32::new(0);
-    suite::blobs(|| async { cluster.backend(next.fetch_add(1, Ordering::Relaxed) as usize % 3).blobs() }).await;
+    suite::blobs(|| async { cluster.backend(next.fetch_add(1, Ordering::Relaxed) as usize % 3).blobs() })
+        .await;
 }

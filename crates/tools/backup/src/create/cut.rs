@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_backup_api::{
-    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadLogEnds, ReadGroups, ReleaseCommits,
-    Status, Topic,
+    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadGroups, ReadLogEnds,
+    ReleaseCommits, Status, Topic,
 };
 
 use super::share_groups;

@@ -201,7 +201,8 @@ async fn read(
     until: i64,
     bytes_max: usize,
 ) -> Result<(Batches, Bytes)> {
-    let request = ReadBatches { partition: offsets.partition.clone(), offset, until, bytes_max: bytes_max as u64 };
+    let request =
+        ReadBatches { partition: offsets.partition.clone(), offset, until, bytes_max: bytes_max as u64 };
     run.cluster.ask_leader((topic, offsets.partition.index), &request, Bytes::new()).await
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{AbortedTransaction, ImportBatches, LogEnd, PartitionKey, ImportProgress, Seal};
+use klamm_backup_api::{AbortedTransaction, ImportBatches, ImportProgress, LogEnd, PartitionKey, Seal};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
 use super::{Run, until::up_to};

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use klamm_cluster::{ClusterRecord, EffectKind, topic_config::STORAGE_CLASS};
 use klamm_env::Env;
 use klamm_model::{Epoch, Offset, PartitionId, ProducerId, ShardId, TopicId};
-use klamm_partition::{Fork, PartitionRecord, MovePhase};
+use klamm_partition::{Fork, MovePhase, PartitionRecord};
 
 use crate::{
     Report,

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use klamm_model::{Offset, PartitionId};
-use klamm_partition::{Partition, Partitions, MovePhase, layers};
+use klamm_partition::{MovePhase, Partition, Partitions, layers};
 use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
 use crate::segment::Segment;
@@ -69,7 +69,8 @@ impl Coverage {
         for (id, partition) in machine.iter() {
             let all = layers::all(&partition.layers, id);
             // A fork or a moved partition may have the gaps of a compaction that it does not know of.
-            let is_original = partition.phase == MovePhase::Serving && all.iter().all(|layer| layer.stored_id == id);
+            let is_original =
+                partition.phase == MovePhase::Serving && all.iter().all(|layer| layer.stored_id == id);
             // A mirror copies the gaps of its source.
             let dense_from = partition.compacted.max(partition.mirrored.end);
             let mut from = partition.log_start_offset;

@@ -8,7 +8,7 @@ use klamm_group::{
 };
 use klamm_machine::{DecideContext, Machine as _};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
-use klamm_partition::{Command, TransactionEnd, Partition, Partitions, MovePhase};
+use klamm_partition::{Command, MovePhase, Partition, Partitions, TransactionEnd};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
 use super::{GROUPS, ORDERS, OWNER, RECORDS, begun, created, metadata, orders, produce, tell};

@@ -48,7 +48,9 @@ fn renewals_and_leaving_partitions_are_acknowledged_first() {
     for (partition, acknowledgement) in [(0, Acknowledgement::Renew), (1, Acknowledgement::Accept)] {
         let (mut session, _) = open();
         session.add(&record(&session, partition, 5), acknowledgement).unwrap();
-        let Some(SessionRequest::Acknowledge(request)) = session.fetch(wanted(&[0]), &options(), Duration::ZERO) else {
+        let Some(SessionRequest::Acknowledge(request)) =
+            session.fetch(wanted(&[0]), &options(), Duration::ZERO)
+        else {
             panic!("it acknowledges");
         };
         assert_eq!(request.is_renew_ack, acknowledgement == Acknowledgement::Renew);
@@ -74,7 +76,9 @@ fn a_lost_session_fails_its_acknowledgements_and_opens_again() {
     let error = session.add(&late, Acknowledgement::Accept).unwrap_err();
     assert_eq!(error.code(), Some(ErrorCode::SHARE_SESSION_NOT_FOUND));
     assert!(session.fetch(wanted(&[0]), &options(), Duration::ZERO).is_none(), "it backs off");
-    let Some(SessionRequest::Fetch(request)) = session.fetch(wanted(&[0]), &options(), FETCH_BACKOFF.initial()) else {
+    let Some(SessionRequest::Fetch(request)) =
+        session.fetch(wanted(&[0]), &options(), FETCH_BACKOFF.initial())
+    else {
         panic!("it fetches");
     };
     assert_eq!((request.share_session_epoch, request.forgotten_topics_data.len()), (OPEN_EPOCH, 0));

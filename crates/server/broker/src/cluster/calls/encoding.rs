@@ -4,16 +4,17 @@ use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Offset, PartitionId, ShardId, Slot, use_format_level};
-use klamm_partition::{TransactionEnd, Move, MoveState};
+use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::Wire;
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
 use super::{
-    BatchesRequest, CopyCursor, RegistryDecision, DurableSlot, EndTransactionRequest, StartReplicaRequest, ForwardedRequest, JoinTransactionRequest, Kind, PollRequest, ForkPoint,
+    BatchesRequest, CopyCursor, DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest,
+    JoinTransactionRequest, Kind, PollRequest, RegistryDecision, StartReplicaRequest,
 };
-use crate::{ResponseAction, Principal};
+use crate::{Principal, ResponseAction};
 
 impl Wire<Kind> for ForwardedRequest {
     fn write_to(&self, out: &mut PayloadWriter) {

@@ -43,7 +43,10 @@ fn before_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
 
 impl Broker {
     /// Returns the peer client, the image and the partition's leader, or None if no other broker leads the partition.
-    fn remote_leader(&self, id: PartitionId) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
+    fn remote_leader(
+        &self,
+        id: PartitionId,
+    ) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
         let image = self.local_shards.image.load();
         let location = image.partition(id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         match self.local_shards.peers() {
@@ -101,7 +104,11 @@ impl Broker {
     }
 
     /// Appends a batch that the broker built itself, calling the partition's leader if that is another broker.
-    pub(crate) async fn append_internal_batch(&self, id: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
+    pub(crate) async fn append_internal_batch(
+        &self,
+        id: PartitionId,
+        batch: ValidBatch,
+    ) -> Result<(), ErrorCode> {
         let Some((peers, image, leader)) = self.remote_leader(id)? else {
             return self.append_locally(id, batch).await;
         };
@@ -137,7 +144,8 @@ impl Broker {
         &self,
         (id, until): (PartitionId, ForkPoint),
     ) -> Result<(Offset, Bytes), Refusal> {
-        let Cut { end, partial_batch } = self.find_cut_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
+        let Cut { end, partial_batch } =
+            self.find_cut_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
         Ok((end, partial_batch.map(|batch| batch.bytes().clone()).unwrap_or_default()))
     }
 

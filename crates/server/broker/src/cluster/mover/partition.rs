@@ -16,7 +16,7 @@ use klamm_shard::ShardError;
 
 use super::{
     error::MoveError,
-    site::{SMALL_CHUNK_BYTES, MoveShard},
+    site::{MoveShard, SMALL_CHUNK_BYTES},
     throttles::Throttles,
 };
 use crate::{LocalShards, cluster::calls::CopyCursor};
@@ -35,23 +35,30 @@ pub(super) async fn move_partition(
     cluster.submit_one(Command::StartMoveAttempt(id)).await?;
     let image = local_shards.image.load();
     let (location, pending) = image.partition(id).zip(image.move_of(id)).ok_or(MoveError::Aborted)?;
-    let (from, to) = (MoveShard::find(local_shards, &image, location.shard)?, MoveShard::find(local_shards, &image, pending.to)?);
+    let (from, to) = (
+        MoveShard::find(local_shards, &image, location.shard)?,
+        MoveShard::find(local_shards, &image, pending.to)?,
+    );
     let in_memory = image.class_of(pending.to) == Some(StorageClass::Memory);
-    let mut attempt = MoveAttempt { id, number: pending.number, from, to, in_memory, is_relayed: false, bytes: 0 };
+    let mut attempt =
+        MoveAttempt { id, number: pending.number, from, to, in_memory, is_relayed: false, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let result = attempt.until_served(stored, pending.to, throttles).await;
     let Ok((reserved_end, served)) = result else {
         // Resume writes at the source, because producers are waiting. If this step is lost, the next attempt repeats it.
         attempt.step(&attempt.from, MoveStep::Stay).await?;
         let image = local_shards.image.load();
-        if image.move_of(id).is_none() && image.partition(id).is_some_and(|current| current.shard == location.shard) {
+        if image.move_of(id).is_none()
+            && image.partition(id).is_some_and(|current| current.shard == location.shard)
+        {
             // The move was canceled. The target shard may have started its copy after it applied the cancellation, so drop that copy.
             attempt.step(&attempt.to, MoveStep::Forget).await?;
         }
         return result.map(|_| 0);
     };
     let (leader_epoch, epoch_lead) = (served.leader_epoch, served.partition.epoch_lead);
-    let moved = Command::Moved { partition: id, number: pending.number, reserved_end, leader_epoch, epoch_lead };
+    let moved =
+        Command::Moved { partition: id, number: pending.number, reserved_end, leader_epoch, epoch_lead };
     if cluster.submit_one(moved).await.is_err() {
         // The command may still have taken effect. The image shows whether it did once shard 0 has reloaded.
         cluster.ready().await.map_err(|_| ShardError::NotServing)?;

@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, time::Duration};
 use bytes::Bytes;
 use klamm_cluster::Cluster;
 use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, use_format_level};
-use klamm_partition::{Command, Move, Reply, MoveState, MoveStep};
+use klamm_partition::{Command, Move, MoveState, MoveStep, Reply};
 use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_records::{Limits, ValidBatch, batches, validate};
 use klamm_shard::{Ack, ReadError, ShardError};
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::error::MoveError;
 use crate::{
-    PeerClient, LocalShards,
+    LocalShards, PeerClient,
     cluster::calls::{BatchesRequest, CopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
@@ -49,7 +49,11 @@ impl Chunk {
 
 impl MoveShard {
     /// Locates a shard at its current owner.
-    pub(super) fn find(local_shards: &LocalShards, image: &Cluster, shard: ShardId) -> Result<Self, MoveError> {
+    pub(super) fn find(
+        local_shards: &LocalShards,
+        image: &Cluster,
+        shard: ShardId,
+    ) -> Result<Self, MoveError> {
         let remote = match local_shards.peers() {
             Some(peers) if !local_shards.serves(shard) => {
                 Some((peers, image.owner(shard).ok_or(MoveError::NoOwner)?.0))
@@ -88,7 +92,11 @@ impl MoveShard {
     }
 
     /// Copies one chunk from `source` into this shard, through this broker. Returns the offset after the chunk, and its size in bytes.
-    pub(super) async fn import(&self, source: &Self, cursor: CopyCursor) -> Result<(Offset, usize), MoveError> {
+    pub(super) async fn import(
+        &self,
+        source: &Self,
+        cursor: CopyCursor,
+    ) -> Result<(Offset, usize), MoveError> {
         let CopyCursor { id, number, offset } = cursor;
         let Chunk { batches, .. } = source.read(id, Some(offset), 2 * SMALL_CHUNK_BYTES).await?;
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
@@ -186,7 +194,11 @@ impl LocalShards {
         }
         let fetched = shard.view.read(&view, from, bytes_max, true).await?;
         let batches = validate_batches(&Bytes::from(fetched.pieces.concat()))?;
-        Ok(Chunk { log_start: watermarks.log_start, high_watermark: view.watermarks().high_watermark, batches })
+        Ok(Chunk {
+            log_start: watermarks.log_start,
+            high_watermark: view.watermarks().high_watermark,
+            batches,
+        })
     }
 
     /// Serves [`TakeMoveSteps`].

@@ -4,7 +4,7 @@ use klamm_cluster::{Cluster, ConfigOwner, topic_config::Configs};
 use klamm_protocol::{ErrorCode, Uuid};
 use regex::{Regex, RegexBuilder};
 
-use crate::config::entries::{ConfigType, Refusal, ConfigRow, SOURCE_DEFAULT};
+use crate::config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT};
 
 /// The largest push, in bytes (Kafka's `telemetry.max.bytes`).
 pub(crate) const PUSH_BYTES_MAX: i32 = 1 << 20;
@@ -103,7 +103,8 @@ impl Client<'_> {
             _ => self.address.port().to_string(),
         };
         let selectors = configs.get(MATCH).map_or("", String::as_str);
-        split_list(selectors).all(|item| parse_selector(item).is_some_and(|(name, pattern)| pattern.is_match(&value(name))))
+        split_list(selectors)
+            .all(|item| parse_selector(item).is_some_and(|(name, pattern)| pattern.is_match(&value(name))))
     }
 }
 
@@ -117,9 +118,14 @@ impl Subscription {
             }
             let prefixes = split_list(configs.get(METRICS).map_or("", String::as_str)).map(str::to_owned);
             metrics.extend(prefixes);
-            let subscription_interval_ms =
-                configs.get(INTERVAL).and_then(|value| value.trim().parse().ok()).unwrap_or(DEFAULT_INTERVAL_MS);
-            interval_ms = Some(interval_ms.map_or(subscription_interval_ms, |shortest| shortest.min(subscription_interval_ms)));
+            let subscription_interval_ms = configs
+                .get(INTERVAL)
+                .and_then(|value| value.trim().parse().ok())
+                .unwrap_or(DEFAULT_INTERVAL_MS);
+            interval_ms = Some(
+                interval_ms
+                    .map_or(subscription_interval_ms, |shortest| shortest.min(subscription_interval_ms)),
+            );
         }
         if metrics.iter().any(|name| name == "*") {
             // The empty prefix matches every metric name.

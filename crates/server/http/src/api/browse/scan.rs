@@ -84,7 +84,8 @@ impl Scan<'_> {
             let round = self.read(&mut sources, window, held, deadline).await?;
             has_progressed |= round.has_progressed;
             if !has_progressed && (window == 1 || !self.backward) {
-                let message = format!("topic {} gave no records in time; a quota may be exceeded", self.topic);
+                let message =
+                    format!("topic {} gave no records in time; a quota may be exceeded", self.topic);
                 return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, message));
             }
             let elapsed = self.now().saturating_sub(round_started);
@@ -102,11 +103,12 @@ impl Scan<'_> {
                 break;
             }
         }
-        let unread = sources.into_iter().map(|(partition, PartitionScan { unread, found })| match found.front() {
-            Some(next) if self.backward => (partition, unread.start..next.offset + 1),
-            Some(next) => (partition, next.offset..unread.end),
-            None => (partition, unread),
-        });
+        let unread =
+            sources.into_iter().map(|(partition, PartitionScan { unread, found })| match found.front() {
+                Some(next) if self.backward => (partition, unread.start..next.offset + 1),
+                Some(next) => (partition, next.offset..unread.end),
+                None => (partition, unread),
+            });
         Ok((records, Cursor { window, unread: unread.filter(|(_, range)| !range.is_empty()).collect() }))
     }
 
@@ -116,7 +118,12 @@ impl Scan<'_> {
 
     /// Moves buffered records to `records` while their order across partitions is certain. The last round fills `records` up to the limit
     /// regardless.
-    fn merge(&self, sources: &mut BTreeMap<i32, PartitionScan>, records: &mut Vec<(i32, Record)>, is_last: bool) {
+    fn merge(
+        &self,
+        sources: &mut BTreeMap<i32, PartitionScan>,
+        records: &mut Vec<(i32, Record)>,
+        is_last: bool,
+    ) {
         while records.len() < self.limit && (is_last || !sources.values().any(PartitionScan::needs_reading)) {
             let heads = sources
                 .iter()
@@ -140,7 +147,8 @@ impl Scan<'_> {
     ) -> Result<Round, Problem> {
         let share = BUFFERED_BYTES_MAX / 4 / sources.len().max(1);
         let mut windows = BTreeMap::new();
-        for (partition, PartitionScan { unread, .. }) in sources.iter().filter(|(_, source)| source.needs_reading())
+        for (partition, PartitionScan { unread, .. }) in
+            sources.iter().filter(|(_, source)| source.needs_reading())
         {
             let start = if self.backward { unread.start.max(unread.end - size) } else { unread.start };
             let window = Window { range: start..unread.end, records: VecDeque::new(), bytes: 0 };
@@ -154,7 +162,8 @@ impl Scan<'_> {
         fetcher.limit(BYTES_MAX);
         let mut round = Round::default();
         while !windows.is_empty() && held < BUFFERED_BYTES_MAX && self.now() < deadline {
-            let polled = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await {
+            let polled = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await
+            {
                 Err(_) => break,
                 // Retention has advanced a partition's log start offset. The next step starts there.
                 Ok(Err(Error::OutOfRange { .. })) => return Ok(Round { has_progressed: true, ..round }),

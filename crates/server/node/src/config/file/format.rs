@@ -56,11 +56,12 @@ impl Format {
 /// Whether the text is TOML with Klamm's keys, and has quotes or tables that a properties parser would take literally.
 fn is_klamm_toml(path: &Path, text: &str) -> bool {
     let Ok(settings) = super::toml::read(path, text) else { return false };
-    let has_toml_syntax =
-        |setting: &Setting| setting.key.starts_with(['[', '"', '\'']) || setting.value.starts_with(['"', '\'']);
+    let has_toml_syntax = |setting: &Setting| {
+        setting.key.starts_with(['[', '"', '\'']) || setting.value.starts_with(['"', '\''])
+    };
     // If `data` is set, a misspelled key must not cause a fallback to properties, which would select another data directory.
-    let has_klamm_keys =
-        settings.iter().all(|setting| key_of(&setting.key).is_some()) || settings.iter().any(|setting| setting.key == "data");
+    let has_klamm_keys = settings.iter().all(|setting| key_of(&setting.key).is_some())
+        || settings.iter().any(|setting| setting.key == "data");
     has_klamm_keys && properties::read(path, text).iter().any(has_toml_syntax)
 }
 

@@ -48,11 +48,15 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
             event => match (reader.line, reader.node(event, 0)?) {
                 (_, Node::Null) => {}
                 (line, _) if settings.is_some() => {
-                    return Err(reader.syntax_error(line, "a second YAML document begins; remove the --- above it"));
+                    return Err(
+                        reader.syntax_error(line, "a second YAML document begins; remove the --- above it")
+                    );
                 }
                 (line, node @ Node::Map(_)) => reader.flatten("", line, node, settings.insert(Vec::new()))?,
                 (line, _) => {
-                    return Err(reader.syntax_error(line, "expected KEY: VALUE, with a space after the colon"));
+                    return Err(
+                        reader.syntax_error(line, "expected KEY: VALUE, with a space after the colon")
+                    );
                 }
             },
         }
@@ -78,7 +82,9 @@ impl<'a> Reader<'a> {
     /// Parses the node that starts with `event`.
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node, ConfigError> {
         if depth > DEPTH_MAX {
-            return Err(self.syntax_error(self.line, &format!("it is nested more than {DEPTH_MAX} levels deep")));
+            return Err(
+                self.syntax_error(self.line, &format!("it is nested more than {DEPTH_MAX} levels deep"))
+            );
         }
         let before = self.expanded_bytes;
         self.charge_bytes(NODE_OVERHEAD_BYTES)?;
@@ -137,9 +143,8 @@ impl<'a> Reader<'a> {
             let name = match self.node(event, depth + 1)? {
                 Node::Text(name) if name == MERGE_KEY || name.chars().all(is_key_char) => name,
                 _ => {
-                    return Err(
-                        self.syntax_error(line, "expected KEY: VALUE, with a key of letters, digits and dots")
-                    );
+                    return Err(self
+                        .syntax_error(line, "expected KEY: VALUE, with a key of letters, digits and dots"));
                 }
             };
             let event = self.next()?;
@@ -220,7 +225,8 @@ impl<'a> Reader<'a> {
         match tag.is_none_or(|tag| tag.is_yaml_core_schema() && tag.suffix == "str") {
             true => Ok(()),
             false => {
-                Err(self.syntax_error(self.line, "YAML's tags are not read; quote a value that begins with !"))
+                Err(self
+                    .syntax_error(self.line, "YAML's tags are not read; quote a value that begins with !"))
             }
         }
     }
@@ -228,8 +234,10 @@ impl<'a> Reader<'a> {
     fn charge_bytes(&mut self, more: usize) -> Result<(), ConfigError> {
         self.expanded_bytes += more;
         match self.expanded_bytes > EXPANDED_BYTES_MAX {
-            true => Err(self
-                .syntax_error(self.line, "the file is too large, with what its aliases repeat; use fewer aliases")),
+            true => Err(self.syntax_error(
+                self.line,
+                "the file is too large, with what its aliases repeat; use fewer aliases",
+            )),
             false => Ok(()),
         }
     }

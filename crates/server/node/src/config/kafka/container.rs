@@ -7,7 +7,8 @@ use std::path::Path;
 
 use super::{Fate, Translated, properties, translate_settings};
 use crate::config::{
-    Config, ConfigError, Inputs, Setting, Source, address::entries, environment::is_kubernetes_service_variable,
+    Config, ConfigError, Inputs, Setting, Source, address::entries,
+    environment::is_kubernetes_service_variable,
 };
 
 /// The system property that names a JAAS file.
@@ -33,7 +34,8 @@ impl Container {
         all.extend(variables.into_iter().filter_map(|(name, value)| setting_of_variable(name, value)));
         // Kafka's images listen on the advertised ports by default, and Bitnami's on 9092.
         if !all.iter().any(|setting| setting.key == "listeners")
-            && let Some(advertised) = all.iter().rfind(|setting| setting.key == "advertised.listeners").cloned()
+            && let Some(advertised) =
+                all.iter().rfind(|setting| setting.key == "advertised.listeners").cloned()
         {
             let is_bitnami =
                 matches!(&advertised.source, Source::Environment(name) if name.starts_with(BITNAMI_PREFIX));
@@ -84,8 +86,10 @@ impl Container {
     }
 
     fn load_translated(&self, inputs: &Inputs) -> Result<Config, ConfigError> {
-        let mut refused =
-            self.translated.iter().filter_map(|(setting, source)| Some((&setting.key, source, setting.refusal()?)));
+        let mut refused = self
+            .translated
+            .iter()
+            .filter_map(|(setting, source)| Some((&setting.key, source, setting.refusal()?)));
         if let Some((key, source, mut reason)) = refused.next() {
             // Report all blocking settings at once, because each restart of a container is slow.
             reason.extend(refused.map(|(key, source, reason)| format!("\n{key} ({source}): {reason}")));

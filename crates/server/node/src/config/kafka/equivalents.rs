@@ -29,7 +29,9 @@ pub(super) fn convert_value(key: &str, value: &str) -> String {
         ("connections.max.idle.ms", Ok(number), Some((_, max))) if number < 0 || number > max => {
             max.to_string()
         }
-        (_, Ok(number), Some((min, max))) if CLAMPED_KEYS.contains(&key) => number.clamp(min, max).to_string(),
+        (_, Ok(number), Some((min, max))) if CLAMPED_KEYS.contains(&key) => {
+            number.clamp(min, max).to_string()
+        }
         _ => value.to_owned(),
     }
 }

@@ -12,7 +12,8 @@ const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const OAUTHBEARER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// Prefixes of the OAUTHBEARER options that configure the broker's own login, and not the validation of clients' tokens.
-const BROKER_LOGIN_OPTION_PREFIXES: [&str; 5] = ["unsecuredLogin", "clientId", "clientSecret", "scope", "extension_"];
+const BROKER_LOGIN_OPTION_PREFIXES: [&str; 5] =
+    ["unsecuredLogin", "clientId", "clientSecret", "scope", "extension_"];
 
 /// An error in JAAS text: its line, and what was expected there.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -63,7 +64,8 @@ pub(crate) fn plain_users(entries: &[Entry], expands: bool) -> Result<Users, Bad
     let mut users = BTreeMap::new();
     for Entry { line, module, options } in entries {
         let bad = |expected| Err(BadJaas { line: *line, expected });
-        let is_own_login = |name: &String| BROKER_LOGIN_OPTION_PREFIXES.iter().any(|own| name.starts_with(own));
+        let is_own_login =
+            |name: &String| BROKER_LOGIN_OPTION_PREFIXES.iter().any(|own| name.starts_with(own));
         match module.as_str() {
             PLAIN => {}
             SCRAM => continue,
@@ -181,7 +183,10 @@ impl Tokens {
         let mut options = BTreeMap::new();
         while !self.consume_symbol(';') {
             let name = self.expect_text("an option, or ; after the last one")?;
-            self.expect_symbol('=', "= after the name of an option; other signs need quotes around a name or value")?;
+            self.expect_symbol(
+                '=',
+                "= after the name of an option; other signs need quotes around a name or value",
+            )?;
             options.insert(name, self.expect_text("the value of an option, in quotes")?);
         }
         Ok(Entry { line, module, options })

@@ -100,7 +100,13 @@ impl<'a> Sasl<'a> {
         {
             let with_tls = listeners.iter().filter(|(_, protocol)| protocol == "SASL_SSL");
             let mut keys: Vec<_> = with_tls.map(|(name, _)| join(name, CLIENT_AUTH)).collect();
-            keys.retain(|key| !self.all.iter().chain(klamm_settings).any(|one| normalize_name(&one.key) == normalize_name(key)));
+            keys.retain(|key| {
+                !self
+                    .all
+                    .iter()
+                    .chain(klamm_settings)
+                    .any(|one| normalize_name(&one.key) == normalize_name(key))
+            });
             if !keys.is_empty() {
                 let reason = "as in Kafka, a SASL_SSL listener asks for certificates only by its listener.name.NAME.ssl.client.auth; \
                            the other listeners obey it";
@@ -172,9 +178,12 @@ impl<'a> Sasl<'a> {
         let (scope, key) =
             keys.chain([JAAS]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
         let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_name(scope));
-        let mut split = scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_name(&scope[at + 1..])));
+        let mut split =
+            scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_name(&scope[at + 1..])));
         Some(match split.find(|(_, mechanism)| MECHANISM_PREFIXES.contains(&mechanism.as_str())) {
-            Some((name, of)) if !is_listener => ScopedKey { listener: normalize_name(name), mechanism: Some(of), key },
+            Some((name, of)) if !is_listener => {
+                ScopedKey { listener: normalize_name(name), mechanism: Some(of), key }
+            }
             _ => ScopedKey { listener: normalize_name(scope), mechanism: None, key },
         })
     }
@@ -182,7 +191,8 @@ impl<'a> Sasl<'a> {
     /// Returns a listener's values for `key`, each with the mechanism that it is scoped to, if any.
     fn scoped_values(&self, listener: &str, key: &str) -> impl Iterator<Item = (Option<String>, &'a str)> {
         self.all.iter().filter_map(move |one| {
-            let scoped = self.parse_scoped_key(&one.key).filter(|of| of.listener == listener && of.key == key)?;
+            let scoped =
+                self.parse_scoped_key(&one.key).filter(|of| of.listener == listener && of.key == key)?;
             Some((scoped.mechanism, one.value.as_str()))
         })
     }
@@ -202,7 +212,8 @@ impl<'a> Sasl<'a> {
     }
 
     fn all_have_own_mechanisms(&self) -> bool {
-        self.sasl_listeners().next().is_some() && self.sasl_listeners().all(|name| self.own_mechanisms(name).is_some())
+        self.sasl_listeners().next().is_some()
+            && self.sasl_listeners().all(|name| self.own_mechanisms(name).is_some())
     }
 
     fn sasl_listeners(&self) -> impl Iterator<Item = &str> {

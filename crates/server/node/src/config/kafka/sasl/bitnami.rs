@@ -3,7 +3,7 @@
 //!
 //! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, fate, join, normalize_name, blocking, users};
+use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, blocking, fate, join, normalize_name, users};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -34,9 +34,12 @@ impl Sasl<'_> {
             return Some(vec![Fate::Ignored("no listener has SASL")]);
         }
         let Some(clients) = self.client_users() else {
-            return Some(vec![blocking("a password in KAFKA_CLIENT_PASSWORDS for each of KAFKA_CLIENT_USERS")]);
+            return Some(vec![blocking(
+                "a password in KAFKA_CLIENT_PASSWORDS for each of KAFKA_CLIENT_USERS",
+            )]);
         };
-        let fates: Vec<_> = self.plain_user_settings(&clients).into_iter().chain(self.scram_user_setting(clients)).collect();
+        let fates: Vec<_> =
+            self.plain_user_settings(&clients).into_iter().chain(self.scram_user_setting(clients)).collect();
         Some(if fates.is_empty() { vec![Fate::Ignored("no listener takes these users")] } else { fates })
     }
 
@@ -63,7 +66,8 @@ impl Sasl<'_> {
             return Vec::new();
         }
         let between_brokers = normalize_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
-        let has_jaas = |name: &str| self.scoped_values(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
+        let has_jaas =
+            |name: &str| self.scoped_values(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
         let listeners = self.sasl_listeners().filter(|name| self.offers(name, "plain") && !has_jaas(name));
         let of_listener = |name: &str| {
             let own = self.broker_user().filter(|_| name == between_brokers);

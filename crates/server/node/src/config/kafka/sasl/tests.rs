@@ -112,7 +112,10 @@ fn jaas_names_the_users_of_one_listener() {
     for name in ["SASL_PLAINTEXT", "SASL__PLAINTEXT"] {
         let variable =
             format!("KAFKA_LISTENER_NAME_{name}_PLAIN_SASL_JAAS_CONFIG={PLAIN} user_a=\"1,2\" user_b=c;");
-        assert_eq!(sasl_listener_values(&load(&file, &variable).unwrap(), "sasl.plain.users"), ["none", r"a:1\,2,b:c"]);
+        assert_eq!(
+            sasl_listener_values(&load(&file, &variable).unwrap(), "sasl.plain.users"),
+            ["none", r"a:1\,2,b:c"]
+        );
     }
     for named in ["/a.conf", "=/a.conf", "file:/a.conf", "file:///a.conf", "\"/a.conf\""] {
         let variable = format!("KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={named} -Da=b");
