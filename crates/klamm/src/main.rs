@@ -15,12 +15,12 @@ const DISK_THREADS_MAX: usize = 64;
 
 fn main() -> ExitCode {
     #[cfg(feature = "planted")]
-    if let Err(stop) = plant() {
-        return stop.print();
+    if let Err(error) = plant() {
+        return error.print();
     }
     let invocation = match cli::parse(std::env::args_os()) {
         Ok(invocation) => invocation,
-        Err(stop) => return stop.print(),
+        Err(error) => return error.print(),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(stop) => stop.print(),
+        Err(error) => error.print(),
     }
 }
 

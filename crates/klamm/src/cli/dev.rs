@@ -112,8 +112,8 @@ pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
     let (env, serve) = (Env::os(), args.serve_args());
     let parent = args.parent.and_then(Pid::from_raw).map(Parent::new).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
-    let run_cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
-    serve::with_log(&config, run_cluster).await
+    let cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
+    serve::with_log(&config, cluster).await
 }
 
 async fn run_cluster(

@@ -149,9 +149,9 @@ pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), CliErr
     ));
     match read_result {
         Ok(()) => Err(failure),
-        Err(stop) => {
+        Err(error) => {
             print_stderr(failure);
-            Err(stop)
+            Err(error)
         }
     }
 }

@@ -207,15 +207,15 @@ async fn run_seed(config: &Config, env: &Env) -> Result<(), CliError> {
     for reason in config.caveats() {
         tracing::warn!(why = reason, "the configuration may not do what is meant");
     }
-    let run_seed = Seed::start(config, env).await.map_err(CliError::failed)?;
+    let seed = Seed::start(config, env).await.map_err(CliError::failed)?;
     let mut signals = Signals::new()?;
     let _ = writeln!(
         std::io::stdout(),
         "Klamm is ready on {} (a seed for brokers; it serves no clients)",
-        run_seed.address()
+        seed.address()
     );
     while signals.next().await == HANG_UP {}
-    run_seed.stop().await;
+    seed.stop().await;
     Ok(())
 }
 
@@ -286,7 +286,7 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
             }
         } => signal,
     };
-    tracing::info!(signal, "broker stops; requests under way are answered first");
+    tracing::info!(signal, "broker stops; requests in progress are completed first");
     stop_within(SHUTDOWN_TIMEOUT, Box::pin(klamm.stop())).await
 }
 

@@ -63,7 +63,7 @@ pub(crate) struct SqlArgs {
 
 /// Runs `klamm sql`, and escapes control characters in its error.
 pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), CliError> {
-    run_statements(args, remote).await.map_err(|stop| match stop {
+    run_statements(args, remote).await.map_err(|error| match error {
         CliError::Failed(reason) => CliError::failed(terminal::escaped(&reason)),
         other => other,
     })

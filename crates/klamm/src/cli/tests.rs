@@ -12,7 +12,7 @@ fn serve(line: &str) -> ServeArgs {
     match parse(line.split_whitespace().map(OsString::from)) {
         Ok(Invocation { command: Command::Serve(serve), .. }) => serve,
         Ok(other) => panic!("{other:?}"),
-        Err(exit_message) => panic!("{exit_message}"),
+        Err(error) => panic!("{error}"),
     }
 }
 
@@ -108,8 +108,8 @@ fn parses_valid_command_lines() {
         "klamm config print --config f -c a=b -o json",
         "klamm dev --listen a:0 -c num.partitions=3",
     ] {
-        if let Err(exit_message) = parse(line.split_whitespace().map(OsString::from)) {
-            panic!("{line}: {exit_message}");
+        if let Err(error) = parse(line.split_whitespace().map(OsString::from)) {
+            panic!("{line}: {error}");
         }
     }
 }

@@ -71,10 +71,10 @@ impl Printer {
             if self.is_at_limit() {
                 break;
             }
-            if let Err(stop) = self.add(&fetched.of, record).await {
+            if let Err(error) = self.add(&fetched.of, record).await {
                 // Write the valid records that precede the failed one.
                 self.flush().await?;
-                return Err(stop);
+                return Err(error);
             }
             if self.buffer.len() >= BUFFER_BYTES {
                 self.flush().await?;
