@@ -152,7 +152,7 @@ enum RoutingError {
     NotController,
     #[error("this broker has no peers")]
     NoPeers,
-    #[error("an RPC without a kind")]
+    #[error("the number of the relayed call is out of range")]
     InvalidKind,
 }
 
