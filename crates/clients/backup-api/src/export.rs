@@ -79,8 +79,8 @@ pub struct RegistryPieces {
     pub lengths: Vec<u64>,
 }
 
-/// Makes a broker defer new transaction commits until [`ReleaseCommits`], or until the lease expires. The broker replies once all participants
-/// have the markers of the commits that it decided earlier.
+/// Makes a broker defer new transaction commits until [`ReleaseCommits`], or until the lease expires. The broker replies once all
+/// participants have the markers of the commits that it decided earlier.
 #[derive(Clone, PartialEq, Message)]
 pub struct HoldCommits {
     /// A random number that identifies the lease.

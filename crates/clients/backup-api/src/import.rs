@@ -159,7 +159,8 @@ pub struct FinishRestore {
     pub security: Vec<Vec<u8>>,
 }
 
-/// Requests that the controller of a running cluster create a topic that is closed to clients until [`OpenTopics`]. [`ImportBatches`] fills it.
+/// Requests that the controller of a running cluster create a topic that is closed to clients until [`OpenTopics`].
+/// [`ImportBatches`] fills it.
 #[derive(Clone, PartialEq, Message)]
 pub struct CreateClosedTopic {
     /// Identifies the restore by its backup, source topic and time limit. An [`ImportBatches`] passes this value in place of a backup id.
