@@ -11,8 +11,8 @@ use std::{
 use clap::{ArgGroup, Args, Subcommand};
 use klamm::{Env, config::Kind};
 use klamm_backup::{
-    Archive, BadKey, EncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary, TopicChoice,
-    TopicsOptions,
+    Archive, InvalidEncryptionKey, EncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary, TopicChoice,
+    TopicRestoreOptions,
 };
 use klamm_env::OpenMode;
 use rustix::{fs::Mode, process::umask};
@@ -127,7 +127,7 @@ impl Location {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
         let failed = |cause: &dyn Display| CliError::failed(format!("{}: {cause}", path.display()));
         let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
-        let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(BadKey);
+        let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(InvalidEncryptionKey);
         text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))
     }
 }
@@ -256,7 +256,7 @@ pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Cl
             Box::pin(klamm_backup::restore(env, options, token, &archive, &restore_options, &progress));
         await_with_progress(work, &progress, args.quiet).await?
     } else {
-        let restore_options = TopicsOptions { topics, until_ms: until, common: restore_options };
+        let restore_options = TopicRestoreOptions { topics, until_ms: until, common: restore_options };
         let work = Box::pin(klamm_backup::restore_topics(
             env,
             options,
@@ -320,7 +320,7 @@ async fn await_with_progress(
             return outcome.map_err(CliError::failed);
         }
         ticks += 1;
-        let (phase, done, total) = progress.now();
+        let (phase, done, total) = progress.current();
         if !quiet && !phase.is_empty() && (is_terminal || ticks.is_multiple_of(TICKS_PER_LOG_LINE)) {
             let of = total.map_or_else(String::new, |total| format!(" of {}", mib(total)));
             let end = if is_terminal { "" } else { "\n" };

@@ -25,25 +25,25 @@ use url::Url;
 use crate::{
     EncryptionKey, Error, Result,
     encryption::{OVERHEAD_BYTES, SALT_BYTES},
-    manifest::{Manifest, Summary, Unreadable, frame_encrypted},
+    manifest::{Manifest, Summary, ManifestError, frame_encrypted},
     part::Part,
 };
 
 const ROOT: &str = "klamm-backup";
 pub(crate) const MANIFESTS: &str = "manifests";
-/// The manifests of backups whose parts are being deleted.
+/// The archive's folder for the manifests of backups whose parts are being deleted.
 pub(crate) const PRUNING: &str = "pruning";
-/// How long a call to the store may take. Several parts share the disk or the network.
-const DEADLINE: Duration = Duration::from_secs(120);
-/// The size of the largest manifest.
+/// The timeout of one call to the store. It is long, because several parts are transferred at once and share the disk or the network.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// The maximum size of a manifest file.
 const MANIFEST_BYTES_MAX: u64 = 1 << 30;
 
 /// The backups at one location.
 pub struct Archive {
     blobs: ObjectBlobs,
-    /// For people; without the parameters of a URL.
+    /// The location as messages show it, without a URL's parameters.
     location: String,
-    /// The URL of its folder, unless it is in a cloud.
+    /// The URL of the archive's local folder. None for a cloud object store.
     folder_url: Option<String>,
     key: Option<EncryptionKey>,
     entropy: Arc<dyn Entropy>,
@@ -53,27 +53,29 @@ fn is_url(location: &str) -> bool {
     location.contains("://")
 }
 
-/// Refuses a manifest that could not be read back. Each backup at a location adds parts, which later manifests list too.
+/// Rejects a manifest that is too large to be read back. Manifests grow, because each backup at a location adds parts that later manifests
+/// list too.
 fn check_manifest_size(location: &str, bytes: u64) -> Result<()> {
     if bytes <= MANIFEST_BYTES_MAX {
         return Ok(());
     }
-    let why = format!(
+    let reason = format!(
         "the manifest would have more than {MANIFEST_BYTES_MAX} bytes; back up to a new location, which needs fewer parts, \
          or delete unused topics and groups"
     );
-    Err(Error::Archive { location: location.to_owned(), why })
+    Err(Error::Archive { location: location.to_owned(), why: reason })
 }
 
 impl Archive {
-    /// Opens a folder, or a URL such as `s3://bucket/prefix`. Credentials come from the environment, as a broker's do.
+    /// Opens the archive in a folder, or at a URL such as `s3://bucket/prefix`. Credentials come from environment variables, as for a
+    /// broker.
     ///
     /// # Errors
-    /// If there is no such folder, or the URL is wrong.
+    /// If the folder does not exist, or the URL is invalid.
     pub async fn open(env: &Env, location: &str) -> Result<Self> {
-        // A URL's errors name it without its parameters and credentials.
+        // An error about a URL already names the URL, without its parameters and credentials, so the raw location is not shown.
         let shown = if is_url(location) { "the archive" } else { location };
-        let failed = |why: &dyn Display| Error::Archive { location: shown.to_owned(), why: why.to_string() };
+        let failed = |reason: &dyn Display| Error::Archive { location: shown.to_owned(), why: reason.to_string() };
         let mut url = location.to_owned();
         if !is_url(location) {
             let folder = std::path::absolute(location).map_err(|error| failed(&error))?;
@@ -89,17 +91,17 @@ impl Archive {
         let objects = klamm_store_object::objects(&url, &variables).map_err(|error| failed(&error))?;
         Ok(Self {
             location: if is_url(location) { objects.place } else { location.to_owned() },
-            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT)).with_deadline(DEADLINE),
+            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT)).with_deadline(CALL_TIMEOUT),
             folder_url: objects.is_folder.then_some(url),
             key: None,
             entropy: Arc::clone(&env.entropy),
         })
     }
 
-    /// [`Self::open`], which creates a missing folder, and removes the partial files that killed runs left in it.
+    /// Like [`Self::open`], but creates the folder if it is missing, and removes the partial files that killed runs left in it.
     ///
     /// # Errors
-    /// If the folder can't be created, or the URL is wrong.
+    /// If the folder can't be created, or the URL is invalid.
     pub async fn open_or_create(env: &Env, location: &str) -> Result<Self> {
         if !is_url(location) {
             let created = env.disk.create_folder(std::path::Path::new(location)).await;
@@ -108,13 +110,13 @@ impl Archive {
         }
         let archive = Self::open(env, location).await?;
         if let Some(url) = &archive.folder_url {
-            // They only take space: a backup does not fail for them, and the next one tries again.
+            // Partial files only waste space, so a failed cleanup does not fail the backup. The next backup retries it.
             let _ = klamm_store_object::remove_interrupted_puts(url, ROOT).await;
         }
         Ok(archive)
     }
 
-    /// The same archive with a key. It then writes and reads only files that this key encrypts.
+    /// Sets the encryption key. With a key, the archive writes and reads only files that are encrypted with it.
     #[must_use]
     pub fn with_key(self, key: Option<EncryptionKey>) -> Self {
         Self { key, ..self }
@@ -124,12 +126,13 @@ impl Archive {
         self.key.as_ref()
     }
 
-    /// Refuses to add to backups with another key or none. A forgotten flag must not put records there in the clear.
+    /// Fails if this archive's key, or its lack of one, does not match the newest backup. A forgotten flag must not add plaintext records
+    /// to an encrypted archive.
     pub(crate) async fn check_key(&self) -> Result<()> {
-        let Some((id, cluster)) = self.ids(MANIFESTS).await?.pop() else { return Ok(()) };
+        let Some((id, cluster)) = self.list_ids(MANIFESTS).await?.pop() else { return Ok(()) };
         match self.read_manifest(MANIFESTS, &cluster, &id).await {
             Err(error @ Error::Key { .. }) => Err(error),
-            // A damaged backup is the reason for a new one.
+            // Ignore other errors: a damaged backup must not prevent a new one.
             _ => Ok(()),
         }
     }
@@ -140,21 +143,21 @@ impl Archive {
         key.encrypt(name, salt, contents)
     }
 
-    pub(crate) fn failed(&self, why: impl Display) -> Error {
-        Error::Archive { location: self.location.clone(), why: why.to_string() }
+    pub(crate) fn error(&self, reason: impl Display) -> Error {
+        Error::Archive { location: self.location.clone(), why: reason.to_string() }
     }
 
-    fn damaged(&self, name: &str, fault: &str) -> Error {
+    fn damaged_error(&self, name: &str, fault: &str) -> Error {
         Error::Damaged(vec![format!("{}/{ROOT}/{name} {fault}", self.location.trim_end_matches('/'))])
     }
 
-    /// The id and the cluster of each backup, oldest first.
-    pub(crate) async fn ids(&self, folder: &str) -> Result<Vec<(String, String)>> {
-        let listed = self.blobs.list(folder).await.map_err(|error| self.failed(error))?;
+    /// Returns the backup id and the cluster id of each manifest in `folder`, oldest first.
+    pub(crate) async fn list_ids(&self, folder: &str) -> Result<Vec<(String, String)>> {
+        let listed = self.blobs.list(folder).await.map_err(|error| self.error(error))?;
         let mut ids = Vec::new();
         for blob in listed {
-            let words: Vec<&str> = blob.name.split('/').collect();
-            if let [_, cluster, id] = words[..]
+            let components: Vec<&str> = blob.name.split('/').collect();
+            if let [_, cluster, id] = components[..]
                 && id.starts_with(|first: char| first.is_ascii_digit())
             {
                 ids.push((id.to_owned(), cluster.to_owned()));
@@ -164,13 +167,13 @@ impl Archive {
         Ok(ids)
     }
 
-    /// All backups, oldest first: each with its id, and its figures or why its manifest can't be read.
+    /// Lists all backups, oldest first. Each has its id, and either its summary or the error from reading its manifest.
     ///
     /// # Errors
     /// If the store can't be listed.
     pub async fn list(&self) -> Result<Vec<(String, Result<Summary>)>> {
         let mut all = Vec::new();
-        for (id, cluster) in self.ids(MANIFESTS).await? {
+        for (id, cluster) in self.list_ids(MANIFESTS).await? {
             let summary =
                 self.read_manifest(MANIFESTS, &cluster, &id).await.map(|manifest| manifest.summary());
             all.push((id, summary));
@@ -178,35 +181,36 @@ impl Archive {
         Ok(all)
     }
 
-    /// The backup with this id, else the newest. An older one never stands in for a damaged one.
+    /// Reads the manifest of the backup `id`, or of the newest backup. If it is damaged, this does not fall back to an older one.
     pub(crate) async fn manifest(&self, id: Option<&str>) -> Result<Manifest> {
-        let (id, cluster) = self.candidates(id).await?.pop().expect("there is a candidate");
+        let (id, cluster) = self.candidate_ids(id).await?.pop().expect("there is a candidate");
         self.read_manifest(MANIFESTS, &cluster, &id).await
     }
 
-    /// The id and the cluster of the backup with this id, else of all backups of the only cluster, oldest first. There is at least one.
-    pub(crate) async fn candidates(&self, id: Option<&str>) -> Result<Vec<(String, String)>> {
-        let mut ids = self.ids(MANIFESTS).await?;
+    /// Returns the backup id and the cluster id of the backup `id`, or without `id` of all backups, oldest first. Fails if there are none,
+    /// or if `id` is None and the archive holds backups of several clusters.
+    pub(crate) async fn candidate_ids(&self, id: Option<&str>) -> Result<Vec<(String, String)>> {
+        let mut ids = self.list_ids(MANIFESTS).await?;
         ids.retain(|(known, _)| id.is_none_or(|id| id == known));
         let clusters: BTreeSet<&String> = ids.iter().map(|(_, cluster)| cluster).collect();
         match (id, clusters.len()) {
             (Some(id), 0) => {
-                Err(self.failed(format!("there is no backup {id}; `klamm backup list` shows them")))
+                Err(self.error(format!("there is no backup {id}; `klamm backup list` shows them")))
             }
-            (None, 0) => Err(self.failed("there is no backup")),
-            (None, 2..) => Err(self.failed(
+            (None, 0) => Err(self.error("there is no backup")),
+            (None, 2..) => Err(self.error(
                 "there are backups of several clusters; choose one from `klamm backup list` with --backup",
             )),
             _ => Ok(ids),
         }
     }
 
-    /// Reads a file, which is damaged if it is missing or too large. `context` is appended to that message.
+    /// Reads a file. A missing or oversized file is reported as damaged, with `context` appended to the message.
     async fn get(&self, name: &str, bytes_max: u64, context: &str) -> Result<Bytes> {
-        match self.blobs.get_at_most(name, bytes_max).await.map_err(|error| self.failed(error))? {
+        match self.blobs.get_at_most(name, bytes_max).await.map_err(|error| self.error(error))? {
             Small::Value(Some(contents)) => Ok(flatten(contents)),
-            Small::Value(None) => Err(self.damaged(name, &format!("is missing{context}"))),
-            Small::Larger => Err(self.damaged(name, &format!("has more than {bytes_max} bytes{context}"))),
+            Small::Value(None) => Err(self.damaged_error(name, &format!("is missing{context}"))),
+            Small::Larger => Err(self.damaged_error(name, &format!("has more than {bytes_max} bytes{context}"))),
         }
     }
 
@@ -215,13 +219,13 @@ impl Archive {
         let remedy = "; choose another backup with --backup, or create a new one";
         let bytes = self.get(&name, MANIFEST_BYTES_MAX, remedy).await?;
         match Manifest::from_file(&bytes, self.key(), &format!("{cluster}/{id}")) {
-            Err(Unreadable::Key(mismatch)) => {
+            Err(ManifestError::Key(mismatch)) => {
                 Err(Error::Key { location: self.location.clone(), id: id.to_owned(), mismatch })
             }
             Ok(manifest) => Ok(manifest),
-            Err(Unreadable::Damaged) => Err(self.damaged(&name, "does not match its checksum")),
-            Err(Unreadable::Newer(version)) => {
-                Err(self.failed(format!("backup {id} has format {version}, of a newer Klamm; use that one")))
+            Err(ManifestError::Damaged) => Err(self.damaged_error(&name, "does not match its checksum")),
+            Err(ManifestError::NewerVersion(version)) => {
+                Err(self.error(format!("backup {id} has format {version}, of a newer Klamm; use that one")))
             }
         }
     }
@@ -236,16 +240,16 @@ impl Archive {
         self.blobs
             .put(&format!("{folder}/{name}"), vec![file.into()])
             .await
-            .map_err(|error| self.failed(error))
+            .map_err(|error| self.error(error))
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> Result<()> {
-        self.blobs.delete(names).await.map_err(|error| self.failed(error))
+        self.blobs.delete(names).await.map_err(|error| self.error(error))
     }
 
-    /// The parts in a folder that have the size which their names say.
-    pub(crate) async fn parts(&self, folder: &str) -> Result<Vec<Part>> {
-        let listed = self.blobs.list(folder).await.map_err(|error| self.failed(error))?;
+    /// Lists the parts in a folder, skipping files whose size differs from the size in their name.
+    pub(crate) async fn list_parts(&self, folder: &str) -> Result<Vec<Part>> {
+        let listed = self.blobs.list(folder).await.map_err(|error| self.error(error))?;
         let overhead = self.key().map_or(0, |_| OVERHEAD_BYTES);
         let parts = listed.into_iter().filter_map(|blob| {
             Part::named(blob.name.rsplit('/').next()?)
@@ -260,11 +264,11 @@ impl Archive {
             Some(key) => self.encrypt(key, &name, contents),
             None => contents,
         };
-        self.blobs.put(&name, contents).await.map_err(|error| self.failed(error))
+        self.blobs.put(&name, contents).await.map_err(|error| self.error(error))
     }
 
-    /// The body of a part, and its aborted transactions. `of` says whose data it has.
-    pub(crate) async fn part(
+    /// Reads and verifies a part, and returns its body and its aborted transactions. `label` names the part's partition or file in errors.
+    pub(crate) async fn read_part(
         &self,
         folder: &str,
         part: &Part,
@@ -279,7 +283,7 @@ impl Archive {
         };
         contents
             .and_then(|contents| part.open(&contents, self.key()))
-            .ok_or_else(|| self.damaged(&name, &format!("does not match its checksum ({of})")))
+            .ok_or_else(|| self.damaged_error(&name, &format!("does not match its checksum ({of})")))
     }
 }
 

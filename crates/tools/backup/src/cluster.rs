@@ -1,4 +1,4 @@
-//! Calls the private API of a cluster's brokers: finds the broker for a call, and repeats what may succeed later.
+//! A client of the brokers' private backup API. It routes each call to the right broker, and retries retriable errors.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,21 +11,22 @@ use parking_lot::Mutex;
 
 use crate::{Error, Result};
 
-/// How long a call may take.
-const CALL_MAX: Duration = Duration::from_secs(60);
-/// The same for a chunk of a file: with the last one, the broker joins them all.
-const WRITE_FILE_MAX: Duration = Duration::from_secs(600);
-/// How long a step is retried. It covers a broker's failover.
+/// The timeout of one call to a broker.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout of a `WriteFile` call. It is longer, because the broker joins all chunks of the file when the last one arrives.
+const WRITE_FILE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The total time for which a step is retried. It is long enough for a broker's failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The least delay before a step is retried.
+/// The minimum backoff before a step is retried.
 const STEP_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(2));
-/// The delay after a slow attempt is as long as the attempt, up to this limit. Cuts that fail therefore leave time for commits.
+/// The backoff after a slow attempt is as long as the attempt, up to this limit. Commits can therefore proceed between failed attempts at a
+/// cut, which hold them back.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// A running cluster.
+/// A client of the running cluster that is backed up or restored.
 pub(crate) struct Cluster {
     client: Client,
-    /// Connections without a call, by broker. A broker works on one call of a connection at a time.
+    /// Idle connections, by broker id. A broker handles one call at a time on each connection, so concurrent calls need several.
     idle: Mutex<BTreeMap<i32, Vec<Client>>>,
 }
 
@@ -44,13 +45,13 @@ impl Cluster {
         self.client.env()
     }
 
-    /// Learns the controller and the leaders.
+    /// Refreshes the cached metadata: the controller and the partition leaders.
     pub(crate) async fn refresh(&self) -> Result<()> {
         Box::pin(self.client.refresh(None, false)).await?;
         Ok(())
     }
 
-    /// Calls a broker once. Returns its reply and its payload.
+    /// Calls a broker, without retries. Returns the response and its payload.
     pub(crate) async fn call<C: Call>(
         &self,
         broker: i32,
@@ -59,45 +60,45 @@ impl Cluster {
     ) -> Result<(C::Reply, Bytes)> {
         let idle = self.idle.lock().get_mut(&broker).and_then(Vec::pop);
         let client = idle.unwrap_or_else(|| self.client.apart());
-        let wait_max = if C::METHOD == WriteFile::METHOD { WRITE_FILE_MAX } else { CALL_MAX };
-        let result = Box::pin(call_broker(&client, broker, request, payload, wait_max)).await;
+        let timeout = if C::METHOD == WriteFile::METHOD { WRITE_FILE_TIMEOUT } else { CALL_TIMEOUT };
+        let result = Box::pin(call_broker(&client, broker, request, payload, timeout)).await;
         if !matches!(result, Err(CallError::Client(_))) {
             self.idle.lock().entry(broker).or_default().push(client);
         }
         result.map_err(|error| call_error(broker, error))
     }
 
-    /// Calls all these brokers at the same time, once. It waits for all, also if one fails.
+    /// Calls all `brokers` concurrently, without retries. Waits for every call to finish, even if one fails.
     pub(crate) async fn call_each<C: Call>(&self, brokers: &[i32], request: &C) -> Result<Vec<C::Reply>> {
         let calls = brokers.iter().map(|broker| self.call(*broker, request, Bytes::new()));
         join_all(calls).await.into_iter().map(|called| called.map(|(reply, _)| reply)).collect()
     }
 
-    /// Tries a step until it succeeds, fails for good, or has taken too long.
+    /// Retries `step` until it succeeds, fails with an error that is not retriable, or exceeds `RETRY_TIMEOUT`.
     pub(crate) async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {
         let clock = &self.env().clock;
-        let (began, mut failures) = (clock.monotonic(), 0);
+        let (started_at, mut failures) = (clock.monotonic(), 0);
         loop {
-            let tried = clock.monotonic();
+            let attempt_started_at = clock.monotonic();
             match Box::pin(step()).await {
-                Err(error) if error.is_retriable() && clock.monotonic() - began < RETRY_TIMEOUT => {}
+                Err(error) if error.is_retriable() && clock.monotonic() - started_at < RETRY_TIMEOUT => {}
                 outcome => return outcome,
             }
             failures += 1;
-            let delay = (clock.monotonic() - tried).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
+            let delay = (clock.monotonic() - attempt_started_at).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
             tokio::time::sleep(delay).await;
-            // If this fails, so does the next try.
+            // Ignore a failed metadata refresh: the next attempt fails for the same reason.
             let _ = self.refresh().await;
         }
     }
 
-    /// Calls the controller until it responds.
-    pub(crate) async fn ask<C: Call>(&self, request: &C, payload: Bytes) -> Result<(C::Reply, Bytes)> {
+    /// Calls the controller, with retries.
+    pub(crate) async fn call_controller<C: Call>(&self, request: &C, payload: Bytes) -> Result<(C::Reply, Bytes)> {
         self.retry(async || self.call(self.controller(), request, payload.clone()).await).await
     }
 
-    /// Calls the leader of a partition until it responds.
-    pub(crate) async fn ask_leader<C: Call>(
+    /// Calls the leader of a partition, with retries.
+    pub(crate) async fn call_leader<C: Call>(
         &self,
         (topic, index): (&str, i32),
         request: &C,
@@ -110,24 +111,25 @@ impl Cluster {
         self.client.known().controller
     }
 
-    /// Without a leader it is the controller, which knows whether the topic is gone.
+    /// Returns the id of the partition's leader. Falls back to the controller, which can report whether the topic was deleted.
     fn leader(&self, topic: &str, index: i32) -> i32 {
         let known = self.client.known();
         let partition = known.topics.get(topic).and_then(|topic| topic.partitions.get(index as usize));
         partition.map(|partition| partition.leader).filter(|leader| *leader >= 0).unwrap_or(known.controller)
     }
 
-    /// The cluster as its controller knows it, with the groups of all brokers. It shows that each has the API, and connects to each.
+    /// Returns the controller's status, combined with every broker's group count and capabilities. This also connects to each broker and
+    /// confirms that it serves the backup API.
     pub(crate) async fn status(&self) -> Result<Status> {
         let (status, _) = self.call(self.controller(), &Probe {}, Bytes::new()).await?;
-        let each = self.call_each(&status.brokers, &Probe {}).await?;
-        let knows_share_groups = each.iter().all(|one| one.knows_share_groups);
-        let knows_registry = each.iter().all(|one| one.knows_registry);
+        let statuses = self.call_each(&status.brokers, &Probe {}).await?;
+        let knows_share_groups = statuses.iter().all(|broker| broker.knows_share_groups);
+        let knows_registry = statuses.iter().all(|broker| broker.knows_registry);
         Ok(Status {
-            groups: each.iter().map(|one| one.groups).sum(),
+            groups: statuses.iter().map(|broker| broker.groups).sum(),
             knows_share_groups,
             knows_registry,
-            knows_closed_topics: each.iter().all(|one| one.knows_closed_topics),
+            knows_closed_topics: statuses.iter().all(|broker| broker.knows_closed_topics),
             ..status
         })
     }

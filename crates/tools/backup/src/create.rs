@@ -1,7 +1,8 @@
-//! Creates a backup: copies what the archive lacks, takes a cut, copies the little that came before it, and writes the manifest.
+//! Creates a backup: copies the data that the archive lacks, takes a cut (a consistent point across the cluster), copies the remaining data
+//! up to the cut, and writes the manifest.
 //!
-//! Invariant: most data are copied before the cut. Compaction and retention after the cut could remove what it needs; if they
-//! do so in the rest, another cut is taken.
+//! Invariant: most data are copied before the cut, because compaction and retention after the cut can remove records that the backup needs.
+//! If they remove any of the remaining data, another cut is taken.
 
 mod chain;
 mod cut;
@@ -24,34 +25,35 @@ use crate::{
     archive::MANIFESTS,
     cluster::Cluster,
     concurrently,
-    manifest::{Log, Manifest, topic_names},
+    manifest::{PartitionBackup, Manifest, topic_names},
     prune, tables,
 };
 
-/// How many cuts are taken before the backup fails.
+/// The maximum number of cuts to try before the backup fails.
 const CUTS_MAX: usize = 10;
-/// The most passes over all partitions before a cut.
+/// The maximum number of catch-up passes over all partitions before a cut.
 const PASSES_MAX: usize = 3;
-/// A pass that copies less was short, so little is new.
+/// A catch-up pass that copies fewer bytes than this was quick, so little new data arrived during it, and the cut can be taken.
 const SHORT_PASS_BYTES: u64 = 64 << 20;
 
-/// The metadata, without users, ACLs and quotas.
-const PLAIN_CATALOG: ExportCatalog = ExportCatalog { with_security: false, knows_registry: true };
+/// The request for the cluster's metadata without users, ACLs and quotas.
+const CATALOG_WITHOUT_SECURITY: ExportCatalog = ExportCatalog { with_security: false, knows_registry: true };
 
-/// What the steps of a backup share.
-struct Run<'a> {
+/// The context that all steps of one backup share.
+struct BackupRun<'a> {
     cluster: &'a Cluster,
     cluster_id: String,
     archive: &'a Archive,
     progress: &'a Progress,
 }
 
-type Copies = BTreeMap<PartitionKey, LogCopy>;
+type LogCopies = BTreeMap<PartitionKey, LogCopy>;
 
-/// Backs up the cluster that `options` name.
+/// Backs up the cluster that `options` point to into `archive`.
 ///
 /// # Errors
-/// If the cluster or the archive fails, or a right is missing. Earlier backups stay good, and the next run uses what this one copied.
+/// If the cluster or the archive fails, or a permission is missing. Earlier backups stay valid, and the next run reuses the parts that this
+/// run copied.
 pub async fn create(
     env: Env,
     options: Options,
@@ -61,9 +63,9 @@ pub async fn create(
 ) -> Result<Summary> {
     progress.begin("copying", None);
     let cluster = Cluster::connect(env, options, token).await?;
-    let (catalog, _) = cluster.ask(&PLAIN_CATALOG, Bytes::new()).await?;
-    let run = Run { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
-    let (mut copies, mut cuts) = (Copies::new(), 0);
+    let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
+    let run = BackupRun { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
+    let (mut copies, mut cuts) = (LogCopies::new(), 0);
     archive.check_key().await?;
     let earlier = prune::known_backups(archive).await?;
     loop {
@@ -80,12 +82,12 @@ pub async fn create(
         }
         let notes = std::mem::take(&mut cut.notes);
         cuts += 1;
-        match Box::pin(run.complete(cut, &mut copies)).await {
+        match Box::pin(run.copy_to_cut(cut, &mut copies)).await {
             Ok(manifest) => {
                 archive.put_manifest(MANIFESTS, &manifest).await?;
-                if !Box::pin(prune::is_spared(archive, &manifest, &earlier)).await? {
+                if !Box::pin(prune::is_safe_from_prune(archive, &manifest, &earlier)).await? {
                     archive.delete(&[format!("{MANIFESTS}/{}/{}", run.cluster_id, manifest.id)]).await?;
-                    return Err(archive.failed("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
+                    return Err(archive.error("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
                 }
                 progress.note(notes);
                 progress.note([manifest.omissions()]);
@@ -97,12 +99,12 @@ pub async fn create(
     }
 }
 
-impl Run<'_> {
-    /// Copies all records that are decided by now, and all files of tables.
-    async fn catch_up(&self, mut copies: Copies) -> Result<Copies> {
+impl BackupRun<'_> {
+    /// Copies each partition up to its current last stable offset, and the files of all SQL tables.
+    async fn catch_up(&self, mut copies: LogCopies) -> Result<LogCopies> {
         let cluster = self.cluster;
-        let (catalog, _) = cluster.ask(&PLAIN_CATALOG, Bytes::new()).await?;
-        let (has_tables, ends) = cluster.retry(async || ends(cluster).await).await?;
+        let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
+        let (has_tables, ends) = cluster.retry(async || read_log_ends(cluster).await).await?;
         let (names, mut work) = (topic_names(&catalog), Vec::new());
         for offsets in ends.values() {
             if let Some(topic) = names.get(offsets.partition.topic_id.as_slice()) {
@@ -114,7 +116,7 @@ impl Run<'_> {
         copies.extend(concurrently(work).await?);
         if has_tables {
             match self.catch_up_tables().await {
-                // The cut sees what became of them.
+                // A table changed during the copy. That is harmless here, because the cut reads the tables again.
                 Ok(()) | Err(Error::Changed(_)) => {}
                 Err(error) => return Err(error),
             }
@@ -133,16 +135,17 @@ impl Run<'_> {
     }
 
     async fn catch_up_tables(&self) -> Result<()> {
-        for table in tables::of_entries(&tables::entries(self.cluster).await?) {
+        for table in tables::from_entries(&tables::entries(self.cluster).await?) {
             let listed = tables::files(self.cluster, &table).await?;
             files::copy(self, &table.folder, &listed).await?;
         }
         Ok(())
     }
 
-    /// Copies the rest up to a cut. [`Error::Changed`] if the cluster does not have it any more.
-    async fn complete(&self, cut: Cut, copies: &mut Copies) -> Result<Manifest> {
-        // First, while nothing that the tables' versions need can have been vacuumed.
+    /// Copies the remaining data up to `cut`, and builds the manifest. Fails with [`Error::Changed`] if the cluster no longer has that
+    /// data.
+    async fn copy_to_cut(&self, cut: Cut, copies: &mut LogCopies) -> Result<Manifest> {
+        // List the tables' files first, before a vacuum can delete files that the versions at the cut need.
         let listings = cut.tables.iter().map(|table| self.list_table(table));
         let mut listings = concurrently(listings).await?;
         listings.sort_unstable_by_key(|(folder, _)| *folder);
@@ -154,12 +157,12 @@ impl Run<'_> {
         for key in cut.ends.keys() {
             copies.entry(key.clone()).or_default();
         }
-        // Both have the same keys.
+        // `copies` and `cut.ends` now have the same keys, so their values line up.
         let work = copies.values_mut().zip(cut.ends.values());
         let work = work.map(|(copy, offsets)| copy.reach(self, name_of(offsets), offsets));
         let lost = concurrently(work).await?.into_iter().flatten().next();
-        if let Some(why) = lost {
-            return Err(Error::Changed(why));
+        if let Some(reason) = lost {
+            return Err(Error::Changed(reason));
         }
         let mut table_files = Vec::new();
         for (folder, listed) in &listings {
@@ -169,9 +172,9 @@ impl Run<'_> {
         let registry = registry::copy(self).await?;
 
         let logs = copies.values().zip(cut.ends.values());
-        let logs = logs.map(|(copy, offsets)| Log { offsets: offsets.clone(), parts: copy.parts().to_vec() });
+        let logs = logs.map(|(copy, offsets)| PartitionBackup { offsets: offsets.clone(), parts: copy.parts().to_vec() });
         Ok(Manifest {
-            id: new_id(cut.created_ms, self.cluster.env().entropy.u64()),
+            id: new_backup_id(cut.created_ms, self.cluster.env().entropy.u64()),
             created_ms: cut.created_ms,
             logs: logs.collect(),
             catalog: cut.catalog.clone(),
@@ -189,16 +192,16 @@ impl Run<'_> {
     }
 }
 
-/// Whether the cluster has a store for tables, and where the partitions end that have a leader.
-async fn ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>)> {
+/// Returns whether the cluster has a store for SQL tables, and the end offsets of all partitions that have a leader.
+async fn read_log_ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>)> {
     let status = cluster.status().await?;
     let logs =
         cluster.call_each(&status.brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|ends| ends.logs);
     Ok((status.has_table_store, logs.map(|log| (log.partition.clone(), log)).collect()))
 }
 
-/// The time in UTC, and a random number. Ids sort by their time.
-pub(crate) fn new_id(time_ms: i64, random: u64) -> String {
+/// Builds a backup id from the time in UTC and a random number. Ids sort chronologically.
+pub(crate) fn new_backup_id(time_ms: i64, random: u64) -> String {
     let time = DateTime::from_timestamp_millis(time_ms).unwrap_or_default();
     let date = format!("{:04}{:02}{:02}", time.year(), time.month(), time.day());
     let clock = format!("{:02}{:02}{:02}", time.hour(), time.minute(), time.second());
@@ -209,6 +212,6 @@ pub(crate) fn new_id(time_ms: i64, random: u64) -> String {
 mod tests {
     #[test]
     fn ids_begin_with_their_time() {
-        assert_eq!(super::new_id(1_795_256_130_250, 1_000_042), "20261121-101530.250-000042");
+        assert_eq!(super::new_backup_id(1_795_256_130_250, 1_000_042), "20261121-101530.250-000042");
     }
 }

@@ -19,37 +19,37 @@ use ring::{
 
 const KEY_BYTES: usize = 32;
 pub(crate) const SALT_BYTES: usize = 32;
-/// Encryption makes a file so much larger.
+/// The number of bytes that encryption adds to a file: the salt and the tag.
 pub(crate) const OVERHEAD_BYTES: u64 = (SALT_BYTES + MAX_TAG_LEN) as u64;
 
-/// The secret that encrypts an archive. Its text is 32 bytes in hexadecimal or in Base64.
+/// The secret key that encrypts an archive. It is parsed from 32 bytes in hexadecimal or Base64.
 pub struct EncryptionKey {
     secret: [u8; KEY_BYTES],
-    /// Blinds the hashes in the names of parts.
-    names: hmac::Key,
+    /// The HMAC key that blinds the hashes in the names of parts, and produces the fingerprint.
+    hmac_key: hmac::Key,
 }
 
-/// A text is no key. The message does not repeat the text.
+/// The error for text that is not a valid encryption key. The message does not include the text, which may be secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("expected a key of 32 random bytes, in hexadecimal or Base64; `openssl rand -hex 32` makes one")]
-pub struct BadKey;
+pub struct InvalidEncryptionKey;
 
 impl FromStr for EncryptionKey {
-    type Err = BadKey;
+    type Err = InvalidEncryptionKey;
 
-    fn from_str(text: &str) -> Result<Self, BadKey> {
+    fn from_str(text: &str) -> Result<Self, InvalidEncryptionKey> {
         let text = text.trim();
         let digits: Option<Vec<u32>> = text.chars().map(|digit| digit.to_digit(16)).collect();
         let bytes = match digits.filter(|digits| digits.len() == 2 * KEY_BYTES) {
             Some(digits) => digits.chunks(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect(),
-            None => STANDARD.decode(text).map_err(|_| BadKey)?,
+            None => STANDARD.decode(text).map_err(|_| InvalidEncryptionKey)?,
         };
-        let secret = <[u8; KEY_BYTES]>::try_from(bytes).map_err(|_| BadKey)?;
+        let secret = <[u8; KEY_BYTES]>::try_from(bytes).map_err(|_| InvalidEncryptionKey)?;
         let pseudorandom = Salt::new(HKDF_SHA256, &[]).extract(&secret);
-        let names = pseudorandom
+        let hmac_key = pseudorandom
             .expand(&[b"klamm-backup names"], hmac::HMAC_SHA256)
             .expect("one block is short enough");
-        Ok(Self { secret, names: names.into() })
+        Ok(Self { secret, hmac_key: hmac_key.into() })
     }
 }
 
@@ -61,15 +61,15 @@ impl fmt::Debug for EncryptionKey {
 
 impl EncryptionKey {
     fn digest(&self, bytes: &[u8]) -> [u8; 8] {
-        *hmac::sign(&self.names, bytes).as_ref().first_chunk().expect("a digest has 32 bytes")
+        *hmac::sign(&self.hmac_key, bytes).as_ref().first_chunk().expect("a digest has 32 bytes")
     }
 
-    /// Tells keys apart, so that a wrong key is not taken for damage.
+    /// Returns a value that identifies the key, so that a wrong key is not mistaken for a damaged file.
     pub(crate) fn fingerprint(&self) -> [u8; 8] {
         self.digest(b"fingerprint")
     }
 
-    /// Replaces a hash with one against which nobody can test a guess without the key.
+    /// Replaces a hash with its HMAC, so that nobody without the key can test a guess about the hashed contents.
     pub(crate) fn blind(&self, hash: u64) -> u64 {
         u64::from_be_bytes(self.digest(&hash.to_be_bytes()))
     }
@@ -81,7 +81,7 @@ impl EncryptionKey {
         (LessSafeKey::new(UnboundKey::from(key)), Nonce::assume_unique_for_key([0; NONCE_LEN]))
     }
 
-    /// The file of this name with these contents. `salt` must be random.
+    /// Encrypts `contents` for the file `name`, and returns the file's bytes. `salt` must be random.
     pub(crate) fn encrypt(&self, name: &str, salt: [u8; SALT_BYTES], contents: Vec<Bytes>) -> Vec<Bytes> {
         let ((key, nonce), mut body) = (self.file_key(&salt, name), contents.concat());
         let tag =
@@ -89,7 +89,7 @@ impl EncryptionKey {
         vec![Bytes::copy_from_slice(&salt), body.into(), Bytes::copy_from_slice(tag.as_ref())]
     }
 
-    /// The contents; None unless this key has encrypted these bytes under this name.
+    /// Decrypts a file. Returns None if it was modified, or was encrypted with another key or under another name.
     pub(crate) fn decrypt(&self, name: &str, file: Bytes) -> Option<Bytes> {
         let mut file = Vec::from(file);
         let (salt, body) = file.split_at_mut_checked(SALT_BYTES)?;
@@ -114,11 +114,11 @@ mod tests {
             assert_eq!(fingerprint(same).unwrap(), fingerprint(HEX).unwrap());
         }
         for bad in ["", "a password", &HEX[2..], &HEX.repeat(2), &HEX.replace('f', "g")] {
-            assert_eq!(fingerprint(bad), Err(BadKey), "{bad}");
+            assert_eq!(fingerprint(bad), Err(InvalidEncryptionKey), "{bad}");
         }
     }
 
-    /// The bytes are those of Python's `cryptography`.
+    /// The expected bytes were computed with Python's `cryptography` package.
     #[test]
     fn the_format_is_stable_and_every_change_is_detected() {
         let key: EncryptionKey = HEX.parse().unwrap();

@@ -1,80 +1,80 @@
-//! Why a backup or a restore failed. `Display` says what, where, and what to do.
+//! The errors of backups and restores. Each message states what failed, where, and how to fix it.
 
-/// The result of a step.
+/// The result of a backup or restore operation.
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// Why a step failed.
+/// The error of a backup or restore operation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A broker can't be reached.
     #[error("{0}")]
     Client(Box<klamm_client::Error>),
-    /// A broker lacks the API.
+    /// The broker with this id does not serve the backup API.
     #[error(
         "broker {0} does not serve backups: it runs an older Klamm, or Apache Kafka; upgrade all brokers first"
     )]
     Unsupported(i32),
-    /// A broker would drop a part of the backup.
+    /// A broker is too old for the named contents of the backup, and would drop them.
     #[error("the backup has {0}, which a broker does not know; upgrade all brokers first")]
-    OlderBroker(&'static str),
-    /// A broker would serve a topic that is half restored.
+    BrokerTooOld(&'static str),
+    /// A broker is too old to restore single topics: it would serve a topic that is only partly restored.
     #[error("a broker can't restore single topics; upgrade all brokers first")]
-    NoTopicRestore,
-    /// The choice of topics contradicts itself, or is too large.
+    TopicRestoreUnsupported,
+    /// The selection of topics to restore names a topic twice, or has too many topics.
     #[error("{0}")]
-    BadChoice(String),
-    /// A broker refuses a call.
+    InvalidSelection(String),
+    /// A broker rejected a call.
     #[error("{message} (broker {broker})")]
     Refused {
         /// The broker's id.
         broker: i32,
-        /// Its reason.
+        /// The broker's error message.
         message: String,
         /// Whether the call may succeed later.
         is_retriable: bool,
     },
-    /// A response makes no sense.
+    /// A broker's response can't be decoded, or is inconsistent.
     #[error("a broker's response is malformed: {0}")]
     Malformed(String),
-    /// The cluster changed under a step, which has to begin again.
+    /// The cluster changed during a step, so the step must be retried.
     #[error("{0}; try again")]
     Changed(String),
-    /// The target of a restore has data.
+    /// The cluster to restore into is not empty: it already has groups.
     #[error("the cluster is not empty: it has groups; stop its clients, and restore into a new cluster")]
     HasGroups,
-    /// The archive's store fails, or the archive lacks what was asked for.
+    /// The archive's store failed, or the archive lacks the requested backup or topic.
     #[error("{location}: {why}")]
     Archive {
-        /// The archive.
+        /// The archive's location.
         location: String,
-        /// What is wrong.
+        /// A description of the failure.
         why: String,
     },
-    /// The key does not fit a backup.
+    /// The encryption key does not match the backup.
     #[error("{location}: backup {id} {mismatch}")]
     Key {
-        /// The archive.
+        /// The archive's location.
         location: String,
-        /// The backup.
+        /// The backup's id.
         id: String,
         /// How the key differs from the backup's.
         mismatch: KeyMismatch,
     },
-    /// Files of the archive are missing, or do not match their checksums. Each line names one.
+    /// Files of the archive are missing, or do not match their checksums. Each string describes one file.
     #[error("the backup is damaged:\n{}", .0.join("\n"))]
     Damaged(Vec<String>),
 }
 
-/// How the key of a command differs from that of a backup.
+/// The ways in which a command's encryption key can fail to match a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum KeyMismatch {
     /// The backup is encrypted, and the command has no key.
     #[error("is encrypted; name its key with --encryption-key-file")]
     Missing,
-    /// The backup has another key.
+    /// The backup is encrypted with a different key.
     #[error("is encrypted with another key; each key needs a location of its own")]
     Other,
-    /// The backup is not encrypted, so the key can't vouch for it.
+    /// The command has a key, but the backup is not encrypted, so the key can't authenticate it.
     #[error(
         "is not encrypted; leave out --encryption-key-file, or keep encrypted backups at a location of their own"
     )]
@@ -82,7 +82,7 @@ pub enum KeyMismatch {
 }
 
 impl Error {
-    /// Whether the same step may succeed later.
+    /// Returns whether retrying the failed step may succeed.
     pub(crate) fn is_retriable(&self) -> bool {
         match self {
             Self::Client(error) => {

@@ -1,12 +1,13 @@
-//! Backs up a running cluster, and restores a backup into a new one (`docs/adr/0026`). It is a client of the brokers' private
-//! API (`klamm-backup-api`), so it works with every store.
+//! Backs up a running cluster, and restores a backup into a new one (`docs/adr/0026`). This crate is a client of the brokers' private API
+//! (`klamm-backup-api`), so it works with every store.
 //!
-//! Contract: a backup exists once its manifest does, and then all its parts are durable. Nothing in an archive is changed, and only
-//! [`prune()`] deletes, so any number of runs may use it at once. Each may be killed.
-//! Memory holds the metadata, the schemas and a few parts.
+//! Contract: a backup exists once its manifest is written, and by then all its parts are durable. Files in an archive are never modified,
+//! and only [`prune()`] deletes them, so any number of runs may use an archive concurrently, and any run may be killed. A run holds only
+//! the metadata, the schemas and a few parts in memory.
 //!
-//! Code map: [`create()`], [`verify()`], [`restore()`] and [`restore_topics()`] are the procedures. `archive` reads and writes the formats `manifest`
-//! and `part`, within `encryption`. `cluster` calls brokers, and `tables` finds SQL's files.
+//! Code map: [`create()`], [`verify()`], [`restore()`] and [`restore_topics()`] are the entry points. `archive` reads and writes the files
+//! whose formats `manifest` and `part` define, and `encryption` encrypts them. `cluster` calls brokers, and `tables` finds the files of SQL
+//! tables.
 
 mod archive;
 mod cluster;
@@ -25,22 +26,22 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 pub use archive::Archive;
 pub use create::create;
-pub use encryption::{BadKey, EncryptionKey};
+pub use encryption::{InvalidEncryptionKey, EncryptionKey};
 pub use error::{Error, KeyMismatch, Result};
 pub use klamm_backup_api::{CheckPage, check_page};
 pub use manifest::Summary;
 pub use progress::Progress;
-pub use prune::{PrunePolicy, Pruned, prune};
+pub use prune::{PrunePolicy, PruneOutcome, prune};
 pub use restore::{
     RestoreOptions, restore,
-    topics::{TopicChoice, TopicsOptions, restore_topics},
+    topics::{TopicChoice, TopicRestoreOptions, restore_topics},
 };
 pub use verify::verify;
 
-/// How many partitions or files are worked on at a time. Each holds at most two parts in memory.
+/// The number of partitions or files that are processed concurrently. Each holds at most two parts in memory.
 const CONCURRENCY: usize = 8;
 
-/// Runs some of the work at a time, up to the first failure. The results come in any order.
+/// Runs the futures, `CONCURRENCY` at a time, and stops at the first error. The results are in completion order.
 async fn concurrently<T, F: Future<Output = Result<T>>>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>> {
     stream::iter(work).buffer_unordered(CONCURRENCY).try_collect().await
 }

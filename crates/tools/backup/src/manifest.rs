@@ -19,70 +19,72 @@ use crate::{
 };
 
 const MAGIC: &[u8] = b"KLAMMBAK";
-/// A version is added with anything that a restore must not ignore. A manifest has the lowest one that holds its contents.
+/// The first manifest format version. Anything that a restore must not ignore needs a new version, and each manifest is written with the
+/// lowest version that can hold its contents.
 const FIRST_VERSION: u32 = 1;
-/// Share groups, and the configurations of groups.
+/// The manifest version that adds share groups and group configurations.
 const GROUPS_VERSION: u32 = 2;
-/// The schema registry.
+/// The manifest version that adds the schema registry.
 const REGISTRY_VERSION: u32 = 3;
-/// In place of a manifest, the frame has the fingerprint of a key, and an encrypted frame of another version.
+/// The version of an encrypted manifest. Its frame holds the key's fingerprint, followed by an encrypted frame of one of the other
+/// versions.
 const ENCRYPTED_VERSION: u32 = 4;
 
-/// One backup.
+/// The metadata of one backup, and the list of its parts.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Manifest {
     #[prost(string, tag = "1")]
     pub(crate) id: String,
-    /// The time of its cut, wall clock.
+    /// The wall-clock time of the backup's cut.
     #[prost(int64, tag = "2")]
     pub(crate) created_ms: i64,
     #[prost(message, required, tag = "3")]
     pub(crate) catalog: Catalog,
     #[prost(message, repeated, tag = "4")]
     pub(crate) groups: Vec<Group>,
-    /// One for each partition of the catalog.
+    /// One log for each partition in `catalog`.
     #[prost(message, repeated, tag = "5")]
-    pub(crate) logs: Vec<Log>,
-    /// SQL's catalog.
+    pub(crate) logs: Vec<PartitionBackup>,
+    /// The entries of the SQL catalog.
     #[prost(message, repeated, tag = "6")]
     pub(crate) entries: Vec<Entry>,
-    /// The files of SQL's tables.
+    /// The files of the SQL tables.
     #[prost(message, repeated, tag = "7")]
     pub(crate) files: Vec<TableFile>,
-    /// What this backup wrote to the archive, without the manifest.
+    /// The number of bytes that this backup wrote to the archive, excluding the manifest.
     #[prost(uint64, tag = "8")]
     pub(crate) copied_bytes: u64,
-    /// How long its cut held back commits.
+    /// How long the backup's cut held back transaction commits.
     #[prost(uint64, tag = "9")]
     pub(crate) held_ms: u64,
-    /// None if the cluster's registry was never used.
+    /// None if the cluster's schema registry was never used.
     #[prost(message, optional, tag = "10")]
-    pub(crate) registry: Option<Registry>,
+    pub(crate) registry: Option<RegistryBackup>,
 }
 
-/// The schema registry.
+/// The backup of the schema registry.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Registry {
-    /// How many schemas it has.
+pub(crate) struct RegistryBackup {
+    /// The number of schemas in the registry.
     #[prost(uint64, tag = "1")]
     pub(crate) schemas: u64,
-    /// Its pieces, in the order in which they are restored.
+    /// The exported pieces of the registry, in the order in which they are restored.
     #[prost(message, repeated, tag = "2")]
     pub(crate) parts: Vec<Part>,
 }
 
-/// A partition.
+/// The backup of one partition.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Log {
-    /// Its offsets at the cut.
+pub(crate) struct PartitionBackup {
+    /// The partition's offsets at the cut.
     #[prost(message, required, tag = "1")]
     pub(crate) offsets: LogEnd,
-    /// Each continues the one before it. The first may begin before the log's start.
+    /// The chain of parts, in offset order. The first part may start before the log start offset.
     #[prost(message, repeated, tag = "2")]
     pub(crate) parts: Vec<Part>,
 }
 
-/// An entry of SQL's catalog.
+/// An entry of the SQL catalog: the JSON definition of a table or view.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Entry {
     #[prost(string, tag = "1")]
@@ -96,63 +98,63 @@ pub(crate) struct Entry {
 pub(crate) struct TableFile {
     #[prost(string, tag = "1")]
     pub(crate) path: String,
-    /// At least one.
+    /// The file's contents, in order. There is at least one chunk, even for an empty file.
     #[prost(message, repeated, tag = "2")]
     pub(crate) chunks: Vec<Part>,
 }
 
-/// A backup in figures.
+/// The id, counts and sizes of a backup, as commands report them.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// Its id, which begins with the time of its cut in UTC.
+    /// The backup's id, which starts with the time of its cut in UTC.
     pub id: String,
-    /// The id of its cluster.
+    /// The id of the cluster that was backed up.
     pub cluster: String,
-    /// The time of its cut, in milliseconds since 1970.
+    /// The time of the backup's cut, in milliseconds since the Unix epoch.
     pub created_ms: i64,
-    /// How many topics it has.
+    /// The number of topics.
     pub topics: usize,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: usize,
-    /// How many groups with offsets, share groups among them.
+    /// The number of groups with offsets, including share groups.
     pub groups: usize,
-    /// How many SQL tables and views.
+    /// The number of SQL tables and views.
     pub sql_entries: usize,
-    /// How many schemas.
+    /// The number of schemas.
     pub schemas: u64,
-    /// The size of all its parts.
+    /// The total size of the backup's parts.
     pub bytes: u64,
-    /// What it wrote itself; the archive had the rest.
+    /// The number of bytes that this backup wrote. The other parts were already in the archive.
     pub copied_bytes: u64,
-    /// How long its cut held back commits, in milliseconds.
+    /// How long the backup's cut held back transaction commits, in milliseconds.
     pub held_ms: u64,
 }
 
-/// Why bytes are no manifest.
+/// The reason why a file can't be decoded as a manifest.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Unreadable {
+pub(crate) enum ManifestError {
     Damaged,
-    Newer(u32),
+    NewerVersion(u32),
     Key(KeyMismatch),
 }
 
-/// The archive's folder for the parts of a partition.
+/// Returns the archive's folder for the parts of a partition.
 pub(crate) fn log_folder(cluster: &str, partition: &PartitionKey) -> String {
     let topic: Vec<String> = partition.topic_id.iter().map(|byte| format!("{byte:02x}")).collect();
     format!("parts/{cluster}/{}/{}", topic.concat(), partition.index)
 }
 
-/// The archive's folder for the parts of a table, given its folder or one of its files.
+/// Returns the archive's folder for the parts of a SQL table. `path` is the table's folder or one of its files.
 pub(crate) fn table_folder(cluster: &str, path: &str) -> String {
     format!("parts/{cluster}/sql/{}", path.split('/').next().unwrap_or_default())
 }
 
-/// The archive's folder for the parts of the schema registry.
+/// Returns the archive's folder for the parts of the schema registry.
 pub(crate) fn registry_folder(cluster: &str) -> String {
     format!("parts/{cluster}/registry")
 }
 
-/// The names of a catalog's topics, by id.
+/// Returns the names of the catalog's topics, by topic id.
 pub(crate) fn topic_names(catalog: &Catalog) -> BTreeMap<&[u8], &str> {
     catalog.topics.iter().map(|topic| (topic.id.as_slice(), topic.name.as_str())).collect()
 }
@@ -164,16 +166,16 @@ fn frame(version: u32, message: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The version and the message of a frame.
-fn unframe(bytes: &[u8]) -> Result<(u32, &[u8]), Unreadable> {
-    let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(Unreadable::Damaged)?;
+/// Verifies a frame's magic bytes and checksum, and returns its version and its message.
+fn unframe(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
+    let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(ManifestError::Damaged)?;
     let rest = rest.strip_prefix(MAGIC).filter(|_| hash(rest) == u64::from_be_bytes(*checksum));
     let (version, message) =
-        rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(Unreadable::Damaged)?;
+        rest.and_then(|rest| rest.split_first_chunk::<4>()).ok_or(ManifestError::Damaged)?;
     Ok((u32::from_be_bytes(*version), message))
 }
 
-/// The file of a manifest that `key` has encrypted.
+/// Builds a manifest file from a frame that was encrypted with `key`.
 pub(crate) fn frame_encrypted(key: &EncryptionKey, encrypted: &[Bytes]) -> Vec<u8> {
     frame(ENCRYPTED_VERSION, &[&key.fingerprint()[..], &encrypted.concat()].concat())
 }
@@ -196,37 +198,38 @@ impl Manifest {
         self.groups.iter().any(|group| !group.share_topics.is_empty())
     }
 
-    /// Whether it has something that commands and brokers of the first version would drop.
+    /// Returns whether the manifest has share groups or group configurations, which commands and brokers that know only version 1 would
+    /// drop.
     pub(crate) fn needs_groups_version(&self) -> bool {
         self.has_share_groups() || !self.catalog.group_configs.is_empty()
     }
 
-    fn from_bytes(bytes: &[u8]) -> Result<Self, Unreadable> {
+    fn from_bytes(bytes: &[u8]) -> Result<Self, ManifestError> {
         match unframe(bytes)? {
             (FIRST_VERSION..=REGISTRY_VERSION, message) => {
-                Self::decode(message).map_err(|_| Unreadable::Damaged)
+                Self::decode(message).map_err(|_| ManifestError::Damaged)
             }
-            (ENCRYPTED_VERSION, _) => Err(Unreadable::Key(KeyMismatch::Missing)),
-            (version, _) => Err(Unreadable::Newer(version)),
+            (ENCRYPTED_VERSION, _) => Err(ManifestError::Key(KeyMismatch::Missing)),
+            (version, _) => Err(ManifestError::NewerVersion(version)),
         }
     }
 
-    /// Reads a manifest's file. With a key, it must have been encrypted under `name`.
+    /// Decodes a manifest file. If `key` is given, the file must have been encrypted with it under `name`.
     pub(crate) fn from_file(
         bytes: &[u8],
         key: Option<&EncryptionKey>,
         name: &str,
-    ) -> Result<Self, Unreadable> {
+    ) -> Result<Self, ManifestError> {
         let Some(key) = key else { return Self::from_bytes(bytes) };
         let (ENCRYPTED_VERSION, message) = unframe(bytes)? else {
-            return Self::from_bytes(bytes).and(Err(Unreadable::Key(KeyMismatch::Unencrypted)));
+            return Self::from_bytes(bytes).and(Err(ManifestError::Key(KeyMismatch::Unencrypted)));
         };
         let encrypted =
-            message.strip_prefix(&key.fingerprint()).ok_or(Unreadable::Key(KeyMismatch::Other))?;
-        Self::from_bytes(&key.decrypt(name, Bytes::copy_from_slice(encrypted)).ok_or(Unreadable::Damaged)?)
+            message.strip_prefix(&key.fingerprint()).ok_or(ManifestError::Key(KeyMismatch::Other))?;
+        Self::from_bytes(&key.decrypt(name, Bytes::copy_from_slice(encrypted)).ok_or(ManifestError::Damaged)?)
     }
 
-    /// Says what the backup does not hold.
+    /// Returns a note for the user that lists the state that the backup does not include.
     pub(crate) fn omissions(&self) -> String {
         let mut omitted =
             vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
@@ -236,9 +239,9 @@ impl Manifest {
     }
 
     pub(crate) fn summary(&self) -> Summary {
-        let of_logs = self.logs.iter().flat_map(|log| &log.parts);
+        let log_parts = self.logs.iter().flat_map(|log| &log.parts);
         let parts =
-            of_logs.chain(self.files.iter().flat_map(|file| &file.chunks)).chain(self.registry_parts());
+            log_parts.chain(self.files.iter().flat_map(|file| &file.chunks)).chain(self.registry_parts());
         Summary {
             id: self.id.clone(),
             cluster: self.catalog.cluster_id.clone(),
@@ -269,8 +272,8 @@ mod tests {
         let groups = vec![Group { name: "g".to_owned(), share_topics, ..Group::default() }];
         let shared = Manifest { groups, ..Manifest::default() };
         let bytes = shared.to_bytes();
-        let wanted = b"KLAMMBAK\0\0\0\x02\x1a\0\x22\x16\x0a\x01g\x1a\x11\x0a\x01\x09\x10\x02\x1a\x0a\x08\x01\x10\x03\x1a\x04\x08\x05\x10\x07";
-        assert_eq!(bytes[..bytes.len() - 8], *wanted);
+        let expected = b"KLAMMBAK\0\0\0\x02\x1a\0\x22\x16\x0a\x01g\x1a\x11\x0a\x01\x09\x10\x02\x1a\x0a\x08\x01\x10\x03\x1a\x04\x08\x05\x10\x07";
+        assert_eq!(bytes[..bytes.len() - 8], *expected);
         assert_eq!(Manifest::from_bytes(&bytes), Ok(shared));
 
         let mut configured = Manifest::default();
@@ -280,7 +283,7 @@ mod tests {
 
     #[test]
     fn a_registry_has_version_3() {
-        let registry = Registry { schemas: 7, parts: vec![Part { end: 5, ..Part::default() }] };
+        let registry = RegistryBackup { schemas: 7, parts: vec![Part { end: 5, ..Part::default() }] };
         let manifest = Manifest { registry: Some(registry), ..Manifest::default() };
         let bytes = manifest.to_bytes();
         assert_eq!(bytes[..bytes.len() - 8], *b"KLAMMBAK\0\0\0\x03\x1a\0\x52\x06\x08\x07\x12\x02\x10\x05");
@@ -288,17 +291,17 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_manifest_is_not_a_damaged_one() {
+    fn distinguishes_a_newer_manifest_from_a_damaged_one() {
         let manifest = Manifest { id: "one".to_owned(), created_ms: 5, ..Manifest::default() };
         let bytes = manifest.to_bytes();
         assert_eq!(bytes[..bytes.len() - 8], *b"KLAMMBAK\0\0\0\x01\x0a\x03one\x10\x05\x1a\0");
         assert_eq!(Manifest::from_bytes(&bytes), Ok(manifest));
-        assert_eq!(Manifest::from_bytes(&frame(5, b"anything")), Err(Unreadable::Newer(5)));
+        assert_eq!(Manifest::from_bytes(&frame(5, b"anything")), Err(ManifestError::NewerVersion(5)));
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 2;
-            assert_eq!(Manifest::from_bytes(&changed), Err(Unreadable::Damaged), "byte {at}");
-            assert_eq!(Manifest::from_bytes(&bytes[..at]), Err(Unreadable::Damaged), "cut at {at}");
+            assert_eq!(Manifest::from_bytes(&changed), Err(ManifestError::Damaged), "byte {at}");
+            assert_eq!(Manifest::from_bytes(&bytes[..at]), Err(ManifestError::Damaged), "cut at {at}");
         }
     }
 }

@@ -15,51 +15,53 @@ use twox_hash::XxHash3_64;
 
 use crate::EncryptionKey;
 
-/// What the name of a part says.
+/// The description of a part, an immutable data file in the archive. All fields are encoded in the file's name.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Part {
-    /// The first offset that it stands for, or its position in the file.
+    /// The first offset that the part covers. For a chunk of a table's file, the first byte position.
     #[prost(int64, tag = "1")]
     pub(crate) from: i64,
-    /// The offset or position after it.
+    /// The exclusive end of the part's range of offsets or byte positions.
     #[prost(int64, tag = "2")]
     pub(crate) end: i64,
-    /// The checksum of the part that it continues, or 0. In a file, a hash of the file's identity.
+    /// The checksum of the previous part in the chain, or 0. For a chunk of a table's file, a hash of the file's identity.
     #[prost(fixed64, tag = "3")]
     pub(crate) parent: u64,
-    /// A hash of its last batch's header, which has the batch's offset, leader epoch and CRC.
+    /// A hash of the header of the part's last batch. The header contains the batch's offset, leader epoch and CRC.
     #[prost(fixed64, tag = "4")]
     pub(crate) last_batch: u64,
-    /// Its size before any encryption.
+    /// The part's size before encryption.
     #[prost(uint64, tag = "5")]
     pub(crate) bytes: u64,
-    /// XXH3 of its contents and its place.
+    /// The XXH3 hash of the part's contents, range and parent.
     #[prost(fixed64, tag = "6")]
     pub(crate) checksum: u64,
-    /// Whether it has records whose transaction was open when they were read. No other backup builds on it.
+    /// True if the part has records whose transaction was still open when they were read. No later backup builds on such a part.
     #[prost(bool, tag = "7")]
     pub(crate) is_provisional: bool,
 }
 
 #[derive(Message)]
 struct Trailer {
-    /// They are kept with their records, because the cluster forgets them once it has compacted the records.
+    /// The aborted transactions among the part's records. They are stored with the records, because the cluster drops them once it has
+    /// compacted those records.
     #[prost(message, repeated, tag = "1")]
     aborted: Vec<AbortedTransaction>,
 }
 
-/// The hash of checksums and identities.
+/// Returns the XXH3 hash that is used for checksums and file identities.
 pub(crate) fn hash(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }
 
-/// A hash as the name of a part has it. In an encrypted archive it must not help to guess the contents.
+/// Returns the form of `hash` that appears in a part's name. In an encrypted archive it is keyed, so that names do not help to guess the
+/// contents.
 pub(crate) fn blind(key: Option<&EncryptionKey>, hash: u64) -> u64 {
     key.map_or(hash, |key| key.blind(hash))
 }
 
 impl Part {
-    /// The part with its size and its checksum, and its contents.
+    /// Computes the part's size and checksum. Returns the completed part, and the contents of its file.
     pub(crate) fn seal(
         mut self,
         body: Bytes,
@@ -74,7 +76,8 @@ impl Part {
         (self, vec![body, Bytes::from(trailer)])
     }
 
-    /// The body and the aborted transactions; None unless these are the part's contents.
+    /// Verifies `contents` against the part's size and checksum, and returns the body and the aborted transactions. Returns None on a
+    /// mismatch.
     pub(crate) fn open(
         &self,
         contents: &Bytes,
@@ -103,7 +106,7 @@ impl Part {
         format!("{from:020}-{end:020}-{parent:016x}-{last_batch:016x}-{bytes}-{checksum:016x}.{suffix}")
     }
 
-    /// Reads [`Self::name`].
+    /// Parses a file name that [`Self::name`] produced.
     pub(crate) fn named(name: &str) -> Option<Self> {
         let (numbers, suffix) = name.split_once('.')?;
         let numbers: Vec<&str> = numbers.split('-').collect();

@@ -1,8 +1,8 @@
-//! How far a procedure is, and what it has to report. Whoever runs it polls this.
+//! The progress of a backup, verification or restore, and its notes for the user. The caller polls it while the operation runs.
 
 use parking_lot::Mutex;
 
-/// The progress of one procedure.
+/// The progress of one backup, verification or restore.
 #[derive(Debug, Default)]
 pub struct Progress(Mutex<State>);
 
@@ -15,13 +15,13 @@ struct State {
 }
 
 impl Progress {
-    /// The current phase, its bytes so far, and all its bytes if they are known.
-    pub fn now(&self) -> (&'static str, u64, Option<u64>) {
+    /// Returns the current phase, the bytes processed in it so far, and its total bytes if they are known.
+    pub fn current(&self) -> (&'static str, u64, Option<u64>) {
         let state = self.0.lock();
         (state.phase, state.done_bytes, state.total_bytes)
     }
 
-    /// What was left out or changed, in order, without the first `skip` notes.
+    /// Returns the notes about data that was omitted or changed, in order, skipping the first `skip`.
     pub fn notes(&self, skip: usize) -> Vec<String> {
         self.0.lock().notes.iter().skip(skip).cloned().collect()
     }

@@ -1,7 +1,7 @@
-//! Deletes old backups, and the parts that only they have.
+//! Deletes old backups, and the parts that no remaining backup uses.
 //!
-//! Invariant: a manifest moves to the folder `pruning` before any of its parts is deleted. So every listed backup is whole, and a
-//! run that was killed is finished by the next one. Parts that no manifest names stay, because a running backup may have put them.
+//! Invariant: a manifest moves to the folder `pruning` before any of its parts is deleted. So every listed backup is complete, and the next
+//! run finishes the work of a run that was killed. Parts that no manifest names are kept, because a running backup may have written them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,33 +17,33 @@ use crate::{
     part::Part,
 };
 
-/// The parts that are deleted with one call.
-const DELETED_AT_ONCE: usize = 1000;
+/// The maximum number of parts that one call deletes.
+const PARTS_PER_DELETE: usize = 1000;
 
-/// Which backups of each cluster stay. A backup stays if either rule keeps it, and the newest always does.
+/// The rules for which backups of each cluster are kept. A backup is kept if either rule keeps it, and the newest is always kept.
 #[derive(Debug, Clone, Default)]
 pub struct PrunePolicy {
-    /// So many of the newest stay.
+    /// The number of most recent backups to keep.
     pub keep_last: usize,
-    /// Those stay that are at most so much older than the newest. This machine's clock has no say.
+    /// Keeps the backups that are at most this much older than the newest backup. The local clock is not used.
     pub keep_within: Option<Duration>,
-    /// Whether nothing is deleted, and the result says what would be.
+    /// If true, nothing is deleted, and the result reports what would be.
     pub dry_run: bool,
 }
 
-/// The result of a run.
+/// The outcome of pruning an archive.
 #[derive(Debug, Clone, Default, Serialize)]
-pub struct Pruned {
+pub struct PruneOutcome {
     /// The ids of the deleted backups.
     pub deleted: Vec<String>,
-    /// How many backups stay.
+    /// The number of backups that remain.
     pub kept: usize,
     /// The size of the deleted parts.
     pub freed_bytes: u64,
 }
 
 impl PrunePolicy {
-    /// Whether a backup stays that has so many `newer` ones, and is `age_ms` older than the newest.
+    /// Returns whether the policy keeps a backup that has `newer` more recent backups, and is `age_ms` older than the newest.
     fn keeps(&self, newer: usize, age_ms: i64) -> bool {
         newer < self.keep_last.max(1)
             || self.keep_within.is_some_and(|within| i128::from(age_ms) <= within.as_millis().cast_signed())
@@ -65,20 +65,20 @@ fn visit_parts(manifest: &Manifest, visit: &mut dyn FnMut(String, u64)) {
 ///
 /// # Errors
 /// If the archive fails. If a manifest can't be read, nothing is deleted, because its parts are not known.
-pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<Pruned> {
+pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutcome> {
     let (mut kept, mut expired, mut garbage) = (Vec::new(), Vec::new(), BTreeMap::new());
     let mut add_garbage = |manifest: &Manifest| {
         visit_parts(manifest, &mut |name, bytes| {
             garbage.insert(name, bytes);
         })
     };
-    let mut unfinished = archive.ids(PRUNING).await?;
+    let mut unfinished = archive.list_ids(PRUNING).await?;
     for (id, cluster) in &unfinished {
         add_garbage(&archive.read_manifest(PRUNING, cluster, id).await?);
     }
-    // For each cluster: how many backups were seen, and the time of the newest.
+    // For each cluster: the number of backups visited so far, and the time of its newest backup.
     let mut clusters = BTreeMap::<String, (usize, i64)>::new();
-    for (id, cluster) in archive.ids(MANIFESTS).await?.into_iter().rev() {
+    for (id, cluster) in archive.list_ids(MANIFESTS).await?.into_iter().rev() {
         let manifest = archive.read_manifest(MANIFESTS, &cluster, &id).await?;
         let (newer, newest_ms) = clusters.entry(cluster.clone()).or_insert((0, manifest.created_ms));
         if policy.keeps(*newer, newest_ms.saturating_sub(manifest.created_ms)) {
@@ -96,8 +96,9 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<Pruned> {
             archive.delete(&[format!("{MANIFESTS}/{cluster}/{id}")]).await?;
             unfinished.push((id, cluster));
         }
-        // A backup may have been completed meanwhile. A later one sees what is being deleted: see `is_spared`.
-        kept = archive.ids(MANIFESTS).await?;
+        // List again, because a backup may have completed in the meantime. A backup that completes later detects the deletion itself, in
+        // `is_safe_from_prune`.
+        kept = archive.list_ids(MANIFESTS).await?;
     }
     // The manifests are read again, so that only one is in memory at a time.
     for (id, cluster) in &kept {
@@ -105,11 +106,11 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<Pruned> {
             garbage.remove(&name);
         });
     }
-    let pruned = Pruned { deleted, kept: kept.len(), freed_bytes: garbage.values().sum() };
+    let pruned = PruneOutcome { deleted, kept: kept.len(), freed_bytes: garbage.values().sum() };
     if policy.dry_run {
         return Ok(pruned);
     }
-    for names in Vec::from_iter(garbage.into_keys()).chunks(DELETED_AT_ONCE) {
+    for names in Vec::from_iter(garbage.into_keys()).chunks(PARTS_PER_DELETE) {
         archive.delete(names).await?;
     }
     for (id, cluster) in unfinished {
@@ -118,52 +119,52 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<Pruned> {
     Ok(pruned)
 }
 
-/// Whether no run of [`prune()`] has deleted a part of a new backup, or still will. Its manifest must be in the archive already.
-/// `before` is the result of [`known_backups`] from before the backup chose its parts.
-pub(crate) async fn is_spared(
+/// Returns true if no run of [`prune()`] has deleted or will delete a part of a new backup. The backup's manifest must already be in the
+/// archive. `before` is the result of [`known_backups`] from before the backup chose its parts.
+pub(crate) async fn is_safe_from_prune(
     archive: &Archive,
     manifest: &Manifest,
     before: &[(String, String)],
 ) -> Result<bool> {
-    let listed = archive.ids(MANIFESTS).await?;
-    let pruning = archive.ids(PRUNING).await?;
+    let listed = archive.list_ids(MANIFESTS).await?;
+    let pruning = archive.list_ids(PRUNING).await?;
     if pruning.is_empty() && before.iter().all(|backup| listed.binary_search(backup).is_ok()) {
         return Ok(true);
     }
-    // Every run keeps the parts that other listed backups have, too.
-    let mut exposed = BTreeSet::new();
+    // A prune keeps every part that another listed backup uses, so only the remaining parts are at risk.
+    let mut at_risk = BTreeSet::new();
     visit_parts(manifest, &mut |name, _| {
-        exposed.insert(name);
+        at_risk.insert(name);
     });
     for (id, cluster) in listed.iter().filter(|(id, _)| *id != manifest.id) {
         if let Ok(other) = archive.read_manifest(MANIFESTS, cluster, id).await {
             visit_parts(&other, &mut |name, _| {
-                exposed.remove(&name);
+                at_risk.remove(&name);
             });
         }
     }
-    let mut is_doomed = false;
+    let mut will_be_deleted = false;
     for (id, cluster) in &pruning {
         match archive.read_manifest(PRUNING, cluster, id).await {
-            Ok(other) => visit_parts(&other, &mut |name, _| is_doomed |= exposed.contains(&name)),
-            // That run has finished, so the listing below shows what it has deleted.
+            Ok(other) => visit_parts(&other, &mut |name, _| will_be_deleted |= at_risk.contains(&name)),
+            // The manifest is gone, so that prune has finished, and the listing below shows which parts it deleted.
             Err(Error::Damaged(_)) => {}
             Err(error) => return Err(error),
         }
     }
     let folders =
-        BTreeSet::from_iter(exposed.iter().filter_map(|name| Some(name.rsplit_once('/')?.0.to_owned())));
+        BTreeSet::from_iter(at_risk.iter().filter_map(|name| Some(name.rsplit_once('/')?.0.to_owned())));
     for folder in folders {
-        for part in archive.parts(&folder).await? {
-            exposed.remove(&format!("{folder}/{}", part.name()));
+        for part in archive.list_parts(&folder).await? {
+            at_risk.remove(&format!("{folder}/{}", part.name()));
         }
     }
-    Ok(!is_doomed && exposed.is_empty())
+    Ok(!will_be_deleted && at_risk.is_empty())
 }
 
-/// The backups that are listed or being deleted.
+/// Returns the backup id and the cluster id of all backups, including those that are being pruned.
 pub(crate) async fn known_backups(archive: &Archive) -> Result<Vec<(String, String)>> {
-    Ok([archive.ids(MANIFESTS).await?, archive.ids(PRUNING).await?].concat())
+    Ok([archive.list_ids(MANIFESTS).await?, archive.list_ids(PRUNING).await?].concat())
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Restores a backup into a new cluster: checks both, closes the cluster to clients, imports schemas, topics, tables and offsets, and
-//! opens it again with the backup's users and ACLs.
+//! Restores a backup into a new cluster: validates the backup and the cluster, closes the cluster to clients, imports schemas, topics,
+//! tables and offsets, and reopens the cluster with the backup's users and ACLs.
 //!
-//! Invariant: every step may be repeated, and the cluster itself knows how far it is. So a restore that was killed is run again.
+//! Invariant: every step is idempotent, and the cluster itself tracks the progress. A restore that was killed resumes when it is run again.
 
 mod log;
 pub(crate) mod topics;
@@ -16,7 +16,7 @@ use klamm_backup_api::{
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
-use self::log::Target;
+use self::log::TargetTopic;
 use crate::{
     Archive, Error, Progress, Result, Summary,
     cluster::Cluster,
@@ -25,45 +25,45 @@ use crate::{
     verify::check_parts,
 };
 
-/// The groups in one call.
-const GROUPS_AT_ONCE: usize = 64;
+/// The maximum number of groups in one `CommitGroups` call.
+const GROUPS_PER_CALL: usize = 64;
 
-/// What to restore, and how.
+/// The options of a restore.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreOptions {
-    /// The backup's id; None for the newest.
+    /// The id of the backup to restore; None for the newest.
     pub backup: Option<String>,
-    /// Whether SQL's catalog and tables are left out.
+    /// Whether to skip the SQL catalog and tables.
     pub without_sql: bool,
     /// Whether all topics get `retention.ms=-1` and `retention.bytes=-1`.
     pub no_retention: bool,
-    /// Whether parts are checked only as they are imported, and not all before the cluster is changed.
+    /// Whether to skip verifying all parts before the cluster is changed. Each part is still verified as it is imported.
     pub no_verify: bool,
 }
 
-/// What the steps of a restore share.
-struct Run<'a> {
+/// The context that all steps of one restore share.
+struct RestoreRun<'a> {
     cluster: &'a Cluster,
     archive: &'a Archive,
     manifest: &'a Manifest,
     progress: &'a Progress,
 }
 
-/// Restores a backup into the cluster that `options` name.
+/// Restores a backup into the cluster that `options` point to.
 ///
 /// # Errors
-/// If the backup is damaged, the cluster is not empty, a right is missing, or either fails. After the checks have passed, the
-/// cluster serves no clients until a run succeeds.
+/// If the backup is damaged, the cluster is not empty, a permission is missing, or the cluster or the archive fails. Once the initial
+/// checks have passed, the cluster serves no clients until a run succeeds.
 pub async fn restore(
     env: Env,
     options: Options,
     token: Option<TokenSource>,
     archive: &Archive,
-    how: &RestoreOptions,
+    restore_options: &RestoreOptions,
     progress: &Progress,
 ) -> Result<Summary> {
-    let mut manifest = archive.manifest(how.backup.as_deref()).await?;
-    let notes = adapt(&mut manifest, how, env.clock.wall_ms());
+    let mut manifest = archive.manifest(restore_options.backup.as_deref()).await?;
+    let notes = apply_options(&mut manifest, restore_options, env.clock.wall_ms());
     let cluster = Cluster::connect(env, options, token).await?;
     let mut begin = BeginRestore {
         backup: manifest.id.clone(),
@@ -83,12 +83,12 @@ pub async fn restore(
     };
     let status = cluster.retry(async || cluster.status().await).await?;
     if manifest.needs_groups_version() && !status.knows_share_groups {
-        return Err(Error::OlderBroker("share groups or configurations of groups"));
+        return Err(Error::BrokerTooOld("share groups or configurations of groups"));
     }
     if begin.has_registry && !status.knows_registry {
-        return Err(Error::OlderBroker("a schema registry"));
+        return Err(Error::BrokerTooOld("a schema registry"));
     }
-    cluster.ask(&begin, Bytes::new()).await?;
+    cluster.call_controller(&begin, Bytes::new()).await?;
     let is_resumed = !status.restoring.is_empty();
     if !is_resumed && status.groups > 0 {
         return Err(Error::HasGroups);
@@ -96,31 +96,31 @@ pub async fn restore(
     progress.note(notes);
     if is_resumed {
         progress.note(["an earlier run began this restore; it goes on".to_owned()]);
-    } else if !how.no_verify {
+    } else if !restore_options.no_verify {
         Box::pin(check_parts(archive, &manifest, progress)).await?;
     }
 
     let summary = manifest.summary();
     progress.begin("restoring", Some(summary.bytes));
     begin.validate_only = false;
-    progress.note(cluster.ask(&begin, Bytes::new()).await?.0.notes);
-    Box::pin(Run { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
+    progress.note(cluster.call_controller(&begin, Bytes::new()).await?.0.notes);
+    Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
     let finish = FinishRestore { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
-    progress.note(cluster.ask(&finish, Bytes::new()).await?.0.notes);
+    progress.note(cluster.call_controller(&finish, Bytes::new()).await?.0.notes);
     progress.note([manifest.omissions()]);
     Ok(summary)
 }
 
 /// Applies the options to a manifest. Returns notes about data that the restored cluster will lack.
-fn adapt(manifest: &mut Manifest, how: &RestoreOptions, now_ms: i64) -> Vec<String> {
+fn apply_options(manifest: &mut Manifest, restore_options: &RestoreOptions, now_ms: i64) -> Vec<String> {
     let mut notes = Vec::new();
-    if how.without_sql && !manifest.entries.is_empty() {
+    if restore_options.without_sql && !manifest.entries.is_empty() {
         notes.push(format!("{} SQL tables and views are left out", manifest.entries.len()));
         (manifest.entries, manifest.files) = (Vec::new(), Vec::new());
     }
     let age_ms = now_ms - manifest.created_ms;
     for topic in &mut manifest.catalog.topics {
-        if how.no_retention {
+        if restore_options.no_retention {
             for key in ["retention.ms", "retention.bytes"] {
                 topic.configs.insert(key.to_owned(), "-1".to_owned());
                 topic.retention.insert(key.to_owned(), "-1".to_owned());
@@ -139,61 +139,61 @@ fn adapt(manifest: &mut Manifest, how: &RestoreOptions, now_ms: i64) -> Vec<Stri
     notes
 }
 
-impl Run<'_> {
+impl RestoreRun<'_> {
     async fn import(&self) -> Result<()> {
         let manifest = self.manifest;
-        self.registry().await?;
+        self.import_registry().await?;
         let mut ends = BTreeMap::<&[u8], Vec<i64>>::new();
-        // The logs of a topic are in the order of their indexes.
-        for one in &manifest.logs {
-            ends.entry(one.offsets.partition.topic_id.as_slice()).or_default().push(log::end(&one.offsets));
+        // The manifest lists each topic's logs in partition order.
+        for partition in &manifest.logs {
+            ends.entry(partition.offsets.partition.topic_id.as_slice()).or_default().push(log::restored_end(&partition.offsets));
         }
         let topics = manifest.catalog.topics.iter();
         let topics =
-            topics.map(|topic| self.topic(topic, ends.get(topic.id.as_slice()).cloned().unwrap_or_default()));
+            topics.map(|topic| self.create_topic(topic, ends.get(topic.id.as_slice()).cloned().unwrap_or_default()));
         concurrently(topics).await?;
         self.cluster.retry(async || self.cluster.refresh().await).await?;
 
         let names = topic_names(&manifest.catalog);
-        let logs = manifest.logs.iter().map(|one| {
-            let topic = names.get(one.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+        let logs = manifest.logs.iter().map(|partition| {
+            let topic = names.get(partition.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
             log::import(
                 self,
-                one,
-                Target { restore: &manifest.id, topic, id: &one.offsets.partition.topic_id },
+                partition,
+                TargetTopic { restore: &manifest.id, topic, id: &partition.offsets.partition.topic_id },
             )
         });
         concurrently(logs).await?;
-        concurrently(manifest.groups.chunks(GROUPS_AT_ONCE).map(|groups| self.groups(groups))).await?;
-        // A table appears with its entry, once it has all its files.
-        concurrently(manifest.files.iter().map(|file| self.file(file))).await?;
-        concurrently(manifest.entries.iter().map(|entry| self.entry(entry))).await?;
+        concurrently(manifest.groups.chunks(GROUPS_PER_CALL).map(|groups| self.import_groups(groups))).await?;
+        // A SQL table becomes visible when its catalog entry is written, so write all its files first.
+        concurrently(manifest.files.iter().map(|file| self.import_table_file(file))).await?;
+        concurrently(manifest.entries.iter().map(|entry| self.import_catalog_entry(entry))).await?;
         Ok(())
     }
 
-    async fn registry(&self) -> Result<()> {
+    async fn import_registry(&self) -> Result<()> {
         let folder = registry_folder(&self.manifest.catalog.cluster_id);
         let request = ImportRegistry { backup: self.manifest.id.clone() };
         for part in self.manifest.registry_parts() {
-            let (piece, _) = self.archive.part(&folder, part, "the schema registry").await?;
-            self.cluster.ask(&request, piece).await?;
+            let (piece, _) = self.archive.read_part(&folder, part, "the schema registry").await?;
+            self.cluster.call_controller(&request, piece).await?;
             self.progress.add(part.bytes);
         }
         Ok(())
     }
 
-    async fn topic(&self, topic: &Topic, ends: Vec<i64>) -> Result<()> {
+    async fn create_topic(&self, topic: &Topic, ends: Vec<i64>) -> Result<()> {
         let request = CreateTopic { backup: self.manifest.id.clone(), topic: topic.clone(), ends };
-        self.progress.note(self.cluster.ask(&request, Bytes::new()).await?.0.notes);
+        self.progress.note(self.cluster.call_controller(&request, Bytes::new()).await?.0.notes);
         Ok(())
     }
 
-    async fn groups(&self, groups: &[Group]) -> Result<()> {
+    async fn import_groups(&self, groups: &[Group]) -> Result<()> {
         let request = CommitGroups { backup: self.manifest.id.clone(), groups: groups.to_vec() };
         self.cluster.retry(async || self.commit(&request).await).await
     }
 
-    /// Each broker takes the groups that it coordinates.
+    /// Sends the groups' offsets to all brokers. Each broker commits those of the groups that it coordinates.
     async fn commit(&self, request: &CommitGroups) -> Result<()> {
         let brokers = self.cluster.status().await?.brokers;
         let replies = self.cluster.call_each(&brokers, request).await?;
@@ -204,23 +204,23 @@ impl Run<'_> {
         }
     }
 
-    async fn file(&self, file: &TableFile) -> Result<()> {
+    async fn import_table_file(&self, file: &TableFile) -> Result<()> {
         let folder = table_folder(&self.manifest.catalog.cluster_id, &file.path);
         for (chunk, part) in (0..).zip(&file.chunks) {
-            let (body, _) = self.archive.part(&folder, part, &file.path).await?;
-            self.write(&file.path, chunk, file.chunks.len() as u32, body).await?;
+            let (body, _) = self.archive.read_part(&folder, part, &file.path).await?;
+            self.write_chunk(&file.path, chunk, file.chunks.len() as u32, body).await?;
             self.progress.add(part.bytes);
         }
         Ok(())
     }
 
-    async fn entry(&self, entry: &Entry) -> Result<()> {
-        self.write(&entry.path, 0, 1, Bytes::from(entry.json.clone())).await
+    async fn import_catalog_entry(&self, entry: &Entry) -> Result<()> {
+        self.write_chunk(&entry.path, 0, 1, Bytes::from(entry.json.clone())).await
     }
 
-    async fn write(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<()> {
+    async fn write_chunk(&self, path: &str, chunk: u32, chunks: u32, bytes: Bytes) -> Result<()> {
         let request = WriteFile { backup: self.manifest.id.clone(), path: path.to_owned(), chunk, chunks };
-        self.cluster.ask(&request, bytes).await.map(drop)
+        self.cluster.call_controller(&request, bytes).await.map(drop)
     }
 }
 
@@ -229,16 +229,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expired_backup_is_reported_or_kept() {
+    fn warns_about_expired_records_unless_retention_is_disabled() {
         let retention = [("cleanup.policy", "delete"), ("retention.ms", "1000")];
         let retention =
             retention.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         let mut manifest = Manifest::default();
         manifest.catalog.topics.push(Topic { name: "t".to_owned(), retention, ..Topic::default() });
-        assert!(adapt(&mut manifest, &RestoreOptions::default(), 1000).is_empty());
-        assert!(adapt(&mut manifest, &RestoreOptions::default(), 1001)[0].contains("--no-retention"));
-        let how = RestoreOptions { no_retention: true, ..RestoreOptions::default() };
-        assert!(adapt(&mut manifest, &how, 1001).is_empty());
+        assert!(apply_options(&mut manifest, &RestoreOptions::default(), 1000).is_empty());
+        assert!(apply_options(&mut manifest, &RestoreOptions::default(), 1001)[0].contains("--no-retention"));
+        let restore_options = RestoreOptions { no_retention: true, ..RestoreOptions::default() };
+        assert!(apply_options(&mut manifest, &restore_options, 1001).is_empty());
         assert_eq!(manifest.catalog.topics[0].configs["retention.ms"], "-1");
     }
 }

@@ -6,10 +6,10 @@ use crate::{
     part::Part,
 };
 
-/// So many damaged parts are named.
-const NAMED_MAX: usize = 100;
+/// The maximum number of damaged parts that an error lists.
+const REPORTED_FAULTS_MAX: usize = 100;
 
-/// Verifies the backup with this id, else the newest.
+/// Verifies the backup `id`, or the newest backup if `id` is None.
 ///
 /// # Errors
 /// [`Error::Damaged`] names the parts that are missing or damaged.
@@ -32,27 +32,27 @@ pub(crate) async fn check_parts(archive: &Archive, manifest: &Manifest, progress
         owners.push((table_folder(cluster, &file.path), file.path.clone(), file.chunks.as_slice()));
     }
     owners.push((registry_folder(cluster), "the schema registry".to_owned(), manifest.registry_parts()));
-    let checks = owners.iter().flat_map(|(folder, of, parts)| {
-        parts.iter().map(move |part| check(archive, folder, part, of, progress))
+    let checks = owners.iter().flat_map(|(folder, label, parts)| {
+        parts.iter().map(move |part| check_part(archive, folder, part, label, progress))
     });
     let mut faults = concurrently(checks).await?.concat();
     faults.sort_unstable();
-    if faults.len() > NAMED_MAX {
-        let more = faults.split_off(NAMED_MAX).len();
+    if faults.len() > REPORTED_FAULTS_MAX {
+        let more = faults.split_off(REPORTED_FAULTS_MAX).len();
         faults.push(format!("and {more} more"));
     }
     if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }
 }
 
-/// What is wrong with a part.
-async fn check(
+/// Reads and verifies one part. Returns descriptions of its damage, or an empty list if it is intact.
+async fn check_part(
     archive: &Archive,
     folder: &str,
     part: &Part,
-    of: &str,
+    label: &str,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let read = archive.part(folder, part, of).await;
+    let read = archive.read_part(folder, part, label).await;
     progress.add(part.bytes);
     match read {
         Ok(_) => Ok(Vec::new()),

@@ -1,16 +1,17 @@
-//! Finds the parts in an archive that a backup can build on. Pure.
+//! Finds the chains of parts in an archive that an incremental backup can extend. This module does no I/O.
 //!
-//! Each part names the one that it continues. So parts form chains as single runs read them, and those of concurrent runs, or of a
-//! log before and after its compaction, are never mixed.
+//! Each part names its parent, the part that it continues. A chain therefore follows the order in which its parts were read. Parts from
+//! concurrent runs, or from before and after a log's compaction, are never mixed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::part::Part;
 
-/// The most chains that are compared with the cluster.
+/// The maximum number of candidate chains that are compared with the cluster's log.
 const CHAINS_MAX: usize = 8;
 
-/// The chains without a hole that begin at or before `start`, and end at or before `stable`. The longest comes first.
+/// Returns the gapless chains that start at or before offset `start` and end at or before offset `stable`. The chain that reaches furthest
+/// comes first.
 pub(super) fn chains(mut parts: Vec<Part>, start: i64, stable: i64) -> Vec<Vec<Part>> {
     parts.retain(|part| !part.is_provisional && part.end > part.from.max(start) && part.end <= stable);
     parts.sort_unstable_by_key(|part| part.from);
@@ -42,7 +43,7 @@ fn parent_of(parts: &BTreeMap<u64, Part>, part: &Part) -> Option<Part> {
 mod tests {
     use super::*;
 
-    /// Parts as from, end, parent and checksum; chains as checksums.
+    /// Asserts which chains are found. Each part is `(from, end, parent, checksum)`, and each expected chain is a list of checksums.
     fn check(parts: &[(i64, i64, u64, u64)], start: i64, stable: i64, expected: &[&[u64]]) {
         let parts = parts.iter().map(|&(from, end, parent, checksum)| Part {
             from,
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_or_a_provisional_part_ends_a_chain() {
+    fn a_gap_or_a_provisional_part_ends_a_chain() {
         check(&[(0, 10, 0, 1), (20, 30, 2, 3)], 0, 30, &[&[1]]);
         check(&[(10, 20, 1, 2)], 0, 30, &[]);
         check(&[(0, 10, 0, 1), (10, 20, 1, 100), (20, 30, 100, 3)], 0, 30, &[&[1]]);

@@ -1,7 +1,9 @@
-//! Takes a cut: the metadata, the committed offsets and the ends of all partitions, while no broker decides a commit.
+//! Takes a cut: reads the metadata, the committed offsets and the end offsets of all partitions while every broker holds back transaction
+//! commits.
 //!
-//! Invariant: a transaction has its commit markers before the ends of all its partitions and its offsets in its groups, or none of
-//! them. A view's table has all results that the view's state has dropped, and no uncommitted ones.
+//! Invariant: a transaction is entirely in the cut or not at all: its commit markers precede the ends of all its partitions and its offsets
+//! are in its groups, or none of this holds. A materialized view's table has all results that the view's state has dropped, and no
+//! uncommitted ones.
 
 use std::collections::BTreeMap;
 
@@ -21,29 +23,29 @@ use crate::{
     tables::{self, Table},
 };
 
-/// A cluster at one moment.
+/// A consistent description of the cluster at one moment, which a backup copies up to.
 #[derive(Default)]
 pub(super) struct Cut {
-    /// Wall clock.
+    /// The wall-clock time of the cut.
     pub(super) created_ms: i64,
     pub(super) held_ms: u64,
     pub(super) catalog: Catalog,
     pub(super) groups: Vec<Group>,
-    /// Exactly the partitions of the catalog.
+    /// The offsets of each partition in `catalog`, and of no others.
     pub(super) ends: BTreeMap<PartitionKey, LogEnd>,
     pub(super) entries: Vec<Entry>,
     pub(super) tables: Vec<Table>,
     pub(super) notes: Vec<String>,
 }
 
-/// One try.
+/// Makes one attempt at a cut. Fails with `Error::Changed` if the cluster changed in a way that invalidates the cut.
 pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
     let (env, status) = (cluster.env(), cluster.status().await?);
     let entries = if status.has_table_store { tables::entries(cluster).await? } else { Vec::new() };
-    let (lease, began) = (env.entropy.u64(), env.clock.monotonic());
-    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::of_entries(&entries))).await;
+    let (lease, started_at) = (env.entropy.u64(), env.clock.monotonic());
+    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::from_entries(&entries))).await;
     let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;
-    let held_ms = (env.clock.monotonic() - began).as_millis() as u64;
+    let held_ms = (env.clock.monotonic() - started_at).as_millis() as u64;
     let (held, mut cut) = read?;
     if released? != held {
         return Err(Error::Changed("a coordinator moved during the cut".to_owned()));
@@ -53,8 +55,8 @@ pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
     } else if tables::entries(cluster).await? != entries {
         return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
     }
-    cut.notes = share_groups::fit(&mut cut.groups, &cut.catalog.topics, &cut.ends);
-    cut.notes.extend(fit_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
+    cut.notes = share_groups::clamp_to_cut(&mut cut.groups, &cut.catalog.topics, &cut.ends);
+    cut.notes.extend(clamp_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
     Ok(Cut { entries, held_ms, ..cut })
 }
 
@@ -71,11 +73,12 @@ async fn hold_and_read(
         return Err(Error::Changed("a shard of groups and transactions has no coordinator".to_owned()));
     }
     let pinning = concurrently(tables.into_iter().map(|table| pin_view(cluster, table)));
-    let (cut, tables) = try_join(read(cluster, &status.brokers), pinning).await?;
+    let (cut, tables) = try_join(read_cut(cluster, &status.brokers), pinning).await?;
     Ok((held, Cut { tables, ..cut }))
 }
 
-/// Other tables take part in no transaction, so their versions need not be read while commits wait.
+/// Pins the current version of a materialized view's table. Other tables take part in no transaction, so their versions need not be read
+/// while commits are held back.
 async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
     if table.is_view {
         table.version = Some(tables::version(cluster, &table.folder).await?);
@@ -83,13 +86,14 @@ async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
     Ok(table)
 }
 
-/// In this order: what an offset refers to is in the catalog, and before the end of its log.
-async fn read(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
+/// Reads the groups, then the catalog, then the log ends. This order ensures that each committed offset refers to a topic in the catalog,
+/// and does not exceed the end of its log.
+async fn read_cut(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
     let created_ms = cluster.env().clock.wall_ms();
     let request = ReadGroups { knows_share_groups: true };
     let groups = cluster.call_each(brokers, &request).await?.into_iter().flat_map(|broker| broker.groups);
     let request = ExportCatalog { with_security: true, knows_registry: true };
-    let (catalog, _) = cluster.ask(&request, Bytes::new()).await?;
+    let (catalog, _) = cluster.call_controller(&request, Bytes::new()).await?;
     let logs = cluster.call_each(brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
     let mut found: BTreeMap<PartitionKey, LogEnd> = logs.map(|log| (log.partition.clone(), log)).collect();
     let mut ends = BTreeMap::new();
@@ -105,8 +109,8 @@ async fn read(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
     Ok(Cut { created_ms, groups: groups.collect(), catalog, ends, ..Cut::default() })
 }
 
-/// Drops the offsets of deleted topics, and lowers those beyond the end of their log. Returns notes about the latter.
-fn fit_offsets(
+/// Drops committed offsets of deleted topics, and lowers offsets that exceed the end of their log. Returns a note for each lowered offset.
+fn clamp_offsets(
     groups: &mut Vec<Group>,
     topics: &[Topic],
     ends: &BTreeMap<PartitionKey, LogEnd>,
@@ -116,9 +120,9 @@ fn fit_offsets(
     for Group { name, offsets, .. } in groups.iter_mut() {
         offsets.retain_mut(|committed| {
             let Some(&id) = ids.get(committed.topic.as_str()) else { return false };
-            let is_of_topic = committed.topic_id == *id || committed.topic_id.iter().all(|byte| *byte == 0);
+            let topic_id_matches = committed.topic_id == *id || committed.topic_id.iter().all(|byte| *byte == 0);
             let key = PartitionKey { topic_id: id.clone(), index: committed.partition };
-            let Some(log) = ends.get(&key).filter(|_| is_of_topic) else { return false };
+            let Some(log) = ends.get(&key).filter(|_| topic_id_matches) else { return false };
             if committed.offset > log.end {
                 let (topic, index, offset, end) = (&committed.topic, key.index, committed.offset, log.end);
                 notes.push(format!(
@@ -141,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_of_the_backups_topics_and_within_their_logs() {
+    fn drops_offsets_of_deleted_topics_and_clamps_the_others() {
         let topics = [Topic { name: "t".to_owned(), id: vec![1; 16], partitions: 1, ..Topic::default() }];
         let key = PartitionKey { topic_id: vec![1; 16], index: 0 };
         let ends = BTreeMap::from([(key, LogEnd { end: 10, ..LogEnd::default() })]);
@@ -156,7 +160,7 @@ mod tests {
         };
         let mut groups =
             vec![group("beyond", 1, 11), group("no id", 0, 10), group("of a deleted topic", 2, 5)];
-        let notes = fit_offsets(&mut groups, &topics, &ends);
+        let notes = clamp_offsets(&mut groups, &topics, &ends);
         assert_eq!(groups, [group("beyond", 1, 10), group("no id", 0, 10)]);
         assert_eq!(notes, ["group beyond has committed 11, beyond the end of t[0]; the backup has 10"]);
     }

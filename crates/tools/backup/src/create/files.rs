@@ -1,10 +1,10 @@
-//! Copies the files of a SQL table. They never change, so a chunk that the archive has is not copied again.
+//! Copies the files of a SQL table. The files are immutable, so a chunk that is already in the archive is not copied again.
 
 use std::collections::BTreeMap;
 
 use klamm_backup_api::File;
 
-use super::Run;
+use super::BackupRun;
 use crate::{
     Result, concurrently,
     manifest::{TableFile, table_folder},
@@ -12,19 +12,19 @@ use crate::{
     tables,
 };
 
-/// The archive's chunks, by the identity of their file and their position.
-type Stored = BTreeMap<(u64, i64), Part>;
+/// The chunks that are already in the archive, by the hash of their file's identity and their byte position in the file.
+type StoredChunks = BTreeMap<(u64, i64), Part>;
 
-pub(super) async fn copy(run: &Run<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
+pub(super) async fn copy(run: &BackupRun<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
     let folder = table_folder(&run.cluster_id, table);
-    let parts = run.archive.parts(&folder).await?;
-    let stored: Stored = parts.into_iter().map(|part| ((part.parent, part.from), part)).collect();
+    let parts = run.archive.list_parts(&folder).await?;
+    let stored: StoredChunks = parts.into_iter().map(|part| ((part.parent, part.from), part)).collect();
     let mut copied = concurrently(files.iter().map(|file| copy_file(run, &folder, &stored, file))).await?;
     copied.sort_unstable_by(|a, b| a.path.cmp(&b.path));
     Ok(copied)
 }
 
-async fn copy_file(run: &Run<'_>, folder: &str, stored: &Stored, file: &File) -> Result<TableFile> {
+async fn copy_file(run: &BackupRun<'_>, folder: &str, stored: &StoredChunks, file: &File) -> Result<TableFile> {
     let identity = hash(format!("{} {} {}", file.bytes, file.modified_ms, file.path).as_bytes());
     let identity = blind(run.archive.key(), identity);
     let (mut chunks, mut from) = (Vec::<Part>::new(), 0_i64);

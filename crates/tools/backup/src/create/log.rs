@@ -1,7 +1,8 @@
 //! Copies one partition into a chain of parts.
 //!
-//! Invariant: a chain never has a record without the tombstone or the marker that came after it. Compaction removes those in the
-//! end, so batches that lack records continue a chain only if none can have gone since the chain began ([`Origin`]).
+//! Invariant: a chain never holds a record without the tombstone or the transaction marker that followed it. Compaction eventually removes
+//! tombstones and markers. Compacted batches therefore continue a chain only if none of those can have been removed since the chain started
+//! (`ChainOrigin`).
 
 use std::time::Duration;
 
@@ -10,69 +11,69 @@ use futures_util::future::try_join;
 use klamm_backup_api::{Batches, LogEnd, PAYLOAD_BYTES_MAX, ReadBatches};
 use klamm_records::{HEAD_BYTES, Limits, batches, validate};
 
-use super::{Run, chain::chains};
+use super::{BackupRun, chain::chains};
 use crate::{
     Error, Result,
     manifest::log_folder,
     part::{Part, blind, hash},
 };
 
-/// How often a partition is copied from its start again before the backup fails.
+/// The number of times that a partition's copy may restart from the log start before the backup fails.
 const RESTARTS_MAX: usize = 5;
-/// Has a read end at the last stable offset.
-const STABLE: i64 = -1;
+/// The value of `until` that makes a read stop at the last stable offset.
+const UNTIL_STABLE: i64 = -1;
 
-/// What the archive has of a partition.
+/// The state of one partition's copy: the chain of its parts in the archive.
 #[derive(Default)]
 pub(super) struct LogCopy {
     parts: Vec<Part>,
-    /// None if the chain began in an earlier run.
-    origin: Option<Origin>,
-    has_searched: bool,
+    /// None if the chain was started by an earlier run.
+    origin: Option<ChainOrigin>,
+    has_searched_archive: bool,
 }
 
-/// The partition when this run began its chain.
+/// The partition's compaction state at the time when this run started the chain.
 #[derive(Debug, Clone, Copy)]
-struct Origin {
+struct ChainOrigin {
     compacted: i64,
     leader_epoch: u32,
-    /// By the monotonic clock.
-    at: Duration,
+    /// The time of the chain's first read, on the monotonic clock.
+    started_at: Duration,
 }
 
-impl Origin {
-    /// Whether every tombstone and marker that the chain needs was still there for this read. They stay for
-    /// `delete.retention.ms` from the beginning of the compaction that removed the records before them; half of it is left for
-    /// that compaction.
-    fn covers(&self, read: &Batches, now: Duration) -> bool {
+impl ChainOrigin {
+    /// Returns whether every tombstone and marker that the chain needs still existed at the time of `read`. They are retained for
+    /// `delete.retention.ms` from the start of the compaction that removed the records before them. Half of that time is reserved for the
+    /// duration of that compaction.
+    fn tombstones_retained(&self, read: &Batches, now: Duration) -> bool {
         let is_unchanged = (self.compacted, self.leader_epoch) == (read.compacted, read.leader_epoch);
         is_unchanged
-            || now - self.at < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
+            || now - self.started_at < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
     }
 }
 
-/// How a copy went.
+/// The outcome of extending a partition's chain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Copied {
-    /// It got every record that was ever written at these offsets.
-    Whole,
-    /// Records were deleted or compacted before it got them.
-    Thinned,
-    /// The chain could not go on, and was given up.
+enum CopyOutcome {
+    /// Every record that was ever written at these offsets was copied.
+    Complete,
+    /// Retention or compaction removed some records before they were copied.
+    RecordsMissing,
+    /// The chain could not be continued safely and was discarded, so the copy must restart from the log start.
     Restart,
 }
 
-/// What some batches are.
+/// A summary of the batches that one read returned.
 #[derive(Debug, PartialEq, Eq)]
-struct Scan {
+struct BatchScan {
     end: i64,
     last_batch: u64,
-    /// Whether each offset has its record.
+    /// True if every offset in the range has a record, so compaction has removed nothing.
     is_dense: bool,
 }
 
-/// Checks the batches that were read from an offset on. None if there are none.
-fn scan(body: &Bytes, from: i64) -> Result<Option<Scan>> {
+/// Validates and summarizes the batches that were read starting at offset `from`. Returns None if there are no batches.
+fn scan(body: &Bytes, from: i64) -> Result<Option<BatchScan>> {
     let (mut end, mut is_dense, mut last) = (from, true, None);
     for batch in batches(body) {
         let batch = batch.and_then(|batch| validate(batch, &Limits::broker()));
@@ -87,7 +88,7 @@ fn scan(body: &Bytes, from: i64) -> Result<Option<Scan>> {
         is_dense &= header.base_offset <= end && header.record_count - 1 == header.last_offset_delta;
         (end, last) = (header.next_offset(), Some(batch));
     }
-    Ok(last.map(|last| Scan { end, last_batch: hash(&last.bytes()[..HEAD_BYTES]), is_dense }))
+    Ok(last.map(|last| BatchScan { end, last_batch: hash(&last.bytes()[..HEAD_BYTES]), is_dense }))
 }
 
 impl LogCopy {
@@ -95,15 +96,15 @@ impl LogCopy {
         &self.parts
     }
 
-    /// Copies the records that are decided, before a cut.
-    pub(super) async fn catch_up(&mut self, run: &Run<'_>, topic: &str, offsets: &LogEnd) -> Result<()> {
+    /// Copies the records up to the last stable offset. This runs before the cut.
+    pub(super) async fn catch_up(&mut self, run: &BackupRun<'_>, topic: &str, offsets: &LogEnd) -> Result<()> {
         self.trim(offsets);
-        if !self.has_searched && self.parts.is_empty() && offsets.start < offsets.stable {
+        if !self.has_searched_archive && self.parts.is_empty() && offsets.start < offsets.stable {
             (self.parts, self.origin) = (stored_chain(run, topic, offsets).await?, None);
-            self.has_searched = true;
+            self.has_searched_archive = true;
         }
         for _ in 0..RESTARTS_MAX {
-            if self.extend(run, topic, offsets, STABLE).await? != Copied::Restart {
+            if self.extend(run, topic, offsets, UNTIL_STABLE).await? != CopyOutcome::Restart {
                 return Ok(());
             }
         }
@@ -113,21 +114,21 @@ impl LogCopy {
         )))
     }
 
-    /// Copies the rest up to a cut. If the chain is not the log as it was at the cut, it says why.
+    /// Copies the remaining records up to the cut. If the chain then differs from the log as it was at the cut, returns the reason.
     pub(super) async fn reach(
         &mut self,
-        run: &Run<'_>,
+        run: &BackupRun<'_>,
         topic: &str,
         offsets: &LogEnd,
     ) -> Result<Option<String>> {
         self.trim(offsets);
-        let copied = self.extend(run, topic, offsets, offsets.end).await?;
+        let outcome = self.extend(run, topic, offsets, offsets.end).await?;
         let covered = match (self.parts.first(), self.parts.last()) {
             (Some(first), Some(last)) => first.from.max(offsets.start)..last.end,
             _ => offsets.start..offsets.start,
         };
-        let is_whole = copied == Copied::Whole && covered == (offsets.start..offsets.end);
-        Ok((!is_whole).then(|| {
+        let is_complete = outcome == CopyOutcome::Complete && covered == (offsets.start..offsets.end);
+        Ok((!is_complete).then(|| {
             format!(
                 "new records of {topic}[{}] are deleted or compacted before they are copied",
                 offsets.partition.index
@@ -135,7 +136,7 @@ impl LogCopy {
         }))
     }
 
-    /// Forgets the parts that do not belong to the log as it is now.
+    /// Drops the parts that are provisional, or no longer within the log's offsets.
     fn trim(&mut self, offsets: &LogEnd) {
         let kept =
             self.parts.iter().take_while(|part| !part.is_provisional && part.end <= offsets.end).count();
@@ -143,36 +144,37 @@ impl LogCopy {
         self.parts.retain(|part| part.end > offsets.start);
     }
 
-    /// Adds parts up to `until`. It reads the next one while it writes the last.
-    async fn extend(&mut self, run: &Run<'_>, topic: &str, offsets: &LogEnd, until: i64) -> Result<Copied> {
+    /// Appends parts to the chain up to offset `until`. Reads the next part from the broker while it writes the previous one to the
+    /// archive.
+    async fn extend(&mut self, run: &BackupRun<'_>, topic: &str, offsets: &LogEnd, until: i64) -> Result<CopyOutcome> {
         let (folder, clock) = (log_folder(&run.cluster_id, &offsets.partition), &run.cluster.env().clock);
-        let target = if until == STABLE { offsets.stable } else { until };
-        let (mut copied, mut unwritten) = (Copied::Whole, None);
+        let target = if until == UNTIL_STABLE { offsets.stable } else { until };
+        let (mut outcome, mut unwritten) = (CopyOutcome::Complete, None);
         loop {
-            let (next, began) = (self.parts.last().map_or(offsets.start, |last| last.end), clock.monotonic());
+            let (next, started_at) = (self.parts.last().map_or(offsets.start, |last| last.end), clock.monotonic());
             let writing = write(run, &folder, unwritten.take());
             if next >= target {
-                return writing.await.map(|()| copied);
+                return writing.await.map(|()| outcome);
             }
             let reading = read(run, topic, offsets, next, until, PAYLOAD_BYTES_MAX);
             let ((), (read, body)) = try_join(writing, reading).await?;
             let from = next.max(read.log_start);
             if read.is_deleted || from > next {
                 self.parts.clear();
-                copied = Copied::Thinned;
+                outcome = CopyOutcome::RecordsMissing;
             }
-            let Some(Scan { end, last_batch, is_dense }) = scan(&body, from)? else {
-                return Ok(Copied::Thinned);
+            let Some(BatchScan { end, last_batch, is_dense }) = scan(&body, from)? else {
+                return Ok(CopyOutcome::RecordsMissing);
             };
             if self.parts.is_empty() {
                 self.origin =
-                    Some(Origin { compacted: read.compacted, leader_epoch: read.leader_epoch, at: began });
-            } else if !is_dense && self.origin.is_none_or(|origin| !origin.covers(&read, clock.monotonic())) {
+                    Some(ChainOrigin { compacted: read.compacted, leader_epoch: read.leader_epoch, started_at });
+            } else if !is_dense && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read, clock.monotonic())) {
                 self.parts.clear();
-                return Ok(Copied::Restart);
+                return Ok(CopyOutcome::Restart);
             }
             if !is_dense {
-                copied = Copied::Thinned;
+                outcome = CopyOutcome::RecordsMissing;
             }
             let parent = self.parts.last().map_or(0, |last| last.checksum);
             let last_batch = blind(run.archive.key(), last_batch);
@@ -185,7 +187,7 @@ impl LogCopy {
     }
 }
 
-async fn write(run: &Run<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)>) -> Result<()> {
+async fn write(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)>) -> Result<()> {
     if let Some((part, contents)) = unwritten {
         run.archive.put_part(folder, &part, contents).await?;
         run.progress.add(part.bytes);
@@ -194,7 +196,7 @@ async fn write(run: &Run<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)
 }
 
 async fn read(
-    run: &Run<'_>,
+    run: &BackupRun<'_>,
     topic: &str,
     offsets: &LogEnd,
     offset: i64,
@@ -203,16 +205,16 @@ async fn read(
 ) -> Result<(Batches, Bytes)> {
     let request =
         ReadBatches { partition: offsets.partition.clone(), offset, until, bytes_max: bytes_max as u64 };
-    run.cluster.ask_leader((topic, offsets.partition.index), &request, Bytes::new()).await
+    run.cluster.call_leader((topic, offsets.partition.index), &request, Bytes::new()).await
 }
 
-/// The longest chain in the archive whose last batch the cluster still has. A cluster that lost its newest records, and wrote
-/// others at their offsets, has another one there.
-async fn stored_chain(run: &Run<'_>, topic: &str, offsets: &LogEnd) -> Result<Vec<Part>> {
-    let stored = run.archive.parts(&log_folder(&run.cluster_id, &offsets.partition)).await?;
+/// Returns the longest chain in the archive whose last batch matches the cluster's batch at that offset. The batch differs if the cluster
+/// lost its newest records and reused their offsets.
+async fn stored_chain(run: &BackupRun<'_>, topic: &str, offsets: &LogEnd) -> Result<Vec<Part>> {
+    let stored = run.archive.list_parts(&log_folder(&run.cluster_id, &offsets.partition)).await?;
     for chain in chains(stored, offsets.start, offsets.stable) {
         let Some(&last) = chain.last() else { continue };
-        let (_, body) = read(run, topic, offsets, last.end - 1, STABLE, 1).await?;
+        let (_, body) = read(run, topic, offsets, last.end - 1, UNTIL_STABLE, 1).await?;
         if scan(&body, last.end - 1)?
             .is_some_and(|found| blind(run.archive.key(), found.last_batch) == last.last_batch)
         {
@@ -228,7 +230,7 @@ mod tests {
 
     use super::*;
 
-    /// Batches as their first offset, their records and their offsets.
+    /// Scans batches that are given as `(base offset, record count, offset count)`, and returns whether every offset has a record.
     fn is_dense(from: i64, shapes: &[(i64, usize, i32)]) -> bool {
         let mut body = Vec::<u8>::new();
         for &(base, records, offsets) in shapes {
@@ -241,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_and_thinned_batches_are_not_dense() {
+    fn gaps_and_compacted_batches_are_not_dense() {
         assert!(is_dense(1, &[(0, 2, 2), (2, 1, 1)]));
         assert!(!is_dense(0, &[(1, 1, 1)]));
         assert!(!is_dense(0, &[(0, 2, 2), (3, 1, 1)]));
@@ -249,16 +251,16 @@ mod tests {
     }
 
     #[test]
-    fn a_chain_outlasts_compaction_only_while_tombstones_stay() {
-        let origin = Origin { compacted: 10, leader_epoch: 1, at: Duration::ZERO };
+    fn a_chain_survives_compaction_only_while_tombstones_are_retained() {
+        let origin = ChainOrigin { compacted: 10, leader_epoch: 1, started_at: Duration::ZERO };
         let read = |compacted| Batches {
             compacted,
             leader_epoch: 1,
             delete_retention_ms: 4000,
             ..Batches::default()
         };
-        assert!(origin.covers(&read(10), Duration::from_secs(9)));
-        assert!(origin.covers(&read(20), Duration::from_secs(1)));
-        assert!(!origin.covers(&read(20), Duration::from_secs(2)));
+        assert!(origin.tombstones_retained(&read(10), Duration::from_secs(9)));
+        assert!(origin.tombstones_retained(&read(20), Duration::from_secs(1)));
+        assert!(!origin.tombstones_retained(&read(20), Duration::from_secs(2)));
     }
 }

@@ -1,29 +1,31 @@
-//! Copies the schema registry. Each of its pieces is a part, and one that the archive has is not written again.
+//! Copies the schema registry. The controller exports it in pieces, and each piece becomes a part. A part that is already in the archive is
+//! not written again.
 //!
-//! Contract: it is read after the cut, so it has the schemas of all records before the cut, unless they were deleted for good.
+//! Contract: the registry is read after the cut, so it has the schemas of all records before the cut, unless they were permanently deleted.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use klamm_backup_api::{ExportRegistry, Probe};
 
-use super::Run;
+use super::BackupRun;
 use crate::{
     Error, Result, concurrently,
-    manifest::{Registry, registry_folder},
+    manifest::{RegistryBackup, registry_folder},
     part::Part,
 };
 
-/// None if the cluster's registry was never used. [`Error::Changed`] if it changes between two calls.
-pub(super) async fn copy(run: &Run<'_>) -> Result<Option<Registry>> {
-    if !run.cluster.ask(&Probe {}, Bytes::new()).await?.0.knows_registry {
+/// Copies the schema registry into the archive. Returns None if the registry was never used, and [`Error::Changed`] if it changes between
+/// two calls.
+pub(super) async fn copy(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> {
+    if !run.cluster.call_controller(&Probe {}, Bytes::new()).await?.0.knows_registry {
         return Ok(None);
     }
     let folder = registry_folder(&run.cluster_id);
     let (mut revision, mut parts) = (None, Vec::new());
     loop {
         let request = ExportRegistry { first: parts.len() as u64 };
-        let (exported, payload) = run.cluster.ask(&request, Bytes::new()).await?;
+        let (exported, payload) = run.cluster.call_controller(&request, Bytes::new()).await?;
         if *revision.get_or_insert(exported.revision) != exported.revision {
             return Err(Error::Changed("the schema registry changed while it was read".to_owned()));
         }
@@ -31,15 +33,16 @@ pub(super) async fn copy(run: &Run<'_>) -> Result<Option<Registry>> {
             return Ok(None);
         }
         let pieces = split(payload, &exported.lengths)
-            .ok_or_else(|| Error::Malformed("the registry's pieces have other lengths".to_owned()))?;
+            .ok_or_else(|| Error::Malformed("the lengths of the registry's pieces do not match the payload".to_owned()))?;
         parts.extend(store(run, &folder, pieces).await?);
         if parts.len() as u64 >= exported.count {
-            return Ok(Some(Registry { schemas: exported.schemas, parts }));
+            return Ok(Some(RegistryBackup { schemas: exported.schemas, parts }));
         }
     }
 }
 
-/// None unless there is a piece, and the pieces are the whole payload.
+/// Splits `payload` into pieces of the given lengths. Returns None if there are no pieces, or the lengths do not add up to the payload's
+/// size.
 fn split(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
     let mut pieces = Vec::new();
     for length in lengths {
@@ -49,19 +52,19 @@ fn split(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
     (payload.is_empty() && !pieces.is_empty()).then_some(pieces)
 }
 
-async fn store(run: &Run<'_>, folder: &str, pieces: Vec<Bytes>) -> Result<Vec<Part>> {
+async fn store(run: &BackupRun<'_>, folder: &str, pieces: Vec<Bytes>) -> Result<Vec<Part>> {
     let seal = |piece: Bytes| {
         Part { end: piece.len() as i64, ..Part::default() }.seal(piece, Vec::new(), run.archive.key())
     };
     let mut sealed: Vec<(Part, Vec<Bytes>)> = pieces.into_iter().map(seal).collect();
     let parts = sealed.iter().map(|(part, _)| *part).collect();
-    let mut stored: BTreeSet<String> = run.archive.parts(folder).await?.iter().map(Part::name).collect();
+    let mut stored: BTreeSet<String> = run.archive.list_parts(folder).await?.iter().map(Part::name).collect();
     sealed.retain(|(part, _)| stored.insert(part.name()));
     concurrently(sealed.into_iter().map(|(part, contents)| put(run, folder, part, contents))).await?;
     Ok(parts)
 }
 
-async fn put(run: &Run<'_>, folder: &str, part: Part, contents: Vec<Bytes>) -> Result<()> {
+async fn put(run: &BackupRun<'_>, folder: &str, part: Part, contents: Vec<Bytes>) -> Result<()> {
     run.archive.put_part(folder, &part, contents).await?;
     run.progress.add(part.bytes);
     Ok(())
@@ -72,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_are_the_whole_payload() {
+    fn piece_lengths_must_add_up_to_the_payload() {
         let check = |lengths: &[u64]| split(Bytes::from_static(b"abc"), lengths);
         assert_eq!(check(&[2, 1]), Some(vec![Bytes::from_static(b"ab"), Bytes::from_static(b"c")]));
         assert_eq!([check(&[]), check(&[2]), check(&[2, 2])], [None, None, None]);

@@ -1,13 +1,14 @@
-//! Fits share groups to a cut. Pure.
+//! Clamps the state of share groups to the log ends of a cut. This module does no I/O.
 //!
-//! Invariant: no offset from the end of a log on counts as done. The restored cluster gives those offsets to new records.
+//! Invariant: no offset at or beyond the end of a log is marked as done, because the restored cluster assigns those offsets to new records.
 
 use std::collections::BTreeMap;
 
 use klamm_backup_api::{Group, LogEnd, PartitionKey, SharePartition, ShareTopic, Topic};
 
-/// Drops deleted topics, and those without start offsets. Returns notes about the start offsets that were lowered.
-pub(super) fn fit(
+/// Clamps the share groups' offsets to `ends`, and drops topics that were deleted or have no start offsets. Returns a note for each start
+/// offset that was lowered.
+pub(super) fn clamp_to_cut(
     groups: &mut [Group],
     topics: &[Topic],
     ends: &BTreeMap<PartitionKey, LogEnd>,
@@ -15,30 +16,31 @@ pub(super) fn fit(
     let by_id: BTreeMap<&[u8], &Topic> = topics.iter().map(|topic| (topic.id.as_slice(), topic)).collect();
     let mut notes = Vec::new();
     for Group { name, share_topics, .. } in groups {
-        share_topics.retain_mut(|shared| {
-            let Some(topic) = by_id.get(shared.topic_id.as_slice()).copied() else { return false };
-            notes.extend(fit_topic(name, shared, topic, ends));
-            !shared.partitions.is_empty()
+        share_topics.retain_mut(|share_topic| {
+            let Some(topic) = by_id.get(share_topic.topic_id.as_slice()).copied() else { return false };
+            notes.extend(clamp_topic(name, share_topic, topic, ends));
+            !share_topic.partitions.is_empty()
         });
     }
     notes
 }
 
-fn fit_topic(
+fn clamp_topic(
     group: &str,
-    shared: &mut ShareTopic,
+    share_topic: &mut ShareTopic,
     topic: &Topic,
     ends: &BTreeMap<PartitionKey, LogEnd>,
 ) -> Vec<String> {
-    let mut known: BTreeMap<i32, SharePartition> =
-        std::mem::take(&mut shared.partitions).into_iter().map(|one| (one.index, one)).collect();
+    let mut by_index: BTreeMap<i32, SharePartition> =
+        std::mem::take(&mut share_topic.partitions).into_iter().map(|one| (one.index, one)).collect();
     let mut notes = Vec::new();
     for index in 0..topic.partitions {
         let Some(log) = ends.get(&PartitionKey { topic_id: topic.id.clone(), index }) else { continue };
-        let mut partition = match known.remove(&index) {
+        let mut partition = match by_index.remove(&index) {
             Some(partition) => partition,
-            // The restored group can't tell that this partition was added later, and would apply `share.auto.offset.reset`.
-            None if index >= shared.first_count => {
+            // Give a partition that was added later an explicit start offset. The restored group can't detect that it was added later, and
+            // would apply `share.auto.offset.reset`.
+            None if index >= share_topic.first_count => {
                 SharePartition { index, start: log.start, done: Vec::new() }
             }
             None => continue,
@@ -54,7 +56,7 @@ fn fit_topic(
             done.end = done.end.min(log.end);
             done.start < done.end
         });
-        shared.partitions.push(partition);
+        share_topic.partitions.push(partition);
     }
     notes
 }
@@ -65,7 +67,7 @@ mod tests {
 
     use super::*;
 
-    fn at(index: i32, start: i64, done: &[(i64, i64)]) -> SharePartition {
+    fn share_partition(index: i32, start: i64, done: &[(i64, i64)]) -> SharePartition {
         SharePartition {
             index,
             start,
@@ -73,8 +75,9 @@ mod tests {
         }
     }
 
-    /// What stays of a topic in a cut that has only `t`: the id 1, and three partitions with the offsets 2 to 9.
-    fn fitted(
+    /// Clamps a share group's topic to a cut, and returns the remaining partitions and the notes. The cut has only the topic `t`, with id 1
+    /// and three partitions that hold offsets 2 to 9.
+    fn clamped(
         id: u8,
         first_count: i32,
         partitions: Vec<SharePartition>,
@@ -85,26 +88,26 @@ mod tests {
             (0..3).map(|index| (PartitionKey { topic_id: vec![1; 16], index }, log.clone())).collect();
         let share_topics = vec![ShareTopic { topic_id: vec![id; 16], first_count, partitions }];
         let mut groups = [Group { name: "g".to_owned(), share_topics, ..Group::default() }];
-        let notes = fit(&mut groups, &topics, &ends);
+        let notes = clamp_to_cut(&mut groups, &topics, &ends);
         let [Group { share_topics, .. }] = groups;
         (share_topics.into_iter().flat_map(|topic| topic.partitions).collect(), notes)
     }
 
     #[test]
-    fn nothing_past_the_end_is_done() {
+    fn clamps_start_and_done_ranges_to_the_log_end() {
         let (partitions, notes) =
-            fitted(1, 3, vec![at(0, 3, &[(4, 5), (8, 12), (13, 14)]), at(1, 11, &[(12, 13)])]);
-        assert_eq!(partitions, [at(0, 3, &[(4, 5), (8, 10)]), at(1, 10, &[])]);
+            clamped(1, 3, vec![share_partition(0, 3, &[(4, 5), (8, 12), (13, 14)]), share_partition(1, 11, &[(12, 13)])]);
+        assert_eq!(partitions, [share_partition(0, 3, &[(4, 5), (8, 10)]), share_partition(1, 10, &[])]);
         assert_eq!(notes, ["share group g starts at 11, beyond the end of t[1]; the backup has 10"]);
     }
 
     #[test]
-    fn an_added_partition_starts_with_its_log() {
-        assert_eq!(fitted(1, 1, vec![at(1, 5, &[])]).0, [at(1, 5, &[]), at(2, 2, &[])]);
+    fn an_added_partition_starts_at_the_log_start() {
+        assert_eq!(clamped(1, 1, vec![share_partition(1, 5, &[])]).0, [share_partition(1, 5, &[]), share_partition(2, 2, &[])]);
     }
 
     #[test]
     fn a_deleted_topic_is_dropped() {
-        assert!(fitted(2, 1, vec![at(0, 5, &[])]).0.is_empty());
+        assert!(clamped(2, 1, vec![share_partition(0, 5, &[])]).0.is_empty());
     }
 }

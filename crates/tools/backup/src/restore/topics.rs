@@ -1,6 +1,6 @@
-//! Restores chosen topics into a running cluster, whole or up to a time (`docs/adr/0054`).
+//! Restores selected topics into a running cluster, either completely or up to a point in time (`docs/adr/0054`).
 //!
-//! Invariant: the topics serve no clients until all of them are complete. A run that was killed goes on if it is repeated.
+//! Invariant: the topics serve no clients until all of them are complete. A run that was killed resumes when it is repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,84 +10,85 @@ use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
 use super::{
-    RestoreOptions, Run, adapt,
-    log::{self, Target},
-    until::Search,
+    RestoreOptions, RestoreRun, apply_options,
+    log::{self, TargetTopic},
+    until::TimestampSearch,
 };
 use crate::{
     Archive, Error, Progress, Result, Summary,
     archive::MANIFESTS,
     cluster::Cluster,
     concurrently,
-    create::new_id,
-    manifest::{Log, Manifest, log_folder, topic_names},
+    create::new_backup_id,
+    manifest::{PartitionBackup, Manifest, log_folder, topic_names},
     verify::check_parts,
 };
 
-/// The most topics of one run. Each mark rewrites the marks of the others.
+/// The maximum number of topics in one run. Marking a topic as being restored rewrites the marks of all the other topics.
 const TOPICS_MAX: usize = 200;
 
 /// A topic to restore.
 #[derive(Debug, Clone)]
 pub struct TopicChoice {
-    /// Its name in the backup.
+    /// The topic's name in the backup.
     pub source: String,
-    /// Its name in the cluster.
+    /// The name to give the topic in the cluster.
     pub target: String,
 }
 
-/// Which topics to restore, and how far.
+/// The options of a restore of selected topics.
 #[derive(Debug, Clone)]
-pub struct TopicsOptions {
-    /// The topics.
+pub struct TopicRestoreOptions {
+    /// The topics to restore.
     pub topics: Vec<TopicChoice>,
-    /// Each partition ends before its first record with this timestamp or a later one.
+    /// If set, each restored partition ends before its first record with this timestamp or a later one.
     pub until_ms: Option<i64>,
-    /// The options that a whole restore has, too.
+    /// The options that are shared with the restore of a full cluster.
     pub common: RestoreOptions,
 }
 
-/// Restores topics into the cluster that `options` name.
+/// Restores the selected topics into the cluster that `options` point to.
 ///
 /// # Errors
-/// If the backup is damaged or lacks a topic, the cluster has one of that name, a right is missing, or either fails.
+/// If the backup is damaged or lacks a topic, the cluster already has a topic of the target name, a permission is missing, or the cluster
+/// or the archive fails.
 pub async fn restore_topics(
     env: Env,
     options: Options,
     token: Option<TokenSource>,
     archive: &Archive,
-    how: &TopicsOptions,
+    topic_options: &TopicRestoreOptions,
     progress: &Progress,
 ) -> Result<Summary> {
-    check_choice(&how.topics)?;
-    let whole = choose_backup(archive, how).await?;
-    let has_schemas = whole.registry.is_some();
-    let mut manifest = only_topics(whole, &how.topics);
-    // Retention goes by the age of the newest records.
-    let late_ms = how.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
-    let notes = adapt(&mut manifest, &how.common, env.clock.wall_ms().saturating_add(late_ms));
+    validate_selection(&topic_options.topics)?;
+    let full_manifest = choose_backup(archive, topic_options).await?;
+    let has_schemas = full_manifest.registry.is_some();
+    let mut manifest = select_topics(full_manifest, &topic_options.topics);
+    // Retention depends on the age of the newest records. With `until_ms`, those are older than the backup by this amount.
+    let extra_age_ms = topic_options.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
+    let notes = apply_options(&mut manifest, &topic_options.common, env.clock.wall_ms().saturating_add(extra_age_ms));
     let cluster = Cluster::connect(env, options, token).await?;
     let status = cluster.retry(async || cluster.status().await).await?;
     if !status.knows_closed_topics {
-        return Err(Error::NoTopicRestore);
+        return Err(Error::TopicRestoreUnsupported);
     }
-    for request in requests(&manifest, how) {
-        cluster.ask(&CreateClosedTopic { validate_only: true, ..request }, Bytes::new()).await?;
+    for request in create_topic_requests(&manifest, topic_options) {
+        cluster.call_controller(&CreateClosedTopic { validate_only: true, ..request }, Bytes::new()).await?;
     }
     progress.note(notes);
     if has_schemas && status.cluster_id != manifest.catalog.cluster_id {
         progress
-            .note(["the schemas of the backup's cluster are not restored; their ids may mean others here"
+            .note(["the schemas of the backup's cluster are not restored; their ids may refer to different schemas here"
                 .to_owned()]);
     }
-    match how.until_ms {
-        Some(until_ms) => Box::pin(shorten(archive, &mut manifest, until_ms, progress)).await?,
-        None if how.common.no_verify => {}
+    match topic_options.until_ms {
+        Some(until_ms) => Box::pin(truncate_at_time(archive, &mut manifest, until_ms, progress)).await?,
+        None if topic_options.common.no_verify => {}
         None => Box::pin(check_parts(archive, &manifest, progress)).await?,
     }
     let summary = manifest.summary();
     progress.begin("restoring", Some(summary.bytes));
-    Box::pin(import(&Run { cluster: &cluster, archive, manifest: &manifest, progress }, how)).await?;
+    Box::pin(import(&RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }, topic_options)).await?;
     progress.note([
         "only records and the topics' configurations are restored; committed offsets and ACLs are not"
             .to_owned(),
@@ -95,44 +96,44 @@ pub async fn restore_topics(
     Ok(summary)
 }
 
-fn check_choice(topics: &[TopicChoice]) -> Result<()> {
+fn validate_selection(topics: &[TopicChoice]) -> Result<()> {
     if topics.len() > TOPICS_MAX {
-        return Err(Error::BadChoice(format!("one run restores at most {TOPICS_MAX} topics")));
+        return Err(Error::InvalidSelection(format!("one run restores at most {TOPICS_MAX} topics")));
     }
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
     for TopicChoice { source, target } in topics {
         for (names, name) in [(&mut sources, source), (&mut targets, target)] {
             if !names.insert(name) {
-                return Err(Error::BadChoice(format!("topic {name} is named twice")));
+                return Err(Error::InvalidSelection(format!("topic {name} is named twice")));
             }
         }
     }
     Ok(())
 }
 
-/// The newest backup that has all the topics. For a time limit it is the first one after that time, because retention and
-/// compaction have taken least from it.
-async fn choose_backup(archive: &Archive, how: &TopicsOptions) -> Result<Manifest> {
-    let ids = archive.candidates(how.common.backup.as_deref()).await?;
-    let first_id = how.until_ms.map(|until_ms| new_id(until_ms, 0));
+/// Returns the newest backup that has all the selected topics. With `until_ms`, it prefers the first backup after that time, from which
+/// retention and compaction have removed the least.
+async fn choose_backup(archive: &Archive, topic_options: &TopicRestoreOptions) -> Result<Manifest> {
+    let ids = archive.candidate_ids(topic_options.common.backup.as_deref()).await?;
+    let first_id = topic_options.until_ms.map(|until_ms| new_backup_id(until_ms, 0));
     let (earlier, later) =
         ids.split_at(ids.partition_point(|(id, _)| first_id.as_ref().is_none_or(|first| id < first)));
     let mut first_missing = None;
     for (id, cluster) in later.iter().chain(earlier.iter().rev()) {
         let manifest = archive.read_manifest(MANIFESTS, cluster, id).await?;
         let has = |name: &str| manifest.catalog.topics.iter().any(|topic| topic.name == name);
-        let Some(missing) = how.topics.iter().find(|choice| !has(&choice.source)) else {
+        let Some(missing) = topic_options.topics.iter().find(|choice| !has(&choice.source)) else {
             return Ok(manifest);
         };
         first_missing.get_or_insert_with(|| format!("backup {id} has no topic {}", missing.source));
     }
     let others = if ids.len() > 1 { ", and no other backup has all these topics" } else { "" };
-    Err(archive.failed(format!("{}{others}", first_missing.unwrap_or_default())))
+    Err(archive.error(format!("{}{others}", first_missing.unwrap_or_default())))
 }
 
-/// A backup of nothing but these topics, in their order.
-fn only_topics(whole: Manifest, choices: &[TopicChoice]) -> Manifest {
-    let Manifest { id, created_ms, catalog, mut logs, .. } = whole;
+/// Reduces a manifest to the selected topics, in the order of `choices`.
+fn select_topics(full_manifest: Manifest, choices: &[TopicChoice]) -> Manifest {
+    let Manifest { id, created_ms, catalog, mut logs, .. } = full_manifest;
     let find =
         |choice: &TopicChoice| catalog.topics.iter().find(|topic| topic.name == choice.source).cloned();
     let topics: Vec<Topic> = choices.iter().filter_map(find).collect();
@@ -141,18 +142,18 @@ fn only_topics(whole: Manifest, choices: &[TopicChoice]) -> Manifest {
     Manifest { id, created_ms, catalog, logs, ..Manifest::default() }
 }
 
-fn logs_of<'a>(manifest: &'a Manifest, topic: &'a Topic) -> impl Iterator<Item = &'a Log> {
+fn logs_of<'a>(manifest: &'a Manifest, topic: &'a Topic) -> impl Iterator<Item = &'a PartitionBackup> {
     manifest.logs.iter().filter(|log| log.offsets.partition.topic_id == topic.id)
 }
 
-/// A request for each topic of the manifest.
-fn requests(manifest: &Manifest, how: &TopicsOptions) -> Vec<CreateClosedTopic> {
-    let until = how.until_ms.map_or_else(String::new, |until_ms| format!(" until {until_ms} ms"));
-    let retention = if how.common.no_retention { " without retention" } else { "" };
+/// Builds a `CreateClosedTopic` request for each topic in the manifest.
+fn create_topic_requests(manifest: &Manifest, topic_options: &TopicRestoreOptions) -> Vec<CreateClosedTopic> {
+    let until = topic_options.until_ms.map_or_else(String::new, |until_ms| format!(" until {until_ms} ms"));
+    let retention = if topic_options.common.no_retention { " without retention" } else { "" };
     let request = |(topic, choice): (&Topic, &TopicChoice)| CreateClosedTopic {
         restore: format!("{} of backup {}{until}{retention}", topic.name, manifest.id),
         topic: Topic { name: choice.target.clone(), ..topic.clone() },
-        ends: logs_of(manifest, topic).map(|one| log::end(&one.offsets)).collect(),
+        ends: logs_of(manifest, topic).map(|partition| log::restored_end(&partition.offsets)).collect(),
         part_bytes_max: logs_of(manifest, topic)
             .flat_map(|log| &log.parts)
             .map(|part| part.bytes)
@@ -160,11 +161,12 @@ fn requests(manifest: &Manifest, how: &TopicsOptions) -> Vec<CreateClosedTopic> 
             .unwrap_or(0),
         validate_only: false,
     };
-    manifest.catalog.topics.iter().zip(&how.topics).map(request).collect()
+    manifest.catalog.topics.iter().zip(&topic_options.topics).map(request).collect()
 }
 
-/// Ends each log before `until_ms`. That reads, and so verifies, all parts that stay.
-async fn shorten(
+/// Truncates each log in the manifest before its first record at or after `until_ms`. The search reads, and so verifies, all parts that
+/// remain.
+async fn truncate_at_time(
     archive: &Archive,
     manifest: &mut Manifest,
     until_ms: i64,
@@ -174,11 +176,11 @@ async fn shorten(
     let (cluster, names) = (&manifest.catalog.cluster_id, topic_names(&manifest.catalog));
     let work = manifest.logs.iter_mut().map(async |log| {
         let key = &log.offsets.partition;
-        let (folder, of) =
+        let (folder, label) =
             (log_folder(cluster, key), format!("{}[{}]", names[key.topic_id.as_slice()], key.index));
-        let (mut search, mut found) = (Search::new(&log.offsets, until_ms), None);
+        let (mut search, mut found) = (TimestampSearch::new(&log.offsets, until_ms), None);
         for part in &log.parts {
-            found = search.next(&archive.part(&folder, part, &of).await?.0)?;
+            found = search.scan_part(&archive.read_part(&folder, part, &label).await?.0)?;
             progress.add(part.bytes);
             if found.is_some() {
                 break;
@@ -191,7 +193,7 @@ async fn shorten(
         Ok(())
     });
     concurrently(work).await?;
-    progress.note(manifest.catalog.topics.iter().flat_map(|topic| notes_on_time(manifest, topic)));
+    progress.note(manifest.catalog.topics.iter().flat_map(|topic| point_in_time_notes(manifest, topic)));
     if manifest.created_ms < until_ms {
         progress
             .note([format!("backup {} was made before that time, and has no later records", manifest.id)]);
@@ -199,8 +201,8 @@ async fn shorten(
     Ok(())
 }
 
-/// Says where a shortened topic may differ from the topic as it was.
-fn notes_on_time(manifest: &Manifest, topic: &Topic) -> Vec<String> {
+/// Returns notes on how a topic that is restored to a point in time may differ from the topic as it was then.
+fn point_in_time_notes(manifest: &Manifest, topic: &Topic) -> Vec<String> {
     let (name, mut notes) = (&topic.name, Vec::new());
     if logs_of(manifest, topic).all(|log| log.parts.is_empty()) {
         notes.push(format!("the backup has no record of {name} from before that time"));
@@ -219,19 +221,19 @@ fn notes_on_time(manifest: &Manifest, topic: &Topic) -> Vec<String> {
     notes
 }
 
-async fn import(run: &Run<'_>, how: &TopicsOptions) -> Result<()> {
+async fn import(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
     let (cluster, manifest, mut created) = (run.cluster, run.manifest, BTreeMap::new());
-    for request in requests(manifest, how) {
-        let (closed, _) = cluster.ask(&request, Bytes::new()).await?;
+    for request in create_topic_requests(manifest, topic_options) {
+        let (closed, _) = cluster.call_controller(&request, Bytes::new()).await?;
         run.progress.note(closed.notes);
         created.insert(request.topic.id.clone(), (request, closed.id));
     }
     cluster.retry(async || cluster.refresh().await).await?;
-    let logs = manifest.logs.iter().map(|one| {
-        let (request, id) = &created[&one.offsets.partition.topic_id];
-        log::import(run, one, Target { restore: &request.restore, topic: &request.topic.name, id })
+    let logs = manifest.logs.iter().map(|partition| {
+        let (request, id) = &created[&partition.offsets.partition.topic_id];
+        log::import(run, partition, TargetTopic { restore: &request.restore, topic: &request.topic.name, id })
     });
     concurrently(logs).await?;
     let ids = created.into_values().map(|(_, id)| id).collect();
-    cluster.ask(&OpenTopics { ids }, Bytes::new()).await.map(drop)
+    cluster.call_controller(&OpenTopics { ids }, Bytes::new()).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! Ends a log before its first record of a given time or later. Pure.
+//! Truncates a log before its first record at or after a given time, for a point-in-time restore. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,46 +10,46 @@ use klamm_records::{
 
 use crate::{Error, Result};
 
-/// The brokers that accepted these batches may have had a higher limit than the default.
-const CAP: DecompressCap = DecompressCap { bytes_max: 1 << 30, ratio_max: usize::MAX };
+/// A generous decompression limit, because the brokers that accepted these batches may have had a higher limit than the default.
+const DECOMPRESS_CAP: DecompressCap = DecompressCap { bytes_max: 1 << 30, ratio_max: usize::MAX };
 
 fn damaged(error: BatchError) -> Error {
     Error::Damaged(vec![format!("a record batch can't be read: {error}")])
 }
 
-/// Searches the parts of a log, in order.
-pub(super) struct Search<'a> {
+/// A search through a log's parts, in order, for the first record at or after `time_ms`.
+pub(super) struct TimestampSearch<'a> {
     log: &'a LogEnd,
     time_ms: i64,
-    /// The end of the records so far.
+    /// The end offset of the records scanned so far.
     end: i64,
-    /// The transactions that are open there, by producer.
+    /// The transactions that are open at offset `end`, by producer id.
     open: BTreeMap<i64, OpenTransaction>,
 }
 
-impl<'a> Search<'a> {
+impl<'a> TimestampSearch<'a> {
     pub(super) fn new(log: &'a LogEnd, time_ms: i64) -> Self {
         Self { log, time_ms, end: log.start, open: BTreeMap::new() }
     }
 
-    /// Takes in the batches of the next part. Returns the shortened log if one of them has a record that is too late.
-    pub(super) fn next(&mut self, body: &Bytes) -> Result<Option<LogEnd>> {
+    /// Scans the batches of the next part. Returns the offsets of the truncated log once it finds a record at or after `time_ms`.
+    pub(super) fn scan_part(&mut self, body: &Bytes) -> Result<Option<LogEnd>> {
         for batch in batches(body) {
             let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged)?;
             let header = batch.header();
             if header.next_offset() <= self.end {
                 continue;
             }
-            // Compaction made this gap. All transactions before it had ended, and their markers may be gone.
+            // A gap in the offsets comes from compaction. All transactions before it had ended, although their markers may be gone.
             if header.base_offset > self.end {
                 self.open.clear();
             }
             let is_transactional = header.attributes.is_transactional();
             if header.max_timestamp >= self.time_ms
-                && let Some(late) = first_at_or_after(header, &batch.payload(), self.end, self.time_ms, CAP)
+                && let Some(late) = first_at_or_after(header, &batch.payload(), self.end, self.time_ms, DECOMPRESS_CAP)
                     .map_err(damaged)?
             {
-                // The earlier records of a transactional batch would be aborted anyway.
+                // Keep the batch's earlier records, unless the batch is transactional: then they would be aborted anyway.
                 if !is_transactional && late.offset > header.base_offset {
                     self.end = late.offset;
                 }
@@ -72,8 +72,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The records of some batches that are before an offset.
-pub(super) fn up_to(body: Bytes, end: i64) -> Result<Bytes> {
+/// Returns the batches in `body` without the records at or after offset `end`.
+pub(super) fn truncate_batches(body: Bytes, end: i64) -> Result<Bytes> {
     let mut kept = Vec::new();
     for batch in batches(&body) {
         let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged)?;
@@ -82,7 +82,7 @@ pub(super) fn up_to(body: Bytes, end: i64) -> Result<Bytes> {
             kept.extend_from_slice(batch.bytes());
         } else if header.base_offset < end {
             let (head, rest) = PatchedHead::assign_offset(
-                &before(&batch, end, CAP).map_err(damaged)?,
+                &before(&batch, end, DECOMPRESS_CAP).map_err(damaged)?,
                 header.base_offset,
                 0,
             );
@@ -98,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// A batch with records of these times; transactional if it has a producer.
+    /// Builds a batch with one record for each timestamp in `times`. It is transactional if `producer` is given.
     fn batch(offset: i64, producer: Option<i64>, times: &[i64]) -> Vec<u8> {
         let mut builder = BatchBuilder::new(Compression::default()).base_offset(offset);
         if let Some(producer) = producer {
@@ -114,20 +114,20 @@ mod tests {
         head.join(&rest).to_vec()
     }
 
-    /// The end, and the first offsets of the open transactions.
+    /// Searches `log` for `time`. Returns the truncated log's end offset, and the first offsets of its open transactions.
     fn search(log: &[Vec<u8>], start: i64, time: i64) -> Option<(i64, Vec<i64>)> {
         let offsets = LogEnd { start, ..LogEnd::default() };
-        let found = Search::new(&offsets, time).next(&log.concat().into()).unwrap()?;
+        let found = TimestampSearch::new(&offsets, time).scan_part(&log.concat().into()).unwrap()?;
         Some((found.end, found.open.iter().map(|open| open.first_offset).collect()))
     }
 
     #[test]
-    fn a_log_ends_before_its_first_late_record() {
+    fn truncates_before_the_first_record_at_or_after_the_time() {
         let log = [batch(0, None, &[10, 30, 20]), batch(5, None, &[40])];
         let ends = [10, 11, 31, 41].map(|time| search(&log, 0, time).map(|(end, _)| end));
         assert_eq!(ends, [Some(0), Some(1), Some(3), None]);
         assert_eq!(search(&log, 2, 21), Some((3, vec![])), "the late record was deleted");
-        let kept = up_to(log.concat().into(), 1).unwrap();
+        let kept = truncate_batches(log.concat().into(), 1).unwrap();
         let headers = Vec::from_iter(batches(&kept).map(|batch| *batch.unwrap().header()));
         assert_eq!((headers.len(), headers[0].next_offset(), headers[0].record_count), (1, 1, 1));
     }
