@@ -151,9 +151,9 @@ impl Client {
     #[klamm_env::boxed]
     pub(crate) async fn any_connection(&self) -> Result<Arc<Connection>> {
         let mut first_error = None;
-        let known = self.known();
-        let known = known.brokers.values().map(|broker| &broker.address);
-        for address in self.inner.options.bootstrap.iter().chain(known) {
+        let metadata = self.known();
+        let advertised = metadata.brokers.values().map(|broker| &broker.address);
+        for address in self.inner.options.bootstrap.iter().chain(advertised) {
             match self.connection(address).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => first_error = first_error.or(Some(error)),
@@ -165,10 +165,10 @@ impl Client {
     /// Returns a connection to the broker with this id. Refreshes the metadata if the id is unknown.
     #[klamm_env::boxed]
     pub(crate) async fn broker_connection(&self, id: i32) -> Result<Arc<Connection>> {
-        let address_in = |known: &Metadata| known.brokers.get(&id).map(|broker| broker.address.clone());
+        let address_in = |metadata: &Metadata| metadata.brokers.get(&id).map(|broker| broker.address.clone());
         let address = match address_in(&self.known()) {
             None => address_in(&*self.refresh(Some(&[]), false).await?),
-            known => known,
+            cached => cached,
         };
         match address {
             Some(address) => self.connection(&address).await,

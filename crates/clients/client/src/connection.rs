@@ -355,13 +355,13 @@ async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Stre
     Ok(stream)
 }
 
-async fn run(stream: Stream, mut queue: mpsc::Receiver<QueuedRequest>, broken: Arc<OnceLock<String>>) {
+async fn run(stream: Stream, mut queue: mpsc::Receiver<QueuedRequest>, close_reason: Arc<OnceLock<String>>) {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
     let (in_flight_sender, mut in_flight) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(CALLS_MAX);
     // The reason must be stored before a reply channel is dropped, because the drop wakes the caller that reads the reason.
     let record_error = |error: &io::Error| {
-        let _ = broken.set(match error.kind() {
+        let _ = close_reason.set(match error.kind() {
             io::ErrorKind::UnexpectedEof => CLOSED_BY_PEER.to_owned(),
             _ => error.to_string(),
         });

@@ -201,7 +201,7 @@ impl GroupConsumer {
         };
         match fetched {
             Err(Error::OutOfRange { of: tp, offset }) => {
-                tracing::warn!(of = %tp, offset, "the group's offset is gone; going on as for a group without one");
+                tracing::warn!(of = %tp, offset, "the group's offset is out of range; applying the reset policy");
                 let committed = self.options.isolation == Isolation::ReadCommitted;
                 let from =
                     self.client.offsets(std::slice::from_ref(&tp), self.options.reset, committed).await?[&tp];

@@ -1,9 +1,9 @@
-//! A Kafka client in Rust. It has no C, and reads and writes all of Kafka's codecs. Two features compile C:
+//! A Kafka client in Rust. It reads and writes all of Kafka's compression codecs without C code. Only two features compile C:
 //! `tls` (the ciphers of rustls), and `libzstd` (a faster Zstandard, with levels).
 //! It works with any broker that speaks the Kafka protocol. Klamm's command line, HTTP and gRPC use it, too.
 //!
 //! Contract: each connection negotiates its versions and uses the highest common one. Every wait has a
-//! deadline. Until then, temporary errors are retried with back-off. The decisions are pure functions without
+//! deadline. Until then, temporary errors are retried with backoff. The logic in these modules is pure and has no
 //! I/O: [`partitioner`], [`assignor`], [`accumulator`], [`backoff`], `refused`, `versions`, `metadata`, `decode`.
 //!
 //! Code map: [`Client`] finds brokers, leaders and coordinators. [`Producer`] batches and sends records.
