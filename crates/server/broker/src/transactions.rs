@@ -29,7 +29,7 @@ const COMPLETION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often a waiting request checks whether the previous transaction has completed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a call to a coordinator on another broker.
-const CALL_MAX: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Maps a state machine error to Kafka's error code.
 fn code(error: TransactionError) -> ErrorCode {
@@ -144,7 +144,7 @@ impl Broker {
         let image = self.local_shards.image.load();
         let (owner, _) = image.owner(shard).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let request = (id.to_owned(), joining);
-        match peers.call_or_relay(JoinTransaction, &image, owner, &request, CALL_MAX).await {
+        match peers.call_or_relay(JoinTransaction, &image, owner, &request, CALL_TIMEOUT).await {
             Ok(result) => result,
             Err(PeerError::BadResponse(_)) => Err(ErrorCode::UNKNOWN_SERVER_ERROR),
             Err(_) => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),

@@ -30,7 +30,7 @@ struct CachedLogin {
     authorization: Option<String>,
     identity: Identity,
     client: Client,
-    until: Duration,
+    expires_at: Duration,
 }
 
 impl Peer {
@@ -55,17 +55,17 @@ impl Service {
     pub(crate) async fn authenticate(
         &self,
         peer: &Peer,
-        shown: Option<&str>,
+        authorization: Option<&str>,
     ) -> Result<(Identity, Client), Status> {
         let mut login = peer.login.lock().await;
         let now = self.clock.monotonic();
         if let Some(login) =
-            login.as_ref().filter(|login| login.authorization.as_deref() == shown && login.until > now)
+            login.as_ref().filter(|login| login.authorization.as_deref() == authorization && login.expires_at > now)
             && let Some(identity) = self.broker.reauthenticate(&login.identity)
         {
             return Ok((identity, login.client.clone()));
         }
-        let identity = self.broker.authenticate_header(shown, peer.address).await.map_err(unauthenticated)?;
+        let identity = self.broker.authenticate_header(authorization, peer.address).await.map_err(unauthenticated)?;
         peer.mark_called();
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
@@ -76,10 +76,10 @@ impl Service {
         let client =
             Client::new(self.broker.in_process_env(identity.principal.clone(), peer.address.ip()), options);
         *login = Some(CachedLogin {
-            authorization: shown.map(str::to_owned),
+            authorization: authorization.map(str::to_owned),
             identity: identity.clone(),
             client: client.clone(),
-            until: now + LOGIN_CACHE_TTL,
+            expires_at: now + LOGIN_CACHE_TTL,
         });
         Ok((identity, client))
     }

@@ -345,7 +345,7 @@ impl Member {
             self.acknowledge(request);
         }
         if let Err(error) = self.group.leave().await {
-            tracing::debug!(%error, "a caller's place in a group was given up without a word");
+            tracing::debug!(%error, "a gRPC consumer could not leave its group cleanly");
         }
     }
 

@@ -39,7 +39,7 @@ use utoipa_axum::{
     routes,
 };
 
-use crate::{Watched, health, problem::Problem};
+use crate::{AppState, health, problem::Problem};
 
 /// An extractor for a JSON body that rejects with a [`Problem`].
 #[derive(FromRequest)]
@@ -76,7 +76,7 @@ impl Modify for Login {
 }
 
 /// Returns the API's routes, including the one that serves their OpenAPI description.
-pub(crate) fn router() -> Router<Watched> {
+pub(crate) fn router() -> Router<AppState> {
     let router = OpenApiRouter::with_openapi(Description::openapi())
         .routes(routes!(health::live))
         .routes(routes!(health::started))
@@ -133,7 +133,7 @@ pub(crate) fn router() -> Router<Watched> {
     let router = router.route(
         "/api/v1/sql",
         axum::routing::post(async |_: axum::body::Bytes| {
-            Problem::missing(
+            Problem::not_found(
                 "this broker was built without SQL; get it with: cargo install --locked --path crates/klamm --features sql",
             )
         }),

@@ -1,7 +1,7 @@
-//! Admits requests, and gives handlers the caller and a Kafka client that acts for it.
+//! Authenticates requests, and gives handlers the caller and a Kafka client that acts on the caller's behalf.
 //!
-//! Invariant: every route passes [`admit`], so a new one needs a login unless it is listed in [`PUBLIC`]. The schema registry, which
-//! gets what no route matches, calls [`log_in`] by itself.
+//! Invariant: every route passes through [`admit`], so a new route requires a login unless it is listed in [`PUBLIC_PATHS`]. The schema registry,
+//! which is the fallback for unmatched paths, calls [`log_in`] itself.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -14,17 +14,17 @@ use axum::{
 use klamm_broker::{IN_PROCESS_ADDRESS, Identity, LoginError, Operation, Resource};
 use klamm_client::{Client, Options};
 
-use crate::{Watched, cross_site::is_cross_origin, peer::Peer, problem::Problem};
+use crate::{AppState, cross_site::is_cross_origin, peer::Peer, problem::Problem};
 
-/// The client id of HTTP's callers, for quotas and audit lines.
+/// The Kafka client id of HTTP callers, used for quotas and audit events.
 pub(crate) const CLIENT_ID: &str = "http";
-/// After this time a call gives up.
+/// The request timeout of the in-process Kafka client.
 const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const OIDC_LOGIN_PATH: &str = "/api/v1/session/oidc";
 pub(crate) const OIDC_CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
-/// Routes that reveal no data and change nothing. Health probes can't log in, and some can't choose their `Host`.
-/// The routes of the session make their own checks.
-const PUBLIC: [&str; 8] = [
+/// Routes that need no login, because they reveal no data and change nothing. Health probes can't log in, and some can't choose their
+/// `Host`. The session routes do their own checks.
+const PUBLIC_PATHS: [&str; 8] = [
     "/api/v1/session",
     OIDC_LOGIN_PATH,
     OIDC_CALLBACK_PATH,
@@ -35,13 +35,14 @@ const PUBLIC: [&str; 8] = [
     "/sql",
 ];
 
-/// Logs the caller in, and runs the handler for as long as the login holds. The handler's time counts for the caller's quota.
+/// Middleware that authenticates the caller, and cancels the handler if the login expires. The handler's time is charged to the caller's
+/// request quota.
 pub(crate) async fn admit(
-    State(watched): State<Watched>,
+    State(watched): State<AppState>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    if PUBLIC.contains(&request.uri().path()) {
+    if PUBLIC_PATHS.contains(&request.uri().path()) {
         return Ok(next.run(request).await);
     }
     let (mut head, body) = request.into_parts();
@@ -55,8 +56,8 @@ pub(crate) async fn admit(
     }
 }
 
-/// Says who sent a request. Refuses it if it may come from a page of another site, or is a change by a read-only console.
-pub(crate) async fn log_in(watched: &Watched, head: &Parts) -> Result<Identity, Problem> {
+/// Authenticates a request. Refuses it if it may come from another site's page, or if it is a change from a read-only console.
+pub(crate) async fn log_in(watched: &AppState, head: &Parts) -> Result<Identity, Problem> {
     check_origin(watched, head)?;
     let identity = identify(watched, head).await?;
     if !identity.is_authenticated() {
@@ -66,8 +67,9 @@ pub(crate) async fn log_in(watched: &Watched, head: &Parts) -> Result<Identity, 
     Ok(identity)
 }
 
-/// By the console's cookie, or else by the header `Authorization`, which a browser may send for a proxy.
-pub(crate) async fn identify(watched: &Watched, head: &Parts) -> Result<Identity, LoginError> {
+/// Authenticates a request by the console's cookie, or else by the `Authorization` header. The cookie comes first, because a browser may
+/// send that header for a proxy.
+pub(crate) async fn identify(watched: &AppState, head: &Parts) -> Result<Identity, LoginError> {
     let (broker, address) = (&watched.broker, client_address(watched, head));
     let sessions = watched.console.cookie.read(&head.headers);
     if let Some(identity) = sessions.iter().find_map(|session| broker.resume_session(session, address)) {
@@ -77,12 +79,12 @@ pub(crate) async fn identify(watched: &Watched, head: &Parts) -> Result<Identity
     peer(head).log_in(broker, authorization, address, watched.env.clock.monotonic()).await
 }
 
-/// The address by which ACLs and audit events go: the connection's, or the one that a trusted proxy names.
-pub(crate) fn client_address(watched: &Watched, head: &Parts) -> SocketAddr {
+/// Returns the client address for ACLs and audit events: the connection's peer address, or the one that a trusted proxy forwards.
+pub(crate) fn client_address(watched: &AppState, head: &Parts) -> SocketAddr {
     watched.trusted_proxies.client_address(peer(head).address, &head.headers)
 }
 
-pub(crate) fn check_origin(watched: &Watched, head: &Parts) -> Result<(), Problem> {
+pub(crate) fn check_origin(watched: &AppState, head: &Parts) -> Result<(), Problem> {
     if !head.method.is_safe() && is_cross_origin(&head.headers) {
         let why = "cross-origin requests may not make changes; a proxy must forward the Host header";
         return Err(refuse(watched, head, why.to_owned()));
@@ -90,8 +92,8 @@ pub(crate) fn check_origin(watched: &Watched, head: &Parts) -> Result<(), Proble
     Ok(())
 }
 
-/// For a request without a login.
-pub(crate) fn check_host(watched: &Watched, head: &Parts) -> Result<(), Problem> {
+/// Refuses a request whose `Host` is not allowed. Call it only for requests without a login.
+pub(crate) fn check_host(watched: &AppState, head: &Parts) -> Result<(), Problem> {
     if let Some(host) = head.headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()))
         && !watched.allowed_hosts.allows(&host)
     {
@@ -104,36 +106,36 @@ pub(crate) fn check_host(watched: &Watched, head: &Parts) -> Result<(), Problem>
 }
 
 fn peer(head: &Parts) -> &Peer {
-    head.extensions.get::<Arc<Peer>>().expect("each connection has it")
+    head.extensions.get::<Arc<Peer>>().expect("every connection has this extension")
 }
 
-fn refuse(watched: &Watched, head: &Parts, why: String) -> Problem {
-    // Health probes still pass, so without this line nothing would show that a proxy is locked out.
+fn refuse(watched: &AppState, head: &Parts, why: String) -> Problem {
+    // Health probes still pass, so only this log line shows that a proxy is locked out.
     if watched.refusal_log_limit.allows(watched.env.clock.monotonic()) {
         tracing::warn!(why, address = %peer(head).address, "HTTP request refused");
     }
     Problem::new(StatusCode::FORBIDDEN, why)
 }
 
-/// The caller of a route. As an extractor, it admits only users who may describe the cluster. The handlers of Kafka's protocol
-/// decide what else they may do.
+/// The caller of a route. As an extractor, it admits only users who may describe the cluster. The Kafka protocol handlers authorize
+/// everything else.
 pub(crate) struct Caller {
     pub(crate) identity: Identity,
-    pub(crate) watched: Watched,
+    pub(crate) watched: AppState,
 }
 
 impl Caller {
-    /// Whether the access control lists allow it.
+    /// Returns whether the ACLs allow the caller this operation.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.watched.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
     }
 
-    /// [`Self::may`] for an operation that the caller attempts. A denial gets an audit line.
+    /// Like [`Self::may`], for an operation that the caller attempts: a denial is written to the audit log.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.watched.broker.authorize(&self.identity.principal, self.identity.address, operation, resource)
     }
 
-    /// Acts for the caller at this broker, and through it at all others.
+    /// Returns a Kafka client that acts for the caller on this broker and, through it, on all others.
     pub(crate) fn client(&self) -> Client {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
@@ -146,10 +148,10 @@ impl Caller {
     }
 }
 
-impl FromRequestParts<Watched> for Caller {
+impl FromRequestParts<AppState> for Caller {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, watched: &AppState) -> Result<Self, Problem> {
         let AnyCaller(caller) = AnyCaller::from_request_parts(parts, watched).await?;
         if !caller.authorize(Operation::Describe, Resource::Cluster) {
             return Err(Problem::new(
@@ -164,10 +166,10 @@ impl FromRequestParts<Watched> for Caller {
 /// An extractor that admits every user. Its routes must show only what the user's ACLs allow.
 pub(crate) struct AnyCaller(pub(crate) Caller);
 
-impl FromRequestParts<Watched> for AnyCaller {
+impl FromRequestParts<AppState> for AnyCaller {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, watched: &Watched) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, watched: &AppState) -> Result<Self, Problem> {
         let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
         Ok(Self(Caller { identity, watched: watched.clone() }))
     }

@@ -1,7 +1,8 @@
-//! The web console: its settings, and what stands in front of all routes of its listener.
+//! The web console's settings, and the middleware in front of all routes on its listener.
 //!
-//! Contract: the page's files need no login, and hold no data. The page calls the public API; `cookies` carries its logins,
-//! `oidc` has its single sign-on, and `read_only` its guard. Redirects are relative, so they work behind a proxy that strips a prefix.
+//! Contract: the console's static files need no login and contain no data. The page calls the public API. `cookies` carries its sessions,
+//! `oidc` implements single sign-on, and `read_only` enforces read-only mode. Redirects are relative, so they work behind a proxy that
+//! strips a prefix.
 
 mod assets;
 pub(crate) mod cookies;
@@ -20,26 +21,26 @@ use klamm_broker::{LoginConfig, registry::ROOTS};
 
 use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::Guard};
 
-/// The first segments of the routes that are not the schema registry's.
+/// The first path segments of all routes other than the schema registry's.
 const OWN_ROOTS: [&str; 6] = ["api", "livez", "metrics", "readyz", "sql", "startupz"];
 
 /// The values of `http.console`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConsoleMode {
-    /// Users do what their rights allow.
+    /// Users can do whatever their permissions allow.
     On,
-    /// The console's changes are refused.
+    /// Changes from the console are refused.
     ReadOnly,
-    /// There is no page, and no login by cookie.
+    /// The console is not served, and cookie logins are disabled.
     Off,
 }
 
-/// `http.path.prefix`: empty, or a path without a slash at its end.
+/// The value of `http.path.prefix`: empty, or a path without a trailing slash.
 #[derive(Debug, Clone, Default)]
 pub struct PathPrefix(String);
 
 impl PathPrefix {
-    /// None unless it is a plain path that hides no route.
+    /// Parses a prefix. Returns `None` unless it is a plain path that shadows no route.
     pub fn parse(text: &str) -> Option<Self> {
         let path = text.strip_suffix('/').unwrap_or(text);
         if path.is_empty() {
@@ -54,12 +55,12 @@ impl PathPrefix {
         (segments.iter().all(is_plain) && !hides_routes).then(|| Self(path.to_owned()))
     }
 
-    /// The path.
+    /// Returns the prefix as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// None if the target is not below the prefix.
+    /// Removes the prefix from `uri`. Returns `None` if the URI is not below the prefix.
     fn strip(&self, uri: &Uri) -> Option<Uri> {
         let rest = uri.path_and_query()?.as_str().strip_prefix(&self.0)?;
         (!self.0.is_empty() && rest.starts_with('/')).then(|| rest.parse().ok())?
@@ -76,7 +77,7 @@ pub struct Console {
 }
 
 impl Console {
-    /// The cluster's id names the cookie, because browsers send it to all ports of a host.
+    /// Creates the console. The cookie's name includes the cluster id, because browsers send cookies to all ports of a host.
     pub fn new(
         mode: ConsoleMode,
         prefix: PathPrefix,
@@ -87,17 +88,17 @@ impl Console {
         Self { mode, logins, cookie: SessionCookie::new(cluster), provider, prefix }
     }
 
-    /// The guard for a request with these headers.
+    /// Returns the read-only guard for a request with these headers.
     pub(crate) fn guard(&self, headers: &HeaderMap) -> Guard {
-        Guard { is_read_only: self.mode == ConsoleMode::ReadOnly && self.has_sent(headers) }
+        Guard { is_read_only: self.mode == ConsoleMode::ReadOnly && self.is_from_console(headers) }
     }
 
-    /// Whether a request comes from the page, or with its login.
-    fn has_sent(&self, headers: &HeaderMap) -> bool {
+    /// Returns whether a request comes from the console's page, or carries its session cookie.
+    fn is_from_console(&self, headers: &HeaderMap) -> bool {
         is_scripted(headers) || !self.cookie.read(headers).is_empty()
     }
 
-    /// The response, if the request is for a file of the page.
+    /// Returns the response if the request is for one of the console's static files.
     fn file(&self, request: &Request) -> Option<Response> {
         if self.mode == ConsoleMode::Off || !matches!(*request.method(), Method::GET | Method::HEAD) {
             return None;
@@ -110,22 +111,22 @@ fn is_scripted(headers: &HeaderMap) -> bool {
     headers.contains_key("x-requested-with")
 }
 
-/// Takes the prefix off, and serves the page. All else goes on to the routes.
-pub(crate) async fn front(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
+/// Middleware that strips the path prefix and serves the console's files. All other requests go on to the routes.
+pub(crate) async fn middleware(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
     let path = request.uri().path();
     if path == console.prefix.0
         && let Some((_, last)) = path.rsplit_once('/')
     {
         return Redirect::temporary(&format!("./{last}/")).into_response();
     }
-    // With the prefix `/console`, the files of the page at `/` only seem to be below it.
+    // With the prefix `/console`, the files of the page at `/` only appear to be below the prefix, so do not strip it from them.
     if let Some(uri) = console.prefix.strip(request.uri()).filter(|_| !assets::has_path(path)) {
         *request.uri_mut() = uri;
     }
     let is_root = request.uri().path() == "/" && console.mode != ConsoleMode::Off;
     let mut response = match console.file(&request) {
         Some(response) => response,
-        None => pass_on(&console, request, next).await,
+        None => run_route(&console, request, next).await,
     };
     if is_root {
         response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept"));
@@ -133,16 +134,16 @@ pub(crate) async fn front(State(console): State<Arc<Console>>, mut request: Requ
     response
 }
 
-async fn pass_on(console: &Console, request: Request, next: Next) -> Response {
-    let (is_scripted, is_own) = (is_scripted(request.headers()), console.has_sent(request.headers()));
+async fn run_route(console: &Console, request: Request, next: Next) -> Response {
+    let (is_scripted, is_from_console) = (is_scripted(request.headers()), console.is_from_console(request.headers()));
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     if is_scripted {
-        // The browser would show a login dialog of its own.
+        // With this header, the browser would show its own login dialog.
         headers.remove(header::WWW_AUTHENTICATE);
     }
-    if is_own {
-        // A shared cache takes only `Authorization` for a login, not a cookie.
+    if is_from_console {
+        // Shared caches treat only requests with `Authorization` as authenticated, not those with a cookie.
         headers.entry(header::CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     }

@@ -1,8 +1,8 @@
-//! Keeps web pages of other sites from using a visitor's browser against the broker.
+//! Prevents other sites' web pages from using a visitor's browser to attack the broker.
 //!
-//! Against DNS rebinding, a request without credentials must have an allowed `Host`. The peer's address says nothing here: a published
-//! container port changes it. Against request forgery, a request that changes state must not come from another origin, even with
-//! credentials, since browsers repeat those of basic authentication.
+//! Against DNS rebinding, a request without credentials must have an allowed `Host`. The peer's address is no evidence here, because a
+//! published container port changes it. Against request forgery, a request that changes state must not come from another origin, even with
+//! credentials, because browsers resend Basic authentication credentials automatically.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -19,14 +19,14 @@ pub struct AllowedHosts {
 }
 
 impl AllowedHosts {
-    /// A pattern is a name, `.domain` or `*.domain` for all subdomains, or `*`. Ports are ignored. `has_service_names` adds the names
-    /// that Compose and Kubernetes give to services, for a listener that other machines reach.
+    /// Creates the list from patterns: a name, `.domain` or `*.domain` for all subdomains, or `*`. Ports are ignored. `has_service_names`
+    /// also allows the names that Compose and Kubernetes give to services, for a listener that other machines can reach.
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a str>, has_service_names: bool) -> Self {
         let patterns = patterns.into_iter().map(|pattern| host_name(pattern.trim()));
         Self { patterns: patterns.filter(|name| !name.is_empty()).collect(), has_service_names }
     }
 
-    /// Whether this value of `Host` is served.
+    /// Returns whether requests with this `Host` value are served.
     pub fn allows(&self, host: &str) -> bool {
         let name = host_name(host);
         let matches = |pattern: &str| match pattern.trim_start_matches('*') {
@@ -41,7 +41,7 @@ impl AllowedHosts {
     }
 }
 
-/// In lower case, without the port and the root's dot.
+/// Normalizes a `Host` value to lower case, without the port and the trailing dot.
 fn host_name(host: &str) -> String {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -50,9 +50,9 @@ fn host_name(host: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// Whether a browser sent the request for a page of another origin. Other clients send neither header.
+/// Returns whether a browser sent the request for a page of another origin. Other clients send neither `Sec-Fetch-Site` nor `Origin`.
 pub(crate) fn is_cross_origin(headers: &HeaderMap) -> bool {
-    // This is right even behind a proxy that rewrites `Host`, but browsers send it only by HTTPS and to localhost.
+    // This header is correct even behind a proxy that rewrites `Host`, but browsers send it only over HTTPS and to localhost.
     if let Some(site) = headers.get("sec-fetch-site") {
         return site != "same-origin" && site != "none";
     }
@@ -69,12 +69,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts() {
+    fn allows_only_configured_local_and_service_hosts() {
         let patterns = ["kafka.example.org:9092", " .corp.example", "*.lab.example", ""];
-        let check = |hosts: &str, expected: [bool; 2]| {
-            for host in hosts.split(' ') {
+        let check = |allows_only_configured_local_and_service_hosts: &str, expected: [bool; 2]| {
+            for host in allows_only_configured_local_and_service_hosts.split(' ') {
                 assert_eq!(
-                    [false, true].map(|wide| AllowedHosts::new(patterns, wide).allows(host)),
+                    [false, true].map(|saturating_i64| AllowedHosts::new(patterns, saturating_i64).allows(host)),
                     expected,
                     "{host}"
                 );

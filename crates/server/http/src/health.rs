@@ -1,4 +1,4 @@
-//! The probes `/livez`, `/startupz` and `/readyz`. They need no login, and are answered while the broker loads.
+//! The probes `/livez`, `/startupz` and `/readyz`. They need no login, and respond even while the broker is loading.
 
 use axum::{
     Router,
@@ -8,13 +8,13 @@ use axum::{
     routing::get,
 };
 
-use crate::{Watched, registry};
+use crate::{AppState, registry};
 
 const OK: &str = "ok\n";
 
-/// Whether the process answers, also while the broker loads
+/// Whether the process responds, even while the broker is loading
 #[utoipa::path(get, path = "/livez", tag = "health", responses(
-    (status = 200, description = "The process answers", body = String, content_type = "text/plain")
+    (status = 200, description = "The process responds", body = String, content_type = "text/plain")
 ))]
 pub(crate) async fn live() -> &'static str {
     OK
@@ -23,7 +23,7 @@ pub(crate) async fn live() -> &'static str {
 /// Whether the broker has loaded, and serves clients
 #[utoipa::path(get, path = "/startupz", tag = "health", responses(
     (status = 200, description = "The broker has started", body = String, content_type = "text/plain"),
-    (status = 503, description = "It loads, or waits for its stores or its peers", body = String, content_type = "text/plain")
+    (status = 503, description = "The broker is loading, or waiting for its stores or peers", body = String, content_type = "text/plain")
 ))]
 pub(crate) async fn started() -> &'static str {
     OK
@@ -34,19 +34,20 @@ pub(crate) async fn started() -> &'static str {
     (status = 200, description = "The broker is ready", body = String, content_type = "text/plain"),
     (status = 503, description = "It is not; a line for each reason", body = String, content_type = "text/plain")
 ))]
-pub(crate) async fn ready(State(watched): State<Watched>) -> Response {
+pub(crate) async fn ready(State(watched): State<AppState>) -> Response {
     match watched.broker.unready_reasons() {
         reasons if reasons.is_empty() => OK.into_response(),
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
     }
 }
 
-/// The probes alone.
-pub(crate) fn router() -> Router<Watched> {
+/// Returns a router with only the probes.
+pub(crate) fn router() -> Router<AppState> {
     Router::new().route("/livez", get(live)).route("/startupz", get(started)).route("/readyz", get(ready))
 }
 
-/// All routes until the broker has started. Each response closes its connection, so that the next request may get the real ones.
+/// Returns the router that handles all paths until the broker has started. Each response closes its connection, so that the next request
+/// can reach the real routes.
 pub(crate) fn while_starting() -> Router {
     Router::new().route("/livez", get(live_while_starting)).fallback(starting)
 }
@@ -56,10 +57,10 @@ async fn live_while_starting() -> Response {
 }
 
 async fn starting(uri: Uri) -> Response {
-    let (status, why) = (StatusCode::SERVICE_UNAVAILABLE, "the broker is starting");
+    let (status, message) = (StatusCode::SERVICE_UNAVAILABLE, "the broker is starting");
     let response = match registry::has_path(uri.path()) {
-        true => registry::error(status, why),
-        false => (status, format!("{why}\n")).into_response(),
+        true => registry::error(status, message),
+        false => (status, format!("{message}\n")).into_response(),
     };
     ([(header::CONNECTION, "close")], response).into_response()
 }

@@ -1,18 +1,18 @@
-//! What a broker does by HTTP. It has no semantics of its own.
+//! The broker's HTTP server. It has no semantics of its own.
 //!
-//! | path | answer |
+//! | path | response |
 //! |---|---|
 //! | `/` for browsers, `/console/` | the web console |
-//! | `/livez` | 200 as long as the process answers, also while the broker loads |
+//! | `/livez` | 200 as long as the process responds, even while the broker is loading |
 //! | `/startupz` | 200 once the broker has started; until then 503, like all paths below |
 //! | `/readyz` | 200 if the broker serves its shards and its replicas have caught up, else 503 and the reasons |
-//! | `/metrics` | figures for Prometheus |
+//! | `/metrics` | metrics for Prometheus |
 //! | `/api/v1` | administration, which `/api/v1/openapi.json` describes |
 //! | `/api/v1/sql`, `/sql/` | with the feature `sql`: statements, and the engine for browsers |
-//! | `/subjects`, `/schemas`, `/config`, … | the schema registry, by Confluent's REST API |
+//! | `/subjects`, `/schemas`, `/config`, … | the schema registry, with Confluent's REST API |
 //!
-//! As soon as a listener authenticates clients, metrics and the routes about the whole cluster are for users who may describe it.
-//! Topics, groups, SQL and the schema registry are for every user, within the user's ACLs.
+//! If any listener authenticates clients, the metrics and the cluster-wide routes require permission to describe the cluster. Topics,
+//! groups, SQL and the schema registry are open to every user, within the user's ACLs.
 
 mod api;
 mod caller;
@@ -70,17 +70,17 @@ pub use self::{
     proxies::TrustedProxies,
 };
 
-/// Connections beyond this number wait.
+/// The maximum number of open connections. Further ones wait to be accepted.
 const CONNECTIONS_MAX: usize = 1000;
-/// Each may take so much memory for what it sends before a request is complete.
+/// The maximum size of a connection's read buffer, which limits a request's headers.
 const HEADER_BYTES_MAX: usize = 64 << 10;
-/// A connection whose next request takes longer to arrive is closed.
-const HEADER_MAX: Duration = Duration::from_secs(30);
+/// A connection is closed if the headers of its next request take longer than this to arrive.
+const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Built for the first connection: with their description, they take as long as the rest of a start.
+/// The router, built lazily for the first connection. With its OpenAPI description, building it takes as long as the rest of startup.
 type Routes = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
 
-/// The server. Dropping this ends it.
+/// The HTTP server. Dropping it stops the server.
 pub struct Http {
     task: JoinHandle<()>,
     address: SocketAddr,
@@ -88,40 +88,40 @@ pub struct Http {
     started: Arc<OnceLock<Routes>>,
 }
 
-/// What is served.
+/// The state that all routes share.
 #[derive(Clone)]
-pub struct Watched {
+pub struct AppState {
     /// The broker.
     pub broker: Arc<Broker>,
-    /// The storage classes for which it has a store.
+    /// The storage classes for which the broker has a store.
     pub storage_classes: Vec<klamm_model::StorageClass>,
-    /// Its connections.
+    /// The broker's Kafka server, for its connection and memory metrics.
     pub server: Arc<Server>,
-    /// Its stores and its machine.
-    pub below: Arc<dyn Below>,
-    /// The outside.
+    /// The source of metrics about the stores, the disk and memory.
+    pub host_metrics: Arc<dyn Below>,
+    /// Access to the clock, the disk and the network.
     pub env: Env,
-    /// The names by which it may be called without a login.
+    /// The `Host` values that are served without a login.
     pub allowed_hosts: AllowedHosts,
-    /// The proxies that may name a client's address.
+    /// The proxies that are trusted to forward a client's address.
     pub trusted_proxies: TrustedProxies,
-    /// Limits the log lines about requests that are refused for their host or origin.
+    /// The rate limit for log messages about requests that are refused for their host or origin.
     pub refusal_log_limit: Arc<LogLimit>,
-    /// Whether it is called by TLS.
+    /// Whether the HTTP listener uses TLS.
     pub has_tls: bool,
-    /// The most partitions, and the most committed offsets and groups, that have series in its metrics.
+    /// The maximum number of partitions that get metric series. The same limit applies separately to committed offsets and groups.
     pub metrics_partitions_max: usize,
-    /// Its web console.
+    /// The web console.
     pub console: Arc<Console>,
     /// The schema registry that records are encoded and decoded with, if it is not the cluster's own.
     pub external_registry: Option<RegistryClient>,
-    /// Its database, unless that is switched off.
+    /// The SQL engine, unless SQL is disabled.
     #[cfg(feature = "sql")]
     pub sql: Option<Sql>,
 }
 
 impl Http {
-    /// Answers the health probes of a broker that starts, until [`Self::serve`] is called.
+    /// Starts the server. It serves only the health probes until [`Self::serve`] is called.
     ///
     /// # Errors
     /// If the listener has no address.
@@ -130,19 +130,19 @@ impl Http {
         Ok(Self { task: tokio::spawn(serve(listener, Arc::clone(&started))), address, started })
     }
 
-    /// Serves all routes from now on: the broker has started. Only the first call counts.
-    pub fn serve(&self, watched: Watched) {
+    /// Starts serving all routes, once the broker has started. Only the first call has an effect.
+    pub fn serve(&self, watched: AppState) {
         let _ = self.started.set(Routes::new(Box::new(move || routes(watched))));
     }
 
-    /// As [`Self::serve`], but only the schema registry and the health probes.
-    pub fn serve_registry(&self, watched: Watched) {
+    /// Like [`Self::serve`], but serves only the schema registry and the health probes.
+    pub fn serve_registry(&self, watched: AppState) {
         let registry = registry::respond.with_state(Arc::new(watched.clone()));
         let router: Router = health::router().fallback_service(registry).with_state(watched);
         let _ = self.started.set(Routes::new(Box::new(move || router)));
     }
 
-    /// Where it listens.
+    /// Returns the address that the server listens on.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -154,34 +154,34 @@ impl Drop for Http {
     }
 }
 
-fn routes(watched: Watched) -> Router {
-    let front = from_fn_with_state(Arc::clone(&watched.console), console::front);
+fn routes(watched: AppState) -> Router {
+    let console_layer = from_fn_with_state(Arc::clone(&watched.console), console::middleware);
     let router = Router::new()
-        .route("/metrics", get(figures))
+        .route("/metrics", get(serve_metrics))
         .merge(api::router())
         .merge(console::oidc::router())
         .route_layer(from_fn_with_state(watched.clone(), caller::admit))
-        .fallback_service(registry::beside_others.with_state(Arc::new(watched.clone())))
+        .fallback_service(registry::fallback.with_state(Arc::new(watched.clone())))
         .with_state(watched);
-    // A layer of the router itself would run after the route is chosen, too late to take the prefix off.
-    Router::new().fallback_service(router).layer(front)
+    // A layer on the inner router would run after routing, which is too late to strip the prefix.
+    Router::new().fallback_service(router).layer(console_layer)
 }
 
-async fn figures(caller: Caller) -> Response {
+async fn serve_metrics(caller: Caller) -> Response {
     ([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], metrics::text(caller)).into_response()
 }
 
-/// Takes connections for as long as it runs.
+/// Accepts and serves connections until the task is aborted.
 async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<Routes>>) {
     let starting = health::while_starting();
     let router = || started.get().map_or(&starting, |routes| &**routes).clone();
-    let answer = |connection, peer| answer(connection, peer, router());
+    let handle = |connection, peer| serve_connection(connection, peer, router());
     let failed = |error| tracing::warn!(%error, "cannot accept HTTP connections; trying again");
-    serve_each(listener, CONNECTIONS_MAX, answer, failed).await;
+    serve_each(listener, CONNECTIONS_MAX, handle, failed).await;
 }
 
-/// Answers the requests of a connection.
-async fn answer(connection: Box<dyn Connection>, address: SocketAddr, router: Router) {
+/// Serves the requests on one connection.
+async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, router: Router) {
     let peer = Arc::new(Peer::new(address));
     let service = router.map_request(move |request: Request<hyper::body::Incoming>| {
         let mut request = request.map(Body::new);
@@ -189,7 +189,7 @@ async fn answer(connection: Box<dyn Connection>, address: SocketAddr, router: Ro
         request
     });
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEADER_MAX).max_buf_size(HEADER_BYTES_MAX);
+    server.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     let served = server.serve_connection(TokioIo::new(connection), TowerToHyperService::new(service));
     if let Err(error) = served.await {
         tracing::debug!(%error, peer = %address, "an HTTP connection broke off");

@@ -1,4 +1,4 @@
-//! Figures of what is below the broker: stores, the disk, this process.
+//! Metrics about the broker's host: its stores, its disk and this process.
 
 use std::{fmt, sync::Arc};
 
@@ -6,24 +6,24 @@ use klamm_env::{Space, process};
 use klamm_store::{Request, Usage};
 use prometheus_client::{encoding::DescriptorEncoder, metrics::MetricType};
 
-use crate::metric_families::{counters, gauges, one, wide};
+use crate::metric_families::{counters, gauges, one, saturating_i64};
 
-/// What is below the broker.
+/// A source of metrics about the stores, the disk and the memory that the broker uses.
 pub trait Below: Send + Sync {
-    /// What remote stores were asked for, by their URLs, without secrets.
+    /// Returns each remote store's URL, without secrets, and its request counters.
     fn stores(&self) -> Vec<(String, Arc<Usage>)>;
-    /// How often bytes of remote stores were in memory, and how often not.
+    /// Returns the hits and misses of the block cache for remote stores.
     fn cache(&self) -> (u64, u64);
-    /// The space of the data folder's disk, as of the last look.
+    /// Returns the space of the data directory's disk, as of the last check.
     fn space(&self) -> Option<Space>;
-    /// The buffers below the broker: the name of each, its bytes, and its limit.
+    /// Returns the name, the used bytes and the limit of each buffer in the storage layer.
     fn memory(&self) -> Vec<(&'static str, u64, u64)>;
-    /// How often a new certificate could not be read or was bad.
+    /// Returns the number of certificate reloads that failed because the certificate was unreadable or invalid.
     fn refused_certificates(&self) -> u64;
 }
 
-pub(crate) fn encode(below: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-    let stores = below.stores();
+pub(crate) fn encode(host: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    let stores = host.stores();
     let counts = || {
         stores.iter().flat_map(|(store, usage)| {
             let labels =
@@ -35,39 +35,39 @@ pub(crate) fn encode(below: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt:
     counters(out, "klamm_store_requests", "Requests to remote stores", requests)?;
     let bytes = counts().map(|(labels, count)| (labels, count.bytes));
     counters(out, "klamm_store_bytes", "Bytes to and from remote stores", bytes)?;
-    let (hits, misses) = below.cache();
+    let (hits, misses) = host.cache();
     let reads = [("hit", hits), ("miss", misses)].into_iter();
     let reads = reads.map(|(result, count)| ([("result", result.to_owned())], count));
     counters(out, "klamm_cache_reads", "Block cache hits and misses for remote stores", reads)?;
-    if let Some(space) = below.space() {
+    if let Some(space) = host.space() {
         gauges(
             out,
             "klamm_disk_free_bytes",
             "Free space on the data directory's disk",
-            one(wide(space.usable as usize)),
+            one(saturating_i64(space.usable as usize)),
         )?;
         gauges(
             out,
             "klamm_disk_size_bytes",
             "Size of the data directory's disk",
-            one(wide(space.total as usize)),
+            one(saturating_i64(space.total as usize)),
         )?;
     }
     counters(
         out,
         "klamm_certificate_reload_errors",
         "Failed certificate reloads",
-        one(below.refused_certificates()),
+        one(host.refused_certificates()),
     )?;
-    let mine = process();
+    let usage_of_process = process();
     gauges(
         out,
         "process_resident_memory_bytes",
         "Resident memory size",
-        one(wide(mine.resident_bytes as usize)),
+        one(saturating_i64(usage_of_process.resident_bytes as usize)),
     )?;
-    gauges(out, "process_open_fds", "Open file descriptors", one(wide(mine.open_files)))?;
+    gauges(out, "process_open_fds", "Open file descriptors", one(saturating_i64(usage_of_process.open_files)))?;
     let help = "CPU time since the process started";
     let mut cpu = out.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
-    cpu.encode_counter::<[(&str, &str); 0], _, f64>(&mine.cpu_s, None)
+    cpu.encode_counter::<[(&str, &str); 0], _, f64>(&usage_of_process.cpu_s, None)
 }

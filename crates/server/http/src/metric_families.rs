@@ -10,7 +10,7 @@ use prometheus_client::{
 
 pub(crate) type Labels<const N: usize> = [(&'static str, String); N];
 
-/// Gauges of one name.
+/// Encodes a family of gauges.
 pub(crate) fn gauges<const N: usize>(
     out: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -24,7 +24,7 @@ pub(crate) fn gauges<const N: usize>(
     Ok(())
 }
 
-/// Counters of one name, which gets `_total` behind it.
+/// Encodes a family of counters. The name gets the suffix `_total`.
 pub(crate) fn counters<const N: usize>(
     out: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -41,7 +41,7 @@ where
     Ok(())
 }
 
-/// Histograms of one name.
+/// Encodes a family of latency histograms.
 pub(crate) fn histograms<const N: usize>(
     out: &mut DescriptorEncoder<'_>,
     name: &str,
@@ -69,6 +69,6 @@ pub(crate) fn one<T>(value: T) -> std::iter::Once<(Labels<0>, T)> {
     std::iter::once(([], value))
 }
 
-pub(crate) fn wide(value: usize) -> i64 {
+pub(crate) fn saturating_i64(value: usize) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }

@@ -1,6 +1,6 @@
-//! The figures as Prometheus reads them. Names that begin with `kafka_` are those of kafka_exporter, so that its dashboards work.
+//! Encodes the broker's metrics for Prometheus. Names that start with `kafka_` match kafka_exporter's, so that its dashboards work.
 //!
-//! Contract: a series about a topic, a group or a transactional id is served only to callers who may describe that.
+//! Contract: a series about a topic, a group or a transactional id is served only to callers who may describe that resource.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,17 +18,17 @@ use prometheus_client::{
 use klamm_model::ShardId;
 
 use crate::{
-    Watched,
+    AppState,
     caller::Caller,
     machine,
-    metric_families::{counters, gauges, histograms, one, wide},
+    metric_families::{counters, gauges, histograms, one, saturating_i64},
     mirror_metrics, share_metrics,
 };
 
-/// OpenMetrics, which Prometheus reads.
+/// The content type of the OpenMetrics format, which Prometheus reads.
 pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// All metrics that the caller may see.
+/// Returns all metrics that the caller may see, in the OpenMetrics text format.
 pub(crate) fn text(caller: Caller) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(caller));
@@ -44,7 +44,7 @@ impl fmt::Debug for Caller {
 
 impl Collector for Caller {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        let watched @ Watched { broker, .. } = &self.watched;
+        let watched @ AppState { broker, .. } = &self.watched;
         watched.requests(&mut out)?;
         watched.shards(&mut out)?;
         if let Some(syncs) = watched.env.disk.syncs() {
@@ -55,31 +55,31 @@ impl Collector for Caller {
                 one(syncs),
             )?;
         }
-        machine::encode(&*watched.below, &mut out)?;
+        machine::encode(&*watched.host_metrics, &mut out)?;
         watched.connections(&mut out)?;
         watched.memory(&mut out)?;
         let (brokers, controller) = broker.broker_metrics();
-        gauges(&mut out, "kafka_brokers", "Live brokers", one(wide(brokers)))?;
+        gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         watched.registry(&mut out)?;
-        let sees = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
+        let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut visible = broker.topic_metrics();
-        visible.retain(|topic| sees(&topic.name));
+        visible.retain(|topic| can_describe(&topic.name));
         let mut partitions = SeriesBudget::new(watched.metrics_partitions_max);
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_metrics();
-        visible.retain(|traffic| traffic.is_overflow() || sees(&traffic.topic));
+        visible.retain(|traffic| traffic.is_overflow() || can_describe(&traffic.topic));
         traffic(&mut out, &visible)?;
         let mut visible = broker.mirror_metrics();
-        visible.retain(|mirrored| sees(&mirrored.topic));
+        visible.retain(|mirrored| can_describe(&mirrored.topic));
         mirror_metrics::encode(&mut out, visible)?;
         let mut visible = broker.group_metrics();
         visible.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut visible {
-            group.offsets.retain(|(topic, ..)| sees(topic));
+            group.offsets.retain(|(topic, ..)| can_describe(topic));
         }
-        // Groups with members come first: the lag of the others matters less.
+        // Groups with members get the series budget first, because the lag of empty groups matters less.
         let mut offsets = SeriesBudget::new(watched.metrics_partitions_max);
         let (mut visible, idle): (Vec<_>, Vec<_>) = visible.into_iter().partition(|group| group.members > 0);
         visible.extend(idle);
@@ -88,11 +88,11 @@ impl Collector for Caller {
         let mut shared = broker.share_group_metrics();
         shared.retain(|group| self.may(Operation::Describe, Resource::Group(&group.name)));
         for group in &mut shared {
-            group.partitions.retain(|partition| sees(&partition.topic));
+            group.partitions.retain(|partition| can_describe(&partition.topic));
         }
         shared.retain(|group| offsets.admits(1 + group.partitions.len()));
         let omitted = [("topic", partitions.omitted), ("group", offsets.omitted)].into_iter();
-        let omitted = omitted.map(|(kind, count)| ([("kind", kind.to_owned())], wide(count)));
+        let omitted = omitted.map(|(kind, count)| ([("kind", kind.to_owned())], saturating_i64(count)));
         gauges(
             &mut out,
             "klamm_metrics_omitted",
@@ -108,8 +108,8 @@ impl Collector for Caller {
     }
 }
 
-/// Bounds the series that grow with the partitions or the committed offsets. A topic or a group has all its series or none, because
-/// a sum over some of them would mislead.
+/// Limits the number of series that grow with the partitions or the committed offsets. A topic or group gets all its series or none,
+/// because a sum over some of them would mislead.
 struct SeriesBudget {
     left: usize,
     omitted: usize,
@@ -131,11 +131,11 @@ impl SeriesBudget {
     }
 }
 
-impl Watched {
+impl AppState {
     fn memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (mut all, requests) = (self.below.memory(), self.server.request_memory());
+        let (mut all, requests) = (self.host_metrics.memory(), self.server.request_memory());
         all.push(("requests", requests.used() as u64, requests.limit() as u64));
-        let series = |name: &str, bytes: u64| ([("component", name.to_owned())], wide(bytes as usize));
+        let series = |name: &str, bytes: u64| ([("component", name.to_owned())], saturating_i64(bytes as usize));
         let used = all.iter().map(|(name, bytes, _)| series(name, *bytes));
         gauges(out, "klamm_memory_used_bytes", "Memory in use, by component", used)?;
         let limits = all.iter().map(|(name, _, limit)| series(name, *limit));
@@ -143,8 +143,8 @@ impl Watched {
     }
 
     fn requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let figures = self.broker.request_metrics();
-        let used = || figures.iter().filter(|of| of.latency.count() > 0);
+        let metrics = self.broker.request_metrics();
+        let used = || metrics.iter().filter(|of| of.latency.count() > 0);
         let errors = used().map(|of| ([("api", of.api.to_string())], of.errors));
         counters(out, "klamm_request_errors", "Requests with an error response", errors)?;
         let help = "Request latency, excluding waits for records or for other members";
@@ -172,7 +172,7 @@ impl Watched {
             ("klamm_registry_schemas", "Schemas with an id", metrics.schemas),
             ("klamm_registry_schema_bytes", "Bytes of the texts of all schemas", metrics.bytes),
         ] {
-            gauges(out, name, help, one(wide(value as usize)))?;
+            gauges(out, name, help, one(saturating_i64(value as usize)))?;
         }
         let responses =
             metrics.responses.iter().map(|(status, count)| ([("status", status.to_string())], *count));
@@ -190,7 +190,7 @@ impl Watched {
             out,
             "klamm_connections",
             "Open connections of Kafka clients",
-            one(wide(counts.open as usize)),
+            one(saturating_i64(counts.open as usize)),
         )?;
         for (name, help, value) in [
             ("klamm_connections_accepted", "Connections that were accepted", counts.accepted),
@@ -204,23 +204,23 @@ impl Watched {
             ("too many from one address", counts.refused_address),
             ("too many new ones from one address", counts.refused_rate),
         ];
-        let refused = refused.into_iter().map(|(why, count)| ([("why", why.to_owned())], count));
+        let refused = refused.into_iter().map(|(reason, count)| ([("why", reason.to_owned())], count));
         counters(out, "klamm_connections_refused", "Connections that were refused", refused)
     }
 }
 
 fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Result {
-    let counts = topics.iter().map(|topic| ([("topic", topic.name.clone())], wide(topic.partition_count)));
+    let counts = topics.iter().map(|topic| ([("topic", topic.name.clone())], saturating_i64(topic.partition_count)));
     gauges(out, "kafka_topic_partitions", "Partitions of a topic", counts)?;
-    type Figure = fn(&klamm_broker::PartitionMetrics) -> i64;
-    let each: [(&str, &str, Figure); 8] = [
+    type Getter = fn(&klamm_broker::PartitionMetrics) -> i64;
+    let each: [(&str, &str, Getter); 8] = [
         ("kafka_topic_partition_leader", "The broker that leads a partition", |one| one.leader.into()),
         ("kafka_topic_partition_current_offset", "The offset after a partition's last record", |one| {
             one.high_watermark
         }),
         ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.log_start),
-        ("kafka_topic_partition_replicas", "Replicas of a partition", |one| wide(one.replicas)),
-        ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| wide(one.in_sync)),
+        ("kafka_topic_partition_replicas", "Replicas of a partition", |one| saturating_i64(one.replicas)),
+        ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| saturating_i64(one.in_sync)),
         (
             "kafka_topic_partition_under_replicated_partition",
             "Whether a partition is under-replicated",
@@ -231,12 +231,12 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
             "Last stable offset: read_committed consumers read below it",
             |one| one.last_stable_offset,
         ),
-        ("klamm_partition_size_bytes", "Size of a partition in its store", |one| wide(one.bytes as usize)),
+        ("klamm_partition_size_bytes", "Size of a partition in its store", |one| saturating_i64(one.bytes as usize)),
     ];
-    for (name, help, figure) in each {
+    for (name, help, getter) in each {
         let values = topics.iter().flat_map(|topic| {
             let labels = |index: i32| [("topic", topic.name.clone()), ("partition", index.to_string())];
-            topic.partitions.iter().map(move |one| (labels(one.index), figure(one)))
+            topic.partitions.iter().map(move |one| (labels(one.index), getter(one)))
         });
         gauges(out, name, help, values)?;
     }
@@ -244,8 +244,8 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
 }
 
 fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::Result {
-    let of = |figure: fn(&TrafficMetrics) -> u64| {
-        topics.iter().map(move |one| ([("topic", one.topic.clone())], figure(one)))
+    let of = |getter: fn(&TrafficMetrics) -> u64| {
+        topics.iter().map(move |one| ([("topic", one.topic.clone())], getter(one)))
     };
     counters(
         out,
@@ -279,7 +279,7 @@ fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::R
     )
 }
 
-/// The materialized views that this broker runs.
+/// Encodes the metrics of the materialized views that this broker runs.
 #[cfg(feature = "sql")]
 fn views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let Some(sql) = &caller.watched.sql else { return Ok(()) };
@@ -295,8 +295,8 @@ fn views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     counters(out, "klamm_view_undecoded_records", help, of(|view| view.undecoded))
 }
 
-/// What a label of a client's metric names (KIP-714).
-fn labelled((label, value): &(String, String)) -> Option<Resource<'_>> {
+/// Returns the resource that a label of a client's metric refers to, if any (KIP-714).
+fn label_resource((label, value): &(String, String)) -> Option<Resource<'_>> {
     match label.replace(['-', '.'], "_").as_str() {
         "topic" => Some(Resource::Topic(value)),
         "group_id" => Some(Resource::Group(value)),
@@ -305,24 +305,24 @@ fn labelled((label, value): &(String, String)) -> Option<Resource<'_>> {
     }
 }
 
-/// What clients tell of themselves.
+/// Encodes the metrics that clients report about themselves.
 fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
-    for (client, instance, figures) in caller.watched.broker.client_metrics() {
-        for ClientMetric { name, labels, value } in figures {
-            if !labels.iter().filter_map(labelled).all(|resource| caller.may(Operation::Describe, resource)) {
+    for (client, instance, metrics) in caller.watched.broker.client_metrics() {
+        for ClientMetric { name, labels, value } in metrics {
+            if !labels.iter().filter_map(label_resource).all(|resource| caller.may(Operation::Describe, resource)) {
                 continue;
             }
             let own =
                 [("metric", name), ("client", client.to_string()), ("client_instance", instance.clone())];
             let own = own.into_iter().map(|(name, value)| (name.to_owned(), value));
             let word = |c: char| c.is_ascii_alphanumeric();
-            let told = labels
+            let reported = labels
                 .into_iter()
                 .map(|(name, value)| (format!("of_{}", name.replace(|c| !word(c), "_")), value));
-            // By name, so that no label comes twice.
-            let labels: BTreeMap<_, _> = own.chain(told).collect();
+            // Collect by name, so that no label appears twice.
+            let labels: BTreeMap<_, _> = own.chain(reported).collect();
             family.encode_family(&labels.into_iter().collect::<Vec<_>>())?.encode_gauge(&value)?;
         }
     }
@@ -343,7 +343,7 @@ fn states(
 }
 
 fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Result {
-    let members = groups.iter().map(|group| ([("consumergroup", group.name.clone())], wide(group.members)));
+    let members = groups.iter().map(|group| ([("consumergroup", group.name.clone())], saturating_i64(group.members)));
     gauges(out, "kafka_consumergroup_members", "Members of a group", members)?;
     let labels = |group: &GroupMetrics, topic: &str, partition: i32| {
         [
@@ -376,7 +376,7 @@ fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Resu
         .clone()
         .map(|(labels, all)| (labels, all.iter().fold(0_i64, |sum, one| sum.saturating_add(one.2))));
     gauges(out, "kafka_consumergroup_current_offset_sum", "A group's offsets in a topic", offsets)?;
-    // A sum of some partitions would look like less lag.
+    // Emit the sum only if every partition's lag is known, because a partial sum would understate it.
     let lags = by_topic.filter_map(|(labels, all)| {
         Some((labels, all.iter().try_fold(0_i64, |sum, one| sum.checked_add(one.3?))?))
     });

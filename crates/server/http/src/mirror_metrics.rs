@@ -1,4 +1,4 @@
-//! The families of metrics about the mirrored partitions that this broker leads.
+//! Metrics about the mirrored partitions that this broker leads.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -7,9 +7,9 @@ use prometheus_client::encoding::DescriptorEncoder;
 
 use crate::metric_families::{counters, gauges};
 
-/// As for the traffic of topics.
+/// The maximum number of topics with their own series. The topic traffic metrics have the same limit.
 const TOPICS_MAX: usize = 1000;
-/// No topic can have this name.
+/// The topic label for the sum of the topics beyond the limit. No real topic can have this name.
 const OTHERS: &str = "(others)";
 
 pub(crate) fn encode(out: &mut DescriptorEncoder<'_>, topics: Vec<TopicMetrics>) -> fmt::Result {
@@ -28,7 +28,7 @@ pub(crate) fn encode(out: &mut DescriptorEncoder<'_>, topics: Vec<TopicMetrics>)
     gauges(out, "klamm_mirror_stalled", "Whether a mirrored topic has failed, or its last fetch has", stalls)
 }
 
-/// The first topics by name, and for each mirror the sum of its others.
+/// Retains the first `TOPICS_MAX` topics by name, and sums the remaining ones into one entry per mirror.
 fn bounded(mut topics: Vec<TopicMetrics>) -> Vec<TopicMetrics> {
     topics.sort_unstable_by(|a, b| a.topic.cmp(&b.topic));
     let mut others = BTreeMap::<String, TopicMetrics>::new();

@@ -1,36 +1,37 @@
-//! The other end of a connection, and its last login.
+//! The client side of an HTTP connection, with a cache of its last login.
 //!
-//! Verifying a password takes thousands of hashes, so a connection that repeats its credentials is not verified again for a while. A
-//! password that was changed or deleted, and a token that has expired, end that at once.
+//! Verifying a password takes thousands of hashes, so a connection that repeats its credentials skips the verification for a while. The
+//! cached login becomes invalid at once if the password is changed or deleted, or if the token expires.
 
 use std::{net::SocketAddr, time::Duration};
 
 use klamm_broker::{Broker, Identity, LoginError};
 use tokio::sync::Mutex;
 
-/// Credentials are verified in full again after this time: the key of a token may have been withdrawn.
-const KNOWN_MAX: Duration = Duration::from_secs(60);
+/// How long a login is cached. After that the credentials are verified in full, because a token's signing key may have been revoked.
+const LOGIN_CACHE_TTL: Duration = Duration::from_secs(60);
 
-/// The other end of a connection.
+/// The client side of one HTTP connection.
 pub(crate) struct Peer {
     pub(crate) address: SocketAddr,
-    known: Mutex<Option<Known>>,
+    login: Mutex<Option<CachedLogin>>,
 }
 
 /// The last credentials that were verified.
-struct Known {
+struct CachedLogin {
     authorization: String,
     identity: Identity,
-    /// By the monotonic clock.
-    until: Duration,
+    /// The time at which this entry expires, on the monotonic clock.
+    expires_at: Duration,
 }
 
 impl Peer {
     pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, known: Mutex::default() }
+        Self { address, login: Mutex::default() }
     }
 
-    /// Logs a request in by its header `Authorization`. `address` is the client's, which differs between the requests of a proxy.
+    /// Authenticates a request by its `Authorization` header. `address` is the client's, which can differ between requests on a proxy's
+    /// connection.
     pub(crate) async fn log_in(
         &self,
         broker: &Broker,
@@ -38,27 +39,27 @@ impl Peer {
         address: SocketAddr,
         now: Duration,
     ) -> Result<Identity, LoginError> {
-        let Some(shown) = authorization else { return broker.authenticate_header(None, address).await };
-        let mut known = self.known.lock().await;
-        if let Some(known) =
-            known.as_ref().filter(|known| now < known.until && is_same(&known.authorization, shown))
-            && known.identity.address.ip() == address.ip()
-            && let Some(identity) = broker.reauthenticate(&known.identity)
+        let Some(presented) = authorization else { return broker.authenticate_header(None, address).await };
+        let mut cached = self.login.lock().await;
+        if let Some(cached) =
+            cached.as_ref().filter(|cached| now < cached.expires_at && constant_time_eq(&cached.authorization, presented))
+            && cached.identity.address.ip() == address.ip()
+            && let Some(identity) = broker.reauthenticate(&cached.identity)
         {
             return Ok(identity);
         }
         let identity = broker.authenticate_header(authorization, address).await?;
-        *known = Some(Known {
-            authorization: shown.to_owned(),
+        *cached = Some(CachedLogin {
+            authorization: presented.to_owned(),
             identity: identity.clone(),
-            until: now + KNOWN_MAX,
+            expires_at: now + LOGIN_CACHE_TTL,
         });
         Ok(identity)
     }
 }
 
-/// Takes as long wherever the texts differ: the users of a proxy share its connections.
-fn is_same(known: &str, shown: &str) -> bool {
-    let differences = known.bytes().zip(shown.bytes()).fold(0, |all, (one, other)| all | (one ^ other));
-    known.len() == shown.len() && differences == 0
+/// Compares credentials in constant time, because the users behind a proxy share its connections.
+fn constant_time_eq(cached: &str, presented: &str) -> bool {
+    let differences = cached.bytes().zip(presented.bytes()).fold(0, |all, (one, other)| all | (one ^ other));
+    cached.len() == presented.len() && differences == 0
 }

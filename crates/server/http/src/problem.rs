@@ -1,4 +1,4 @@
-//! What went wrong, as an answer.
+//! Error responses of the REST API, and the mapping from errors to HTTP statuses.
 
 use std::collections::BTreeMap;
 
@@ -22,23 +22,23 @@ use utoipa::{
 /// The header `WWW-Authenticate` of a response with status 401.
 pub(crate) const CHALLENGE: &str = "Basic realm=\"klamm\"";
 
-/// The body of an answer that is no success.
+/// The body of an error response.
 #[derive(Debug, Serialize, ToSchema)]
 struct Told {
-    /// What happened, and what to do.
+    /// A description of the error, and of how to fix it.
     error: String,
-    /// Kafka's code, if the cluster refused it.
+    /// The name of Kafka's error code, if the cluster refused the request.
     code: Option<&'static str>,
 }
 
-/// An answer that is no success.
+/// An error response: an HTTP status with a JSON body.
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
-    told: Told,
+    body: Told,
 }
 
-/// What each status means.
+/// The error statuses, with their descriptions for OpenAPI.
 const STATUSES: [(StatusCode, &str); 10] = [
     (StatusCode::BAD_REQUEST, "Invalid request"),
     (
@@ -57,22 +57,22 @@ const STATUSES: [(StatusCode, &str); 10] = [
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, told: Told { error: error.into(), code: None } }
+        Self { status, body: Told { error: error.into(), code: None } }
     }
 
-    /// The status, and what happened.
+    /// Returns the status and the error message.
     pub(crate) fn into_parts(self) -> (StatusCode, String) {
-        (self.status, self.told.error)
+        (self.status, self.body.error)
     }
 
-    /// The request is wrong.
-    pub(crate) fn bad(why: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, why)
+    /// Creates a 400 Bad Request response.
+    pub(crate) fn bad_request(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, message)
     }
 
-    /// There is no such thing.
-    pub(crate) fn missing(what: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, what)
+    /// Creates a 404 Not Found response.
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, message)
     }
 }
 
@@ -109,13 +109,13 @@ fn status(error: &Error) -> StatusCode {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let words = match &error {
-            // The client's own words are about its command line.
+        let message = match &error {
+            // The client's own message for this error refers to command-line options.
             Error::NoTopic { topic, .. } => format!("there is no topic {topic}"),
             other => other.to_string(),
         };
         let code = error.code().map(ErrorCode::name);
-        Self { status: status(&error), told: Told { error: words, code } }
+        Self { status: status(&error), body: Told { error: message, code } }
     }
 }
 
@@ -127,7 +127,7 @@ impl From<RegistryError> for Problem {
             RegistryError::Refused { code: 42200..42300, .. }
             | RegistryError::Invalid(_)
             | RegistryError::Record(_) => StatusCode::BAD_REQUEST,
-            // Also a wrong path or login in `registry.url`, which is not the caller's fault.
+            // This includes an invalid path or login in `registry.url`, which is not the caller's fault.
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
         Self::new(status, error.to_string())
@@ -163,7 +163,7 @@ impl From<AccessFailure> for Problem {
             AccessFailure::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         let code = (failure == AccessFailure::NoAuthorizer).then(|| ErrorCode::SECURITY_DISABLED.name());
-        Self { status, told: Told { error: failure.to_string(), code } }
+        Self { status, body: Told { error: failure.to_string(), code } }
     }
 }
 
@@ -200,7 +200,7 @@ from_rejection!(JsonRejection, PathRejection, QueryRejection);
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let mut response = (self.status, Json(self.told)).into_response();
+        let mut response = (self.status, Json(self.body)).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
             let challenge = header::HeaderValue::from_static(CHALLENGE);
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
@@ -221,7 +221,7 @@ impl IntoResponses for Problem {
     }
 }
 
-/// Describes the [`Problem`] that only routes have which call a mirror's source.
+/// Describes for OpenAPI the additional [`Problem`] of the routes that call a mirror's source.
 pub(crate) struct SourceProblem;
 
 impl IntoResponses for SourceProblem {

@@ -8,7 +8,7 @@ use std::{
 use axum::http::HeaderMap;
 use ipnet::IpNet;
 
-/// The proxies whose `X-Forwarded-For` is believed.
+/// The proxies whose `X-Forwarded-For` header is trusted.
 #[derive(Debug, Clone, Default)]
 pub struct TrustedProxies(Arc<[IpNet]>);
 
@@ -21,8 +21,8 @@ impl TrustedProxies {
         entries.map(range).collect::<Option<_>>().map(Self)
     }
 
-    /// Each proxy appends the address that it saw, so the last entry that is not a trusted proxy is the client.
-    /// The client may have forged the entries before that one.
+    /// Returns the client's address. Each proxy appends the address that it saw, so the last entry that is not a trusted proxy is the
+    /// client. The client may have forged the entries before that one.
     pub(crate) fn client_address(&self, peer: SocketAddr, headers: &HeaderMap) -> SocketAddr {
         let lines = headers.get_all("x-forwarded-for").into_iter().rev();
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));

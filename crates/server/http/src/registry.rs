@@ -1,6 +1,7 @@
-//! The schema registry: Confluent's REST API at the root of a listener. The broker responds; this module has what is HTTP's own.
+//! The schema registry's HTTP layer: Confluent's REST API at the root of a listener. The broker handles the requests; this module adds
+//! authentication, content negotiation and body limits.
 //!
-//! Contract: a request is logged in like any other, and needs no right on the cluster. Every error has Confluent's form.
+//! Contract: a request is authenticated like any other, and needs no permission on the cluster. Every error has Confluent's format.
 
 use std::sync::{Arc, LazyLock};
 
@@ -13,47 +14,47 @@ use axum::{
 use klamm_broker::registry::{self, BODY_BYTES_MAX, CONTENT_TYPE, ROOTS};
 
 use crate::{
-    Watched, caller,
+    AppState, caller,
     problem::{CHALLENGE, Problem},
 };
 
 /// The media types of responses, the preferred one first.
 const JSON_TYPES: [&str; 3] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"];
-/// One more that requests may have.
+/// An additional media type that is accepted for request bodies.
 const OCTET_STREAM: &str = "application/octet-stream";
 
 static CLIENT_ID: LazyLock<Arc<str>> = LazyLock::new(|| caller::CLIENT_ID.into());
 
-/// Whether a path is one of the registry's.
+/// Returns whether a path belongs to the registry.
 pub(crate) fn has_path(path: &str) -> bool {
     path.split('/').find(|segment| !segment.is_empty()).is_none_or(|root| ROOTS.contains(&root))
 }
 
-/// Responds on a listener that has other routes, too, to what none of these matches.
-pub(crate) async fn beside_others(watched: State<Arc<Watched>>, request: Request) -> Response {
+/// The fallback handler on a listener that also has other routes. It serves the registry's paths, and returns 404 for the rest.
+pub(crate) async fn fallback(watched: State<Arc<AppState>>, request: Request) -> Response {
     match has_path(request.uri().path()) {
         true => respond(watched, request).await,
         false => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
-/// Responds to any path.
-pub(crate) async fn respond(State(watched): State<Arc<Watched>>, request: Request) -> Response {
+/// Handles a request as a registry request, whatever its path.
+pub(crate) async fn respond(State(watched): State<Arc<AppState>>, request: Request) -> Response {
     let media_type = negotiate(request.headers());
-    let response = pass_on(&watched, request).await.unwrap_or_else(|problem| {
-        let (status, why) = problem.into_parts();
+    let response = forward_to_broker(&watched, request).await.unwrap_or_else(|problem| {
+        let (status, message) = problem.into_parts();
         watched.broker.count_registry_response(status.as_u16());
-        registry::Response::error(status.as_u16().into(), &why)
+        registry::Response::error(status.as_u16().into(), &message)
     });
     to_http(response, media_type)
 }
 
-/// An error that the broker has no part in.
-pub(crate) fn error(status: StatusCode, why: &str) -> Response {
-    to_http(registry::Response::error(status.as_u16().into(), why), CONTENT_TYPE)
+/// Builds an error response in Confluent's format, without involving the broker.
+pub(crate) fn error(status: StatusCode, message: &str) -> Response {
+    to_http(registry::Response::error(status.as_u16().into(), message), CONTENT_TYPE)
 }
 
-async fn pass_on(watched: &Watched, request: Request) -> Result<registry::Response, Problem> {
+async fn forward_to_broker(watched: &AppState, request: Request) -> Result<registry::Response, Problem> {
     let (head, body) = request.into_parts();
     let identity = caller::log_in(watched, &head).await?;
     let caller = registry::Caller {
@@ -93,17 +94,17 @@ async fn read(headers: &HeaderMap, body: axum::body::Body) -> Result<Bytes, Prob
     if JSON_TYPES.into_iter().chain([OCTET_STREAM]).any(|known| is_type(&declared, known)) {
         return Ok(body);
     }
-    let why =
+    let message =
         format!("the Content-Type {declared:.255} is not supported; send {CONTENT_TYPE} or application/json");
-    Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
+    Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message))
 }
 
-/// Compares without parameters, such as the charset.
+/// Compares media types, ignoring parameters such as the charset.
 fn is_type(declared: &str, known: &str) -> bool {
     declared.split(';').next().is_some_and(|name| name.trim().eq_ignore_ascii_case(known))
 }
 
-/// The media type of the response. The body is the same in all of them, so no `Accept` is refused.
+/// Chooses the response's media type. The body is the same for all types, so no `Accept` header is refused.
 fn negotiate(headers: &HeaderMap) -> &'static str {
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let is_accepted = |known: &&str| accepted.split(',').any(|range| is_type(range, known));

@@ -1,20 +1,20 @@
-//! The families of metrics about share groups.
+//! Metrics about share groups.
 
 use std::fmt;
 
 use klamm_broker::{ShareGroupMetrics, ShareMetrics, SharePartitionMetrics};
 use prometheus_client::encoding::DescriptorEncoder;
 
-use crate::metric_families::{counters, gauges, wide};
+use crate::metric_families::{counters, gauges, saturating_i64};
 
-/// None leaves the series out.
-type Figure = fn(&SharePartitionMetrics) -> Option<i64>;
+/// Extracts one metric's value for a partition. `None` omits the series.
+type Getter = fn(&SharePartitionMetrics) -> Option<i64>;
 
-/// The groups that this broker coordinates.
+/// Encodes the metrics of the share groups that this broker coordinates.
 pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupMetrics]) -> fmt::Result {
-    let members = groups.iter().map(|group| ([("group", group.name.clone())], wide(group.members)));
+    let members = groups.iter().map(|group| ([("group", group.name.clone())], saturating_i64(group.members)));
     gauges(out, "klamm_share_group_members", "Members of a share group", members)?;
-    let each: [(&str, &str, Figure); 4] = [
+    let each: [(&str, &str, Getter); 4] = [
         (
             "klamm_share_group_start_offset",
             "Start offset of a share group: all records below it are done",
@@ -30,10 +30,10 @@ pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupMetric
             i64::try_from(one.lag?).ok()
         }),
     ];
-    for (name, help, figure) in each {
+    for (name, help, getter) in each {
         let values = groups.iter().flat_map(|group| {
             group.partitions.iter().filter_map(move |one| {
-                let value = figure(one)?;
+                let value = getter(one)?;
                 let labels = [
                     ("group", group.name.clone()),
                     ("topic", one.topic.clone()),
@@ -47,7 +47,7 @@ pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupMetric
     Ok(())
 }
 
-/// The records of the partitions that this broker leads.
+/// Encodes the delivery and acknowledgement counters of the partitions that this broker leads.
 pub(crate) fn records(out: &mut DescriptorEncoder<'_>, counts: &ShareMetrics) -> fmt::Result {
     let delivered = [("first", counts.first_deliveries), ("repeated", counts.redeliveries)];
     let delivered = delivered.into_iter().map(|(kind, count)| ([("delivery", kind.to_owned())], count));

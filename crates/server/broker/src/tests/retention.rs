@@ -27,7 +27,7 @@ async fn raising_retention_during_a_pass_prevents_deletion() {
 
     set_retention_ms("1000").await;
     let mut pass = Box::pin(broker.apply_retention());
-    assert!((&mut pass).now_or_never().is_none(), "it has judged the partition, and goes on to the next");
+    assert!((&mut pass).now_or_never().is_none(), "the pass yields after evaluating the partition");
     set_retention_ms("-1").await;
     pass.await;
     assert_eq!(log_start(), 0);

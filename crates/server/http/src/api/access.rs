@@ -97,7 +97,7 @@ impl Search {
     pub(super) fn new(text: Option<&str>) -> Result<Self, Problem> {
         let text = text.unwrap_or_default();
         if text.chars().count() > SEARCH_CHARS_MAX {
-            return Err(Problem::bad(format!("search is longer than {SEARCH_CHARS_MAX} characters")));
+            return Err(Problem::bad_request(format!("search is longer than {SEARCH_CHARS_MAX} characters")));
         }
         Ok(Self(text.split_whitespace().map(str::to_lowercase).collect()))
     }
@@ -183,7 +183,7 @@ pub(super) async fn set_user(
     Body(Password { password }): Body<Password>,
 ) -> Result<StatusCode, Problem> {
     if password.is_empty() {
-        return Err(Problem::bad("the password is empty"));
+        return Err(Problem::bad_request("the password is empty"));
     }
     caller.client().set_password(&user, &password).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -195,7 +195,7 @@ pub(super) async fn set_user(
 pub(super) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
     let client = caller.client();
     let user = client.users().await?.into_iter().find(|user| user.name == name);
-    let user = user.ok_or_else(|| Problem::missing(format!("there is no user {name}")))?;
+    let user = user.ok_or_else(|| Problem::not_found(format!("there is no user {name}")))?;
     client.delete_user(&user).await?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -213,7 +213,7 @@ impl Rule {
     }
 
     fn acl(&self) -> Result<Acl, Problem> {
-        let bad = |field: &str, value: &str| Problem::bad(format!("{value:?} is not a valid {field}"));
+        let bad = |field: &str, value: &str| Problem::bad_request(format!("{value:?} is not a valid {field}"));
         let (resource, pattern, name) =
             resource(&self.resource).ok_or_else(|| bad("resource", &self.resource))?;
         let (pattern, name) = match pattern {
@@ -304,7 +304,7 @@ pub(super) async fn set_quotas(caller: Caller, Body(limits): Body<Limits>) -> Re
     let owner =
         QuotaOwner { user: named(limits.user), client: named(limits.client), address: named(limits.address) };
     if owner == QuotaOwner::default() {
-        return Err(Problem::bad("specify the quota entity: user, client or both, or address"));
+        return Err(Problem::bad_request("specify the quota entity: user, client or both, or address"));
     }
     let rates = [limits.produce, limits.fetch, limits.requests, limits.mutations, limits.connections];
     let changes = Quota::ALL.into_iter().zip(rates);

@@ -20,7 +20,7 @@ use self::{
     preview::{DecodedPayload, Previewer, RecordPreview},
     scan::Scan,
 };
-use super::{Path, Query, page::limited, records::Read};
+use super::{Path, Query, page::validate_limit, records::Read};
 use crate::{caller::AnyCaller, problem::Problem};
 
 /// How long a tail request waits for new records.
@@ -80,19 +80,19 @@ pub(super) async fn scan_records(
 ) -> Result<Json<ScanStep>, Problem> {
     let ScanQuery { partition, backward, offset, time, r#where, limit, uncommitted, cursor } = query;
     if offset.is_some() && time.is_some() {
-        return Err(Problem::bad("offset and time exclude each other"));
+        return Err(Problem::bad_request("offset and time exclude each other"));
     }
     if offset.or(time).is_some_and(|start| start < 0) {
-        return Err(Problem::bad("offset and time must not be negative"));
+        return Err(Problem::bad_request("offset and time must not be negative"));
     }
     let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
-    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, limited(limit)?);
+    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, validate_limit(limit)?);
     let partitions = client.partitions(&topic, partition).await?;
     let mut stored = readable_ranges(&client, &partitions, uncommitted).await?;
     let before = if let Some(mut cursor) = cursor {
         for (partition, range) in &mut cursor.unread {
             let unknown =
-                || Problem::bad(format!("the cursor names partition {partition}, which is not scanned"));
+                || Problem::bad_request(format!("the cursor names partition {partition}, which is not scanned"));
             *range = clamp(range, stored.get(partition).ok_or_else(unknown)?);
         }
         cursor
@@ -157,7 +157,7 @@ pub(super) async fn tail_records(
 ) -> Result<Json<TailStep>, Problem> {
     let TailQuery { partition, r#where, limit, uncommitted, cursor } = query;
     let (client, cursor) = (caller.client(), parse_cursor(cursor)?);
-    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, limited(limit)?);
+    let (isolation, filter, limit) = (isolation(uncommitted), parse_filter(r#where)?, validate_limit(limit)?);
     let partitions = client.partitions(&topic, partition).await?;
     let deadline = client.env().clock.monotonic() + TAIL_WAIT;
     let new = loop {
@@ -226,7 +226,7 @@ pub(super) async fn show_record(
         limit: 1,
     };
     let Some((_, record)) = Box::pin(scan.step(Cursor::new(unread))).await?.0.pop() else {
-        return Err(Problem::missing(format!(
+        return Err(Problem::not_found(format!(
             "{of} has no record at offset {offset}: it was deleted, is not written or committed, or is a transaction marker"
         )));
     };
@@ -241,11 +241,11 @@ fn isolation(uncommitted: bool) -> Isolation {
 }
 
 fn parse_filter(text: Option<String>) -> Result<Option<Filter>, Problem> {
-    text.map(|text| text.parse::<Filter>()).transpose().map_err(|error| Problem::bad(error.to_string()))
+    text.map(|text| text.parse::<Filter>()).transpose().map_err(|error| Problem::bad_request(error.to_string()))
 }
 
 fn parse_cursor(text: Option<String>) -> Result<Option<Cursor>, Problem> {
-    let invalid = |_| Problem::bad("the cursor is invalid; pass the one of the response before, unchanged");
+    let invalid = |_| Problem::bad_request("the cursor is invalid; pass the one of the response before, unchanged");
     text.map(|text| text.parse()).transpose().map_err(invalid)
 }
 

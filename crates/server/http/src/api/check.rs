@@ -32,6 +32,6 @@ pub(super) async fn check_records(
         Err(error @ (CheckError::Unsupported(_) | CheckError::Malformed(_))) => {
             Err(Problem::new(StatusCode::BAD_GATEWAY, error.to_string()))
         }
-        Err(error @ CheckError::BadCursor) => Err(Problem::bad(error.to_string())),
+        Err(error @ CheckError::BadCursor) => Err(Problem::bad_request(error.to_string())),
     }
 }

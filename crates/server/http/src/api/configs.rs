@@ -10,7 +10,7 @@ use utoipa::IntoParams;
 
 use super::{Body, Path, Query};
 use crate::{
-    Watched,
+    AppState,
     caller::{AnyCaller, Caller},
     problem::Problem,
 };
@@ -94,7 +94,7 @@ pub(super) async fn alter_group_configs(
 /// Make this broker reload its configuration file and its certificates
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
     responses((status = 202, description = "Accepted; the broker logs the result"), Problem))]
-pub(super) async fn reload(State(watched): State<Watched>, caller: Caller) -> Result<StatusCode, Problem> {
+pub(super) async fn reload(State(watched): State<AppState>, caller: Caller) -> Result<StatusCode, Problem> {
     if !caller.authorize(Operation::AlterConfigs, Resource::Cluster) {
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }

@@ -107,7 +107,7 @@ pub(super) async fn read_decoded(
     };
     let decoder = Decoder::new(schemas::registry(&caller), &topic, context.as_deref(), sides);
     let of = TopicPartition::new(topic, partition);
-    let from = records::From { offset, time, limit, r#where, uncommitted };
+    let from = records::ReadQuery { offset, time, limit, r#where, uncommitted };
     let Page { records, next, end } = Box::pin(records::page(&caller, &of, from)).await?;
     let (mut response, mut bytes) = (DecodedRecords { records: Vec::new(), undecoded: 0, next, end }, 0);
     let client = caller.client();

@@ -192,9 +192,9 @@ struct Moved {
 
 /// Describes a group. Removes from the members' assignments the topics that the caller may not describe, because DescribeGroups does not
 /// check that.
-async fn known(caller: &Caller, client: &Client, name: &str) -> Result<GroupDetails, Problem> {
+async fn describe_group(caller: &Caller, client: &Client, name: &str) -> Result<GroupDetails, Problem> {
     let details = client.group_details(name).await?;
-    let mut details = details.ok_or_else(|| Problem::missing(format!("there is no group {name}")))?;
+    let mut details = details.ok_or_else(|| Problem::not_found(format!("there is no group {name}")))?;
     for member in &mut details.members {
         member.assigned.retain(|of| caller.may(Operation::Describe, Resource::Topic(&of.topic)));
     }
@@ -225,7 +225,7 @@ pub(super) async fn list(
         None => client.groups().await?,
         Some(kind) => {
             let Some(group_type) = GroupType::named(&kind) else {
-                return Err(Problem::bad(format!("kind is {kind:?}; expected classic, consumer or share")));
+                return Err(Problem::bad_request(format!("kind is {kind:?}; expected classic, consumer or share")));
             };
             client.groups_of_type(group_type).await?
         }
@@ -268,7 +268,7 @@ pub(super) async fn show(
     Path(name): Path<String>,
 ) -> Result<Json<Group>, Problem> {
     let client = caller.client();
-    let details = known(&caller, &client, &name).await?;
+    let details = describe_group(&caller, &client, &name).await?;
     let offsets = offsets_of(&client, &name).await?;
     let member = |member: MemberDetails| Member {
         id: member.id,
@@ -298,7 +298,7 @@ pub(super) async fn show_offsets(
     let client = caller.client();
     let offsets = offsets_of(&client, &name).await?;
     if offsets.is_empty() {
-        known(&caller, &client, &name).await?;
+        describe_group(&caller, &client, &name).await?;
     }
     let lag = offsets.iter().filter_map(|one| one.lag).sum();
     Ok(Json(GroupOffsets { lag, offsets }))
@@ -315,11 +315,11 @@ pub(super) async fn delete_offsets(
 ) -> Result<StatusCode, Problem> {
     let client = caller.client();
     let partitions = client.partitions(&topic, query.partition).await?;
-    let group_type = known(&caller, &client, &name).await?.group_type;
+    let group_type = describe_group(&caller, &client, &name).await?.group_type;
     match (group_type, query.partition) {
         (GroupType::Share, None) => client.delete_share_offsets(&name, &topic).await?,
         (GroupType::Share, Some(_)) => {
-            return Err(Problem::bad(format!(
+            return Err(Problem::bad_request(format!(
                 "{name} is a share group, whose offsets are deleted by topic; leave out partition"
             )));
         }

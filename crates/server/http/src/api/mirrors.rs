@@ -1,6 +1,6 @@
-//! `/api/v1/mirrors`: copies of other clusters. The controller decides everything, also who may call.
+//! `/api/v1/mirrors`: manages mirrors of other clusters. The controller makes all decisions, including authorization.
 //!
-//! Contract: no response has a secret of the settings, not even the error about a malformed body.
+//! Contract: no response contains a secret from the settings, not even the error for a malformed body.
 
 use axum::Json;
 use klamm_mirror_api::{MirrorStatus, Mirrors, Plan, Promotion, Settings, Verification};
@@ -21,7 +21,7 @@ pub(super) struct List {
     mirrors: Vec<MirrorStatus>,
 }
 
-/// How to start.
+/// The options for starting a mirror.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
@@ -31,22 +31,22 @@ pub(super) struct Start {
     dry_run: bool,
 }
 
-/// What to compare.
+/// The topics to compare with the source.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorVerify)]
 pub(super) struct Verify {
-    /// The topics; `*` stands for any characters. All if it is empty.
+    /// The topics; `*` matches any characters. An empty list selects all topics.
     #[serde(default)]
     topics: Vec<String>,
 }
 
-/// What to promote.
+/// The topics to promote.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorPromote)]
 pub(super) struct Promote {
-    /// The topics; `*` stands for any characters. All if it is empty, which ends the mirror.
+    /// The topics; `*` matches any characters. An empty list selects all topics, which ends the mirror.
     #[serde(default)]
     topics: Vec<String>,
     /// Promote in spite of obstacles, and list what is missing.
@@ -54,7 +54,7 @@ pub(super) struct Promote {
     force: bool,
 }
 
-/// What a stopped mirror leaves.
+/// The topics that a stopped mirror leaves read-only.
 #[derive(Serialize, ToSchema)]
 #[schema(as = MirrorStopped)]
 pub(super) struct Stopped {
@@ -72,7 +72,7 @@ pub(super) async fn list_mirrors(caller: Caller) -> Result<Json<List>, Problem> 
     Ok(Json(List { mirrors: mirrors(&caller).list().await? }))
 }
 
-/// Show a mirror: its lag, the time left, and what failed
+/// Show a mirror's lag, its estimated time left, and its failures
 #[utoipa::path(get, path = "/api/v1/mirrors/{name}", tag = "mirrors", params(("name" = String, Path)),
     responses((status = 200, body = MirrorStatus), Problem))]
 pub(super) async fn show_mirror(
@@ -93,25 +93,26 @@ pub(super) async fn start_mirror(
 ) -> Result<Json<Plan>, Problem> {
     let Body(settings) = body.map_err(|problem| {
         let (status, error) = problem.into_parts();
-        Problem::new(status, without_string(&error))
+        Problem::new(status, redact_quoted_string(&error))
     })?;
     Ok(Json(mirrors(&caller).start(&name, settings, start.dry_run).await?))
 }
 
-/// serde quotes a string that stands in the place of an object, as in `"registry": "https://user:password@host"`.
-fn without_string(error: &str) -> String {
+/// Removes the quoted string from a serde error, because it may be a secret. Serde quotes a string that it finds in place of an object, as
+/// in `"registry": "https://user:password@host"`.
+fn redact_quoted_string(error: &str) -> String {
     let Some((before, quoted)) = error.split_once("string \"") else { return error.to_owned() };
     format!("{before}a string{}", quoted.rsplit_once('"').map_or("", |(_, after)| after))
 }
 
-/// Stop a mirror, and forget its secrets
+/// Stop a mirror, and delete its secrets
 #[utoipa::path(delete, path = "/api/v1/mirrors/{name}", tag = "mirrors", params(("name" = String, Path)),
     responses((status = 200, body = Stopped), Problem))]
 pub(super) async fn stop_mirror(caller: Caller, Path(name): Path<String>) -> Result<Json<Stopped>, Problem> {
     Ok(Json(Stopped { read_only_topics: mirrors(&caller).stop(&name).await? }))
 }
 
-/// Begin to compare a mirror's records with the source's
+/// Start comparing a mirror's records with the source's
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/verification", tag = "mirrors", params(("name" = String, Path)),
     request_body = Verify, responses((status = 200, body = Verification), Problem, SourceProblem))]
 pub(super) async fn verify_mirror(
@@ -122,7 +123,7 @@ pub(super) async fn verify_mirror(
     Ok(Json(mirrors(&caller).verify(&name, &verify.topics).await?))
 }
 
-/// Show the last comparison, which may still run
+/// Show the last comparison, which may still be running
 #[utoipa::path(get, path = "/api/v1/mirrors/{name}/verification", tag = "mirrors", params(("name" = String, Path)),
     responses((status = 200, body = Verification), Problem))]
 pub(super) async fn show_verification(
@@ -132,7 +133,7 @@ pub(super) async fn show_verification(
     Ok(Json(mirrors(&caller).verification(&name).await?))
 }
 
-/// Make a mirror's topics writable, unless the response has obstacles
+/// Make a mirror's topics writable, unless the response lists obstacles
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/promotion", tag = "mirrors", params(("name" = String, Path)),
     request_body = Promote, responses((status = 200, body = Promotion), Problem, SourceProblem))]
 pub(super) async fn promote_mirror(

@@ -1,7 +1,7 @@
-//! `/api/v1/overview`: the whole cluster, from the snapshots of its brokers.
+//! `/api/v1/overview`: a summary of the whole cluster, built from its brokers' snapshots.
 //!
-//! Contract: only topics and groups that the caller may describe count. Nothing is kept between calls, and no broker is waited for
-//! longer than [`WAIT_MAX`].
+//! Contract: only topics and groups that the caller may describe are counted. Nothing is cached between calls, and the wait for any broker
+//! is limited to [`WAIT_MAX`].
 
 mod health;
 mod lag;
@@ -22,11 +22,11 @@ use self::types::{
 };
 use crate::{caller::Caller, problem::Problem};
 
-/// A broker that takes longer counts as unresponsive.
+/// A broker that takes longer than this to send its snapshot is reported as unresponsive.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// A broker's snapshot, or its state and why there is none.
-type Polled = Result<Snapshot, (BrokerState, String)>;
+/// A broker's snapshot, or the broker's state and the reason why it sent none.
+type SnapshotResult = Result<Snapshot, (BrokerState, String)>;
 
 /// Show the cluster's health, its brokers and their counters, its lag and its storage
 #[utoipa::path(get, path = "/api/v1/overview", operation_id = "overview", tag = "cluster", responses((status = 200, body = Overview), Problem))]
@@ -52,7 +52,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
     let (totals, storage) = (lag::totals(&snapshots), storage(&snapshots));
     let storage_faults = polled
         .iter()
-        .flat_map(|(id, polled)| polled.iter().flat_map(|snapshot| health::of_storage(*id, snapshot)))
+        .flat_map(|(id, polled)| polled.iter().flat_map(|snapshot| health::storage_problems(*id, snapshot)))
         .collect();
     let members = std::mem::take(&mut topology.members);
     let brokers: Vec<_> =
@@ -83,7 +83,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
     })
 }
 
-async fn poll(client: &Client, id: i32) -> Polled {
+async fn poll(client: &Client, id: i32) -> SnapshotResult {
     let call = Box::pin(client.call_extension(id, snapshot::API, Vec::new(), 2 * WAIT_MAX));
     match tokio::time::timeout(WAIT_MAX, call).await {
         Ok(Ok(Some(response))) => snapshot::decode(&response)
@@ -94,10 +94,10 @@ async fn poll(client: &Client, id: i32) -> Polled {
     }
 }
 
-fn describe(polled: Option<Polled>, member: Member) -> BrokerOverview {
+fn describe(polled: Option<SnapshotResult>, member: Member) -> BrokerOverview {
     let (state, reasons, metrics) = match polled {
         None => (BrokerState::Gone, vec!["it has stopped, or sends no heartbeats".to_owned()], None),
-        Some(Err((state, why))) => (state, vec![why], None),
+        Some(Err((state, reason))) => (state, vec![reason], None),
         Some(Ok(snapshot)) => {
             let state = if snapshot.unready.is_empty() { BrokerState::Ready } else { BrokerState::Unready };
             let metrics = BrokerMetrics {

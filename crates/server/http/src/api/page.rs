@@ -1,4 +1,4 @@
-//! Long lists come in pages.
+//! Pagination of long lists.
 
 use std::collections::BTreeMap;
 
@@ -7,29 +7,29 @@ use utoipa::IntoParams;
 
 use crate::problem::Problem;
 
-const LIMIT: usize = 100;
+const LIMIT_DEFAULT: usize = 100;
 pub(super) const LIMIT_MAX: usize = 1000;
 
-/// Which part of a list.
+/// The paging parameters of a list.
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Page {
-    /// Only what comes after this name: `next` of the page before.
+    /// Only items after this name. Pass the `next` value of the previous page.
     pub(super) after: Option<String>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of items; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     pub(super) limit: Option<usize>,
 }
 
 impl Page {
-    /// The page, and the name after which the next one begins. `all` is in order.
+    /// Returns this page of `all`, which must be sorted by name, and the name after which the next page starts.
     pub(super) fn of<T>(
         &self,
         all: impl IntoIterator<Item = T>,
         name: impl Fn(&T) -> &str,
     ) -> Result<(Vec<T>, Option<String>), Problem> {
-        let limit = limited(self.limit)?;
+        let limit = validate_limit(self.limit)?;
         let after = self.after.as_deref();
         let mut rest = all.into_iter().filter(|one| after.is_none_or(|after| name(one) > after));
         let items: Vec<_> = rest.by_ref().take(limit).collect();
@@ -37,7 +37,7 @@ impl Page {
         Ok((items, next))
     }
 
-    /// The same of items in any order, which get their names here.
+    /// Like `Self::of`, but for unsorted items. It first sorts them by the key that `name` returns.
     pub(super) fn sorted<T>(
         &self,
         all: impl Iterator<Item = T>,
@@ -49,11 +49,11 @@ impl Page {
     }
 }
 
-/// How many items someone gets who asks for so many.
-pub(super) fn limited(asked: Option<usize>) -> Result<usize, Problem> {
-    match asked.unwrap_or(LIMIT) {
+/// Validates a requested page size, or returns the default if there is none.
+pub(super) fn validate_limit(requested: Option<usize>) -> Result<usize, Problem> {
+    match requested.unwrap_or(LIMIT_DEFAULT) {
         limit @ 1..=LIMIT_MAX => Ok(limit),
-        other => Err(Problem::bad(format!("limit is {other}; expected 1 to {LIMIT_MAX}"))),
+        other => Err(Problem::bad_request(format!("limit is {other}; expected 1 to {LIMIT_MAX}"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Records as JSON, in the form of `klamm consume --json`.
+//! Routes that read and write records as JSON, in the format of `klamm consume --json`.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     Body, Path, Query,
-    page::limited,
+    page::validate_limit,
     schemas::{Encode, object},
 };
 use crate::{
@@ -25,39 +25,39 @@ use crate::{
     problem::Problem,
 };
 
-/// An answer ends once its records have so many bytes.
+/// A response takes no more records once they total this many bytes.
 pub(super) const BYTES_MAX: usize = 8 << 20;
 
-/// Of a request that writes records. A record of 20 MiB fits in base64.
+/// The maximum body size of a request that writes records. A record of 20 MiB fits when encoded in Base64.
 pub(super) const BODY_BYTES_MAX: usize = 32 << 20;
-/// Of such a request. Each record takes memory, however short its JSON is.
+/// The maximum number of records in one write request. Each record takes memory, however short its JSON is.
 const RECORDS_MAX: usize = 1_000_000;
-/// The bytes of a request's records after encoding. A schema's defaults can make a record far larger than its JSON.
+/// The maximum size of a request's records after encoding. A schema's defaults can make a record far larger than its JSON.
 const ENCODED_BYTES_MAX: usize = 256 << 20;
-/// A request's records may take this long to encode. The wait for other clients' jobs does not count.
+/// The time limit for encoding a request's records. Time spent waiting for other clients' jobs is not counted.
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(30);
-/// Parsing gives way to other requests after this time.
+/// Parsing yields to other requests after this time.
 const PARSE_SLICE: Duration = Duration::from_millis(10);
 
-/// A partition that has more, and gives nothing in so many fetches of half a second each, has no leader.
-const IDLE_MAX: u32 = 10;
+/// A partition with unread records is assumed to have no leader after this many consecutive empty fetches of half a second each.
+const EMPTY_FETCHES_MAX: u32 = 10;
 
-/// Where to read.
+/// The position to read from, and the records to return.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct From {
-    /// The first offset; `-10` for the last ten records. The partition's beginning if neither this nor `time` is given.
+pub(super) struct ReadQuery {
+    /// The first offset, or `-10` for the last ten records. Without this and `time`, reading starts at the partition's beginning.
     pub(super) offset: Option<i64>,
-    /// The first records of this time or later, in milliseconds since 1970.
+    /// Start at the first record with this timestamp or a later one, in milliseconds since 1970.
     #[param(minimum = 0)]
     pub(super) time: Option<i64>,
-    /// How many at most; 100 if it is not given.
+    /// The maximum number of records; 100 by default.
     #[param(minimum = 1, maximum = 1000)]
     pub(super) limit: Option<usize>,
-    /// Only records that this holds for, such as `header.region = 'eu' and key like 'a%'`.
+    /// Only records that match this filter, such as `header.region = 'eu' and key like 'a%'`.
     pub(super) r#where: Option<String>,
-    /// Those of open and aborted transactions, too.
+    /// Include records of open and aborted transactions.
     #[serde(default)]
     pub(super) uncommitted: bool,
 }
@@ -68,13 +68,13 @@ pub(super) struct Records {
     /// The records, in order.
     #[schema(value_type = Vec<Read>)]
     records: Vec<Value>,
-    /// The offset after them: where to go on.
+    /// The offset at which to continue reading.
     next: i64,
-    /// Where the partition ends.
+    /// The partition's end offset.
     end: i64,
 }
 
-/// A record as it is read. Bytes that are no text come as `key_base64` and `value_base64`.
+/// A record that was read. A key or value that is not valid UTF-8 is returned as `key_base64` or `value_base64`.
 #[derive(ToSchema)]
 #[schema(as = Record)]
 #[expect(dead_code, reason = "it describes what klamm_client::json writes")]
@@ -90,9 +90,9 @@ pub(super) struct Read {
     value: Option<String>,
     #[schema(nullable = false)]
     value_base64: Option<String>,
-    /// Pairs of a name and a value. Bytes that are no text are shown as U+FFFD.
+    /// Pairs of a name and a value. Bytes that are not valid UTF-8 are shown as U+FFFD.
     headers: Vec<Vec<Option<String>>>,
-    /// The same pairs with their exact values, if one of them is no text.
+    /// The same pairs with their exact values in Base64. Present only if a value is not valid UTF-8.
     #[schema(nullable = false)]
     headers_base64: Option<Vec<Vec<Option<String>>>>,
 }
@@ -111,7 +111,7 @@ pub(super) struct New {
     encode: Option<Encode>,
 }
 
-/// Reads a list of up to [`RECORDS_MAX`] records.
+/// Deserializes a list of up to [`RECORDS_MAX`] records.
 fn bounded<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D::Error> {
     struct Bounded;
     impl<'de> de::Visitor<'de> for Bounded {
@@ -137,22 +137,22 @@ fn bounded<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D:
     input.deserialize_seq(Bounded)
 }
 
-/// A record to write. Bytes that are no text are given as `key_base64` and `value_base64`.
+/// A record to write. Give a key or value that is not valid UTF-8 as `key_base64` or `value_base64`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewRecord)]
 #[expect(dead_code, reason = "it describes what klamm_client::json reads")]
 struct Write {
-    /// The partition; by key if it is not given.
+    /// The partition; chosen by key if omitted.
     #[schema(minimum = 0)]
     partition: Option<i32>,
-    /// Milliseconds since 1970; now if it is not given.
+    /// Milliseconds since 1970; the current time if omitted.
     timestamp: Option<i64>,
-    /// As the value.
+    /// The key, in the same forms as `value`.
     key: Option<Value>,
     #[schema(nullable = false)]
     key_base64: Option<String>,
-    /// Text. Of anything else, the JSON text is written. With `encode`, JSON that fits the schema.
+    /// A string is written as text, and any other JSON as its JSON text. With `encode`, JSON that matches the schema.
     value: Option<Value>,
     #[schema(nullable = false)]
     value_base64: Option<String>,
@@ -162,62 +162,62 @@ struct Write {
     headers_base64: Option<Vec<Vec<Option<String>>>>,
 }
 
-/// What became of records.
+/// The result of writing records.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Written {
-    /// How many were written.
+    /// The number of records that were written.
     written: u64,
-    /// Those that were not.
+    /// The records that were not written.
     failed: Vec<Failed>,
 }
 
-/// Records that were not written, for one reason.
+/// Records that failed to be written for the same reason.
 #[derive(Serialize, ToSchema)]
 struct Failed {
-    /// The first of them, counted from 0.
+    /// The index of the first of these records in the request, counted from 0.
     index: u64,
-    /// How many there are.
+    /// The number of these records.
     count: usize,
-    /// Why.
+    /// The reason for the failure.
     error: String,
 }
 
 /// Read records of a partition
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/partitions/{partition}/records", tag = "records",
-    params(("topic" = String, Path), ("partition" = i32, Path), From),
+    params(("topic" = String, Path), ("partition" = i32, Path), ReadQuery),
     responses((status = 200, body = Records), Problem))]
 pub(super) async fn read(
     AnyCaller(caller): AnyCaller,
     Path((topic, partition)): Path<(String, i32)>,
-    Query(from): Query<From>,
+    Query(query): Query<ReadQuery>,
 ) -> Result<Json<Records>, Problem> {
     let of = TopicPartition::new(topic, partition);
-    let Page { records, next, end } = page(&caller, &of, from).await?;
+    let Page { records, next, end } = page(&caller, &of, query).await?;
     Ok(Json(Records { records: records.iter().map(|record| json::write(&of, record)).collect(), next, end }))
 }
 
-/// [`Records`] as they are stored.
+/// One page of records before it is converted to the JSON of [`Records`].
 pub(super) struct Page {
     pub(super) records: Vec<Record>,
     pub(super) next: i64,
     pub(super) end: i64,
 }
 
-pub(super) async fn page(caller: &Caller, of: &TopicPartition, from: From) -> Result<Page, Problem> {
-    let limit = limited(from.limit)?;
-    if from.offset.is_some() && from.time.is_some() {
-        return Err(Problem::bad("offset and time exclude each other"));
+pub(super) async fn page(caller: &Caller, of: &TopicPartition, query: ReadQuery) -> Result<Page, Problem> {
+    let limit = validate_limit(query.limit)?;
+    if query.offset.is_some() && query.time.is_some() {
+        return Err(Problem::bad_request("offset and time exclude each other"));
     }
-    if from.time.is_some_and(|ms| ms < 0) {
-        return Err(Problem::bad("time is a Unix timestamp and must not be negative"));
+    if query.time.is_some_and(|ms| ms < 0) {
+        return Err(Problem::bad_request("time is a Unix timestamp and must not be negative"));
     }
-    let filter = from.r#where.map(|text| text.parse::<Filter>()).transpose();
-    let filter = filter.map_err(|error| Problem::bad(error.to_string()))?;
+    let filter = query.r#where.map(|text| text.parse::<Filter>()).transpose();
+    let filter = filter.map_err(|error| Problem::bad_request(error.to_string()))?;
     let client = caller.client();
     let all = client.partitions(&of.topic, Some(of.partition)).await?;
-    let isolation = if from.uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
-    let offset = async |at| Ok::<_, Problem>(client.offsets(&all, at, !from.uncommitted).await?[of]);
-    let mut next = match (from.offset, from.time) {
+    let isolation = if query.uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted };
+    let offset = async |at| Ok::<_, Problem>(client.offsets(&all, at, !query.uncommitted).await?[of]);
+    let mut next = match (query.offset, query.time) {
         (Some(back), _) if back < 0 => {
             client.offsets_of_last(&all, back.unsigned_abs(), isolation, BYTES_MAX).await?[of]
         }
@@ -230,19 +230,19 @@ pub(super) async fn page(caller: &Caller, of: &TopicPartition, from: From) -> Re
     let mut fetcher = Fetcher::new(client, isolation, BTreeMap::from([(of.clone(), next)])).only(filter);
     fetcher.limit(BYTES_MAX);
     while next < end && records.len() < limit && bytes < BYTES_MAX {
-        let came = fetcher.poll().await?;
-        idle = if came.is_empty() { idle + 1 } else { 0 };
-        if idle > IDLE_MAX {
+        let polled = fetcher.poll().await?;
+        idle = if polled.is_empty() { idle + 1 } else { 0 };
+        if idle > EMPTY_FETCHES_MAX {
             return Err(Problem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("{of} has no leader at the moment"),
             ));
         }
-        // A fetch that its quota has emptied ends the page.
-        if !records.is_empty() && came.iter().all(|fetched| fetched.next == next) {
+        // If a quota has throttled the fetch so that it made no progress, return the page read so far.
+        if !records.is_empty() && polled.iter().all(|fetched| fetched.next == next) {
             break;
         }
-        for fetched in came {
+        for fetched in polled {
             next = fetched.next;
             for record in &fetched.records {
                 if records.len() == limit || bytes >= BYTES_MAX {
@@ -271,20 +271,20 @@ pub(super) async fn produce(
         Some(encode) => Box::pin(encode.encoders(&caller, &topic)).await?,
         None => Encoders::default(),
     };
-    // All are read before the first is written.
+    // Parse all records before writing any, so that an invalid one fails the whole request.
     let mut records =
         parse_all(new.records, &encoders, ENCODED_BYTES_MAX, || client.env().clock.monotonic()).await?;
     for (record, _) in records.iter_mut().filter(|(record, _)| record.timestamp_ms == -1) {
         record.timestamp_ms = now_ms;
     }
     let failures = Arc::<Mutex<Vec<Failed>>>::default();
-    let told = Arc::clone(&failures);
-    // Partitions would remember the producer of each call for a day.
+    let reported = Arc::clone(&failures);
+    // Not idempotent, because the partitions would retain each call's producer state for a day.
     let options = ProducerOptions { create: false, idempotent: false, ..ProducerOptions::default() };
     let on_delivery = move |delivery: klamm_client::Delivery<'_>| {
-        let (Some(first), Err(why)) = (delivery.records.first(), delivery.outcome) else { return };
-        let mut told = told.lock().unwrap_or_else(PoisonError::into_inner);
-        told.push(Failed { index: first.line, count: delivery.records.len(), error: why.to_string() });
+        let (Some(first), Err(error)) = (delivery.records.first(), delivery.outcome) else { return };
+        let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.push(Failed { index: first.line, count: delivery.records.len(), error: error.to_string() });
     };
     let mut producer = Producer::start(client, options, on_delivery).await?;
     for (index, (record, partition)) in records.iter().enumerate() {
@@ -296,7 +296,7 @@ pub(super) async fn produce(
     Ok((status, Json(Written { written: summary.records, failed })))
 }
 
-/// Parses and encodes records, each with its partition. Encoding runs off the I/O threads. `now` reads the monotonic clock.
+/// Parses and encodes records, and returns each with its partition. Encoding runs off the I/O threads. `now` reads the monotonic clock.
 async fn parse_all(
     texts: Vec<Box<RawValue>>,
     encoders: &Encoders,
@@ -307,9 +307,9 @@ async fn parse_all(
     let mut spent = Duration::ZERO;
     while spent <= ENCODE_TIME_MAX {
         let mut parse_slice = || {
-            let began = now();
+            let started = now();
             for text in texts.by_ref() {
-                let refuse = |why: String| Problem::bad(format!("record {}: {why}", records.len()));
+                let refuse = |reason: String| Problem::bad_request(format!("record {}: {reason}", records.len()));
                 let (record, partition) =
                     encoders.parse(text.get().as_bytes()).map_err(|error| refuse(error.to_string()))?;
                 bytes += record.bytes_max();
@@ -319,7 +319,7 @@ async fn parse_all(
                     )));
                 }
                 records.push((record, partition));
-                let elapsed = now().saturating_sub(began);
+                let elapsed = now().saturating_sub(started);
                 if elapsed >= PARSE_SLICE {
                     spent += elapsed;
                     break;
@@ -337,7 +337,7 @@ async fn parse_all(
         }
         tokio::task::yield_now().await;
     }
-    Err(Problem::bad(format!(
+    Err(Problem::bad_request(format!(
         "record {}: a request's records may take {ENCODE_TIME_MAX:?} to encode; send fewer at once",
         records.len()
     )))
@@ -359,7 +359,7 @@ async fn the_time_limit_holds_across_slices() {
 #[tokio::test]
 async fn the_byte_limit_holds_across_slices() {
     let text = || RawValue::from_string(format!(r#"{{"value":"{}"}}"#, "x".repeat(1000))).unwrap();
-    // Each record uses up a slice.
+    // Each record uses up one time slice.
     let ticks = std::cell::Cell::new(0);
     let now = || PARSE_SLICE * ticks.replace(ticks.get() + 1);
     let encoders = Encoders::default();

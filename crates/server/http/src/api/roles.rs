@@ -17,14 +17,14 @@ use crate::{caller::Caller, problem::Problem};
 #[derive(Serialize, ToSchema)]
 pub(super) struct Roles {
     roles: Vec<Role>,
-    /// `after` for the next page; null on the last.
+    /// The value to pass as `after` for the next page; null on the last page.
     next: Option<String>,
 }
 
 /// A role with its rules.
 #[derive(Serialize, ToSchema)]
 pub(super) struct RoleDetails {
-    /// The name. ACLs call the role `Role:NAME`.
+    /// The role's name. ACLs refer to the role as `Role:NAME`.
     name: String,
     /// The members, such as `User:alice` and `Group:finance`.
     members: Vec<String>,
@@ -57,7 +57,7 @@ pub(super) async fn show_role(
     Path(name): Path<String>,
 ) -> Result<Json<RoleDetails>, Problem> {
     let role = access(&caller).roles().await?.into_iter().find(|role| role.name == name);
-    let members = role.ok_or_else(|| Problem::missing(format!("there is no role {name:.255}")))?.members;
+    let members = role.ok_or_else(|| Problem::not_found(format!("there is no role {name:.255}")))?.members;
     let filter = AclFilter { principal: Some(format!("{ROLE_PREFIX}{name}")), ..AclFilter::default() };
     let acls = caller.client().acls(&filter).await?;
     Ok(Json(RoleDetails { name, members, acls: acls.iter().map(Rule::of).collect() }))
@@ -71,7 +71,7 @@ pub(super) async fn delete_role(caller: Caller, Path(role): Path<String>) -> Res
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Add users and groups to a role; a new role is created
+/// Add users and groups to a role, creating the role if necessary
 #[utoipa::path(post, path = "/api/v1/roles/{role}/members", tag = "access", params(("role" = String, Path)),
     request_body = Vec<String>, responses((status = 204, description = "They are members"), Problem))]
 pub(super) async fn add_members(

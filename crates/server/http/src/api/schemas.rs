@@ -1,4 +1,5 @@
-//! The schemas that records are encoded and decoded with: the cluster's own, or those of `registry.url`. Both need the caller's rights.
+//! Access to the schemas that encode and decode records, from the cluster's own registry or from `registry.url`. Both check the caller's
+//! permissions.
 
 use std::{
     future::poll_fn,
@@ -17,10 +18,10 @@ use utoipa::ToSchema;
 
 use crate::{caller::Caller, problem::Problem};
 
-/// A response decodes no further record after this time, which includes waiting. A few bytes can take long to decode.
+/// A response decodes no further records after this time, including time spent waiting. Even a few bytes can take long to decode.
 pub(super) const DECODE_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The parts of records that are given as JSON, and written in Confluent's wire format. `{"value": {}}` takes the topic's latest schema.
+/// The parts of records that are given as JSON and written in Confluent's wire format. `{"value": {}}` uses the topic's latest schema.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = Encoding)]
@@ -31,21 +32,21 @@ pub(super) struct Encode {
     value: Option<Choice>,
 }
 
-/// A schema of the registry.
+/// Selects a schema in the registry.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = SchemaChoice)]
 struct Choice {
-    /// The subject; `TOPIC-key` or `TOPIC-value` if it is not given.
+    /// The subject; `TOPIC-key` or `TOPIC-value` by default.
     subject: Option<String>,
-    /// The version; the latest if it is not given.
+    /// The version; the latest by default.
     #[schema(minimum = 1)]
     version: Option<i32>,
-    /// The Protobuf message; the first if it is not given.
+    /// The Protobuf message; the first by default.
     message: Option<String>,
 }
 
-/// Reads an object or null. Serde would also take a list of a struct's fields.
+/// Deserializes a JSON object or null. By default, serde would also accept a struct's fields as an array.
 pub(super) fn object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
@@ -61,8 +62,8 @@ pub(super) fn registry(caller: &Caller) -> RegistryClient {
     external.restricted_to(caller.watched.broker.subject_read_check(principal, caller.identity.address))
 }
 
-/// Decodes one record off the I/O threads. With a cached schema that is a single offloaded job. Otherwise the job ends when the registry
-/// is asked, so that a slow registry delays no other job.
+/// Decodes one record off the I/O threads. With a cached schema, that is a single offloaded job. Otherwise the job ends when the registry
+/// is called, so that a slow registry delays no other job.
 pub(super) async fn off_io_threads<T>(decoding: impl Future<Output = T>) -> T {
     let mut decoding = Box::pin(decoding);
     match klamm_env::offload(|| decoding.as_mut().poll(&mut Context::from_waker(Waker::noop()))).await {
@@ -72,14 +73,14 @@ pub(super) async fn off_io_threads<T>(decoding: impl Future<Output = T>) -> T {
 }
 
 impl Encode {
-    /// Fetches the schemas.
+    /// Fetches the selected schemas and returns their encoders.
     pub(super) async fn encoders(self, caller: &Caller, topic: &str) -> Result<Encoders, Problem> {
         let (registry, mut encoders) = (registry(caller), Encoders::default());
         for (side, choice) in [(Side::Key, self.key), (Side::Value, self.value)] {
             let Some(Choice { subject, version, message }) = choice else { continue };
             let subject = subject.unwrap_or_else(|| side.subject(topic));
             if subject.is_empty() || version.is_some_and(|version| version < 1) {
-                return Err(Problem::bad("a subject must not be empty, and versions begin at 1"));
+                return Err(Problem::bad_request("a subject must not be empty, and versions begin at 1"));
             }
             encoders.add(&registry, side, SchemaChoice { subject, version, message }).await?;
         }

@@ -1,4 +1,4 @@
-//! `/api/v1/session`: the console's login. These routes are called without one, so they make the checks of `caller` by themselves.
+//! `/api/v1/session`: the console's login. These routes are called without a login, so they run the checks of `caller` themselves.
 
 use axum::{
     Json,
@@ -11,20 +11,20 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::{
-    Watched, caller,
+    AppState, caller,
     console::{ConsoleMode, cookies::is_https},
     problem::Problem,
 };
 
-/// As much as the header `Authorization` may have.
+/// The maximum size of a login request's body, which matches the limit for the `Authorization` header.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// Who is logged in, and what this broker offers.
+/// The logged-in user, and the features that this broker offers.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Session {
-    /// Null without a login.
+    /// The user's name; null without a login.
     user: Option<String>,
-    /// The groups that the user's token named.
+    /// The groups listed in the user's token.
     groups: Vec<String>,
     /// The roles of the user and of its groups.
     roles: Vec<String>,
@@ -34,13 +34,13 @@ pub(super) struct Session {
     password_login: bool,
     /// Whether tokens are enabled.
     token_login: bool,
-    /// Whether `/api/v1/session/oidc` begins a single sign-on.
+    /// Whether `/api/v1/session/oidc` starts a single sign-on.
     oidc_login: bool,
     /// The topic with the audit events. Null if there is none, or the user may not read it.
     audit_topic: Option<String>,
-    /// The routes about the whole cluster need this right.
+    /// Whether the user may describe the cluster, which the cluster-wide routes require.
     may_describe_cluster: bool,
-    /// Whether the console's changes are refused.
+    /// Whether the broker refuses changes from the console.
     read_only: bool,
     /// Whether the broker runs SQL.
     sql: bool,
@@ -59,18 +59,18 @@ enum Credentials {
     Token { token: String },
 }
 
-/// Show who is logged in; this needs no login
+/// Show the logged-in user; this needs no login
 #[utoipa::path(get, path = "/api/v1/session", tag = "session", responses((status = 200, body = Session), Problem))]
-pub(super) async fn show_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+pub(super) async fn show_session(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let identity = admit(&watched, &head).await?;
     Ok(describe(&watched, identity.as_ref()).into_response())
 }
 
-/// Log in, and get a cookie that holds on every broker
+/// Log in, and get a cookie that is valid on every broker
 #[utoipa::path(post, path = "/api/v1/session", tag = "session", request_body = Credentials,
     responses((status = 200, body = Session), Problem))]
 pub(super) async fn begin_session(
-    State(watched): State<Watched>,
+    State(watched): State<AppState>,
     head: Parts,
     mut request: Request,
 ) -> Result<Response, Problem> {
@@ -86,9 +86,9 @@ pub(super) async fn begin_session(
     let (cookie, session) = (&watched.console.cookie, broker.issue_session(&identity).unwrap_or_default());
     let set_cookies = cookie.replace(&session, &head.headers, is_https(watched.has_tls, &head.headers));
     let set_cookies =
-        set_cookies.ok_or_else(|| Problem::bad("the user's name and groups do not fit into cookies"))?;
+        set_cookies.ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
     for replaced in cookie.read(&head.headers) {
-        // A login must work without a controller. The browser forgets the replaced session in any case.
+        // Ignore a failure, because a login must work without a controller. The browser drops the replaced session in any case.
         let _ = broker.end_session(&replaced, address).await;
     }
     Ok((AppendHeaders(set_cookies), describe(&watched, Some(&identity))).into_response())
@@ -96,8 +96,8 @@ pub(super) async fn begin_session(
 
 /// Log out
 #[utoipa::path(delete, path = "/api/v1/session", tag = "session",
-    responses((status = 204, description = "The cookie logs in no more"), Problem))]
-pub(super) async fn end_session(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+    responses((status = 204, description = "The cookie is no longer valid"), Problem))]
+pub(super) async fn end_session(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
     admit(&watched, &head).await?;
     let cookie = &watched.console.cookie;
     let (address, mut ended) = (caller::client_address(&watched, &head), Ok(()));
@@ -109,10 +109,10 @@ pub(super) async fn end_session(State(watched): State<Watched>, head: Parts) -> 
     Ok((AppendHeaders(deleted), ended.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 
-/// None for a caller that has to log in first.
-async fn admit(watched: &Watched, head: &Parts) -> Result<Option<Identity>, Problem> {
+/// Checks the console's mode and the request's origin and host. Returns the caller's identity, or `None` if the caller has to log in first.
+async fn admit(watched: &AppState, head: &Parts) -> Result<Option<Identity>, Problem> {
     if watched.console.mode == ConsoleMode::Off {
-        return Err(Problem::missing("this broker serves no console: http.console is off"));
+        return Err(Problem::not_found("this broker serves no console: http.console is off"));
     }
     caller::check_origin(watched, head)?;
     let identity = caller::identify(watched, head).await.ok();
@@ -122,11 +122,11 @@ async fn admit(watched: &Watched, head: &Parts) -> Result<Option<Identity>, Prob
     Ok(identity)
 }
 
-fn describe(watched: &Watched, identity: Option<&Identity>) -> impl IntoResponse + use<> {
+fn describe(watched: &AppState, identity: Option<&Identity>) -> impl IntoResponse + use<> {
     let logins = &watched.console.logins;
     let (broker, principal) = (&watched.broker, identity.map(|identity| &identity.principal));
     let may = |operation, resource: Resource<'_>| {
-        identity.is_some_and(|known| broker.may(&known.principal, known.address.ip(), operation, resource))
+        identity.is_some_and(|caller| broker.may(&caller.principal, caller.address.ip(), operation, resource))
     };
     #[cfg(feature = "sql")]
     let sql = watched.sql.is_some();
@@ -134,8 +134,8 @@ fn describe(watched: &Watched, identity: Option<&Identity>) -> impl IntoResponse
     let sql = false;
     let session = Session {
         user: identity
-            .filter(|known| known.is_authenticated())
-            .map(|known| known.principal.name().to_owned()),
+            .filter(|caller| caller.is_authenticated())
+            .map(|caller| caller.principal.name().to_owned()),
         groups: principal.iter().flat_map(|principal| principal.group_names()).map(str::to_owned).collect(),
         roles: principal.map(|principal| broker.roles_of(principal)).unwrap_or_default(),
         login_required: logins.http_requires_login,

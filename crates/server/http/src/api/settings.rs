@@ -1,6 +1,6 @@
 //! `/api/v1/configs/details`: the brokers' configuration with each key's description, default and origin.
 //!
-//! Contract: values come from DescribeConfigs, with the caller's rights. Descriptions and defaults are those of this broker's release.
+//! Contract: values come from DescribeConfigs, with the caller's permissions. Descriptions and defaults are those of this broker's release.
 
 use std::collections::BTreeMap;
 
@@ -15,19 +15,19 @@ use crate::{caller::Caller, problem::Problem};
 /// A key of the brokers' configuration.
 #[derive(Serialize, ToSchema)]
 pub(super) struct BrokerSetting {
-    /// Its name.
+    /// The key's name.
     name: String,
-    /// Its value. Null if it has none, is a secret, or is not set for all brokers.
+    /// The key's value. Null if it has none, is a secret, or is not set for all brokers.
     value: Option<String>,
-    /// `broker` or `cluster` if a client set it for this broker or for all; null if it is as at the start.
+    /// `broker` or `cluster` if a client set the key for this broker or for all; null if it has its value from startup.
     set_for: Option<&'static str>,
-    /// Its value if nobody sets it.
+    /// The key's default value.
     default: Option<String>,
-    /// Whether it can change while the broker runs.
+    /// Whether the key can change while the broker runs.
     dynamic: bool,
-    /// Whether it is a secret.
+    /// Whether the value is a secret.
     sensitive: bool,
-    /// What it is for.
+    /// The key's documentation.
     description: Option<&'static str>,
 }
 
@@ -36,23 +36,23 @@ pub(super) struct BrokerSetting {
     responses((status = 200, body = Vec<BrokerSetting>), Problem))]
 pub(super) async fn list_settings(
     caller: Caller,
-    Query(whose): Query<BrokerQuery>,
+    Query(query): Query<BrokerQuery>,
 ) -> Result<Json<Vec<BrokerSetting>>, Problem> {
     let (client, tunables) = (caller.client(), caller.watched.broker.tunables());
-    let known: BTreeMap<_, _> = tunables.settings.iter().map(|setting| (setting.name, setting)).collect();
+    let settings: BTreeMap<_, _> = tunables.settings.iter().map(|setting| (setting.name, setting)).collect();
     let for_all = client.configs(&ConfigOwner::Brokers).await?;
     let for_all: BTreeMap<_, _> = for_all.into_iter().map(|entry| (entry.name, entry.value)).collect();
-    let entries = match whose.broker {
+    let entries = match query.broker {
         Some(id) => client.configs(&ConfigOwner::Broker(id)).await?,
         None => {
-            let dynamic = known.values().filter(|setting| setting.is_dynamic);
+            let dynamic = settings.values().filter(|setting| setting.is_dynamic);
             let mut all: BTreeMap<_, _> = dynamic.map(|setting| (setting.name.to_owned(), None)).collect();
             all.extend(for_all.clone());
             all.into_iter().map(|(name, value)| ConfigEntry { name, value, own: false }).collect()
         }
     };
     let describe = |ConfigEntry { name, value, own }| {
-        let setting = known.get(name.as_str());
+        let setting = settings.get(name.as_str());
         BrokerSetting {
             value,
             set_for: if own { Some("broker") } else { for_all.contains_key(&name).then_some("cluster") },

@@ -1,6 +1,7 @@
-//! SQL by HTTP, and the files of the engine for browsers.
+//! SQL over HTTP, and the static files of the SQL engine for browsers.
 //!
-//! Contract: a client that closes the connection cancels its statement, and so does the end of its login. `response` sends the rows.
+//! Contract: a statement is canceled when its client closes the connection, or when the client's login expires. `response` streams the
+//! rows.
 
 mod response;
 mod writes;
@@ -19,18 +20,18 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Body, Path};
-use crate::{Watched, console::read_only::Guard, problem::Problem};
+use crate::{AppState, console::read_only::Guard, problem::Problem};
 
-/// What a broker with SQL serves.
+/// The state of the SQL routes.
 #[derive(Clone)]
 pub struct Sql {
     /// Runs the statements.
     pub database: Arc<Database>,
-    /// The folder that `clients/web/build` has made. It is served at `/sql/`.
+    /// The output directory of `clients/web/build`, which is served at `/sql/`.
     pub web: Option<PathBuf>,
 }
 
-/// A statement.
+/// A SQL statement to run.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = SqlStatement)]
@@ -42,44 +43,44 @@ pub(super) struct Asked {
     #[serde(default)]
     #[schema(value_type = Vec<Value>)]
     parameters: Vec<Box<RawValue>>,
-    /// json, ndjson, arrow, csv, safe-csv, table, box or markdown; json if it is not given.
+    /// json, ndjson, arrow, csv, safe-csv, table, box or markdown; json by default.
     format: Option<String>,
-    /// Less time than `sql.timeout.ms`, in milliseconds.
+    /// A time limit below `sql.timeout.ms`, in milliseconds.
     timeout_ms: Option<u64>,
 }
 
-/// Run a statement of SQL
+/// Run a SQL statement
 #[utoipa::path(post, path = "/api/v1/sql", tag = "sql", request_body = Asked, responses(
     (status = 200, description = "The rows", content(("application/json"), ("application/x-ndjson"), ("application/vnd.apache.arrow.stream"), ("text/csv"), ("text/plain"))),
     (status = 422, description = "The statement exceeds its time or memory limit"),
     Problem))]
 pub(super) async fn run(
-    State(watched): State<Watched>,
+    State(watched): State<AppState>,
     Extension(identity): Extension<Identity>,
     Extension(guard): Extension<Guard>,
-    Body(asked): Body<Asked>,
+    Body(request): Body<Asked>,
 ) -> Result<Response, Problem> {
     let sql =
-        watched.sql.ok_or_else(|| Problem::missing("this broker serves no SQL: sql.enable is false"))?;
-    let form = asked
+        watched.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
+    let format = request
         .format
         .map_or(Ok(ResultFormat::Json), |name| name.parse())
-        .map_err(|why| Problem::bad(format!("format: {why}")))?;
-    let statement = Statement::one(&asked.sql).map_err(Error::from)?;
+        .map_err(|error| Problem::bad_request(format!("format: {error}")))?;
+    let statement = Statement::one(&request.sql).map_err(Error::from)?;
     let mut session = sql
         .database
         .session(Caller { principal: Some(identity.principal.to_text()), from: identity.address.ip() }, None);
-    session.limit_time(asked.timeout_ms.map(Duration::from_millis));
-    let parameters = asked.parameters.iter().zip(1..).map(|(value, number)| {
-        klamm_sql::raw_parameter(value).map_err(|why| Problem::bad(format!("the parameter ${number}: {why}")))
+    session.limit_time(request.timeout_ms.map(Duration::from_millis));
+    let parameters = request.parameters.iter().zip(1..).map(|(value, number)| {
+        klamm_sql::raw_parameter(value).map_err(|error| Problem::bad_request(format!("the parameter ${number}: {error}")))
     });
     let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
     if guard.is_read_only {
         let types = parameters.iter().map(|value| Some(value.data_type())).collect();
         guard.check(writes::may_write(&session, &statement, types).await?)?;
     }
-    let answer = session.run(statement, parameters).await?;
-    Ok(response::respond(answer, form, identity).await?)
+    let result = session.run(statement, parameters).await?;
+    Ok(response::respond(result, format, identity).await?)
 }
 
 impl From<Error> for Problem {
@@ -97,30 +98,30 @@ impl From<Error> for Problem {
     }
 }
 
-pub(super) async fn page(watched: State<Watched>) -> Result<Response, Problem> {
+pub(super) async fn page(watched: State<AppState>) -> Result<Response, Problem> {
     file(watched, Path("index.html".to_owned())).await
 }
 
-/// A file of the engine for browsers. They are kept compressed, and every browser that runs them takes gzip.
+/// Serves a file of the SQL engine for browsers. The files are stored compressed, because every browser that can run them accepts gzip.
 pub(super) async fn file(
-    State(watched): State<Watched>,
+    State(watched): State<AppState>,
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
-    let how =
+    let hint =
         "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
-    let folder = watched.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::missing(how))?;
+    let folder = watched.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;
     let media_type = match name.split_once('.').filter(|(stem, _)| !stem.contains('/')) {
         Some((_, "html")) => "text/html; charset=utf-8",
         Some((_, "js")) => "text/javascript",
         Some((_, "wasm")) => "application/wasm",
-        _ => return Err(Problem::missing("there is no such file")),
+        _ => return Err(Problem::not_found("there is no such file")),
     };
     let bytes = watched
         .env
         .disk
         .read(&folder.join(format!("{name}.gz")))
         .await
-        .map_err(|error| Problem::missing(format!("{name}: {error}")))?;
+        .map_err(|error| Problem::not_found(format!("{name}: {error}")))?;
     let headers = [
         (header::CONTENT_TYPE, media_type),
         (header::CONTENT_ENCODING, "gzip"),

@@ -8,20 +8,20 @@ use utoipa::ToSchema;
 
 use crate::{caller::Caller, problem::Problem};
 
-/// What a folder or a remote store holds.
+/// The partitions and bytes in a directory or remote store.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Store {
-    /// The folder or the URL.
+    /// The directory or the URL.
     name: String,
-    /// How many partitions it has.
+    /// The number of partitions in the store.
     partitions: usize,
-    /// How many of them are still moving there.
+    /// The number of those partitions that are still moving into the store.
     arriving: usize,
-    /// The bytes of their records.
+    /// The total size of their records in bytes.
     bytes: u64,
 }
 
-/// List the stores that have partitions, as all brokers tell them
+/// List the stores that hold partitions, as reported by all brokers
 #[utoipa::path(get, path = "/api/v1/storage", tag = "cluster", responses((status = 200, body = Vec<Store>), Problem))]
 pub(super) async fn stores(caller: Caller) -> Result<Json<Vec<Store>>, Problem> {
     let mut stores = BTreeMap::new();

@@ -18,22 +18,22 @@ use crate::{
     problem::Problem,
 };
 
-/// The longest page with details.
+/// The maximum page size when details are requested.
 const DETAILS_MAX: usize = 100;
-/// A broker that does not respond must not hold up the list.
+/// The time limit for a topic's details, so that an unresponsive broker does not hold up the list.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which topics to list.
+/// Filters and paging for the list of topics.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Selection {
-    /// Only what comes after this name: `next` of the page before.
+    /// Only topics after this name. Pass the `next` value of the previous page.
     after: Option<String>,
-    /// How many at most; 100 if it is not given, and at most 100 with `details`.
+    /// The maximum number of topics; 100 by default, and at most 100 with `details`.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// Only topics whose name contains this, in upper or lower case.
+    /// Only topics whose name contains this text, ignoring case.
     search: Option<String>,
     /// Add `total`, and `details` to each topic.
     #[serde(default)]
@@ -45,9 +45,9 @@ pub(super) struct Selection {
 pub(super) struct Topics {
     /// The topics, by name.
     topics: Vec<Listed>,
-    /// What to give as `after` for the next page. Null on the last page.
+    /// The value to pass as `after` for the next page. Null on the last page.
     next: Option<String>,
-    /// With `details`: how many topics all pages have together.
+    /// With `details`: the number of topics on all pages together.
     #[serde(skip_serializing_if = "Option::is_none")]
     total: Option<usize>,
 }
@@ -56,13 +56,13 @@ pub(super) struct Topics {
 #[derive(Serialize, ToSchema)]
 #[schema(as = ListedTopic)]
 struct Listed {
-    /// Its name.
+    /// The topic's name.
     name: String,
-    /// Whether it is Kafka's own, such as `__consumer_offsets`.
+    /// Whether it is one of Kafka's internal topics, such as `__consumer_offsets`.
     internal: bool,
-    /// How many partitions it has.
+    /// The number of partitions.
     partitions: usize,
-    /// Only with `details`.
+    /// Present only with `details`.
     #[serde(skip_serializing_if = "Option::is_none")]
     details: Option<Details>,
 }
@@ -71,13 +71,13 @@ struct Listed {
 #[derive(Default, Serialize, ToSchema)]
 #[schema(as = TopicDetails)]
 struct Details {
-    /// The most replicas that a partition has.
+    /// The highest number of replicas of any partition.
     replicas: usize,
-    /// How many partitions have a replica that is not in sync.
+    /// The number of partitions with a replica that is not in sync.
     under_replicated: usize,
-    /// How many partitions have no leader.
+    /// The number of partitions without a leader.
     offline: usize,
-    /// End offsets minus first offsets. It includes transaction markers, and what compaction removed. Null for an internal topic.
+    /// End offsets minus first offsets. This includes transaction markers and records that compaction removed. Null for an internal topic.
     records: Option<i64>,
     /// The size of one replica of each partition.
     bytes: Option<u64>,
@@ -97,15 +97,15 @@ pub(super) async fn list(
 ) -> Result<Json<Topics>, Problem> {
     let Selection { after, limit, search, details } = selection;
     if let Some(limit) = limit.filter(|limit| details && *limit > DETAILS_MAX) {
-        return Err(Problem::bad(format!("limit is {limit}; expected 1 to {DETAILS_MAX} with details")));
+        return Err(Problem::bad_request(format!("limit is {limit}; expected 1 to {DETAILS_MAX} with details")));
     }
-    let known = caller.client().refresh(None, false).await?;
+    let metadata = caller.client().refresh(None, false).await?;
     let search = search.unwrap_or_default().to_ascii_lowercase();
     let matches = |topic: &&Topic| search.is_empty() || topic.name.to_ascii_lowercase().contains(&search);
-    let found: Vec<_> = known.topics.values().filter(matches).collect();
+    let found: Vec<_> = metadata.topics.values().filter(matches).collect();
     let total = details.then_some(found.len());
     let (page, next) = Page { after, limit }.of(found, |topic| &topic.name)?;
-    let mut described = if details { describe(&caller, &known, &page).await? } else { BTreeMap::new() };
+    let mut described = if details { describe(&caller, &metadata, &page).await? } else { BTreeMap::new() };
     let listed = |topic: &Topic| Listed {
         name: topic.name.clone(),
         internal: topic.internal,
@@ -115,13 +115,13 @@ pub(super) async fn list(
     Ok(Json(Topics { topics: page.into_iter().map(listed).collect(), next, total }))
 }
 
-/// The details of these topics, by name. The caller must have the right to describe them.
+/// Returns the details of these topics, by name. The caller must be authorized to describe them.
 async fn describe(
     caller: &Caller,
-    known: &Metadata,
+    metadata: &Metadata,
     topics: &[&Topic],
 ) -> Result<BTreeMap<String, Details>, Problem> {
-    // The clients are new, because each refresh copies a client's metadata, and the client of the list has all topics.
+    // Use new clients, because each refresh copies a client's metadata, and the listing client's metadata has all topics.
     let (client, storage) = (caller.client(), storage_client(caller));
     let names: Vec<_> = topics.iter().map(|topic| topic.name.clone()).collect();
     client.refresh(Some(&names), false).await?;
@@ -131,15 +131,15 @@ async fn describe(
         let details = Details {
             replicas: partitions().map(|one| one.replicas.len()).max().unwrap_or(0),
             under_replicated: partitions().filter(|one| one.isr.len() < one.replicas.len()).count(),
-            offline: partitions().filter(|one| !known.brokers.contains_key(&one.leader)).count(),
+            offline: partitions().filter(|one| !metadata.brokers.contains_key(&one.leader)).count(),
             ..Details::default()
         };
         let with_configs = caller.may(Operation::DescribeConfigs, Resource::Topic(&topic.name));
         let (client, storage, topic) = (client.clone(), storage.clone(), Topic::clone(topic));
         tasks.spawn(async move {
             let mut details = details;
-            // What is missing at the deadline stays null.
-            let measuring = measure(&client, &storage, &topic, with_configs, &mut details);
+            // Details that are still missing at the deadline stay null.
+            let measuring = fill_details(&client, &storage, &topic, with_configs, &mut details);
             let _ = timeout(DETAILS_TIMEOUT, measuring).await;
             (topic.name, details)
         });
@@ -147,8 +147,8 @@ async fn describe(
     Ok(tasks.join_all().await.into_iter().collect())
 }
 
-/// Fills in what the metadata does not have, as far as the requests succeed.
-async fn measure(
+/// Fills in the details that the metadata lacks: configuration, record count and size. A failed request leaves its details null.
+async fn fill_details(
     client: &Client,
     storage: &Client,
     topic: &Topic,
@@ -166,7 +166,7 @@ async fn measure(
             _ => {}
         }
     }
-    // The offsets of `__consumer_offsets` do not count records, and asking for them makes the broker derive it from all groups.
+    // The offsets of `__consumer_offsets` do not count records, and requesting them makes the broker derive that topic from all groups.
     if details.offline > 0 || topic.internal {
         return;
     }

@@ -1,4 +1,5 @@
-//! How and where a topic is kept: its configuration with descriptions, its partitions' stores, and the storage classes to choose from.
+//! Routes about how and where a topic is stored: its configuration with descriptions, its partitions' stores, and the available storage
+//! classes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,22 +16,22 @@ use crate::{
     problem::Problem,
 };
 
-/// After this time a request for sizes gives up.
+/// The timeout of a request for partition sizes.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key of a topic's configuration.
 #[derive(Serialize, ToSchema)]
 #[schema(as = TopicConfig)]
 pub(super) struct Entry {
-    /// Its name.
+    /// The key's name.
     name: &'static str,
     /// The value in effect. Null if the cluster does not report it.
     value: Option<String>,
-    /// Whether it was set for this topic.
+    /// Whether the key was set for this topic.
     own: bool,
-    /// What it does.
+    /// The key's documentation.
     description: &'static str,
-    /// The values that it takes, if it takes one of a few.
+    /// The allowed values, if the key has a fixed set of them.
     choices: Vec<&'static str>,
 }
 
@@ -38,13 +39,13 @@ pub(super) struct Entry {
 #[derive(Serialize, ToSchema)]
 #[schema(as = StoredPartition)]
 pub(super) struct Stored {
-    /// Its number.
+    /// The partition index.
     partition: i32,
-    /// The folder or the URL. Empty if the user may not describe the cluster.
+    /// The directory or the URL. Empty if the user may not describe the cluster.
     store: String,
-    /// Its bytes there.
+    /// The partition's size in this store.
     bytes: u64,
-    /// If it is moving there: how many offsets remain to be copied.
+    /// If the partition is moving into this store, the number of offsets that remain to be copied.
     remaining: Option<i64>,
 }
 
@@ -60,7 +61,7 @@ pub(super) async fn configs(
     let entry = |config: &Config| {
         let (value, own) = match reported.get(config.name) {
             Some(reported) => (reported.value.clone(), reported.own),
-            // DescribeConfigs leaves out Klamm's keys unless they are set. The default of the factor depends on the cluster.
+            // DescribeConfigs omits Klamm's own keys unless they are set. The default replication factor depends on the cluster.
             None => ((config.name != REPLICATION_FACTOR).then(|| config.default.to_owned()), false),
         };
         let choices = match config.value_type {
@@ -73,7 +74,7 @@ pub(super) async fn configs(
     Ok(Json(CONFIGS.iter().map(entry).collect()))
 }
 
-/// List where a topic's partitions are stored; one that moves is listed twice, one without a leader not at all
+/// List where a topic's partitions are stored; a moving partition is listed twice, and one without a leader is omitted
 #[utoipa::path(get, path = "/api/v1/topics/{topic}/storage", tag = "topics", operation_id = "topic_storage",
     params(("topic" = String, Path)), responses((status = 200, body = Vec<Stored>), Problem))]
 pub(super) async fn storage(
@@ -82,7 +83,7 @@ pub(super) async fn storage(
 ) -> Result<Json<Vec<Stored>>, Problem> {
     let client = match caller.may(Operation::Describe, Resource::Topic(&topic)) {
         true => storage_client(&caller),
-        // The broker refuses this client, as on the other routes of a topic.
+        // Use the caller's own client, so that the broker denies the request as on the other topic routes.
         false => caller.client(),
     };
     let mut places = client.places(Some(&topic)).await?;
@@ -97,8 +98,8 @@ pub(super) async fn storage(
     Ok(Json(places.into_iter().map(stored).collect()))
 }
 
-/// A client for [`Client::places`] of topics that the caller may describe, and for nothing else. DescribeLogDirs needs Describe on the
-/// cluster, so for a caller without that right the client has the broker's own rights.
+/// Returns a client that must be used only for [`Client::places`] on topics that the caller may describe. DescribeLogDirs needs Describe on
+/// the cluster, so for a caller without that permission the client has the broker's own permissions.
 pub(super) fn storage_client(caller: &Caller) -> Client {
     if caller.may(Operation::Describe, Resource::Cluster) {
         return caller.client();

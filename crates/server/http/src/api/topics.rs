@@ -17,53 +17,53 @@ use crate::{
 /// A topic.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Topic {
-    /// Its name.
+    /// The topic's name.
     name: String,
-    /// Its partitions, in order.
+    /// The topic's partitions, in order.
     partitions: Vec<Partition>,
-    /// What is configured for it alone; with `defaults`, all its configuration.
+    /// The configuration that was set for this topic; with `defaults`, its complete configuration.
     configs: BTreeMap<String, Option<String>>,
 }
 
 /// A partition.
 #[derive(Serialize, ToSchema)]
 struct Partition {
-    /// Its number.
+    /// The partition index.
     partition: i32,
-    /// The broker that leads it. Null if none does.
+    /// The id of the leader. Null if there is none.
     leader: Option<i32>,
-    /// The brokers that shall have it.
+    /// The brokers that are assigned a replica.
     replicas: Vec<i32>,
-    /// Those that have all of it.
+    /// The brokers whose replica is in sync.
     in_sync: Vec<i32>,
-    /// The offset of its first record.
+    /// The offset of the partition's first record.
     first: Option<i64>,
-    /// The offset of its next record.
+    /// The offset that the partition's next record will get.
     end: Option<i64>,
 }
 
-/// How much to tell of a topic.
+/// The options for showing a topic.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
-pub(super) struct Detail {
-    /// Tell all configuration, not only what was set for the topic.
+pub(super) struct ShowQuery {
+    /// Include the complete configuration, not only the values that were set for the topic.
     #[serde(default)]
     defaults: bool,
 }
 
-/// A topic to be.
+/// A topic to create.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = NewTopic)]
 pub(super) struct New {
-    /// Its name.
+    /// The topic's name.
     #[schema(example = "orders", min_length = 1, max_length = 249)]
     name: String,
-    /// How many partitions; the cluster's default if it is not given.
+    /// The number of partitions; the cluster's default if omitted.
     #[schema(minimum = 1)]
     partitions: Option<i32>,
-    /// How many replicas; the cluster's default if it is not given.
+    /// The number of replicas; the cluster's default if omitted.
     #[schema(minimum = 1)]
     replicas: Option<i16>,
     /// Configurations, such as `{"retention.ms": "86400000"}`.
@@ -71,15 +71,15 @@ pub(super) struct New {
     configs: BTreeMap<String, String>,
 }
 
-/// What to change.
+/// Changes to a topic.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TopicChange)]
 pub(super) struct Change {
-    /// The new number of partitions; more than now.
+    /// The new number of partitions, which must exceed the current one.
     #[schema(minimum = 1)]
     partitions: Option<i32>,
-    /// Configurations to set; null takes one back to its default.
+    /// Configurations to set; null resets one to its default.
     #[serde(default)]
     configs: BTreeMap<String, Option<String>>,
 }
@@ -92,42 +92,43 @@ pub(super) async fn create(
 ) -> Result<(StatusCode, Json<Topic>), Problem> {
     let New { name, partitions, replicas, configs } = new;
     if partitions.is_some_and(|count| count < 1) || replicas.is_some_and(|count| count < 1) {
-        return Err(Problem::bad("a topic has at least one partition and one replica"));
+        return Err(Problem::bad_request("a topic has at least one partition and one replica"));
     }
     let client = caller.client();
     let new = NewTopic { name, partitions, replicas, configs: configs.into_iter().collect() };
     client.create_topic(&new).await?;
-    Ok((StatusCode::CREATED, Json(changed(&caller, &client, new.name).await?)))
+    Ok((StatusCode::CREATED, Json(describe_after_change(&caller, &client, new.name).await?)))
 }
 
 /// Show a topic, its partitions and its configuration
-#[utoipa::path(get, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path), Detail),
+#[utoipa::path(get, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path), ShowQuery),
     responses((status = 200, body = Topic), Problem))]
 pub(super) async fn show(
     AnyCaller(caller): AnyCaller,
     Path(topic): Path<String>,
-    Query(detail): Query<Detail>,
+    Query(detail): Query<ShowQuery>,
 ) -> Result<Json<Topic>, Problem> {
-    Ok(Json(described(&caller, &caller.client(), &topic, detail.defaults).await?))
+    Ok(Json(describe_topic(&caller, &caller.client(), &topic, detail.defaults).await?))
 }
 
-/// The response to a change. Create and AlterConfigs do not imply Describe, and a change that was made must not look refused.
-async fn changed(caller: &Caller, client: &Client, name: String) -> Result<Topic, Problem> {
+/// Builds the response to a create or alter request. Create and AlterConfigs do not imply Describe, so a caller without Describe gets only
+/// the name: a change that succeeded must not look refused.
+async fn describe_after_change(caller: &Caller, client: &Client, name: String) -> Result<Topic, Problem> {
     match caller.may(Operation::Describe, Resource::Topic(&name)) {
-        true => described(caller, client, &name, false).await,
+        true => describe_topic(caller, client, &name, false).await,
         false => Ok(Topic { name, partitions: Vec::new(), configs: BTreeMap::new() }),
     }
 }
 
-async fn described(caller: &Caller, client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
-    let known = client.refresh(Some(&[name.to_owned()]), false).await?;
-    let topic = known.topics.get(name).filter(|topic| !topic.partitions.is_empty());
+async fn describe_topic(caller: &Caller, client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
+    let metadata = client.refresh(Some(&[name.to_owned()]), false).await?;
+    let topic = metadata.topics.get(name).filter(|topic| !topic.partitions.is_empty());
     let Some(topic) = topic else {
-        // It says why.
+        // This call fails with the specific error.
         client.topic(name, false).await?;
-        return Err(Problem::missing(format!("there is no topic {name}")));
+        return Err(Problem::not_found(format!("there is no topic {name}")));
     };
-    let led = topic.partitions.iter().filter(|one| known.brokers.contains_key(&one.leader));
+    let led = topic.partitions.iter().filter(|one| metadata.brokers.contains_key(&one.leader));
     let led: Vec<_> = led.map(|one| TopicPartition::new(name, one.index)).collect();
     let first = client.offsets(&led, At::Earliest, false).await?;
     let end = client.offsets(&led, At::Latest, false).await?;
@@ -143,7 +144,7 @@ async fn described(caller: &Caller, client: &Client, name: &str, defaults: bool)
         }
     };
     let partitions = topic.partitions.iter().map(partition).collect();
-    // A user may have the right to see a topic, but not its configuration.
+    // A user may be allowed to describe a topic, but not its configuration.
     let configs = match caller.may(Operation::DescribeConfigs, Resource::Topic(name)) {
         true => client.configs(&ConfigOwner::Topic(name.to_owned())).await?,
         false => Vec::new(),
@@ -173,10 +174,10 @@ pub(super) async fn alter(
     if let Some(count) = change.partitions {
         client.grow_topic(&topic, count).await?;
     }
-    Ok(Json(changed(&caller, &client, topic).await?))
+    Ok(Json(describe_after_change(&caller, &client, topic).await?))
 }
 
-/// Delete a topic and all that is in it
+/// Delete a topic with all its records
 #[utoipa::path(delete, path = "/api/v1/topics/{topic}", tag = "topics", params(("topic" = String, Path)),
     responses((status = 204, description = "Deleted"), Problem))]
 pub(super) async fn delete(

@@ -1,5 +1,5 @@
-//! `/api/v1/transactions`: aborts an open transaction. It is named by its producer and its first offset in a partition, so that a request
-//! that comes late does not abort the producer's next transaction.
+//! `/api/v1/transactions`: aborts an open transaction. The request identifies it by its producer and its first offset in a partition, so
+//! that a late request does not abort the producer's next transaction.
 
 use axum::http::StatusCode;
 use klamm_broker::{Operation, Resource, audit};
@@ -11,19 +11,19 @@ use utoipa::ToSchema;
 use super::Body;
 use crate::{caller::AnyCaller, problem::Problem};
 
-/// An open transaction, as a group's diagnosis names it.
+/// An open transaction, as a group's diagnosis identifies it.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = TransactionAbort)]
 pub(super) struct Abort {
-    /// A topic that it has written to.
+    /// A topic that the transaction has written to.
     topic: String,
     /// The partition.
     #[schema(minimum = 0)]
     partition: i32,
-    /// Its producer's id.
+    /// The producer id.
     producer: i64,
-    /// Its first offset in the partition.
+    /// The transaction's first offset in the partition.
     offset: i64,
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn abort(
 ) -> Result<StatusCode, Problem> {
     let Abort { topic, partition, producer, offset } = abort;
     let (client, of) = (caller.client(), TopicPartition::new(&*topic, partition));
-    // The coordinator comes first: what it does not know, and is still open afterwards, hangs in the partition.
+    // Query the coordinator first: a transaction that it does not know, and that is still open in the partition afterwards, is hanging.
     let id = client.transactions().await?.into_iter().find(|one| one.producer == producer).map(|one| one.id);
     let described = match &id {
         Some(id) => client.describe_transaction(id).await?,
@@ -47,7 +47,7 @@ pub(super) async fn abort(
         .iter()
         .find(|one| (one.partition, one.producer, one.first_offset) == (partition, producer, offset))
     else {
-        return Err(Problem::missing(format!(
+        return Err(Problem::not_found(format!(
             "producer {producer} has no open transaction at offset {offset} of {of}; it may have ended"
         )));
     };
@@ -62,10 +62,11 @@ pub(super) async fn abort(
             client.abort_transaction(&id).await?;
             audit::transaction_aborted(&caller.identity, &id);
         }
-        // Its coordinator may still commit it in the other partitions.
+        // The caller may be unable to see the transactional id, and its coordinator could still commit the transaction in the other
+        // partitions.
         (None, _) if !caller.may(Operation::Describe, Resource::TransactionalId(ANY)) => {
-            let why = format!("not authorized to describe the transactional id of producer {producer}");
-            return Err(Problem::new(StatusCode::FORBIDDEN, why));
+            let message = format!("not authorized to describe the transactional id of producer {producer}");
+            return Err(Problem::new(StatusCode::FORBIDDEN, message));
         }
         _ => client.abort_in_partition(&topic, open).await?,
     }

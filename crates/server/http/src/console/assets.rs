@@ -1,6 +1,6 @@
-//! The files of the page, which `console/build` makes.
+//! Serves the console's static files, which `console/build` generates.
 //!
-//! Contract: a file is compressed when it is first asked for. Browsers revalidate each time, so an upgrade shows at once.
+//! Contract: a file is compressed on its first request. Browsers revalidate on every load, so an upgrade is visible at once.
 
 use std::{
     hash::{DefaultHasher, Hasher as _},
@@ -32,7 +32,7 @@ struct Asset {
 }
 
 struct Prepared {
-    /// The entity tag, in quotes. It is sent as a weak one, which holds for both encodings.
+    /// The ETag, in quotes. It is sent as a weak ETag, so that it is valid for both encodings.
     tag: String,
     gzip: Vec<u8>,
 }
@@ -75,10 +75,10 @@ impl Asset {
     }
 }
 
-/// None if the request is not for the page.
+/// Serves the console's page or one of its files. Returns `None` if the request is for neither.
 pub(super) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
     match path {
-        // Other clients get the schema registry's root.
+        // Clients that don't accept HTML get the schema registry's root.
         "/" => accepts(request, header::ACCEPT, "text/html").then(|| INDEX.respond(request)),
         "/console" => Some(Redirect::temporary("./").into_response()),
         "/console/" => Some(Redirect::temporary("../").into_response()),
@@ -86,7 +86,7 @@ pub(super) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
     }
 }
 
-/// Whether it is the path of a file below `/console/`.
+/// Returns whether `path` is that of a file below `/console/`.
 pub(super) fn has_path(path: &str) -> bool {
     file(path).is_some()
 }
@@ -96,13 +96,13 @@ fn file(path: &str) -> Option<&'static Asset> {
     FILES.iter().find(|(name, _)| *name == wanted).map(|(_, asset)| asset)
 }
 
-/// The items of a header that is a list.
+/// Returns the items of a comma-separated header.
 fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
-/// Whether the header names it, and not with the weight 0.
+/// Returns whether the header lists `wanted` with a weight other than 0.
 fn accepts(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     let is_refusal = |parameter: &str| {
         parameter.strip_prefix("q=").is_some_and(|weight| weight.trim_matches(['0', '.']).is_empty())

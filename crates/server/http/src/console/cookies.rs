@@ -5,12 +5,12 @@
 use axum::http::{HeaderMap, HeaderName, header};
 
 const PART_BYTES: usize = 3800;
-/// The headers of a request may have 64 KiB.
+/// The maximum number of cookies for one session, which must fit into the 64 KiB of a request's headers.
 const PARTS_MAX: usize = 12;
-/// Each session of a request costs a signature check.
+/// The maximum number of sessions read from one request, because each costs a signature check.
 const SESSIONS_MAX: usize = 8;
 
-/// Headers `Set-Cookie`.
+/// A list of `Set-Cookie` headers.
 pub(crate) type SetCookies = Vec<(HeaderName, String)>;
 
 /// The session cookie of a cluster.
@@ -23,7 +23,8 @@ impl SessionCookie {
         Self { name: format!("klamm_{cluster:032x}") }
     }
 
-    /// The sessions that a request carries, be they valid or not. A browser sends several if another path or a parent domain has one.
+    /// Returns the sessions that a request carries, whether valid or not. A browser sends several if another path or a parent domain also
+    /// has one.
     pub(crate) fn read(&self, headers: &HeaderMap) -> Vec<String> {
         let rest = || (1..PARTS_MAX).map_while(|index| find(headers, &self.part_name(index)));
         let whole = |first: &str| match first.len() {
@@ -33,20 +34,21 @@ impl SessionCookie {
         find_all(headers, &self.name).take(SESSIONS_MAX).map(whole).collect()
     }
 
-    /// Sets a session in place of the request's. None if the session is too large.
+    /// Returns the headers that replace the request's session with `session`, or `None` if it is too large.
     pub(crate) fn replace(&self, session: &str, request: &HeaderMap, is_https: bool) -> Option<SetCookies> {
         let parts = session.as_bytes().chunks(PART_BYTES).map(String::from_utf8_lossy);
         let mut cookies: Vec<_> =
             parts.enumerate().map(|(index, part)| self.set(index, &part, is_https)).collect();
         let used = Some(cookies.len()).filter(|used| *used <= PARTS_MAX)?;
-        // The callback of a single sign-on carries no strict cookie, so it can't see a stale part that would be appended.
+        // A single sign-on callback carries no strict cookies, so it can't see a stale next part, which would be appended. Always delete
+        // that part.
         let is_continued = session.len() >= PART_BYTES;
         cookies.extend(is_continued.then(|| self.set(used, "; Max-Age=0", is_https)));
         cookies.extend(self.delete_from(used + usize::from(is_continued), request, is_https));
         Some(cookies)
     }
 
-    /// Deletes the request's session.
+    /// Returns the headers that delete the request's session cookies.
     pub(crate) fn delete(&self, request: &HeaderMap, is_https: bool) -> SetCookies {
         self.delete_from(0, request, is_https)
     }
@@ -66,13 +68,13 @@ impl SessionCookie {
     }
 }
 
-/// The path is `/`, since a prefix that a proxy strips is not known here.
+/// Builds a `Set-Cookie` header. Its path is `/`, because the broker does not know a prefix that a proxy strips.
 pub(super) fn set_cookie(name: &str, value: &str, same_site: &str, is_https: bool) -> (HeaderName, String) {
     let secure = if is_https { "; Secure" } else { "" };
     (header::SET_COOKIE, format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}"))
 }
 
-/// The value of a request's cookie.
+/// Returns the value of the request's first cookie with this name.
 pub(super) fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     find_all(headers, name).next()
 }
@@ -84,7 +86,7 @@ fn find_all<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a 
     pairs.filter_map(move |pair| str::from_utf8(pair).ok()?.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
-/// Whether the browser's own connection uses TLS. `has_tls` says so for the connection to this broker.
+/// Returns whether the browser's own connection uses TLS. `has_tls` is true if the connection to this broker does.
 pub(crate) fn is_https(has_tls: bool, headers: &HeaderMap) -> bool {
     let forwarded = headers.get("x-forwarded-proto").and_then(|value| value.to_str().ok()?.split(',').next());
     has_tls || forwarded.is_some_and(|scheme| scheme.trim().eq_ignore_ascii_case("https"))

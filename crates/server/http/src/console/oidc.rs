@@ -1,7 +1,8 @@
-//! The console's single sign-on: the two routes of OpenID Connect's code flow (`docs/adr/0055`). An [`IdentityProvider`] has the protocol.
+//! The console's single sign-on: the two routes of OpenID Connect's authorization code flow (`docs/adr/0055`). An [`IdentityProvider`]
+//! implements the protocol.
 //!
-//! Contract: the secrets of a login attempt are only in a cookie of the browser that began it, so any broker can take the callback.
-//! That cookie's name has the attempt's `state`, which ties the callback to the browser.
+//! Contract: a login attempt's secrets are stored only in a cookie of the browser that started it, so any broker can handle the callback.
+//! That cookie's name includes the attempt's `state`, which ties the callback to the browser.
 
 use async_trait::async_trait;
 use axum::{
@@ -21,29 +22,29 @@ use super::{
     cookies::{self, SetCookies},
 };
 use crate::{
-    Watched,
+    AppState,
     caller::{self, OIDC_CALLBACK_PATH, OIDC_LOGIN_PATH},
     problem::Problem,
 };
 
-/// The console, relative to each of the two routes.
+/// The console's URL, relative to the login route and to the callback route.
 const CONSOLE_FROM_LOGIN: &str = "../../../";
 const CONSOLE_FROM_CALLBACK: &str = "../../../../";
 
-/// How long a user may take at the provider.
+/// How long a user may take to log in at the provider.
 const ATTEMPT_SECONDS: u32 = 600;
 const FRAGMENT_BYTES_MAX: usize = 1500;
 
-/// An OpenID provider, and this cluster's client at it.
+/// An OpenID provider, together with this cluster's client registration there.
 #[async_trait]
 pub trait IdentityProvider: Send + Sync {
-    /// The console's public URL with a slash at its end, if it is configured.
+    /// Returns the console's public URL with a trailing slash, if it is configured.
     fn console_url(&self) -> Option<&str>;
 
-    /// Begins a login. Returns the URL to send the browser to, and the secrets to keep until the callback.
+    /// Starts a login. Returns the URL to redirect the browser to, and the secrets to store until the callback.
     async fn begin(&self, redirect_uri: &str) -> Result<(String, LoginAttempt), SignOnError>;
 
-    /// Exchanges a code for the user whom the provider has authenticated. The result expires with the session.
+    /// Exchanges an authorization code for the authenticated user. The result expires together with the session.
     async fn redeem(&self, code: &str, attempt: &LoginAttempt) -> Result<Bearer, SignOnError>;
 }
 
@@ -63,7 +64,7 @@ pub struct LoginAttempt {
 #[derive(Serialize, Deserialize)]
 struct AttemptCookie {
     attempt: LoginAttempt,
-    /// The console's view to return to.
+    /// The URL fragment of the console view to return to.
     fragment: String,
 }
 
@@ -82,11 +83,11 @@ struct CallbackQuery {
     error_description: Option<String>,
 }
 
-pub(crate) fn router() -> Router<Watched> {
+pub(crate) fn router() -> Router<AppState> {
     Router::new().route(OIDC_LOGIN_PATH, get(begin)).route(OIDC_CALLBACK_PATH, get(finish))
 }
 
-async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+async fn begin(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let provider = provider(&watched, &head)?;
     let fragment = parse_query::<LoginQuery>(Query::try_from_uri(&head.uri)).fragment;
     // Anything but a fragment could send the user to another site.
@@ -106,7 +107,7 @@ async fn begin(State(watched): State<Watched>, head: Parts) -> Result<Response, 
     Ok(redirect(&url, vec![cookies::set_cookie(&name, &value, "Lax", is_https)]))
 }
 
-async fn finish(State(watched): State<Watched>, head: Parts) -> Result<Response, Problem> {
+async fn finish(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let provider = provider(&watched, &head)?;
     let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
     let (broker, is_https) = (&watched.broker, cookies::is_https(watched.has_tls, &head.headers));
@@ -117,8 +118,8 @@ async fn finish(State(watched): State<Watched>, head: Parts) -> Result<Response,
             let session = broker.issue_session(&identity).unwrap_or_default();
             let set_cookies = watched.console.cookie.replace(&session, &head.headers, is_https);
             set_cookies.ok_or_else(|| {
-                let why = "the user's groups do not fit into cookies; have the provider send fewer";
-                SignOnError::Refused(why.to_owned())
+                let message = "the user's groups do not fit into cookies; have the provider send fewer";
+                SignOnError::Refused(message.to_owned())
             })
         });
     let used = cookie
@@ -139,7 +140,7 @@ async fn redeem(
     query: &CallbackQuery,
     cookie: Option<&AttemptCookie>,
 ) -> Result<Bearer, SignOnError> {
-    let why = match (cookie, &query.code) {
+    let message = match (cookie, &query.code) {
         (Some(cookie), Some(code)) => return provider.redeem(code, &cookie.attempt).await,
         (Some(_), None) => {
             let error = query.error_description.as_ref().or(query.error.as_ref());
@@ -152,23 +153,23 @@ async fn redeem(
             "this browser has not begun this login, or it is used or too old; log in again".to_owned()
         }
     };
-    Err(SignOnError::Refused(why))
+    Err(SignOnError::Refused(message))
 }
 
-/// Both routes are called without a login, so they check the host by themselves.
-fn provider<'a>(watched: &'a Watched, head: &Parts) -> Result<&'a dyn IdentityProvider, Problem> {
+/// Returns the configured identity provider. Both routes are called without a login, so this also checks the `Host` header.
+fn provider<'a>(watched: &'a AppState, head: &Parts) -> Result<&'a dyn IdentityProvider, Problem> {
     caller::check_host(watched, head)?;
     let provider = watched.console.provider.as_deref().filter(|_| watched.console.mode != ConsoleMode::Off);
-    provider.ok_or_else(|| Problem::missing("this broker has no single sign-on; set http.oidc.issuer"))
+    provider.ok_or_else(|| Problem::not_found("this broker has no single sign-on; set http.oidc.issuer"))
 }
 
-/// A malformed query counts as an empty one, which fails a callback and returns a login to the start page.
+/// Treats a malformed query as an empty one. That fails a callback, and makes a login return to the start page.
 fn parse_query<T: Default>(query: Result<Query<T>, QueryRejection>) -> T {
     query.map(|Query(query)| query).unwrap_or_default()
 }
 
-/// The provider accepts only registered callbacks, so a forged `Host` gains nothing.
-fn console_url(watched: &Watched, headers: &HeaderMap, is_https: bool) -> String {
+/// Derives the console's URL from the `Host` header. The provider accepts only registered callbacks, so forging `Host` gains nothing.
+fn console_url(watched: &AppState, headers: &HeaderMap, is_https: bool) -> String {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     format!("{}://{host}{}/", if is_https { "https" } else { "http" }, watched.console.prefix.as_str())
 }
@@ -191,10 +192,10 @@ fn failure_page(error: &SignOnError, console: &str) -> Response {
         SignOnError::Provider(_) => StatusCode::BAD_GATEWAY,
         _ => StatusCode::UNAUTHORIZED,
     };
-    let why = error.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let message = error.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     let page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Login failed</title>\
-         <h1>Login failed</h1><p>{why}</p><p><a href=\"{console}\">Back to the console</a></p></html>"
+         <h1>Login failed</h1><p>{message}</p><p><a href=\"{console}\">Back to the console</a></p></html>"
     );
     let headers = [
         (header::CACHE_CONTROL, "no-store"),

@@ -1,13 +1,13 @@
-//! The guard of `http.console=read-only`. It is no access control: a program without the console's cookie and header passes.
+//! Enforces `http.console=read-only`. This is not access control: a program without the console's cookie and header is unaffected.
 //!
-//! Invariant: a method that is not safe is refused, unless [`may_only_read`] lists the route. Where the body decides, the handler
-//! takes the extension [`Guard`] and asks it.
+//! Invariant: an unsafe HTTP method is refused unless [`may_only_read`] lists the route. If the body decides whether a request is a change,
+//! the handler extracts the [`Guard`] extension and calls it.
 
 use axum::http::{Method, StatusCode};
 
 use crate::problem::Problem;
 
-/// Whether a request may make changes.
+/// Decides whether a request may make changes.
 #[derive(Clone, Copy)]
 pub(crate) struct Guard {
     pub(crate) is_read_only: bool,
@@ -22,13 +22,13 @@ impl Guard {
         }
     }
 
-    /// Refuses what is a change by its method and its path.
+    /// In read-only mode, refuses a request whose method and path show that it is a change.
     pub(crate) fn check_route(self, method: &Method, path: &str) -> Result<(), Problem> {
         self.check(!(method.is_safe() || method == Method::POST && may_only_read(path)))
     }
 }
 
-/// Whether a `POST` to this path can be one that changes nothing.
+/// Returns whether a `POST` to this path can be read-only.
 fn may_only_read(path: &str) -> bool {
     let segments: Vec<_> = path.split('/').skip(1).collect();
     matches!(

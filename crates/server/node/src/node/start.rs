@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
 use klamm_env::{Env, Listener, LogLimit, SteadyClock};
-use klamm_http::{Console, Http, IdentityProvider, Watched};
+use klamm_http::{Console, Http, IdentityProvider, AppState};
 use klamm_member::{JoinFailure, Member};
 use klamm_mirror::Mirroring;
 use klamm_model::{ShardId, StorageClass};
@@ -226,11 +226,11 @@ impl Klamm {
         broker.set_table_store(sql.as_ref().and_then(Served::table_store));
         #[cfg(not(feature = "sql"))]
         broker.set_table_store(None);
-        let watched = Watched {
+        let watched = AppState {
             broker: Arc::clone(&broker),
             storage_classes: stores.plan.classes(),
             server: Arc::clone(&server),
-            below,
+            host_metrics: below,
             external_registry,
             allowed_hosts: config.allowed_hosts(&config.http),
             trusted_proxies,
@@ -246,7 +246,7 @@ impl Klamm {
         let grpc = start.grpc(&env, &broker, &certificates).await?;
         if let Some(registry) = &registry {
             let allowed_hosts = config.allowed_hosts(&config.registry);
-            registry.serve_registry(Watched { allowed_hosts, ..watched.clone() });
+            registry.serve_registry(AppState { allowed_hosts, ..watched.clone() });
         }
         if let Some(http) = &http {
             http.serve(watched);

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::{
     facts,
     findings::{self, Finding},
-    known,
+    describe_group,
 };
 use crate::{api::Path, caller::AnyCaller, problem::Problem};
 
@@ -29,7 +29,7 @@ pub(crate) async fn diagnose(
     Path(name): Path<String>,
 ) -> Result<Json<Diagnosis>, Problem> {
     let client = caller.client();
-    let group = known(&caller, &client, &name).await?;
+    let group = describe_group(&caller, &client, &name).await?;
     let facts = Box::pin(facts::gather(&caller, &client, &name, group)).await?;
-    Ok(Json(Diagnosis { findings: findings::of(&facts), unchecked: facts.unchecked }))
+    Ok(Json(Diagnosis { findings: findings::from_facts(&facts), unchecked: facts.unchecked }))
 }

@@ -1,4 +1,4 @@
-//! Why a group does not advance. Pure: from [`Facts`] to findings, each with its cause, its evidence and a remedy.
+//! Diagnoses why a group is not making progress. Pure functions turn [`Facts`] into findings, each with a cause, evidence and a remedy.
 
 use std::collections::BTreeSet;
 
@@ -9,28 +9,28 @@ use utoipa::ToSchema;
 
 use super::facts::{Facts, Member, Position, Transaction};
 
-/// A finding has so many lines of evidence, and one that counts the rest.
+/// The maximum number of evidence lines in a finding. One more line reports how many were omitted.
 const EVIDENCE_MAX: usize = 20;
-/// Healthy producers have younger transactions open all the time.
+/// Transactions younger than this are normal, because healthy producers have them open all the time.
 const USUAL_TRANSACTION_MS: i64 = 3000;
 
-/// Something that holds a group back, or may.
+/// An observed or possible reason why a group is not making progress.
 #[derive(Serialize, ToSchema)]
 #[schema(as = GroupFinding)]
 pub(super) struct Finding {
     cause: Cause,
-    /// True if the group is seen to be held back by it; false if that is only possible.
+    /// True if this was observed to block the group; false if that is only possible.
     observed: bool,
-    /// What is wrong, in a sentence.
+    /// A one-sentence description of the problem.
     summary: String,
-    /// What shows it.
+    /// The observations that support the finding.
     evidence: Vec<String>,
-    /// What to do.
+    /// The recommended action.
     remedy: String,
-    /// The first of the partitions that it is about.
+    /// The topic of the first affected partition.
     topic: Option<String>,
     partition: Option<i32>,
-    /// Of an open transaction.
+    /// The transaction, if the cause is an open transaction.
     transaction: Option<Open>,
 }
 
@@ -52,13 +52,13 @@ enum Cause {
 #[derive(Serialize, ToSchema)]
 #[schema(as = OpenTransaction)]
 struct Open {
-    /// Its transactional id. Null if the user may not describe it, or no coordinator knows it.
+    /// The transactional id. Null if the user may not describe it, or no coordinator knows it.
     id: Option<String>,
-    /// Its producer's id.
+    /// The producer id.
     producer: i64,
-    /// Its first offset in the finding's partition.
+    /// The transaction's first offset in the finding's partition.
     offset: i64,
-    /// Milliseconds since it began; if that is not known, since its last write.
+    /// Milliseconds since the transaction started or, if that is unknown, since its last write.
     age_ms: i64,
 }
 
@@ -77,8 +77,8 @@ impl Finding {
     }
 }
 
-/// All findings, the observed ones first.
-pub(super) fn of(facts: &Facts) -> Vec<Finding> {
+/// Returns all findings, with the observed ones first.
+pub(super) fn from_facts(facts: &Facts) -> Vec<Finding> {
     let mut all = Vec::from_iter(offline(facts));
     all.extend(facts.transactions.iter().filter_map(|(producer, one)| transaction(facts, *producer, one)));
     all.extend(
@@ -88,8 +88,8 @@ pub(super) fn of(facts: &Facts) -> Vec<Finding> {
     all
 }
 
-/// A finding about the partitions for which there is evidence, if there are any.
-fn in_partitions(
+/// Returns one finding that covers every partition for which `evidence` returns a line, or `None` if there is no such partition.
+fn partition_finding(
     facts: &Facts,
     cause: Cause,
     summary: &str,
@@ -103,14 +103,14 @@ fn in_partitions(
 
 fn offline(facts: &Facts) -> Option<Finding> {
     let remedy = "Start the brokers that have its replicas.";
-    in_partitions(facts, Cause::OfflinePartition, "A partition is offline", remedy, |one| {
+    partition_finding(facts, Cause::OfflinePartition, "A partition is offline", remedy, |one| {
         one.log.is_none().then(|| "has no leader".to_owned())
     })
 }
 
 fn transaction(facts: &Facts, producer: i64, open: &Transaction) -> Option<Finding> {
     let committed = |of| facts.partitions.get(of).and_then(|one| one.committed);
-    // The offset before it may be the marker of an earlier transaction, which consumers do not commit.
+    // The offset just before the transaction may be an earlier transaction's marker, which consumers do not commit past.
     let waiting = open
         .offsets
         .iter()
@@ -193,7 +193,7 @@ fn unassigned(facts: &Facts) -> Option<Finding> {
     }
     let remedy =
         "Subscribe a member to the topic. If the group no longer reads it, delete its offsets there.";
-    in_partitions(facts, Cause::UnassignedPartition, "A partition with lag has no member", remedy, |one| {
+    partition_finding(facts, Cause::UnassignedPartition, "A partition with lag has no member", remedy, |one| {
         one.lag
             .filter(|lag| *lag > 0 && !one.is_assigned)
             .map(|lag| format!("has a lag of {lag} and no member"))
@@ -201,12 +201,12 @@ fn unassigned(facts: &Facts) -> Option<Finding> {
 }
 
 fn out_of_range(facts: &Facts) -> Option<Finding> {
-    // A share group's start offset follows the log by itself.
+    // A share group's start offset follows the log start offset automatically.
     if facts.is_share {
         return None;
     }
     let remedy = "A consumer that starts there jumps as its auto.offset.reset says, or fails. Stop the consumers, and reset the offset.";
-    in_partitions(facts, Cause::OffsetOutOfRange, "A committed offset is outside the log", remedy, |one| {
+    partition_finding(facts, Cause::OffsetOutOfRange, "A committed offset is outside the log", remedy, |one| {
         let (at, log) = (one.committed?, one.log?);
         let is_outside = !(log.start..=log.end).contains(&at);
         is_outside.then(|| format!("starts at {} and ends at {}; the group is at {at}", log.start, log.end))
@@ -219,7 +219,7 @@ fn quota(facts: &Facts) -> Option<Finding> {
     if !facts.partitions.values().any(|one| one.is_assigned && is_behind(one)) {
         return None;
     }
-    // A filter in a client id is no part of the name by which quotas go.
+    // Quotas apply to the client id without its filter suffix.
     let clients: BTreeSet<_> =
         facts.members.iter().filter_map(|one| one.client.split("?where=").next()).collect();
     let mut limits: Vec<_> = facts
@@ -241,7 +241,7 @@ fn quota(facts: &Facts) -> Option<Finding> {
                 quota,
             ))
         };
-        let who = match &owner.client {
+        let subject = match &owner.client {
             Some(Named::Exactly(client)) => format!("Client {}", clients.get(client.as_str())?),
             Some(Named::Default) => {
                 format!("By default, client {}", clients.iter().find(|client| !has_own(client))?)
@@ -252,7 +252,7 @@ fn quota(facts: &Facts) -> Option<Finding> {
             Some(Named::Exactly(user)) => format!(", if it logs in as {user}"),
             _ => ", unless its user has another quota".to_owned(),
         };
-        Some(format!("{who} is limited to {limit}{condition}."))
+        Some(format!("{subject} is limited to {limit}{condition}."))
     };
     let evidence: Vec<_> = limits.iter().filter_map(line).collect();
     let remedy = "Throttling is possible, but was not observed: brokers report neither whom they throttle nor the users of members. If the consumer's metrics show throttle time, raise the quota.";
@@ -264,7 +264,7 @@ fn quota(facts: &Facts) -> Option<Finding> {
 mod tests {
     use super::{super::facts::LogOffsets, *};
 
-    /// One member, at offset 5 of a log from 2 to 9.
+    /// Returns the facts of a healthy group with one member, at offset 5 of a log that spans 2 to 9.
     fn healthy() -> Facts {
         let member = Member { id: "m".into(), client: "app".into(), host: "h".into(), epoch: None };
         let log = Some(LogOffsets { start: 2, stable: 9, end: 9 });
@@ -274,11 +274,11 @@ mod tests {
     }
 
     fn causes(facts: &Facts) -> Vec<(Cause, bool)> {
-        of(facts).iter().map(|one| (one.cause, one.observed)).collect()
+        from_facts(facts).iter().map(|one| (one.cause, one.observed)).collect()
     }
 
     #[test]
-    fn partitions() {
+    fn reports_offline_unassigned_and_out_of_range_partitions() {
         let with = |change: fn(&mut Position)| {
             let mut facts = healthy();
             facts.partitions.values_mut().for_each(change);
@@ -307,7 +307,7 @@ mod tests {
             [("app", Quota::Fetch, 1), ("other", Quota::Fetch, 0), ("app", Quota::Produce, 0)]
         {
             let owner = QuotaOwner { client: Some(Named::Exactly(client.into())), ..QuotaOwner::default() };
-            assert_eq!(of(&Facts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(), count);
+            assert_eq!(from_facts(&Facts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(), count);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Member counts and lag of many groups, as far as the caller may describe the groups and their topics.
+//! Member counts and lag for many groups, limited to the groups and topics that the caller may describe.
 //!
-//! The groups that this broker coordinates come from its metrics, in one pass. Other groups are requested from their coordinators, many
-//! at a time. The ends of partitions that other brokers lead take one request to each leader.
+//! Data for the groups that this broker coordinates comes from its metrics, in one pass. The other groups are requested from their
+//! coordinators concurrently. End offsets of partitions that other brokers lead take one request per leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,15 @@ use tokio::task::JoinSet;
 
 use crate::{caller::Caller, problem::Problem};
 
-/// How many groups are requested from other brokers at a time.
+/// The maximum number of concurrent requests for groups on other brokers.
 const CONCURRENT_MAX: usize = 64;
 
-/// How far a group is with a partition.
+/// A group's offset and lag in one partition.
 pub(super) struct Progress {
     pub(super) of: TopicPartition,
-    /// The committed offset; of a share group, the start offset.
+    /// The committed offset or, for a share group, the start offset.
     pub(super) offset: i64,
-    /// None until the end of the partition is known.
+    /// The lag, or `None` until the partition's end offset is known.
     pub(super) lag: Option<i64>,
 }
 
@@ -30,11 +30,11 @@ struct Summary {
     offsets: Vec<Progress>,
 }
 
-/// What has been loaded, by group.
+/// Loads and holds the member counts and offsets of groups, by group id.
 pub(super) struct Summaries<'a> {
     caller: &'a Caller,
     client: &'a Client,
-    /// The only topic that counts.
+    /// If set, only offsets in this topic are considered.
     topic: Option<&'a str>,
     groups: BTreeMap<String, Summary>,
 }
@@ -70,7 +70,7 @@ impl<'a> Summaries<'a> {
             }
         }
         for group in caller.watched.broker.share_group_metrics() {
-            // Only a partition's leader can count a share group's lag.
+            // Only a partition's leader can compute a share group's lag.
             let is_counted = group.partitions.iter().all(|one| one.lag.is_some());
             if is_counted && missing.remove(group.name.as_str()).is_some() {
                 let offsets = group.partitions.into_iter().map(|one| Progress {
@@ -84,7 +84,7 @@ impl<'a> Summaries<'a> {
         let request = |client: Client, group: ListedGroup| async move {
             progress(&client, &group.id, group.group_type() == Some(GroupType::Share)).await
         };
-        for (name, offsets) in for_each(self.client, missing.into_values().collect(), request).await? {
+        for (name, offsets) in request_per_group(self.client, missing.into_values().collect(), request).await? {
             self.insert(name, None, offsets);
         }
         Ok(())
@@ -98,7 +98,7 @@ impl<'a> Summaries<'a> {
         self.groups.insert(name, Summary { members, offsets });
     }
 
-    /// Keeps only these groups, and requests the member counts and the lag that they still lack.
+    /// Retains only these groups, and requests the member counts and lags that are still missing.
     pub(super) async fn complete(&mut self, groups: &[ListedGroup]) -> Result<(), Problem> {
         self.groups = groups.iter().filter_map(|group| self.groups.remove_entry(&group.id)).collect();
         let uncounted =
@@ -106,7 +106,7 @@ impl<'a> Summaries<'a> {
         let uncounted = groups.iter().filter(uncounted).collect();
         let request =
             |client: Client, group: ListedGroup| async move { client.group_details(&group.id).await };
-        for (name, details) in for_each(self.client, uncounted, request).await? {
+        for (name, details) in request_per_group(self.client, uncounted, request).await? {
             self.groups.entry(name).or_default().members = details.map(|details| details.members.len());
         }
 
@@ -125,7 +125,7 @@ impl<'a> Summaries<'a> {
         unknown.retain(|of| leader(of).is_some_and(|leader| leader >= 0));
         let ends = self.client.offsets(&unknown, At::Latest, false).await?;
         for group in self.groups.values_mut() {
-            // Nothing is left to read in a partition that is gone.
+            // A deleted partition has no lag.
             group.offsets.retain(|one| one.lag.is_some() || leader(&one.of).is_some());
             for one in &mut group.offsets {
                 one.lag = one.lag.or_else(|| Some((ends.get(&one.of)? - one.offset).max(0)));
@@ -142,14 +142,14 @@ impl<'a> Summaries<'a> {
         self.groups.get(group)?.members
     }
 
-    /// None unless the group has offsets, and the lag of each is known.
+    /// Returns the group's total lag, or `None` if it has no offsets or the lag of any partition is unknown.
     pub(super) fn lag(&self, group: &str) -> Option<i64> {
         let offsets = &self.groups.get(group).filter(|group| !group.offsets.is_empty())?.offsets;
         offsets.iter().map(|one| one.lag).sum()
     }
 }
 
-/// A group's offsets, from its coordinator. Empty if the group is gone.
+/// Fetches a group's offsets from its coordinator. Returns an empty list if the group no longer exists.
 pub(super) async fn progress(client: &Client, group: &str, is_share: bool) -> Result<Vec<Progress>, Error> {
     let all: Result<Vec<_>, _> = if is_share {
         let all = Box::pin(client.share_offsets(group)).await;
@@ -166,8 +166,8 @@ pub(super) async fn progress(client: &Client, group: &str, is_share: bool) -> Re
     }
 }
 
-/// The responses to a request for each group, by name. Leaves out the groups for which the caller is not authorized.
-async fn for_each<T, F>(
+/// Runs `request` for each group, and returns the responses with the group ids. Omits the groups for which the caller is not authorized.
+async fn request_per_group<T, F>(
     client: &Client,
     groups: Vec<&ListedGroup>,
     request: impl Fn(Client, ListedGroup) -> F,
@@ -193,7 +193,7 @@ where
     Ok(all)
 }
 
-/// Whether a request failed for lack of a right.
+/// Returns whether a request failed authorization.
 fn is_denied(error: &Error) -> bool {
     matches!(
         error.code(),

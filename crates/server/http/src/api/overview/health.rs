@@ -1,27 +1,27 @@
-//! Judges the cluster's health. Pure.
+//! Pure functions that assess the cluster's health.
 
 use klamm_broker::snapshot::{Snapshot, Topology};
 
 use super::types::{BrokerOverview, BrokerState, ClusterHealth, HealthReason, HealthStatus};
 
-/// A disk with less than this share of free space is nearly full.
+/// A disk with less than this percentage of free space is nearly full.
 const FREE_PERCENT_MIN: u128 = 5;
 
-/// `reasons` are those from [`of_storage`].
+/// Assesses the cluster's health. `reasons` are the results of [`storage_problems`], to which this adds the problems of brokers and partitions.
 pub(super) fn assess(
     topology: &Topology,
     brokers: &[BrokerOverview],
     mut reasons: Vec<HealthReason>,
 ) -> ClusterHealth {
-    reasons.extend(brokers.iter().flat_map(|one| [of_state(one), of_disk(one)]).flatten());
-    for (kind, count, what) in [
+    reasons.extend(brokers.iter().flat_map(|one| [state_problem(one), disk_problem(one)]).flatten());
+    for (kind, count, condition) in [
         ("offline_partitions", topology.offline, "offline"),
         ("under_replicated_partitions", topology.under_replicated, "under-replicated"),
     ] {
         let message = match count {
             0 => continue,
-            1 => format!("1 partition is {what}"),
-            _ => format!("{count} partitions are {what}"),
+            1 => format!("1 partition is {condition}"),
+            _ => format!("{count} partitions are {condition}"),
         };
         reasons.push(HealthReason { kind, broker: None, message });
     }
@@ -37,8 +37,8 @@ pub(super) fn assess(
     ClusterHealth { status, reasons }
 }
 
-/// A broker's report of full disks and lost records.
-pub(super) fn of_storage(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
+/// Returns the problems that a broker's snapshot reports: full disks and lost records.
+pub(super) fn storage_problems(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
     let reason = |kind, message| HealthReason { kind, broker: Some(id), message };
     let full = snapshot
         .is_disk_full
@@ -48,8 +48,8 @@ pub(super) fn of_storage(id: i32, snapshot: &Snapshot) -> Vec<HealthReason> {
         .collect()
 }
 
-fn of_state(broker: &BrokerOverview) -> Option<HealthReason> {
-    let (kind, what) = match broker.state {
+fn state_problem(broker: &BrokerOverview) -> Option<HealthReason> {
+    let (kind, condition) = match broker.state {
         BrokerState::Ready | BrokerState::Unknown => return None,
         BrokerState::Unready => ("broker_unready", "is not ready"),
         BrokerState::Unresponsive => ("broker_unresponsive", "does not respond"),
@@ -60,11 +60,11 @@ fn of_state(broker: &BrokerOverview) -> Option<HealthReason> {
     Some(HealthReason {
         kind,
         broker: Some(broker.id),
-        message: format!("Broker {} {what}: {first}{more}", broker.id),
+        message: format!("Broker {} {condition}: {first}{more}", broker.id),
     })
 }
 
-fn of_disk(broker: &BrokerOverview) -> Option<HealthReason> {
+fn disk_problem(broker: &BrokerOverview) -> Option<HealthReason> {
     let disk = broker.metrics.as_ref()?.disk.as_ref()?;
     let free_percent = (u128::from(disk.free_bytes) * 100).checked_div(disk.size_bytes.into())?;
     (free_percent < FREE_PERCENT_MIN).then(|| HealthReason {

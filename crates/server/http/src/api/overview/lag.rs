@@ -1,6 +1,6 @@
-//! Joins the coordinators' offsets with the leaders' high watermarks. Pure.
+//! Computes lag by joining the coordinators' offsets with the leaders' high watermarks. It does no I/O.
 //!
-//! Contract: a partition or a group that two brokers report, as during a handover, counts once.
+//! Contract: a partition or group that two brokers report, as during a handover, is counted once.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -26,7 +26,7 @@ pub(super) fn totals(snapshots: &[&Snapshot]) -> Totals {
     }
     let lag_at = |position: &Position| {
         let (start, end) = *ranges.get(&(position.topic.as_str(), position.index))?;
-        // A share group's lag leaves out deleted records.
+        // A share group's lag excludes deleted records.
         let reached =
             position.done.map_or(position.offset, |done| position.offset.saturating_add(done).max(start));
         Some(distance(reached, end))

@@ -3,34 +3,34 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The cluster at one moment. Only topics and groups that the user may describe count, and `__consumer_offsets` does not.
+/// The cluster at one moment. Only topics and groups that the user may describe are counted, and `__consumer_offsets` is not.
 #[derive(Serialize, ToSchema)]
 pub(in crate::api) struct Overview {
     /// The cluster's id.
     pub(super) cluster_id: Option<String>,
-    /// The broker that changes the cluster.
+    /// The id of the controller, the broker that applies metadata changes.
     pub(super) controller: i32,
-    /// The broker that made this response.
+    /// The id of the broker that sent this response.
     pub(super) broker: i32,
     pub(super) listener: KafkaListener,
     pub(super) health: ClusterHealth,
-    /// Whether records, groups, lag and storage may be too low, since a broker sent no metrics or a partition is offline.
+    /// Whether records, groups, lag and storage may be undercounted, because a broker sent no metrics or a partition is offline.
     pub(super) partial: bool,
-    /// The count of topics.
+    /// The number of topics.
     pub(super) topics: usize,
-    /// The count of partitions.
+    /// The number of partitions.
     pub(super) partitions: usize,
-    /// How many of them have no leader.
+    /// The number of partitions without a leader.
     pub(super) offline_partitions: usize,
-    /// How many of them have a replica that is not in sync.
+    /// The number of partitions with a replica that is not in sync.
     pub(super) under_replicated_partitions: usize,
-    /// The count of offsets between the start and the end of all partitions.
+    /// The number of offsets between the start and the end of each partition, summed over all partitions.
     pub(super) records: u64,
-    /// The count of groups of all types.
+    /// The number of groups of all types.
     pub(super) groups: usize,
-    /// The lag of all groups.
+    /// The total lag of all groups.
     pub(super) lag: u64,
-    /// The groups with most lag, at most five.
+    /// Up to five groups with the highest lag.
     pub(super) lagging_groups: Vec<LaggingGroup>,
     /// The upper bounds of the latency buckets, in seconds. One more bucket counts all slower requests.
     pub(super) latency_bounds_s: Vec<f64>,
@@ -40,22 +40,22 @@ pub(in crate::api) struct Overview {
     pub(super) storage: Vec<ClassStorage>,
 }
 
-/// The first Kafka listener of the broker that made the response.
+/// The first Kafka listener of the broker that sent the response.
 #[derive(Serialize, ToSchema)]
 pub(super) struct KafkaListener {
-    /// What it advertises, or else where it listens.
+    /// The advertised address, or the bound address if none is advertised.
     pub(super) address: String,
-    /// Whether it uses TLS.
+    /// Whether the listener uses TLS.
     pub(super) tls: bool,
-    /// Whether clients log in by SASL.
+    /// Whether clients authenticate with SASL.
     pub(super) sasl: bool,
 }
 
-/// Whether the cluster does its work.
+/// The cluster's health status, with the reasons for it.
 #[derive(Serialize, ToSchema)]
 pub(super) struct ClusterHealth {
     pub(super) status: HealthStatus,
-    /// What is wrong; nothing if it is healthy.
+    /// The current problems; empty if the cluster is healthy.
     pub(super) reasons: Vec<HealthReason>,
 }
 
@@ -68,37 +68,37 @@ pub(super) enum HealthStatus {
     Down,
 }
 
-/// Something that is wrong.
+/// A problem that affects the cluster's health.
 #[derive(Serialize, ToSchema)]
 pub(super) struct HealthReason {
     /// `broker_gone`, `broker_unresponsive`, `broker_unready`, `disk_nearly_full`, `disk_full`, `records_lost`,
     /// `offline_partitions` or `under_replicated_partitions`.
     pub(super) kind: &'static str,
-    /// The broker that it is about.
+    /// The id of the affected broker.
     pub(super) broker: Option<i32>,
-    /// The same in words.
+    /// A human-readable description of the problem.
     pub(super) message: String,
 }
 
 /// A registered broker.
 #[derive(Serialize, ToSchema)]
 pub(super) struct BrokerOverview {
-    /// Its id.
+    /// The broker's id.
     pub(super) id: i32,
-    /// The address of its first listener.
+    /// The address of the broker's first listener.
     pub(super) address: String,
-    /// Its rack.
+    /// The broker's rack.
     pub(super) rack: Option<String>,
-    /// How many partitions it leads.
+    /// The number of partitions that the broker leads.
     pub(super) partitions: usize,
     pub(super) state: BrokerState,
-    /// Why it is not ready.
+    /// The reasons why the broker is not ready.
     pub(super) reasons: Vec<String>,
-    /// Null unless it is `ready` or `unready`.
+    /// Null unless the state is `ready` or `unready`.
     pub(super) metrics: Option<BrokerMetrics>,
 }
 
-/// `gone`: fenced. `unknown`: it responds without metrics, as older releases do.
+/// A broker's state. `gone` means that it is fenced. `unknown` means that it responds without metrics, as older releases do.
 #[derive(Clone, Copy, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum BrokerState {
@@ -109,58 +109,58 @@ pub(super) enum BrokerState {
     Unknown,
 }
 
-/// A broker's metrics. Counters count from its start; the traffic of a deleted topic leaves them.
+/// A broker's metrics. Counters are cumulative since its start, but exclude the traffic of deleted topics.
 #[derive(Serialize, ToSchema)]
 pub(super) struct BrokerMetrics {
-    /// Its release.
+    /// The broker's release version.
     pub(super) version: String,
-    /// The time since its start, by a monotonic clock.
+    /// The time since the broker started, on a monotonic clock.
     pub(super) uptime_ms: u64,
-    /// Open connections of Kafka clients.
+    /// The number of open connections from Kafka clients.
     pub(super) connections: u64,
-    /// The fullest of its disks.
+    /// The broker's fullest disk.
     pub(super) disk: Option<DiskUsage>,
-    /// Bytes of valid batches from producers.
+    /// The bytes of valid batches received from producers.
     pub(super) produced_bytes: u64,
-    /// Their records.
+    /// The number of records in valid batches received from producers.
     pub(super) produced_records: u64,
-    /// Bytes of fetched batches.
+    /// The bytes of the batches that consumers fetched.
     pub(super) fetched_bytes: u64,
-    /// The offsets that these cover.
+    /// The number of offsets that the fetched batches cover.
     pub(super) fetched_records: u64,
-    /// Produce requests in each latency bucket; not cumulative.
+    /// The number of produce requests in each latency bucket; not cumulative.
     pub(super) produce_latency: Vec<u64>,
-    /// Fetch requests likewise, without their waits for records.
+    /// The number of fetch requests in each latency bucket, excluding the time spent waiting for records.
     pub(super) fetch_latency: Vec<u64>,
 }
 
-/// The space of a disk.
+/// The total and free space of a disk.
 #[derive(Serialize, ToSchema)]
 pub(super) struct DiskUsage {
-    /// Its size.
+    /// The disk's total size.
     pub(super) size_bytes: u64,
-    /// What is free for the broker.
+    /// The free space that is available to the broker.
     pub(super) free_bytes: u64,
 }
 
-/// A group that is behind.
+/// A group that has lag.
 #[derive(Serialize, ToSchema)]
 pub(super) struct LaggingGroup {
-    /// Its name.
+    /// The group's name.
     pub(super) name: String,
-    /// The count of its members.
+    /// The number of members.
     pub(super) members: u64,
-    /// Its lag in all partitions.
+    /// The group's total lag in all partitions.
     pub(super) lag: u64,
 }
 
-/// What a storage class holds.
+/// The number and size of the partitions in one storage class.
 #[derive(Serialize, ToSchema)]
 pub(super) struct ClassStorage {
-    /// Its name.
+    /// The name of the storage class.
     pub(super) class: String,
-    /// The count of its partitions.
+    /// The number of partitions.
     pub(super) partitions: u64,
-    /// Their size, without replicas.
+    /// The total size of the partitions, counting only one replica.
     pub(super) bytes: u64,
 }

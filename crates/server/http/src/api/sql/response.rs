@@ -1,8 +1,9 @@
-//! The response to a statement: its rows as they come, and its warnings.
+//! Streams the response to a statement: its rows as they are produced, and its warnings.
 //!
-//! Contract: the head waits for the first rows, and then a little for the end. An error until then is the response's status. After that, the body
-//! ends with the reason and the connection breaks off, so that no client takes a part for the whole. Warnings are a JSON array in the trailer
-//! `klamm-warnings`, and in the header of that name if the statement has ended before the head leaves.
+//! Contract: the response headers are held back until the first rows arrive, and then briefly in case the statement finishes. An error up
+//! to that point sets the response's status. After that, the body ends with the error message and the connection is aborted, so that no
+//! client mistakes a partial result for a complete one. Warnings are a JSON array in the trailer `klamm-warnings`, and also in the header
+//! of that name if the statement finished before the headers were sent.
 
 use std::{
     fmt::Write as _,
@@ -26,96 +27,96 @@ use klamm_sql::{Answer, Error, ErrorKind, Renderer, ResultFormat, arrow::array::
 use serde_json::json;
 
 const WARNINGS: HeaderName = HeaderName::from_static("klamm-warnings");
-/// nginx takes a head of 4 KiB.
+/// The size limit of the warnings header. nginx accepts 4 KiB of response headers.
 const HEADER_BYTES_MAX: usize = 3 << 10;
-/// hyper takes trailers of 16 KiB.
+/// The size limit of the warnings trailer. hyper accepts 16 KiB of trailers.
 const TRAILER_BYTES_MAX: usize = 15 << 10;
-/// How long the first rows wait for the end of the statement.
-const HOLD: Duration = Duration::from_secs(1);
-/// More rows don't wait.
+/// How long the first rows are held back in case the statement finishes.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
+/// The response starts at once when this many bytes of rows are held back.
 const HOLD_BYTES_MAX: usize = 64 << 10;
-/// Time for the reason to leave before the connection breaks off.
+/// The time allowed for the error message to be sent before the connection is aborted.
 const LINGER: Duration = Duration::from_millis(100);
 
-/// The next rows; None at the end.
-type Next = Result<Option<RecordBatch>, Error>;
+/// The next batch of rows, or `None` at the end of the result.
+type NextBatch = Result<Option<RecordBatch>, Error>;
 
-/// The statement, and for how long its caller may read it.
-struct Source {
+/// A running statement, with the identity whose expiry cancels it.
+struct RowSource {
     answer: Answer,
     identity: Identity,
 }
 
-/// What follows in a body.
-enum Rest {
-    Rows(Box<Source>, Renderer),
+/// The part of the response body that remains to be sent.
+enum RemainingBody {
+    Rows(Box<RowSource>, Renderer),
     Warnings(Vec<String>),
-    /// The reason has been written.
+    /// The statement failed, and its error message is already in the body.
     Failure(Error),
 }
 
 pub(super) async fn respond(
     answer: Answer,
-    form: ResultFormat,
+    format: ResultFormat,
     identity: Identity,
 ) -> Result<Response, Error> {
-    let renderer = Renderer::new(form, answer.schema())?;
-    let mut source = Box::new(Source { answer, identity });
+    let renderer = Renderer::new(format, answer.schema())?;
+    let mut source = Box::new(RowSource { answer, identity });
     let first = source.next().await;
     let (mut held, mut rest) = source.render(renderer, first).await;
-    let mut hold = pin!(tokio::time::sleep(HOLD));
+    let mut hold = pin!(tokio::time::sleep(HOLD_TIME_MAX));
     while held.len() < HOLD_BYTES_MAX
-        && let Rest::Rows(source, _) = &mut rest
+        && let RemainingBody::Rows(source, _) = &mut rest
     {
         let next = tokio::select! { biased;
             () = &mut hold => break,
             next = source.next() => next,
         };
-        if let Rest::Rows(source, renderer) = rest {
+        if let RemainingBody::Rows(source, renderer) = rest {
             let bytes;
             (bytes, rest) = source.render(renderer, next).await;
             held.extend(bytes);
         }
     }
     let mut head = match rest {
-        Rest::Failure(error) => return Err(error),
-        Rest::Warnings(ref warnings) => field(warnings, HEADER_BYTES_MAX),
-        Rest::Rows(..) => HeaderMap::new(),
+        RemainingBody::Failure(error) => return Err(error),
+        RemainingBody::Warnings(ref warnings) => warnings_field(warnings, HEADER_BYTES_MAX),
+        RemainingBody::Rows(..) => HeaderMap::new(),
     };
-    head.insert(header::CONTENT_TYPE, HeaderValue::from_static(form.media_type()));
+    head.insert(header::CONTENT_TYPE, HeaderValue::from_static(format.media_type()));
     head.insert(header::TRAILER, WARNINGS.into());
     let rest = stream::unfold(Some(rest), async |rest| rest?.frame().await);
     let frames = stream::iter([Ok(Frame::data(held.into()))]).chain(rest);
     Ok((head, Body::new(Frames(frames.boxed()))).into_response())
 }
 
-impl Source {
-    /// Dropping the future loses no rows.
-    async fn next(&mut self) -> Next {
+impl RowSource {
+    /// Returns the next batch of rows. It is cancel safe: dropping the future loses no rows.
+    async fn next(&mut self) -> NextBatch {
         tokio::select! { biased;
             expired = self.identity.expired() => Err(Error { kind: ErrorKind::Denied, message: expired.to_string() }),
             next = self.answer.next() => next,
         }
     }
 
-    async fn render(self: Box<Self>, mut renderer: Renderer, next: Next) -> (Vec<u8>, Rest) {
+    async fn render(self: Box<Self>, mut renderer: Renderer, next: NextBatch) -> (Vec<u8>, RemainingBody) {
         let warnings = self.answer.warnings().to_vec();
         let work =
             move || match next.and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?)) {
                 Ok(Some(bytes)) => (bytes, Ok(renderer)),
-                Ok(None) => (renderer.finish_with_warnings(&warnings), Err(Rest::Warnings(warnings))),
-                Err(error) => (renderer.fail(&error.message), Err(Rest::Failure(error))),
+                Ok(None) => (renderer.finish_with_warnings(&warnings), Err(RemainingBody::Warnings(warnings))),
+                Err(error) => (renderer.fail(&error.message), Err(RemainingBody::Failure(error))),
             };
         match self.answer.aside(work).await {
-            Ok((bytes, Ok(renderer))) => (bytes, Rest::Rows(self, renderer)),
+            Ok((bytes, Ok(renderer))) => (bytes, RemainingBody::Rows(self, renderer)),
             Ok((bytes, Err(end))) => (bytes, end),
-            Err(error) => (Vec::new(), Rest::Failure(error)),
+            Err(error) => (Vec::new(), RemainingBody::Failure(error)),
         }
     }
 }
 
-impl Rest {
-    /// The next frame, and what follows it.
+impl RemainingBody {
+    /// Returns the next body frame, and the part of the body that remains after it.
     async fn frame(self) -> Option<(Result<Frame<Bytes>, Error>, Option<Self>)> {
         match self {
             Self::Rows(mut source, renderer) => {
@@ -125,7 +126,7 @@ impl Rest {
             }
             Self::Warnings(warnings) if warnings.is_empty() => None,
             Self::Warnings(warnings) => {
-                Some((Ok(Frame::trailers(field(&warnings, TRAILER_BYTES_MAX))), None))
+                Some((Ok(Frame::trailers(warnings_field(&warnings, TRAILER_BYTES_MAX))), None))
             }
             Self::Failure(error) => {
                 tokio::time::sleep(LINGER).await;
@@ -135,8 +136,9 @@ impl Rest {
     }
 }
 
-/// The field with the warnings, unless there are none. Those that don't fit are counted in a last one.
-fn field(warnings: &[String], bytes_max: usize) -> HeaderMap {
+/// Returns the header field with the warnings, or an empty map if there are none. Warnings that don't fit are replaced by a last one that
+/// counts them.
+fn warnings_field(warnings: &[String], bytes_max: usize) -> HeaderMap {
     let with = |count: usize| {
         let left_out = warnings.len() - count;
         let note = format!("warnings that don't fit here: {left_out}; the form json has them all");
@@ -148,7 +150,7 @@ fn field(warnings: &[String], bytes_max: usize) -> HeaderMap {
     value.map(|value| (WARNINGS, value.parse().expect("it is printable ASCII"))).into_iter().collect()
 }
 
-/// The same JSON in printable ASCII.
+/// Escapes JSON text so that it contains only printable ASCII.
 fn ascii(json: &str) -> String {
     let mut ascii = String::new();
     for unit in json.encode_utf16() {
@@ -160,7 +162,7 @@ fn ascii(json: &str) -> String {
     ascii
 }
 
-/// A body that may end with a trailer.
+/// A streamed response body that may end with a trailer.
 struct Frames(BoxStream<'static, Result<Frame<Bytes>, Error>>);
 
 impl hyper::body::Body for Frames {
@@ -180,8 +182,8 @@ impl hyper::body::Body for Frames {
 fn warnings_that_do_not_fit_are_counted() {
     let warnings = ["ü".to_owned(), "x".repeat(200)];
     assert_eq!(
-        field(&warnings, 100)["klamm-warnings"],
+        warnings_field(&warnings, 100)["klamm-warnings"],
         r#"["\u00fc","warnings that don't fit here: 1; the form json has them all"]"#
     );
-    assert!(field(&[], 100).is_empty());
+    assert!(warnings_field(&[], 100).is_empty());
 }

@@ -1,13 +1,13 @@
-//! Tells the statements that a read-only console may run from the others.
+//! Decides whether a statement may write, which a read-only console must refuse.
 //!
-//! Contract: nothing is run. In doubt, a statement counts as one that writes.
+//! Contract: no statement is executed. In case of doubt, a statement counts as a write.
 
 use klamm_sql::{Error, Session, Statement, arrow::datatypes::DataType};
 
-/// A longer `EXPLAIN ANALYZE` is not judged, since [`Statement::words`] may lack its end.
+/// An `EXPLAIN ANALYZE` with more words counts as a write, because [`Statement::words`] may be truncated.
 const WORDS_MAX: usize = 2000;
 
-/// `types` are those of the parameters.
+/// Returns whether a statement may write. `types` are the types of its parameters.
 pub(super) async fn may_write(
     session: &Session,
     statement: &Statement,
@@ -17,7 +17,7 @@ pub(super) async fn may_write(
         || session.describe(statement.clone(), types).await?.columns.is_none())
 }
 
-/// `EXPLAIN ANALYZE` has columns as a query does, but runs its statement.
+/// Returns whether this is an `EXPLAIN ANALYZE` of a possible write. It has result columns like a query, but executes its statement.
 fn may_analyze_write(words: &[&str]) -> bool {
     let is_in = |word: &str, list: &[&str]| list.iter().any(|known| word.eq_ignore_ascii_case(known));
     let has = |list: &[&str]| words.iter().any(|word| is_in(word, list));
