@@ -26,7 +26,7 @@ pub fn shard_config(shard: ShardId) -> ShardConfig {
         file_bytes: 64 << 20,
         epoch_above: Epoch(0),
         only_at: None,
-        ends_when_replaced: false,
+        exits_when_replaced: false,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
     }

@@ -248,7 +248,7 @@ impl Running {
             file_bytes,
             epoch_above: Epoch(0),
             only_at: None,
-            ends_when_replaced: false,
+            exits_when_replaced: false,
             recent_writes: klamm_shard::RecentWrites::default(),
             permit: klamm_shard::TakeoverPermit::default(),
         };

@@ -47,8 +47,8 @@ const RECEIVE_MAX: usize = 256;
 const PENDING_MAX: usize = 8192;
 /// How often the loop checks whether [`GroupCommit`] still holds the pending requests, if no other event wakes it.
 const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Each failed load costs a Takeover entry and a scan, so the delay grows. The cap lets the shard serve within a minute of the store's
-/// recovery.
+/// The backoff between failed loads. It grows, because each attempt costs a Takeover entry and a scan. The cap lets the shard serve within
+/// a minute of the store's recovery.
 const LOAD_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
 /// How often a full disk is checked for free space during [`LOAD_BACKOFF`].
 const FREE_SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,9 +58,9 @@ const STOP_STORE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A shard's settings.
 #[derive(Debug, Clone)]
 pub struct ShardConfig {
-    /// The shard.
+    /// The shard's id.
     pub shard: ShardId,
-    /// The broker that owns it.
+    /// The broker that takes the shard over.
     pub broker: BrokerId,
     /// The size at which a journal file is rolled, in bytes. Local files grow with the shard ([`crate::grown_file_bytes`]).
     pub file_bytes: u64,
@@ -70,10 +70,10 @@ pub struct ShardConfig {
     /// becomes [`ShardState::Replaced`].
     pub only_at: Option<Slot>,
     /// True if the task exits when another broker takes the shard over. Otherwise it takes the shard back.
-    pub ends_when_replaced: bool,
+    pub exits_when_replaced: bool,
     /// The write counter from which the shard judges its load. Shards that share one start batching together.
     pub recent_writes: RecentWrites,
-    /// Gates every takeover: the first one, and those after a failed append.
+    /// Decides when the shard may be taken over: the first time, and again after each failed append.
     pub permit: TakeoverPermit,
 }
 
@@ -136,7 +136,7 @@ async fn run<M: Machine, V: View<M>>(
         let mut owner = Owner::new(&context, loaded, &mut view);
         match owner.serve(&mut requests, &mut pending, context.stop_signal.clone()).await {
             Ok(()) => break,
-            Err(AppendError::Occupied(slot)) if context.config.ends_when_replaced => {
+            Err(AppendError::Occupied(slot)) if context.config.exits_when_replaced => {
                 tracing::info!(shard = shard.0, slot = slot.0, "another broker took the shard over");
                 requests.close();
                 context.state.send_replace(ShardState::Replaced);
@@ -219,7 +219,7 @@ async fn take_over<M: Machine, V: View<M>>(
 struct Owner<'a, M: Machine, V> {
     context: &'a Context,
     view: &'a mut V,
-    /// Includes the records that are still in flight, unlike the view.
+    /// The state machine. Unlike the view, it includes the records that are still in flight.
     machine: M,
     epoch: Epoch,
     nonce: Nonce,
@@ -388,7 +388,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_MAX;
         let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
 
-        let linger = if is_stopping { Duration::ZERO } else { self.gathering.wait(now, is_idle) };
+        let linger = if is_stopping { Duration::ZERO } else { self.gathering.remaining_linger(now, is_idle) };
         // Group commit waits for more requests, which is pointless unless they can be received.
         let is_held = can_receive
             && !self.context.store.is_shared

@@ -6,21 +6,21 @@
 use std::{fmt, sync::Arc, time::Duration};
 
 /// The interval between checks while a takeover is not permitted.
-const CHECK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Decides when a shard may be taken over. By default it always may.
+/// Decides when a shard may be taken over. The default permit always allows it.
 #[derive(Clone, Default)]
 pub struct TakeoverPermit(Option<Arc<dyn Fn() -> bool + Send + Sync>>);
 
 impl TakeoverPermit {
-    /// Takeovers wait until `is_permitted` says yes.
+    /// Creates a permit that makes takeovers wait until `is_permitted` returns true.
     pub fn when(is_permitted: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(is_permitted)))
     }
 
     pub(crate) async fn granted(&self) {
         while self.0.as_ref().is_some_and(|is_permitted| !is_permitted()) {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

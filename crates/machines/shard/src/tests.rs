@@ -1,4 +1,4 @@
-//! Stories of a partition shard over the memory carrier.
+//! Tests of a partition shard, mostly on the in-memory store, and their shared helpers.
 
 mod compacting;
 mod competing;
@@ -35,8 +35,8 @@ use crate::{Ack, PartitionView, Partitions, PartitionsView, Shard, ShardConfig, 
 const SHARD: ShardId = ShardId(1);
 const TOPIC: TopicId = TopicId([7; 16]);
 
-/// A shard that is serving.
-struct Served {
+/// A running partition shard, with the view that its readers use.
+struct RunningShard {
     shard: Shard<klamm_partition::Partitions>,
     partitions: Arc<Partitions>,
     epoch: Epoch,
@@ -53,21 +53,21 @@ fn config(file_bytes: u64) -> ShardConfig {
         file_bytes,
         epoch_above: Epoch(0),
         only_at: None,
-        ends_when_replaced: false,
+        exits_when_replaced: false,
         recent_writes: crate::RecentWrites::default(),
         permit: crate::TakeoverPermit::default(),
     }
 }
 
-fn memory() -> ShardStore {
+fn memory_store() -> ShardStore {
     MemoryStore::open(SHARD)
 }
 
-async fn serve(store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> Served {
+async fn serve(store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> RunningShard {
     serve_in(Env::os(), store, file_bytes, tail_bytes).await
 }
 
-async fn serve_in(env: Env, store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> Served {
+async fn serve_in(env: Env, store: &ShardStore, file_bytes: u64, tail_bytes: usize) -> RunningShard {
     let (partitions, view) = Partitions::new(Arc::clone(&store.segments), tail_bytes);
     start(env, store, file_bytes, partitions, view).await
 }
@@ -78,13 +78,13 @@ async fn start(
     file_bytes: u64,
     partitions: Arc<Partitions>,
     view: PartitionsView,
-) -> Served {
+) -> RunningShard {
     let shard = Shard::start(env, store.clone(), config(file_bytes), view);
     let epoch = shard.ready().await.expect("the shard serves");
-    Served { shard, partitions, epoch }
+    RunningShard { shard, partitions, epoch }
 }
 
-/// A batch of one record, whose value is `value`.
+/// Builds a batch of one record. `producer` is the producer id and sequence number.
 fn batch(value: &str, timestamp: i64, producer: Option<(i64, i32)>) -> ValidBatch {
     let mut builder = BatchBuilder::new(Compression::of(Codec::None));
     if let Some((id, sequence)) = producer {
@@ -105,7 +105,7 @@ fn produce(index: i32, batch: ValidBatch) -> Command {
     })
 }
 
-impl Served {
+impl RunningShard {
     async fn create(&self, partitions: i32) {
         let partitions = (0..partitions).map(|index| (index, 0, i64::MAX)).collect();
         self.shard
@@ -120,7 +120,7 @@ impl Served {
         batch: ValidBatch,
     ) -> Result<Result<Produced, ProduceError>, ShardError> {
         let mut replies = self.shard.submit(vec![produce(index, batch)], Ack::Durable).await?;
-        // Sealing begins at the timer's next tick. A writer that outran the timer would leave one large file, and no segments.
+        // Sealing starts at the timer's next tick. A writer that outran the timer would leave one large file, and no segments.
         tokio::time::sleep(std::time::Duration::ZERO).await;
         match replies.pop() {
             Some(Reply::Produced(result)) => Ok(result),
@@ -136,7 +136,7 @@ impl Served {
         self.partitions.get(partition(index)).expect("the partition is published")
     }
 
-    /// All values from an offset on, in fetches of a few batches each.
+    /// Reads all values from offset `from` on, a few batches at a time.
     async fn values(&self, index: i32, mut from: i64) -> Vec<String> {
         let (view, mut values) = (self.view(index), Vec::new());
         loop {
@@ -155,7 +155,7 @@ impl Served {
     }
 }
 
-/// Waits, for a bounded time, until something in the background was done.
+/// Polls until `done` returns true, and panics if that takes too long.
 async fn eventually(mut done: impl AsyncFnMut() -> bool) {
     for _ in 0..20_000 {
         if done().await {
@@ -163,5 +163,5 @@ async fn eventually(mut done: impl AsyncFnMut() -> bool) {
         }
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
-    panic!("it did not come about");
+    panic!("the condition was not met in time");
 }

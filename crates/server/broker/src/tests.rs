@@ -59,7 +59,7 @@ impl Stores {
             file_bytes: 64 << 20,
             epoch_above,
             only_at: None,
-            ends_when_replaced: false,
+            exits_when_replaced: false,
             recent_writes: klamm_shard::RecentWrites::default(),
             permit: klamm_shard::TakeoverPermit::default(),
         };

@@ -148,7 +148,7 @@ impl Host {
             file_bytes: self.settings.file_bytes,
             epoch_above,
             only_at: None,
-            ends_when_replaced: true,
+            exits_when_replaced: true,
             recent_writes: RecentWrites::default(),
             permit: TakeoverPermit::default(),
         }

@@ -327,7 +327,7 @@ async fn begin(
         file_bytes: settings.file_bytes,
         epoch_above: Epoch(0),
         only_at: last.seen,
-        ends_when_replaced: true,
+        exits_when_replaced: true,
         recent_writes: klamm_shard::RecentWrites::default(),
         permit: klamm_shard::TakeoverPermit::default(),
     };

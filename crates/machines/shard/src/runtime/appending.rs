@@ -34,7 +34,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             return;
         }
         let (payload, placed) = draft.finish();
-        assert!(payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX, "drafts are cut");
+        assert!(payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX, "a draft fits into one entry");
         self.file_first_write.get_or_insert_with(|| self.context.env.clock.monotonic());
         self.append(EntryKind::Records, payload, EntryContent::Records(placed), waiting, time_ms).await;
     }
@@ -105,7 +105,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     /// Publishes the oldest entry in flight, which is now durable, and releases its replies.
     pub(super) fn on_entry_durable(&mut self, pending_count: usize) {
-        let entry = self.in_flight.pop_front().expect("one entry an append");
+        let entry = self.in_flight.pop_front().expect("each append has an entry in flight");
         assert_eq!(entry.key.slot, self.durable, "replies are released in slot order");
         self.durable = entry.key.slot.next();
         self.context.progress.set_durable(self.durable);
@@ -113,7 +113,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let now = self.now();
         let took = now.saturating_sub(appended);
         self.context.progress.count_append(took, bytes);
-        self.group_commit.released(now, took, entry.waiting.len() + pending_count);
+        self.group_commit.on_entry_durable(now, took, entry.waiting.len() + pending_count);
         let has_more = !self.in_flight.is_empty();
         self.context.progress.set_waits_since(has_more.then_some(now));
         match entry.content {

@@ -31,7 +31,7 @@ const JOB_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 pub(super) enum JobOutput {
     /// The snapshot chunks that earlier owners left behind are deleted.
     Swept,
-    /// The file is sealed and its snapshot is saved. The segment is None if an earlier owner sealed it.
+    /// The file is sealed and its snapshot is saved. The segment is None if an earlier owner had already sealed the file.
     Sealed(Option<SegmentInfo>, Checkpoint),
     /// The journal now starts at this slot.
     Trimmed(Slot),
@@ -56,10 +56,10 @@ async fn trim(store: &ShardStore, head: &Head, checkpoint: &Checkpoint) -> Resul
 pub(super) async fn sweep_snapshots(
     shard: ShardId,
     epoch: Epoch,
-    named: BTreeSet<String>,
+    referenced: BTreeSet<String>,
     store: ShardStore,
 ) -> JobOutput {
-    if let Err(error) = sweep_earlier_epochs(&*store.snapshots, epoch, &named).await {
+    if let Err(error) = sweep_earlier_epochs(&*store.snapshots, epoch, &referenced).await {
         tracing::warn!(shard = shard.0, %error, "old snapshot files were not removed; the next checkpoint removes them");
     }
     JobOutput::Swept
@@ -85,7 +85,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         bytes >= file_bytes && (bytes >= self.view.grown_file_bytes(file_bytes) || !may_grow())
     }
 
-    /// By how much the active file of a remote journal exceeds its share of the memory while the file before it is being sealed.
+    /// Returns the bytes by which a remote journal's active file exceeds its share of the memory while the previous file is being sealed.
     pub(super) fn unsealed_excess_bytes(&self) -> Option<u64> {
         let store = &self.context.store;
         if !store.is_shared || self.boundaries.is_empty() {
@@ -187,7 +187,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             (boundary.slots.clone(), boundary.machine.clone(), self.epoch, self.context.store.clone());
         let (shard, clock, log_limit) =
             (self.context.config.shard, Arc::clone(&self.context.env.clock), LogLimit::once_per_minute());
-        let (before, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
+        let (previous, hashes) = (self.checkpoint.clone(), self.chunk_hashes.clone());
         let mut batches = (!boundary.sealed).then(|| self.view.batches(&slots));
         // A remote segment is a copy of the listed batches. A local one is the journal file itself.
         if let Some(batches) = batches.as_mut().filter(|_| !store.is_shared) {
@@ -203,8 +203,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 };
                 loop {
                     let manifest = Manifest::new(store.segments.manifest_entries(end), hashes.clone());
-                    let (before, snapshots) = (before.as_ref(), &*store.snapshots);
-                    match Checkpoint::save(&machine, manifest, end, epoch, before, snapshots).await {
+                    let (previous, snapshots) = (previous.as_ref(), &*store.snapshots);
+                    match Checkpoint::save(&machine, manifest, end, epoch, previous, snapshots).await {
                         Ok(checkpoint) => return Ok(JobOutput::Sealed(info, checkpoint)),
                         Err(error) if log_limit.allows(clock.monotonic()) => {
                             tracing::warn!(shard = shard.0, %error, "can't save a snapshot; trying again each second");
@@ -220,9 +220,9 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     /// Starts the job that trims the journal to a checkpoint whose entry is durable.
     pub(super) fn start_trim(&mut self, checkpoint: Checkpoint) {
-        let boundary = self.boundaries.pop_front().expect("a checkpoint is made of a boundary");
+        let boundary = self.boundaries.pop_front().expect("each checkpoint has a boundary");
         assert_eq!(boundary.slots.end, checkpoint.slot, "checkpoints are made in order");
-        let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed once its entry is there");
+        let (key_epoch, hash) = boundary.entry.expect("a boundary is sealed only after an entry follows it");
         self.checkpoint = Some(checkpoint.clone());
         let store = self.context.store.clone();
         let (shard, clock, log_limit) =
@@ -243,7 +243,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         );
     }
 
-    /// Takes the step that follows a finished job.
+    /// Starts the next step of a checkpoint after a background job has finished, or retries a failed seal.
     pub(super) async fn on_job_finished(&mut self, output: Result<JobOutput, SegmentError>) {
         match output {
             Ok(JobOutput::Sealed(info, checkpoint)) => {

@@ -1,5 +1,5 @@
-//! Slows a remote shard down while its sealing lags, because unsealed entries stay in memory (`docs/adr/0052`). It never stops
-//! the shard: the store of the segments may be down while that of the journal works. The caller passes the time.
+//! Throttles a remote shard while its sealing lags, because unsealed entries stay in memory (`docs/adr/0052`). It never blocks the shard
+//! completely, because the segment store may be down while the journal's store works. The caller passes in the time.
 
 use std::time::Duration;
 
@@ -11,19 +11,19 @@ const DELAY_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     /// The excess bytes that have been charged, and the monotonic time at which their delay ends.
-    seen: Option<(u64, Duration)>,
+    charged: Option<(u64, Duration)>,
 }
 
 impl Backlog {
-    /// How long the shard must wait before it receives more requests. `excess_bytes` is None while sealing keeps up.
+    /// Returns how long the shard must wait before it receives more requests. `excess_bytes` is None while sealing keeps up.
     pub(super) fn delay(&mut self, now: Duration, excess_bytes: Option<u64>) -> Duration {
-        self.seen = excess_bytes.map(|excess| {
-            let (seen, until) = self.seen.unwrap_or((0, now));
-            let millis = excess.saturating_sub(seen) / BYTES_PER_MS;
+        self.charged = excess_bytes.map(|excess| {
+            let (charged_bytes, until) = self.charged.unwrap_or((0, now));
+            let millis = excess.saturating_sub(charged_bytes) / BYTES_PER_MS;
             let until = (until.max(now) + Duration::from_millis(millis)).min(now + DELAY_MAX);
-            (seen + millis * BYTES_PER_MS, until)
+            (charged_bytes + millis * BYTES_PER_MS, until)
         });
-        self.seen.map_or(Duration::ZERO, |(_, until)| until - now)
+        self.charged.map_or(Duration::ZERO, |(_, until)| until - now)
     }
 }
 

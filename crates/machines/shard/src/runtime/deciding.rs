@@ -60,8 +60,8 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         pending: &mut Vec<Request<M>>,
     ) -> Result<(), AppendError> {
         let started = self.now();
-        self.gathering.written(started);
-        self.group_commit.written(started, self.in_flight.is_empty());
+        self.gathering.on_batch_written(started);
+        self.group_commit.on_batch_written(started, self.in_flight.is_empty());
         self.roll_if_full().await?;
 
         let context = self.context;

@@ -12,11 +12,11 @@ const LIGHT_LOAD_BYTES: usize = 1 << 20;
 /// Counts the bytes recently written to journals that linger. A broker's partition shards share one counter, so that they start
 /// lingering at the same total load as a single shard would.
 #[derive(Debug, Clone, Default)]
-pub struct RecentWrites(Arc<Mutex<Window>>);
+pub struct RecentWrites(Arc<Mutex<WriteWindow>>);
 
-/// The bytes written since a time, for at most an interval.
+/// The bytes written since the start of the current window, which lasts at most one linger interval.
 #[derive(Debug, Default)]
-struct Window {
+struct WriteWindow {
     since: Duration,
     bytes: usize,
 }
@@ -30,26 +30,26 @@ impl RecentWrites {
     fn add(&self, bytes: usize, now: Duration, interval: Duration) {
         let mut window = self.0.lock();
         if now.saturating_sub(window.since) >= interval {
-            *window = Window { since: now, bytes: 0 };
+            *window = WriteWindow { since: now, bytes: 0 };
         }
         window.bytes += bytes;
     }
 }
 
-/// The size and timing of the batch that becomes the next entry.
+/// Tracks the size of the pending batch of requests, and decides how long it lingers before it becomes the next entry.
 pub(super) struct Gathering {
     pace: Pace,
     bytes: usize,
-    /// When the last entry was written.
-    written: Duration,
+    /// The monotonic time at which the last entry was written.
+    last_write: Duration,
     recent: RecentWrites,
-    /// See [`crate::Shard::expedite`].
+    /// True if the pending batch must not linger once no entry is in flight. See [`crate::Shard::expedite`].
     is_expedited: bool,
 }
 
 impl Gathering {
     pub(super) fn new(pace: Pace, recent: RecentWrites) -> Self {
-        Self { pace, bytes: 0, written: Duration::ZERO, recent, is_expedited: false }
+        Self { pace, bytes: 0, last_write: Duration::ZERO, recent, is_expedited: false }
     }
 
     /// True if the batch fills an entry, so that no more requests may be received until it is written.
@@ -70,23 +70,23 @@ impl Gathering {
         self.is_expedited = true;
     }
 
-    /// The remaining linger time. `is_idle` is true if no entry is in flight.
-    pub(super) fn wait(&self, now: Duration, is_idle: bool) -> Duration {
+    /// Returns the remaining linger time. `is_idle` is true if no entry is in flight.
+    pub(super) fn remaining_linger(&self, now: Duration, is_idle: bool) -> Duration {
         let interval = self.pace.interval;
         let skips_linger = || is_idle && (self.is_expedited || self.recent.is_load_light(now, interval));
         if interval.is_zero() || self.is_full() || skips_linger() {
             return Duration::ZERO;
         }
-        interval.saturating_sub(now.saturating_sub(self.written))
+        interval.saturating_sub(now.saturating_sub(self.last_write))
     }
 
     /// Records that the batch was written, and starts the next one.
-    pub(super) fn written(&mut self, now: Duration) {
+    pub(super) fn on_batch_written(&mut self, now: Duration) {
         let bytes = std::mem::take(&mut self.bytes);
         if !self.pace.interval.is_zero() {
             self.recent.add(bytes, now, self.pace.interval);
         }
-        (self.written, self.is_expedited) = (now, false);
+        (self.last_write, self.is_expedited) = (now, false);
     }
 }
 
@@ -99,71 +99,71 @@ mod tests {
     }
 
     #[test]
-    fn a_local_journal_waits_for_nobody() {
+    fn local_journal_never_lingers() {
         let mut gathering = Gathering::new(Pace::LOCAL, RecentWrites::default());
         for bytes in [1, 10 << 20] {
             gathering.add(bytes);
-            assert_eq!(gathering.wait(ms(5), false), ms(0));
-            gathering.written(ms(5));
+            assert_eq!(gathering.remaining_linger(ms(5), false), ms(0));
+            gathering.on_batch_written(ms(5));
         }
     }
 
     #[test]
-    fn a_lone_writer_does_not_wait() {
+    fn idle_shard_does_not_linger_under_light_load() {
         let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
         for now in (1000..5000).step_by(60) {
             gathering.add(16 << 10);
-            assert_eq!(gathering.wait(ms(now), true), ms(0));
-            gathering.written(ms(now));
+            assert_eq!(gathering.remaining_linger(ms(now), true), ms(0));
+            gathering.on_batch_written(ms(now));
         }
         gathering.add(100);
         assert_eq!(
-            gathering.wait(ms(5010), false),
+            gathering.remaining_linger(ms(5010), false),
             ms(200),
             "another entry is in flight: this one gathers more"
         );
     }
 
     #[test]
-    fn shards_gather_when_their_broker_is_under_load() {
+    fn shards_linger_when_their_broker_is_under_load() {
         let recent = RecentWrites::default();
         let mut shards = [(); 3].map(|()| Gathering::new(Pace::OBJECT, recent.clone()));
         let mut local = Gathering::new(Pace::LOCAL, recent);
         local.add(10 << 20);
-        local.written(ms(1000));
+        local.on_batch_written(ms(1000));
         let waits = [0, 1, 2].map(|shard| {
             shards[shard].add(400 << 10);
-            shards[shard].written(ms(1000));
-            shards[0].wait(ms(1060), true)
+            shards[shard].on_batch_written(ms(1000));
+            shards[0].remaining_linger(ms(1060), true)
         });
         assert_eq!(waits, [ms(0), ms(0), ms(190)]);
-        assert_eq!(local.wait(ms(1060), true), ms(0));
+        assert_eq!(local.remaining_linger(ms(1060), true), ms(0));
     }
 
     #[test]
     fn an_expedited_entry_waits_only_for_the_one_in_flight() {
         let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
         gathering.add(3 << 20);
-        gathering.written(ms(1000));
+        gathering.on_batch_written(ms(1000));
         gathering.expedite();
-        assert_eq!([false, true].map(|is_idle| gathering.wait(ms(1060), is_idle)), [ms(190), ms(0)]);
-        gathering.written(ms(1060));
-        assert_eq!(gathering.wait(ms(1100), true), ms(210), "the next one gathers again");
+        assert_eq!([false, true].map(|is_idle| gathering.remaining_linger(ms(1060), is_idle)), [ms(190), ms(0)]);
+        gathering.on_batch_written(ms(1060));
+        assert_eq!(gathering.remaining_linger(ms(1100), true), ms(210), "the next one gathers again");
     }
 
     #[test]
-    fn under_load_requests_gather() {
+    fn lingers_under_load_until_the_batch_is_full() {
         let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
         gathering.add(3 << 20);
-        gathering.written(ms(1000));
+        gathering.on_batch_written(ms(1000));
         gathering.add(1 << 20);
-        assert_eq!(gathering.wait(ms(1060), true), ms(190));
+        assert_eq!(gathering.remaining_linger(ms(1060), true), ms(190));
         assert!(!gathering.is_full());
         gathering.add(15 << 20);
         assert!(gathering.is_full());
-        assert_eq!(gathering.wait(ms(1060), false), ms(0));
-        gathering.written(ms(1060));
+        assert_eq!(gathering.remaining_linger(ms(1060), false), ms(0));
+        gathering.on_batch_written(ms(1060));
         gathering.add(1);
-        assert_eq!(gathering.wait(ms(1600), true), ms(0), "the load is over");
+        assert_eq!(gathering.remaining_linger(ms(1600), true), ms(0), "the load is over");
     }
 }

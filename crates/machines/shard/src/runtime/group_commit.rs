@@ -1,9 +1,9 @@
-//! Lets a busy shard wait for the requests that its own responses bring (`docs/adr/0035-group-commit.md`). Pure: the caller passes
-//! the time.
+//! Group commit: lets a busy shard wait for the requests that its own responses trigger (`docs/adr/0035-group-commit.md`). This module does
+//! no I/O, and the caller passes in the time.
 //!
-//! A client with a limit on requests in flight sends a new one for each response. If the first of them is written at once, the rest
-//! need another entry and another sync. So the shard waits until as many requests are back as it answered, for at most twice the time of
-//! its last append. Clients that send at a rate of their own make such waits expire, and the shard then stops waiting.
+//! A client with a limit on requests in flight sends a new request for each response. If the first of these is written at once, the rest
+//! need another entry and another sync. So the shard waits until as many requests have arrived as it acknowledged, for at most twice the
+//! duration of its last append. Clients that send at their own rate make such waits expire, and the shard then stops waiting.
 
 use std::time::Duration;
 
@@ -16,20 +16,20 @@ const IDLE_RESET: Duration = Duration::from_millis(100);
 /// The number of entries in close succession after which waiting starts. The number doubles whenever the credit runs out.
 const WARM_UP_MIN: u32 = 64;
 const WARM_UP_MAX: u32 = 8192;
-/// A wait that ends in time earns a credit of one, and one that expires costs this.
+/// The credit that an expired wait costs. A wait that ends in time earns one credit.
 const EXPIRY_COST: u32 = 4;
-const CREDIT_FIRST: u32 = 2 * EXPIRY_COST;
+const CREDIT_INITIAL: u32 = 2 * EXPIRY_COST;
 const CREDIT_MAX: u32 = 16 * EXPIRY_COST;
 
 /// Decides whether the pending requests are held until more arrive.
 #[derive(Debug)]
 pub(super) struct GroupCommit {
-    /// How many requests the next entry should have, and until when they are waited for.
+    /// The number of requests that the next entry should have. The shard waits for them until `deadline`.
     expected: usize,
     deadline: Duration,
     /// Requests are held only while this is above zero.
     credit: u32,
-    /// Counts up to `warm_up` while there is no credit.
+    /// Counts the entries in close succession while there is no credit. Waiting starts when it reaches `warm_up`.
     streak: u32,
     warm_up: u32,
 }
@@ -49,19 +49,19 @@ impl GroupCommit {
     }
 
     /// Records that an append completed in `took`. `requests` counts those that it acknowledged and those that are pending.
-    pub(super) fn released(&mut self, now: Duration, took: Duration, requests: usize) {
+    pub(super) fn on_entry_durable(&mut self, now: Duration, took: Duration, requests: usize) {
         (self.expected, self.deadline) = (requests, now + (2 * took).min(WAIT_MAX));
     }
 
     /// Records that the batch was written, and adjusts the credit by whether the wait expired.
-    pub(super) fn written(&mut self, now: Duration, is_idle: bool) {
+    pub(super) fn on_batch_written(&mut self, now: Duration, is_idle: bool) {
         let is_in_time = !is_idle || now < self.deadline;
         if !is_in_time && now >= self.deadline + IDLE_RESET {
             *self = Self::default();
         } else if self.credit == 0 {
             self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRY_COST) };
             if self.streak >= self.warm_up {
-                (self.streak, self.credit) = (0, CREDIT_FIRST);
+                (self.streak, self.credit) = (0, CREDIT_INITIAL);
             }
         } else if is_in_time {
             self.credit = (self.credit + 1).min(CREDIT_MAX);
@@ -87,9 +87,10 @@ mod tests {
 
     #[derive(Clone, Copy)]
     enum Load {
-        /// So many requests in flight. A response brings the next after `turnaround_us`, and they leave 20 µs apart.
+        /// A closed loop with `in_flight` requests. Each response triggers the next request after `turnaround_us`, and requests are 20 µs
+        /// apart.
         Closed { in_flight: u64, turnaround_us: u64 },
-        /// A request at each interval, whatever the responses.
+        /// An open loop, which sends one request in each interval regardless of the responses.
         Open { interval_us: u64 },
     }
 
@@ -97,38 +98,38 @@ mod tests {
     struct Outcome {
         requests: usize,
         entries: usize,
-        /// The requests that were held while the disk was idle.
+        /// The number of requests that were held while the disk was idle.
         delayed: usize,
     }
 
-    /// Ten seconds of a disk that syncs one entry at a time, in steps of 10 µs.
+    /// Simulates ten seconds of a disk that syncs one entry at a time, in steps of 10 µs.
     fn run(load: Load, request_bytes: usize) -> Outcome {
         let (mut commit, mut outcome) = (GroupCommit::default(), Outcome::default());
         let mut arrivals: VecDeque<u64> = match load {
             Load::Closed { in_flight, .. } => (0..in_flight).map(|number| number * 20).collect(),
             Load::Open { interval_us } => (0..10_000_000 / interval_us).map(|n| n * interval_us).collect(),
         };
-        let (mut gathered, mut delayed, mut syncing) = (0, 0, None::<(u64, usize)>);
+        let (mut pending, mut delayed, mut syncing) = (0, 0, None::<(u64, usize)>);
         for us in (0..10_000_000).step_by(10) {
             let now = Duration::from_micros(us);
             while arrivals.pop_front_if(|at| *at <= us).is_some() {
-                gathered += 1;
+                pending += 1;
             }
-            if let Some((_, answered)) = syncing.take_if(|(end, _)| *end <= us) {
-                commit.released(now, Duration::from_micros(SYNC_US), answered + gathered);
-                outcome.requests += answered;
+            if let Some((_, acknowledged)) = syncing.take_if(|(end, _)| *end <= us) {
+                commit.on_entry_durable(now, Duration::from_micros(SYNC_US), acknowledged + pending);
+                outcome.requests += acknowledged;
                 if let Load::Closed { turnaround_us, .. } = load {
-                    arrivals.extend((0..answered as u64).map(|number| us + turnaround_us + number * 20));
+                    arrivals.extend((0..acknowledged as u64).map(|number| us + turnaround_us + number * 20));
                 }
             }
-            if gathered == 0 || syncing.is_some() {
+            if pending == 0 || syncing.is_some() {
                 continue;
             }
-            if commit.holds(now, gathered, gathered * request_bytes, true) {
-                delayed = gathered;
+            if commit.holds(now, pending, pending * request_bytes, true) {
+                delayed = pending;
             } else {
-                commit.written(now, true);
-                syncing = Some((us + SYNC_US, std::mem::take(&mut gathered)));
+                commit.on_batch_written(now, true);
+                syncing = Some((us + SYNC_US, std::mem::take(&mut pending)));
                 outcome.entries += 1;
                 outcome.delayed += std::mem::take(&mut delayed);
             }
@@ -165,12 +166,12 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_ends_the_holding() {
+    fn idle_period_resets_group_commit() {
         let (mut commit, now) = (GroupCommit::default(), Duration::from_secs(1));
-        (0..WARM_UP_MIN).for_each(|_| commit.written(now, false));
-        commit.released(now, Duration::from_secs(5), 2);
+        (0..WARM_UP_MIN).for_each(|_| commit.on_batch_written(now, false));
+        commit.on_entry_durable(now, Duration::from_secs(5), 2);
         assert!(commit.holds(now, 1, 100, true) && !commit.holds(now + WAIT_MAX, 1, 100, true));
-        commit.written(now + WAIT_MAX + IDLE_RESET, true);
+        commit.on_batch_written(now + WAIT_MAX + IDLE_RESET, true);
         assert!(!commit.holds(now + WAIT_MAX + IDLE_RESET, 1, 100, false));
     }
 }

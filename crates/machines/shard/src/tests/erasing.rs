@@ -1,4 +1,4 @@
-//! A pass of erasure loads the directories of only those segments in which something was deleted.
+//! Tests that an erasure pass loads the extent directories of only those segments in which something was deleted.
 
 use std::{
     ops::Range,
@@ -15,19 +15,19 @@ use klamm_store::{
     Value,
 };
 
-use super::{Served, memory, partition, serve};
+use super::{RunningShard, memory_store, partition, serve};
 
-/// A segment of two batches is neither full nor small enough to be joined.
+/// A file size at which a segment of two batches is neither full nor small enough to be joined.
 const FILE_BYTES: u64 = 3000;
 
-/// Counts the directories that [`Segments::list_except`] returns.
-struct Counting {
+/// A segment store that counts the extent directories that [`Segments::list_except`] returns.
+struct CountingSegments {
     inner: Arc<dyn Segments>,
     directories: AtomicUsize,
 }
 
 #[async_trait::async_trait]
-impl Segments for Counting {
+impl Segments for CountingSegments {
     fn active_bytes(&self) -> u64 {
         self.inner.active_bytes()
     }
@@ -75,53 +75,53 @@ impl Segments for Counting {
     }
 }
 
-impl Counting {
-    /// Runs a pass. Returns how many segments it rewrote, and how many directories it loaded.
-    async fn erase(&self, served: &Served) -> (usize, usize) {
-        let rewritten = served.partitions.erase(&served.shard).await.unwrap();
+impl CountingSegments {
+    /// Runs an erasure pass. Returns the number of segments that it rewrote, and the number of directories that it loaded.
+    async fn erase(&self, running: &RunningShard) -> (usize, usize) {
+        let rewritten = running.partitions.erase(&running.shard).await.unwrap();
         (rewritten, self.directories.swap(0, Ordering::Relaxed))
     }
 
-    /// The first offset of partition 0 that the store has.
+    /// Returns the first offset of partition 0 that is still in the store.
     async fn first_stored(&self) -> Option<i64> {
         let extents = self.list().await.unwrap().into_iter().flat_map(|info| info.extents);
         extents.filter(|extent| extent.partition == partition(0)).map(|extent| extent.base_offset).min()
     }
 }
 
-async fn delete_records(served: &Served, to: i64) {
-    served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await.unwrap();
+async fn delete_records(running: &RunningShard, to: i64) {
+    running.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(to) }).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn skips_intact_segments() {
-    let store = memory();
+    let store = memory_store();
     let counting =
-        Arc::new(Counting { inner: Arc::clone(&store.segments), directories: AtomicUsize::new(0) });
+        Arc::new(CountingSegments { inner: Arc::clone(&store.segments), directories: AtomicUsize::new(0) });
     let store = ShardStore { segments: Arc::clone(&counting) as Arc<dyn Segments>, ..store };
-    let served = serve(&store, FILE_BYTES, 0).await;
-    served.create(2).await;
+    let running = serve(&store, FILE_BYTES, 0).await;
+    running.create(2).await;
     for number in 0..30 {
         for index in 0..2 {
-            served.write(index, &format!("{number:0>200}")).await;
+            running.write(index, &format!("{number:0>200}")).await;
         }
-        assert!(served.shard.checkpoint().await);
+        assert!(running.shard.checkpoint().await);
     }
-    assert_eq!(counting.erase(&served).await, (0, 0));
+    assert_eq!(counting.erase(&running).await, (0, 0));
 
-    delete_records(&served, 3).await;
-    assert_eq!(counting.erase(&served).await, (3, 3));
+    delete_records(&running, 3).await;
+    assert_eq!(counting.erase(&running).await, (3, 3));
     assert_eq!(counting.first_stored().await, Some(3));
-    assert_eq!(counting.erase(&served).await, (0, 0), "rewritten segments are intact");
+    assert_eq!(counting.erase(&running).await, (0, 0), "rewritten segments are intact");
 
     // The next owner learns of one deletion from the snapshot, and of one from the journal.
-    delete_records(&served, 4).await;
-    served.write(1, &format!("{:0>400}", 30)).await;
-    assert!(served.shard.checkpoint().await);
-    delete_records(&served, 5).await;
-    served.shard.stop().await;
-    let served = serve(&store, FILE_BYTES, 0).await;
-    assert_eq!(counting.erase(&served).await, (2, 2));
+    delete_records(&running, 4).await;
+    running.write(1, &format!("{:0>400}", 30)).await;
+    assert!(running.shard.checkpoint().await);
+    delete_records(&running, 5).await;
+    running.shard.stop().await;
+    let running = serve(&store, FILE_BYTES, 0).await;
+    assert_eq!(counting.erase(&running).await, (2, 2));
     assert_eq!(counting.first_stored().await, Some(5));
-    assert_eq!(served.values(1, 0).await.len(), 31);
+    assert_eq!(running.values(1, 0).await.len(), 31);
 }

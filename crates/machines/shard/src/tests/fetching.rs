@@ -1,4 +1,4 @@
-//! A fetch of many partitions: what it chooses, and how many reads of the disk that takes.
+//! Tests of a fetch of many partitions: which batches it chooses, and how many disk reads it needs.
 
 use std::{
     io::{self, IoSlice},
@@ -16,27 +16,27 @@ use klamm_store_file::{FileStore, Options};
 use klamm_testing::TempDir;
 use parking_lot::Mutex;
 
-use super::{SHARD, Served, batch, eventually, memory, produce, serve};
+use super::{SHARD, RunningShard, batch, eventually, memory_store, produce, serve};
 use crate::{Ack, Fetched, PartitionRead, ReadError, read_partitions};
 
 const PARTITIONS: usize = 12;
 const ROUNDS: usize = 24;
 const VALUE_BYTES: usize = 8000;
-/// Room for about five batches of each partition.
+/// A response size that fits about five batches of each partition.
 const RESPONSE_BYTES: usize = 60 * VALUE_BYTES;
 
-/// The reads of batches from the disk.
+/// Counts the reads of batches from the disk, and can inject damage into them.
 #[derive(Debug, Default)]
-struct Reads {
+struct DiskReads {
     calls: usize,
     ranges: usize,
     bytes: usize,
-    /// The disk returns this text with a flipped bit.
+    /// If set, the disk flips a bit wherever it returns this text.
     damaged: Option<&'static str>,
 }
 
-struct CountingDisk(OsDisk, Arc<Mutex<Reads>>);
-struct CountingFile(Arc<dyn File>, Arc<Mutex<Reads>>);
+struct CountingDisk(OsDisk, Arc<Mutex<DiskReads>>);
+struct CountingFile(Arc<dyn File>, Arc<Mutex<DiskReads>>);
 
 #[async_trait]
 impl Disk for CountingDisk {
@@ -116,57 +116,57 @@ fn value(index: usize, round: usize) -> String {
 }
 
 /// Writes a batch to each partition in each round.
-async fn fill(served: &Served, rounds: usize) {
-    served.create(PARTITIONS as i32).await;
+async fn fill(running: &RunningShard, rounds: usize) {
+    running.create(PARTITIONS as i32).await;
     for round in 0..rounds {
         let command = |index: usize| produce(index as i32, batch(&value(index, round), 0, None));
         let commands = (0..PARTITIONS).map(command).collect();
-        served.shard.submit(commands, Ack::Durable).await.unwrap();
+        running.shard.submit(commands, Ack::Durable).await.unwrap();
     }
 }
 
-/// A filled shard on a disk, with nothing in its tail.
-async fn on_disk(folder: &TempDir, file_bytes: u64, rounds: usize) -> (Served, Arc<Mutex<Reads>>) {
-    let reads = Arc::<Mutex<Reads>>::default();
+/// Starts a shard on a real disk, without an in-memory tail, and fills it with batches.
+async fn on_disk(folder: &TempDir, file_bytes: u64, rounds: usize) -> (RunningShard, Arc<Mutex<DiskReads>>) {
+    let reads = Arc::<Mutex<DiskReads>>::default();
     let disk = Arc::new(CountingDisk(OsDisk::default(), Arc::clone(&reads)));
     let options = Options { file_bytes, ..Options::default() };
     let fatal = Arc::new(|message| panic!("nothing is fatal here: {message}"));
     let opened = FileStore::open(disk, folder.path(), SHARD, options, fatal).await.unwrap();
-    let served = serve(&opened.store, file_bytes, 0).await;
-    fill(&served, rounds).await;
+    let running = serve(&opened.store, file_bytes, 0).await;
+    fill(&running, rounds).await;
     if (PARTITIONS * rounds * VALUE_BYTES) as u64 > file_bytes {
         eventually(async || !opened.store.segments.list().await.unwrap().is_empty()).await;
     }
-    (served, reads)
+    (running, reads)
 }
 
-/// Fetches the first partitions from these offsets.
+/// Fetches one partition for each of `offsets`, starting with partition 0.
 async fn fetch(
-    served: &Served,
+    running: &RunningShard,
     offsets: &[i64],
     bytes_max: usize,
     partition_bytes_max: usize,
 ) -> Vec<Result<Fetched, ReadError>> {
-    let views: Vec<_> = (0..offsets.len()).map(|index| served.view(index as i32)).collect();
+    let views: Vec<_> = (0..offsets.len()).map(|index| running.view(index as i32)).collect();
     let mut reads = Vec::new();
     for (view, &offset) in views.iter().zip(offsets) {
-        let (partitions, end) = (&*served.partitions, i64::MAX);
+        let (partitions, end) = (&*running.partitions, i64::MAX);
         reads.push(PartitionRead { partitions, view, offset, end, bytes_max: partition_bytes_max });
     }
     read_partitions(&reads, bytes_max, RESPONSE_BYTES, true).await
 }
 
-/// How many stored batches each partition got; None after an error.
+/// Returns the number of stored batches that each partition returned, or None if it failed.
 fn counts(results: &[Result<Fetched, ReadError>]) -> Vec<Option<usize>> {
     results.iter().map(|result| result.as_ref().ok().map(|fetched| fetched.pieces.len())).collect()
 }
 
 /// Reads all partitions to their ends and compares the values. Returns the number of fetches, and their bytes.
-async fn read_all(served: &Served) -> (usize, usize) {
+async fn read_all(running: &RunningShard) -> (usize, usize) {
     let (mut offsets, mut fetches, mut bytes) = ([0_i64; PARTITIONS], 0, 0);
     while offsets != [ROUNDS as i64; PARTITIONS] {
         let mut response_bytes = 0;
-        for (index, result) in fetch(served, &offsets, usize::MAX, 1 << 20).await.into_iter().enumerate() {
+        for (index, result) in fetch(running, &offsets, usize::MAX, 1 << 20).await.into_iter().enumerate() {
             let fetched = result.unwrap();
             response_bytes += fetched.bytes;
             for raw in batches(&flatten(fetched.pieces)) {
@@ -188,8 +188,8 @@ async fn read_all(served: &Served) -> (usize, usize) {
 #[tokio::test]
 async fn a_consumer_of_all_partitions_reads_the_file_once_with_one_range_per_fetch() {
     let folder = TempDir::new();
-    let (served, reads) = on_disk(&folder, 16 << 20, ROUNDS).await;
-    let (fetches, bytes) = read_all(&served).await;
+    let (running, reads) = on_disk(&folder, 16 << 20, ROUNDS).await;
+    let (fetches, bytes) = read_all(&running).await;
     let reads = reads.lock();
     assert_eq!((fetches, reads.calls, reads.ranges), (5, 5, 5));
     assert!(reads.bytes < bytes + bytes / 20, "{reads:?} for {bytes} bytes");
@@ -198,15 +198,15 @@ async fn a_consumer_of_all_partitions_reads_the_file_once_with_one_range_per_fet
 #[tokio::test]
 async fn a_fetch_reads_across_segments() {
     let folder = TempDir::new();
-    let (served, _) = on_disk(&folder, 512 << 10, ROUNDS).await;
-    read_all(&served).await;
+    let (running, _) = on_disk(&folder, 512 << 10, ROUNDS).await;
+    read_all(&running).await;
 }
 
 #[tokio::test]
 async fn a_consumer_of_one_partition_reads_only_its_batches_with_one_call() {
     let folder = TempDir::new();
-    let (served, reads) = on_disk(&folder, 16 << 20, ROUNDS).await;
-    let fetched = fetch(&served, &[0], usize::MAX, 1 << 20).await.remove(0).unwrap();
+    let (running, reads) = on_disk(&folder, 16 << 20, ROUNDS).await;
+    let fetched = fetch(&running, &[0], usize::MAX, 1 << 20).await.remove(0).unwrap();
     let reads = reads.lock();
     assert_eq!((fetched.end, reads.calls, reads.bytes), (ROUNDS as i64, 1, fetched.bytes));
 }
@@ -214,38 +214,38 @@ async fn a_consumer_of_one_partition_reads_only_its_batches_with_one_call() {
 #[tokio::test]
 async fn limits_hold_and_lagging_partitions_do_not_starve_the_others() {
     let folder = TempDir::new();
-    let (served, _) = on_disk(&folder, 16 << 20, ROUNDS).await;
-    let one = batch(&value(0, 0), 0, None).bytes().len();
+    let (running, _) = on_disk(&folder, 16 << 20, ROUNDS).await;
+    let batch_bytes = batch(&value(0, 0), 0, None).bytes().len();
     for (offsets, bytes_max, partition_bytes_max, expected) in [
         ([0, 0, 0], 0, 0, [1, 0, 0]),
         ([0, 0, 0], 1, 1 << 20, [1, 0, 0]),
         ([24, 0, 0], 1 << 20, 1, [0, 1, 0]),
-        ([0, 0, 0], 1 << 20, 2 * one, [2, 2, 2]),
-        ([0, 0, 0], 7 * one, 1 << 20, [3, 2, 2]),
-        ([20, 0, 20], 7 * one, 1 << 20, [1, 5, 1]),
+        ([0, 0, 0], 1 << 20, 2 * batch_bytes, [2, 2, 2]),
+        ([0, 0, 0], 7 * batch_bytes, 1 << 20, [3, 2, 2]),
+        ([20, 0, 20], 7 * batch_bytes, 1 << 20, [1, 5, 1]),
     ] {
-        let found = counts(&fetch(&served, &offsets, bytes_max, partition_bytes_max).await);
+        let found = counts(&fetch(&running, &offsets, bytes_max, partition_bytes_max).await);
         assert_eq!(found, expected.map(Some), "{offsets:?} {bytes_max} {partition_bytes_max}");
     }
-    let found = counts(&fetch(&served, &[99, 0, 0], 1, 1).await);
+    let found = counts(&fetch(&running, &[99, 0, 0], 1, 1).await);
     assert_eq!(found, [None, Some(1), Some(0)], "an error does not use up the exemption of the first batch");
 }
 
 #[tokio::test]
-async fn a_damaged_partition_costs_the_others_neither_records_nor_room() {
+async fn damaged_partition_does_not_affect_other_partitions() {
     let folder = TempDir::new();
-    let (served, reads) = on_disk(&folder, 16 << 20, 2).await;
+    let (running, reads) = on_disk(&folder, 16 << 20, 2).await;
     reads.lock().damaged = Some("<partition 0, round 0>");
-    let results = fetch(&served, &[0, 0, 0], 1 << 20, 1 << 20).await;
+    let results = fetch(&running, &[0, 0, 0], 1 << 20, 1 << 20).await;
     assert!(matches!(&results[0], Err(ReadError::Storage(what)) if what.contains("checksum")));
     assert_eq!(counts(&results), [None, Some(2), Some(2)]);
-    assert_eq!(counts(&fetch(&served, &[0, 0, 0], 1, 1 << 20).await), [None, Some(1), Some(0)]);
+    assert_eq!(counts(&fetch(&running, &[0, 0, 0], 1, 1 << 20).await), [None, Some(1), Some(0)]);
 }
 
 #[tokio::test]
 async fn a_store_that_does_not_interleave_fills_partitions_in_order() {
-    let served = serve(&memory(), 1 << 30, 0).await;
-    fill(&served, 3).await;
-    let one = batch(&value(0, 0), 0, None).bytes().len();
-    assert_eq!(counts(&fetch(&served, &[0, 0, 0], 4 * one, 1 << 20).await), [Some(3), Some(1), Some(0)]);
+    let running = serve(&memory_store(), 1 << 30, 0).await;
+    fill(&running, 3).await;
+    let batch_bytes = batch(&value(0, 0), 0, None).bytes().len();
+    assert_eq!(counts(&fetch(&running, &[0, 0, 0], 4 * batch_bytes, 1 << 20).await), [Some(3), Some(1), Some(0)]);
 }

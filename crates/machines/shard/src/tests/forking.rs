@@ -1,5 +1,5 @@
-//! Partitions are forked, move between two shards and go, while segments are sealed, merged and deleted. Each has its records
-//! all the time.
+//! A randomized test: partitions are forked, moved between two shards and deleted, while segments are sealed, merged and deleted. Every
+//! partition must have its expected records at all times.
 
 use std::collections::BTreeMap;
 
@@ -9,59 +9,59 @@ use klamm_records::{DecompressCap, Limits, ValidBatch, batches, validate};
 use klamm_store::{ShardStore, flatten};
 use klamm_testing::TempDir;
 
-use super::{Served, batch, memory, merging, serve};
+use super::{RunningShard, batch, memory_store, merging, serve};
 use crate::{Ack, TimestampQuery};
 
 const FILE_BYTES: u64 = 64 << 10;
 
-/// The records of a partition from its log's start on, and in which shard it is.
+/// The model of one partition: its shard, its log start offset, and its values from there on.
 #[derive(Clone, Default)]
-struct Log {
+struct ExpectedLog {
     shard: usize,
     start: Offset,
     values: Vec<String>,
 }
 
-impl Log {
+impl ExpectedLog {
     fn end(&self) -> Offset {
         self.start + self.values.len() as Offset
     }
 }
 
-struct Story {
+struct Scenario {
     stores: [ShardStore; 2],
-    shards: Vec<Served>,
-    logs: BTreeMap<PartitionId, Log>,
-    /// Numbers for topics.
+    shards: Vec<RunningShard>,
+    logs: BTreeMap<PartitionId, ExpectedLog>,
+    /// The last number that was used for a topic id. It also numbers the moves.
     next: u64,
-    dice: u64,
+    rng_state: u64,
 }
 
 fn id(number: u64) -> PartitionId {
     PartitionId { topic: TopicId(u128::from(number).to_be_bytes()), index: 0 }
 }
 
-impl Story {
-    async fn begin(stores: [ShardStore; 2]) -> Self {
-        let mut story = Self {
+impl Scenario {
+    async fn new(stores: [ShardStore; 2]) -> Self {
+        let mut scenario = Self {
             stores,
             shards: Vec::new(),
             logs: BTreeMap::new(),
             next: 1,
-            dice: std::env::var("DICE").map_or(7, |d| d.parse().unwrap()),
+            rng_state: std::env::var("DICE").map_or(7, |d| d.parse().unwrap()),
         };
-        story.start().await;
+        scenario.start().await;
         for shard in [0, 0, 0, 1] {
-            let partition = story.fresh();
+            let partition = scenario.new_partition_id();
             let create = Command::Create {
                 topic: partition.topic,
                 partitions: vec![(0, 0, i64::MAX)],
                 forgotten_below: 0,
             };
-            story.shards[shard].shard.submit_one(create).await.unwrap();
-            story.logs.insert(partition, Log { shard, ..Log::default() });
+            scenario.shards[shard].shard.submit_one(create).await.unwrap();
+            scenario.logs.insert(partition, ExpectedLog { shard, ..ExpectedLog::default() });
         }
-        story
+        scenario
     }
 
     async fn start(&mut self) {
@@ -71,23 +71,23 @@ impl Story {
     }
 
     async fn restart(&mut self) {
-        for served in self.shards.drain(..) {
-            served.shard.stop().await;
+        for running in self.shards.drain(..) {
+            running.shard.stop().await;
         }
         self.start().await;
     }
 
-    fn fresh(&mut self) -> PartitionId {
+    fn new_partition_id(&mut self) -> PartitionId {
         self.next += 1;
         id(self.next)
     }
 
-    fn dice(&mut self, bound: usize) -> usize {
-        merging::dice(&mut self.dice, bound as u64) as usize
+    fn random_below(&mut self, bound: usize) -> usize {
+        merging::next_random(&mut self.rng_state, bound as u64) as usize
     }
 
-    fn any(&mut self) -> PartitionId {
-        let at = self.dice(self.logs.len());
+    fn random_partition(&mut self) -> PartitionId {
+        let at = self.random_below(self.logs.len());
         *self.logs.keys().nth(at).unwrap()
     }
 
@@ -108,17 +108,17 @@ impl Story {
     }
 
     async fn fork(&mut self, source: PartitionId) {
-        let (partition, log) = (self.fresh(), self.logs[&source].clone());
-        let count = self.dice(log.values.len() + 1);
+        let (partition, log) = (self.new_partition_id(), self.logs[&source].clone());
+        let count = self.random_below(log.values.len() + 1);
         let end = log.start + count as Offset;
         let fork = Fork { source, partition, end, reserved_end: i64::MAX, forgotten_below: 0 };
         self.shards[log.shard].shard.submit_one(Command::Fork(fork)).await.unwrap();
-        self.logs.insert(partition, Log { values: log.values[..count].to_vec(), ..log });
+        self.logs.insert(partition, ExpectedLog { values: log.values[..count].to_vec(), ..log });
     }
 
-    async fn cut(&mut self, partition: PartitionId) {
+    async fn delete_random_prefix(&mut self, partition: PartitionId) {
         let count = self.logs[&partition].values.len();
-        let gone = self.dice(count + 1);
+        let gone = self.random_below(count + 1);
         let log = self.logs.get_mut(&partition).unwrap();
         log.values.drain(..gone);
         log.start += gone as Offset;
@@ -126,7 +126,7 @@ impl Story {
         self.shards[log.shard].shard.submit_one(command).await.unwrap();
     }
 
-    async fn drop(&mut self, partition: PartitionId) {
+    async fn drop_topic(&mut self, partition: PartitionId) {
         let log = self.logs.remove(&partition).unwrap();
         self.shards[log.shard].shard.submit_one(Command::Drop { topic: partition.topic }).await.unwrap();
     }
@@ -134,14 +134,14 @@ impl Story {
     async fn step(&self, shard: usize, partition: PartitionId, step: MoveStep) -> Option<MoveState> {
         let command = Command::Move(Move { partition, number: self.next, step });
         match self.shards[shard].shard.submit_one(command).await.unwrap() {
-            Reply::MoveState(standing) => standing,
+            Reply::MoveState(state) => state,
             other => panic!("{other:?}"),
         }
     }
 
-    async fn relocate(&mut self, partition: PartitionId) {
+    async fn move_to_other_shard(&mut self, partition: PartitionId) {
         let from = self.logs[&partition].shard;
-        let (to, stored_id) = (1 - from, self.fresh());
+        let (to, stored_id) = (1 - from, self.new_partition_id());
         let left = self.step(from, partition, MoveStep::Leave).await.unwrap();
         let copied = self.batches(partition).await;
         let start = copied.first().map_or(left.partition.next_offset, |batch| batch.header().base_offset);
@@ -173,14 +173,14 @@ impl Story {
 
     async fn check(&self) {
         for (partition, log) in &self.logs {
-            let served = &self.shards[log.shard];
-            let view = served.partitions.get(*partition).unwrap();
+            let running = &self.shards[log.shard];
+            let view = running.partitions.get(*partition).unwrap();
             let marks = view.watermarks();
             assert_eq!((marks.log_start, marks.high_watermark), (log.start, log.end()), "{partition}");
-            let values = merging::values(served, &view, log.start).await;
+            let values = merging::values(running, &view, log.start).await;
             assert!(values == log.values, "{partition}: {} of {} values", values.len(), log.values.len());
             let find = async |query| {
-                let found = served.partitions.find_by_time(&view, query, DecompressCap::default()).await;
+                let found = running.partitions.find_by_time(&view, query, DecompressCap::default()).await;
                 found.unwrap().map(|(found, _)| found.offset)
             };
             let last = (log.start < log.end()).then(|| log.end() - 1);
@@ -192,50 +192,50 @@ impl Story {
     }
 }
 
-async fn story(stores: [ShardStore; 2]) {
-    let mut story = Story::begin(stores).await;
+async fn run_scenario(stores: [ShardStore; 2]) {
+    let mut scenario = Scenario::new(stores).await;
     for round in 0..1500 {
-        let partition = story.any();
-        match story.dice(60) {
-            0..=1 if story.logs.len() < 9 => story.fork(partition).await,
-            2 => story.cut(partition).await,
-            3 if story.logs.len() > 3 => story.drop(partition).await,
-            4 => story.relocate(partition).await,
-            5 if round % 4 == 0 => story.restart().await,
-            6 => story.check().await,
-            _ => story.write(partition).await,
+        let partition = scenario.random_partition();
+        match scenario.random_below(60) {
+            0..=1 if scenario.logs.len() < 9 => scenario.fork(partition).await,
+            2 => scenario.delete_random_prefix(partition).await,
+            3 if scenario.logs.len() > 3 => scenario.drop_topic(partition).await,
+            4 => scenario.move_to_other_shard(partition).await,
+            5 if round % 4 == 0 => scenario.restart().await,
+            6 => scenario.check().await,
+            _ => scenario.write(partition).await,
         }
     }
-    story.check().await;
-    story.restart().await;
-    story.check().await;
-    // Nothing stays of what is gone.
-    for partition in story.logs.keys().copied().collect::<Vec<_>>() {
-        story.drop(partition).await;
+    scenario.check().await;
+    scenario.restart().await;
+    scenario.check().await;
+    // After all topics are deleted, the stores must free their space.
+    for partition in scenario.logs.keys().copied().collect::<Vec<_>>() {
+        scenario.drop_topic(partition).await;
     }
-    for (served, store) in story.shards.iter().zip(&story.stores) {
+    for (running, store) in scenario.shards.iter().zip(&scenario.stores) {
         let partition = PartitionId { topic: super::TOPIC, index: 0 };
-        served.create(1).await;
+        running.create(1).await;
         for _ in 0..3 * FILE_BYTES / 5000 {
-            served.write(partition.index, &"y".repeat(5000)).await;
+            running.write(partition.index, &"y".repeat(5000)).await;
         }
-        served.shard.submit_one(Command::Drop { topic: partition.topic }).await.unwrap();
-        merging::quiet(served, store).await;
-        let bytes = served.partitions.segment_metrics().bytes;
+        running.shard.submit_one(Command::Drop { topic: partition.topic }).await.unwrap();
+        merging::wait_until_idle(running, store).await;
+        let bytes = running.partitions.segment_metrics().bytes;
         assert!(bytes < 3 * FILE_BYTES, "{bytes} bytes are left");
     }
 }
 
 #[tokio::test]
-async fn in_memory() {
-    story([memory(), memory()]).await;
+async fn random_forks_and_moves_in_memory() {
+    run_scenario([memory_store(), memory_store()]).await;
 }
 
 #[tokio::test]
-async fn in_files() {
+async fn random_forks_and_moves_on_disk() {
     let folders = [TempDir::fast(), TempDir::fast()];
     let (first, second) = (merging::open(&folders[0]).await, merging::open(&folders[1]).await);
-    story([first.store, second.store]).await;
+    run_scenario([first.store, second.store]).await;
     first.files.close().await;
     second.files.close().await;
 }

@@ -1,4 +1,4 @@
-//! On a full disk, only commands that take space are refused.
+//! Tests that a full disk rejects only the commands that need space.
 
 use std::{
     sync::{
@@ -13,72 +13,72 @@ use klamm_partition::{Command, ProduceError, Reply, SequenceError};
 use klamm_store::{EntryKind, Head, Journal, ShardStore, SnapshotError, Snapshots, flatten};
 
 use super::{
-    Served, TOPIC, batch, eventually, journal::Gated, memory, merging::Grudging, partition, produce, serve,
+    RunningShard, TOPIC, batch, eventually, journal::GatedJournal, memory_store, merging::FaultySegments, partition, produce, serve,
 };
 use crate::{Ack, ShardState, checkpoint::Checkpoint};
 
-/// A store with so many bytes of room.
-fn with_room(room: u64) -> (ShardStore, Arc<Grudging>) {
-    let (store, grudging) = Grudging::over(memory());
-    grudging.room.store(room, Ordering::Relaxed);
-    (store, grudging)
+/// Creates a store that reports `free_bytes` of free space.
+fn store_with_free_space(free_bytes: u64) -> (ShardStore, Arc<FaultySegments>) {
+    let (store, segments) = FaultySegments::over(memory_store());
+    segments.room.store(free_bytes, Ordering::Relaxed);
+    (store, segments)
 }
 
 #[tokio::test]
-async fn what_follows_a_batch_that_had_no_room_is_refused_too() {
-    let (store, _) = with_room(1000);
-    let served = serve(&store, 1 << 30, 1 << 20).await;
-    // A producer that may have been forgotten goes on anywhere. Its first batch is too large; its second, if it were taken,
-    // would make the first a gap for ever.
+async fn rejects_batches_after_one_that_did_not_fit() {
+    let (store, _) = store_with_free_space(1000);
+    let running = serve(&store, 1 << 30, 1 << 20).await;
+    // A producer that may have been forgotten can start at any sequence. Its first batch is too large. If its second were accepted, the
+    // first would be out of sequence forever.
     let create = Command::Create { topic: TOPIC, partitions: vec![(0, 0, i64::MAX)], forgotten_below: 2 };
-    served.shard.submit_one(create).await.unwrap();
+    running.shard.submit_one(create).await.unwrap();
     let commands = vec![
         produce(0, batch(&"large".repeat(1000), 0, Some((1, 0)))),
         produce(0, batch("small", 0, Some((1, 1)))),
     ];
-    let replies = served.shard.submit(commands, Ack::Durable).await.unwrap();
+    let replies = running.shard.submit(commands, Ack::Durable).await.unwrap();
     assert!(
         replies.iter().all(|reply| matches!(reply, Reply::Produced(Err(ProduceError::Full)))),
         "{replies:?}"
     );
-    served.send(0, batch("small", 0, Some((1, 0)))).await.unwrap().expect("there is room for it alone");
+    running.send(0, batch("small", 0, Some((1, 0)))).await.unwrap().expect("there is room for it alone");
 }
 
 #[tokio::test]
 async fn a_new_producers_second_batch_waits_for_its_first() {
-    let (store, grudging) = with_room(1000);
-    let served = serve(&store, 1 << 30, 1 << 20).await;
-    served.create(1).await;
+    let (store, segments) = store_with_free_space(1000);
+    let running = serve(&store, 1 << 30, 1 << 20).await;
+    running.create(1).await;
     let large = || batch(&"large".repeat(1000), 0, Some((1, 0)));
     let small = || batch("small", 0, Some((1, 1)));
-    // In flight together, but not in one drain.
-    assert_eq!(served.send(0, large()).await.unwrap(), Err(ProduceError::Full));
-    assert_eq!(served.send(0, small()).await.unwrap().map(|_| 0), out_of_order(0, 1));
-    grudging.room.store(u64::MAX, Ordering::Relaxed);
-    assert_eq!(served.send(0, small()).await.unwrap().map(|_| 0), out_of_order(0, 1));
-    served.send(0, large()).await.unwrap().unwrap();
-    served.send(0, small()).await.unwrap().unwrap();
+    // The two batches are in flight together, but the shard decides them in separate rounds.
+    assert_eq!(running.send(0, large()).await.unwrap(), Err(ProduceError::Full));
+    assert_eq!(running.send(0, small()).await.unwrap().map(|_| 0), out_of_order(0, 1));
+    segments.room.store(u64::MAX, Ordering::Relaxed);
+    assert_eq!(running.send(0, small()).await.unwrap().map(|_| 0), out_of_order(0, 1));
+    running.send(0, large()).await.unwrap().unwrap();
+    running.send(0, small()).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn a_duplicate_is_told_so_on_a_full_disk() {
-    let (store, grudging) = with_room(u64::MAX);
-    let served = serve(&store, 1 << 30, 1 << 20).await;
-    served.create(1).await;
-    // Its answer is lost with the connection. The disk is full for what is as large, not for what follows.
+async fn acknowledges_a_duplicate_on_a_full_disk() {
+    let (store, segments) = store_with_free_space(u64::MAX);
+    let running = serve(&store, 1 << 30, 1 << 20).await;
+    running.create(1).await;
+    // Suppose that the response to this batch is lost. The disk then has no space for a batch of its size, but enough for smaller ones.
     let large = || batch(&"large".repeat(1000), 0, Some((1, 0)));
-    let written = served.send(0, large()).await.unwrap().unwrap();
-    grudging.room.store(1000, Ordering::Relaxed);
+    let written = running.send(0, large()).await.unwrap().unwrap();
+    segments.room.store(1000, Ordering::Relaxed);
     for next in 1..=4 {
-        // Refused, it would fall out of the window while its successors are taken; known, it needs no space.
+        // The duplicate needs no space. If it were rejected, it would drop out of the window while its successors are accepted.
         assert_eq!(
-            served.send(0, large()).await.unwrap().map(|told| told.base_offset),
+            running.send(0, large()).await.unwrap().map(|produced| produced.base_offset),
             Ok(written.base_offset)
         );
-        served.send(0, batch("small", 0, Some((1, next)))).await.unwrap().expect("there is room for it");
+        running.send(0, batch("small", 0, Some((1, next)))).await.unwrap().expect("there is room for it");
     }
     let new = batch(&"large".repeat(1000), 0, Some((1, 5)));
-    assert_eq!(served.send(0, new).await.unwrap(), Err(ProduceError::Full));
+    assert_eq!(running.send(0, new).await.unwrap(), Err(ProduceError::Full));
 }
 
 fn out_of_order(expected: i32, got: i32) -> Result<i64, ProduceError> {
@@ -86,110 +86,110 @@ fn out_of_order(expected: i32, got: i32) -> Result<i64, ProduceError> {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_so_on_a_full_disk() {
-    let (store, grudging) = with_room(u64::MAX);
-    let served = serve(&store, 1 << 30, 1 << 20).await;
-    served.create(1).await;
-    served.send(0, batch("a", 0, Some((1, 0)))).await.unwrap().unwrap();
-    grudging.room.store(0, Ordering::Relaxed);
-    let gap = served.send(0, batch("c", 0, Some((1, 2)))).await.unwrap();
+async fn reports_invalid_batches_on_a_full_disk() {
+    let (store, segments) = store_with_free_space(u64::MAX);
+    let running = serve(&store, 1 << 30, 1 << 20).await;
+    running.create(1).await;
+    running.send(0, batch("a", 0, Some((1, 0)))).await.unwrap().unwrap();
+    segments.room.store(0, Ordering::Relaxed);
+    let gap = running.send(0, batch("c", 0, Some((1, 2)))).await.unwrap();
     assert_eq!(gap.map(|_| 0), out_of_order(1, 2));
-    let elsewhere = served.send(9, batch("b", 0, None)).await.unwrap();
+    let elsewhere = running.send(9, batch("b", 0, None)).await.unwrap();
     assert_eq!(elsewhere, Err(ProduceError::UnknownPartition));
-    assert_eq!(served.send(0, batch("b", 0, Some((1, 1)))).await.unwrap(), Err(ProduceError::Full));
+    assert_eq!(running.send(0, batch("b", 0, Some((1, 1)))).await.unwrap(), Err(ProduceError::Full));
 }
 
 #[tokio::test]
-async fn a_roll_without_space_is_asked_for_again_and_costs_nothing() {
-    let (store, grudging) = with_room(u64::MAX);
-    let served = serve(&store, 4000, 0).await;
-    served.create(1).await;
-    grudging.no_file.store(true, Ordering::Relaxed);
+async fn retries_a_roll_without_space_and_keeps_serving() {
+    let (store, segments) = store_with_free_space(u64::MAX);
+    let running = serve(&store, 4000, 0).await;
+    running.create(1).await;
+    segments.fails_rolls.store(true, Ordering::Relaxed);
     let values: Vec<_> = (0..20).map(|number| format!("{number}/{}", "x".repeat(500))).collect();
     for value in &values[..10] {
-        served.write(0, value).await;
+        running.write(0, value).await;
     }
     assert!(store.segments.active_bytes() > 4000, "a roll is due");
-    assert_eq!(served.values(0, 0).await, values[..10], "readers go on");
-    // On a disk that has no room at all records can be deleted.
-    grudging.room.store(0, Ordering::Relaxed);
-    assert_eq!(served.send(0, batch("x", 0, None)).await.unwrap(), Err(ProduceError::Full));
+    assert_eq!(running.values(0, 0).await, values[..10], "readers go on");
+    // Records can be deleted even on a disk without any free space.
+    segments.room.store(0, Ordering::Relaxed);
+    assert_eq!(running.send(0, batch("x", 0, None)).await.unwrap(), Err(ProduceError::Full));
     let deleted =
-        served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
+        running.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(5) }).await;
     assert!(matches!(deleted, Ok(Reply::Moved(Ok(5)))), "{deleted:?}");
-    grudging.room.store(u64::MAX, Ordering::Relaxed);
-    grudging.no_file.store(false, Ordering::Relaxed);
+    segments.room.store(u64::MAX, Ordering::Relaxed);
+    segments.fails_rolls.store(false, Ordering::Relaxed);
     for value in &values[10..] {
-        served.write(0, value).await;
+        running.write(0, value).await;
     }
-    assert_eq!(served.shard.state(), ShardState::Serving(served.epoch), "it never lost its journal");
+    assert_eq!(running.shard.state(), ShardState::Serving(running.epoch), "it never lost its journal");
     eventually(async || !store.segments.list().await.unwrap().is_empty()).await;
-    assert_eq!(served.values(0, 5).await, values[5..]);
+    assert_eq!(running.values(0, 5).await, values[5..]);
 }
 
 #[tokio::test]
-async fn what_is_owed_leaves_the_last_of_the_reserve_alone() {
-    let (store, grudging) = with_room(0);
-    grudging.room_owed.store(400, Ordering::Relaxed);
-    let served = serve(&store, 1 << 30, 0).await;
+async fn promised_work_is_limited_to_the_reserve() {
+    let (store, segments) = store_with_free_space(0);
+    segments.room_owed.store(400, Ordering::Relaxed);
+    let running = serve(&store, 1 << 30, 0).await;
     let create = |indexes: std::ops::Range<i32>| Command::Create {
         topic: TOPIC,
         partitions: indexes.map(|index| (index, 0, i64::MAX)).collect(),
         forgotten_below: 0,
     };
-    // The first fits; the second does not, nor what comes after it in the same entry.
+    // The first command fits. The second does not, so the third, which is in the same entry, is rejected too.
     let commands = vec![create(0..10), create(10..20), create(20..21)];
-    let replies = served.shard.submit(commands, Ack::Durable).await.unwrap();
+    let replies = running.shard.submit(commands, Ack::Durable).await.unwrap();
     assert!(matches!(replies[..], [Reply::Done, Reply::Full, Reply::Full]), "{replies:?}");
-    assert_eq!(served.shard.state(), ShardState::Serving(served.epoch));
-    assert!(served.partitions.get(partition(9)).is_some() && served.partitions.get(partition(10)).is_none());
-    grudging.room_owed.store(u64::MAX, Ordering::Relaxed);
-    assert!(matches!(served.shard.submit_one(create(0..21)).await, Ok(Reply::Done)));
+    assert_eq!(running.shard.state(), ShardState::Serving(running.epoch));
+    assert!(running.partitions.get(partition(9)).is_some() && running.partitions.get(partition(10)).is_none());
+    segments.room_owed.store(u64::MAX, Ordering::Relaxed);
+    assert!(matches!(running.shard.submit_one(create(0..21)).await, Ok(Reply::Done)));
 }
 
-/// A store whose head can't be written so often, with a file that is sealed; the head is to move without another.
-pub(super) async fn sealed_without_head(refusals: u32) -> (ShardStore, Arc<Gated>, Served) {
-    let memory = memory();
-    let journal = Arc::new(Gated { trim_refusals: refusals.into(), ..Gated::over(&memory.journal) });
-    let store = ShardStore { journal: Arc::clone(&journal) as Arc<dyn Journal>, ..memory };
-    let served = serve(&store, 4000, 0).await;
-    served.create(1).await;
+/// Starts a shard with one sealed file, on a journal whose next `failures` trims fail. The head must later move without a second file.
+pub(super) async fn sealed_without_head(failures: u32) -> (ShardStore, Arc<GatedJournal>, RunningShard) {
+    let memory_store = memory_store();
+    let journal = Arc::new(GatedJournal { trim_failures_left: failures.into(), ..GatedJournal::over(&memory_store.journal) });
+    let store = ShardStore { journal: Arc::clone(&journal) as Arc<dyn Journal>, ..memory_store };
+    let running = serve(&store, 4000, 0).await;
+    running.create(1).await;
     for _ in 0..10 {
-        served.write(0, &"x".repeat(500)).await;
+        running.write(0, &"x".repeat(500)).await;
     }
-    eventually(async || journal.trim_refusals.load(Ordering::Relaxed) < refusals).await;
-    (store, journal, served)
+    eventually(async || journal.trim_failures_left.load(Ordering::Relaxed) < failures).await;
+    (store, journal, running)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shard_that_could_not_be_loaded_for_long_is_when_there_is_space() {
-    let (store, grudging) = with_room(0);
-    grudging.room_owed.store(0, Ordering::Relaxed);
-    let journal = Arc::new(Gated::over(&store.journal));
+async fn free_space_cuts_the_load_backoff_short() {
+    let (store, segments) = store_with_free_space(0);
+    segments.room_owed.store(0, Ordering::Relaxed);
+    let journal = Arc::new(GatedJournal::over(&store.journal));
     journal.full.store(true, Ordering::Relaxed);
     let store = ShardStore { journal: Arc::clone(&journal) as Arc<dyn Journal>, ..store };
     let loading = tokio::spawn(async move { serve(&store, 4000, 0).await });
-    // It looks when the next load is far off.
+    // Wait until the backoff is long, so that only the check for free space can trigger a prompt load.
     tokio::time::sleep(Duration::from_secs(65)).await;
-    let tries = journal.append_refusals.load(Ordering::Relaxed);
+    let tries = journal.failed_appends.load(Ordering::Relaxed);
     assert!((6..8).contains(&tries), "{tries} tries");
     journal.full.store(false, Ordering::Relaxed);
-    grudging.room_owed.store(1000, Ordering::Relaxed);
-    let served = tokio::time::timeout(Duration::from_secs(2), loading).await;
-    served.expect("there is space").expect("it serves");
+    segments.room_owed.store(1000, Ordering::Relaxed);
+    let running = tokio::time::timeout(Duration::from_secs(2), loading).await;
+    running.expect("there is space").expect("it serves");
 }
 
-/// Snapshots with space for so many more chunks.
-struct Scarce {
+/// A snapshot store that has space for only `remaining_puts` more chunks.
+struct LimitedSnapshots {
     inner: Arc<dyn Snapshots>,
-    left: AtomicU32,
+    remaining_puts: AtomicU32,
 }
 
 #[async_trait::async_trait]
-impl Snapshots for Scarce {
+impl Snapshots for LimitedSnapshots {
     async fn put(&self, name: &str, bytes: bytes::Bytes) -> Result<(), SnapshotError> {
         let fewer = |left: u32| left.checked_sub(1);
-        match self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer) {
+        match self.remaining_puts.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer) {
             Ok(_) => self.inner.put(name, bytes).await,
             Err(_) => Err(SnapshotError::Io { name: name.to_owned(), what: "no space".to_owned() }),
         }
@@ -206,28 +206,28 @@ impl Snapshots for Scarce {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_restart_leaves_of_a_snapshot_goes_with_the_next() {
-    let memory = memory();
-    let snapshots = Arc::new(Scarce { inner: Arc::clone(&memory.snapshots), left: 2.into() });
-    let store = ShardStore { snapshots: Arc::clone(&snapshots) as _, ..memory };
-    let mut served = serve(&store, 4000, 0).await;
-    served.create(2000).await;
-    served.write(0, "first").await;
+async fn each_restart_sweeps_the_incomplete_snapshot() {
+    let memory_store = memory_store();
+    let snapshots = Arc::new(LimitedSnapshots { inner: Arc::clone(&memory_store.snapshots), remaining_puts: 2.into() });
+    let store = ShardStore { snapshots: Arc::clone(&snapshots) as _, ..memory_store };
+    let mut running = serve(&store, 4000, 0).await;
+    running.create(2000).await;
+    running.write(0, "first").await;
     for _ in 0..5 {
-        eventually(async || snapshots.left.load(Ordering::Relaxed) == 0).await;
-        assert_eq!(store.snapshots.list().await.unwrap().len(), 2, "what had space");
-        served.shard.stop().await;
-        snapshots.left.store(2, Ordering::Relaxed);
-        served = serve(&store, 4000, 0).await;
+        eventually(async || snapshots.remaining_puts.load(Ordering::Relaxed) == 0).await;
+        assert_eq!(store.snapshots.list().await.unwrap().len(), 2, "only two chunks fit");
+        running.shard.stop().await;
+        snapshots.remaining_puts.store(2, Ordering::Relaxed);
+        running = serve(&store, 4000, 0).await;
     }
-    snapshots.left.store(1000, Ordering::Relaxed);
-    head_moves(&store).await;
-    served.shard.stop().await;
+    snapshots.remaining_puts.store(1000, Ordering::Relaxed);
+    wait_for_head(&store).await;
+    running.shard.stop().await;
     assert!(store.snapshots.list().await.unwrap().len() > 2, "the snapshot is larger than the space was");
     assert_eq!(serve(&store, 4000, 0).await.values(0, 0).await, ["first"]);
 }
 
-/// The first checkpoint on the chain as the head.
+/// Returns the head marker for the first checkpoint in the journal.
 async fn first_checkpoint(store: &ShardStore) -> Head {
     let entries = store.journal.read(Slot(0), usize::MAX).await.unwrap();
     let entry =
@@ -240,8 +240,8 @@ async fn first_checkpoint(store: &ShardStore) -> Head {
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_owner_may_make_its_checkpoint_the_head_late() {
-    let (store, journal, served) = sealed_without_head(u32::MAX).await;
-    served.shard.stop().await;
+    let (store, journal, running) = sealed_without_head(u32::MAX).await;
+    running.shard.stop().await;
     let head = first_checkpoint(&store).await;
     let second = serve(&store, 1 << 30, 0).await;
     second.write(0, "more").await;
@@ -252,28 +252,28 @@ async fn a_replaced_owner_may_make_its_checkpoint_the_head_late() {
     assert_eq!(serve(&store, 1 << 30, 0).await.values(0, 0).await.len(), 11);
 }
 
-async fn head_moves(store: &ShardStore) {
+async fn wait_for_head(store: &ShardStore) {
     eventually(async || store.journal.head().await.unwrap().is_some()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_head_that_had_no_space_is_written_later() {
-    let (store, journal, served) = sealed_without_head(1).await;
-    head_moves(&store).await;
-    assert_eq!(journal.trim_refusals.load(Ordering::Relaxed), 0);
-    assert_eq!(served.values(0, 0).await.len(), 10);
+    let (store, journal, running) = sealed_without_head(1).await;
+    wait_for_head(&store).await;
+    assert_eq!(journal.trim_failures_left.load(Ordering::Relaxed), 0);
+    assert_eq!(running.values(0, 0).await.len(), 10);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_head_that_had_no_space_is_written_after_a_restart() {
-    let (store, journal, served) = sealed_without_head(u32::MAX).await;
-    served.shard.stop().await;
+    let (store, journal, running) = sealed_without_head(u32::MAX).await;
+    running.shard.stop().await;
     assert!(store.journal.head().await.unwrap().is_none());
-    journal.trim_refusals.store(0, Ordering::Relaxed);
-    let served = serve(&store, 1 << 30, 0).await;
-    head_moves(&store).await;
-    assert_eq!(served.values(0, 0).await.len(), 10);
-    served.write(0, "it goes on").await;
-    served.shard.stop().await;
+    journal.trim_failures_left.store(0, Ordering::Relaxed);
+    let running = serve(&store, 1 << 30, 0).await;
+    wait_for_head(&store).await;
+    assert_eq!(running.values(0, 0).await.len(), 10);
+    running.write(0, "it goes on").await;
+    running.shard.stop().await;
     assert_eq!(serve(&store, 1 << 30, 0).await.values(0, 0).await.len(), 11);
 }

@@ -1,4 +1,4 @@
-//! A journal that waits and fails on a test's command.
+//! A journal wrapper that lets a test delay or fail its operations.
 
 use std::{
     sync::{
@@ -14,50 +14,50 @@ use klamm_store::{AppendError, Entry, EntryKind, Head, Journal, ReadError, Tail,
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Permits for everybody.
-const MANY: usize = Semaphore::MAX_PERMITS / 2;
+/// A number of permits that no test uses up.
+const UNLIMITED_PERMITS: usize = Semaphore::MAX_PERMITS / 2;
 
-/// Passes all on, but for what its fields say.
-pub(super) struct Gated {
+/// A journal that delegates to `inner`, with the delays and failures that its fields configure.
+pub(super) struct GatedJournal {
     pub(super) inner: Arc<dyn Journal>,
-    /// How long entries with records take to be written.
+    /// The time that it takes to write an entry with records.
     pub(super) write_time: Duration,
-    /// Entries with records that are written; each takes a permit before it is said to be durable.
+    /// Each entry with records takes one of these permits after it is written, before it is reported as durable.
     pub(super) appends: Semaphore,
-    /// What reading says, if it fails.
-    pub(super) unreadable: Mutex<Option<ReadError>>,
-    /// A trim takes a permit before it is done.
+    /// If set, every read fails with this error.
+    pub(super) read_error: Mutex<Option<ReadError>>,
+    /// Each trim takes one of these permits before it runs.
     pub(super) trims: Semaphore,
-    pub(super) trims_asked: AtomicU32,
-    /// The next so many trims fail.
-    pub(super) trim_refusals: AtomicU32,
-    /// So do all appends; they are counted.
+    pub(super) trims_requested: AtomicU32,
+    /// The number of upcoming trims that fail.
+    pub(super) trim_failures_left: AtomicU32,
+    /// If true, every append fails for lack of space, and is counted in `failed_appends`.
     pub(super) full: AtomicBool,
-    pub(super) append_refusals: AtomicU32,
+    pub(super) failed_appends: AtomicU32,
 }
 
-impl Gated {
-    /// All goes through until a field is set.
+impl GatedJournal {
+    /// Wraps a journal. All calls pass through until a field is changed.
     pub(super) fn over(inner: &Arc<dyn Journal>) -> Self {
         Self {
             inner: Arc::clone(inner),
             write_time: Duration::ZERO,
-            appends: Semaphore::new(MANY),
-            unreadable: Mutex::new(None),
-            trims: Semaphore::new(MANY),
-            trims_asked: AtomicU32::new(0),
-            trim_refusals: AtomicU32::new(0),
+            appends: Semaphore::new(UNLIMITED_PERMITS),
+            read_error: Mutex::new(None),
+            trims: Semaphore::new(UNLIMITED_PERMITS),
+            trims_requested: AtomicU32::new(0),
+            trim_failures_left: AtomicU32::new(0),
             full: AtomicBool::new(false),
-            append_refusals: AtomicU32::new(0),
+            failed_appends: AtomicU32::new(0),
         }
     }
 }
 
 #[async_trait]
-impl Journal for Gated {
+impl Journal for GatedJournal {
     async fn append(&self, entry: Entry, written: Written) -> Result<(), AppendError> {
         if self.full.load(Ordering::Relaxed) {
-            self.append_refusals.fetch_add(1, Ordering::Relaxed);
+            self.failed_appends.fetch_add(1, Ordering::Relaxed);
             return Err(AppendError::Io(entry.header.key.slot, "no space".to_owned()));
         }
         let gated = entry.header.kind == EntryKind::Records;
@@ -72,7 +72,7 @@ impl Journal for Gated {
     }
 
     async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
-        if let Some(error) = self.unreadable.lock().clone() {
+        if let Some(error) = self.read_error.lock().clone() {
             return Err(error);
         }
         self.inner.read(from, bytes_max).await
@@ -87,9 +87,9 @@ impl Journal for Gated {
     }
 
     async fn trim(&self, head: Head) -> Result<(), TrimError> {
-        self.trims_asked.fetch_add(1, Ordering::Relaxed);
-        let fewer = |left: u32| left.checked_sub(1);
-        if self.trim_refusals.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fewer).is_ok() {
+        self.trims_requested.fetch_add(1, Ordering::Relaxed);
+        let decrement = |left: u32| left.checked_sub(1);
+        if self.trim_failures_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement).is_ok() {
             return Err(TrimError("no space".to_owned()));
         }
         self.trims.acquire().await.expect("never closed").forget();

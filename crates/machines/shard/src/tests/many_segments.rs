@@ -1,4 +1,4 @@
-//! A partition in more segments than a page of extents holds: results are exact, and only the indexes that are needed are read.
+//! Tests of a partition with more segments than one page of extents holds: results are exact, and only the necessary indexes are read.
 
 use std::{collections::BTreeSet, ops::Range, sync::Arc, time::Duration};
 
@@ -14,41 +14,41 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
-    SHARD, Served, batch, eventually,
-    journal::Gated,
-    memory, partition, produce,
+    SHARD, RunningShard, batch, eventually,
+    journal::GatedJournal,
+    memory_store, partition, produce,
     read_replica::{checkpoint, reader},
     serve,
 };
 use crate::{Ack, ReadReplica, TimestampQuery};
 
 const SEGMENTS: i64 = 150;
-/// Segments of one batch are too large to be joined.
+/// A file size at which segments of one batch are too large to be joined.
 const FILE_BYTES: u64 = 1500;
 
-/// Notes which indexes, segments and snapshot chunks are read.
+/// A blob store that records which indexes, segments and snapshot chunks are read.
 #[derive(Default)]
-struct Observed {
+struct RecordingBlobs {
     inner: MemoryBlobs,
     indexes: Mutex<BTreeSet<String>>,
     parts: Mutex<BTreeSet<String>>,
     chunks: Mutex<BTreeSet<String>>,
 }
 
-impl Observed {
-    /// How many indexes were read since the last call.
+impl RecordingBlobs {
+    /// Returns the number of distinct indexes that were read since the last call.
     fn take_index_loads(&self) -> usize {
         std::mem::take(&mut *self.indexes.lock()).len()
     }
 
-    /// How many chunks were read since the last call.
+    /// Returns the number of distinct snapshot chunks that were read since the last call.
     fn take_chunk_loads(&self) -> usize {
         std::mem::take(&mut *self.chunks.lock()).len()
     }
 }
 
 #[async_trait::async_trait]
-impl Blobs for Observed {
+impl Blobs for RecordingBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         self.inner.put(name, value).await
     }
@@ -75,8 +75,8 @@ impl Blobs for Observed {
     }
 }
 
-/// One process's end of the stores, with an empty cache.
-fn open(journal: &Arc<MemoryStore>, blobs: &Arc<Observed>) -> ShardStore {
+/// Opens one broker's handle to the shared stores, with an empty cache.
+fn open(journal: &Arc<MemoryStore>, blobs: &Arc<RecordingBlobs>) -> ShardStore {
     let (log, index) = (Arc::clone(blobs) as Arc<dyn Blobs>, Arc::clone(blobs) as Arc<dyn Blobs>);
     klamm_store_blobs::open(
         SHARD,
@@ -94,74 +94,74 @@ fn value(number: i64) -> String {
 
 #[tokio::test(start_paused = true)]
 async fn look_ups_read_only_the_indexes_that_they_need() {
-    let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
-    let served = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
-    served.create(1).await;
+    let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<RecordingBlobs>::default());
+    let running = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
+    running.create(1).await;
     for number in 0..SEGMENTS {
-        served.send(0, batch(&value(number), number * 10, None)).await.unwrap().unwrap();
-        assert!(served.shard.checkpoint().await);
+        running.send(0, batch(&value(number), number * 10, None)).await.unwrap().unwrap();
+        assert!(running.shard.checkpoint().await);
     }
-    served.shard.stop().await;
+    running.shard.stop().await;
     blobs.take_index_loads();
 
-    let served = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
-    let (view, batch_bytes) = (served.view(0), batch(&value(0), 0, None).bytes().len() as u64);
+    let running = serve(&open(&journal, &blobs), FILE_BYTES, 0).await;
+    let (view, batch_bytes) = (running.view(0), batch(&value(0), 0, None).bytes().len() as u64);
     assert_eq!(view.bytes(), SEGMENTS as u64 * batch_bytes);
     assert_eq!(view.dirty_stats().dirty_bytes, view.bytes());
     assert_eq!(view.available_bytes(10, 140, u64::MAX), 130 * batch_bytes);
     assert_eq!(blobs.take_index_loads(), 0, "a start and sizes need no index");
 
     for (query, offset) in [(TimestampQuery::AtOrAfter(995), 100), (TimestampQuery::Max, SEGMENTS - 1)] {
-        let found = served.partitions.find_by_time(&view, query, DecompressCap::default()).await.unwrap();
+        let found = running.partitions.find_by_time(&view, query, DecompressCap::default()).await.unwrap();
         assert_eq!(found.map(|(found, _)| found.offset), Some(offset));
         assert_eq!(blobs.take_index_loads(), 1, "{query:?}");
     }
     let keep = Keep { since_ms: Some(700), bytes: None };
-    assert_eq!(served.partitions.retention_start_offset(&view, &keep).await, Ok(70));
+    assert_eq!(running.partitions.retention_start_offset(&view, &keep).await, Ok(70));
     assert_eq!(blobs.take_index_loads(), 2, "those at the old start and at the new one");
 
-    served.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(30) }).await.unwrap();
+    running.shard.submit_one(Command::MoveLogStart { partition: partition(0), to: Some(30) }).await.unwrap();
     assert_eq!(view.bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
-    served.shard.stop().await;
+    running.shard.stop().await;
 
-    // An owner of larger files joins the segments, over the ends of pages.
-    let served = serve(&open(&journal, &blobs), 100_000, 0).await;
-    eventually(async || served.partitions.segment_metrics().merged_bytes > 0).await;
-    assert_eq!(served.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
-    assert_eq!(served.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
+    // An owner with a larger file size merges the segments, across the boundaries of extent pages.
+    let running = serve(&open(&journal, &blobs), 100_000, 0).await;
+    eventually(async || running.partitions.segment_metrics().merged_bytes > 0).await;
+    assert_eq!(running.values(0, 30).await, (30..SEGMENTS).map(value).collect::<Vec<_>>());
+    assert_eq!(running.view(0).bytes(), (SEGMENTS as u64 - 30) * batch_bytes);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_of_much_finds_its_next_segment_in_the_cache() {
+async fn prefetches_the_next_segment_for_large_reads() {
     for (batch_bytes, loads) in [(1000, 1), (600_000, 2)] {
-        let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
+        let (journal, blobs) = (Arc::<MemoryStore>::default(), Arc::<RecordingBlobs>::default());
         let (log, index) = (Arc::clone(&blobs) as _, Arc::clone(&blobs) as _);
         let store =
             klamm_store_blobs::open(SHARD, journal, log, index, BlockCache::new(64 << 20), Pace::LOCAL);
-        let served = serve(&store, 4 << 20, 0).await;
-        served.create(1).await;
+        let running = serve(&store, 4 << 20, 0).await;
+        running.create(1).await;
         for _ in 0..3 {
             for _ in 0..3 {
-                served.write(0, &"x".repeat(batch_bytes)).await;
+                running.write(0, &"x".repeat(batch_bytes)).await;
             }
-            assert!(served.shard.checkpoint().await);
+            assert!(running.shard.checkpoint().await);
         }
-        assert_eq!(served.partitions.read(&served.view(0), 0, 1, true).await.unwrap().end, 1);
+        assert_eq!(running.partitions.read(&running.view(0), 0, 1, true).await.unwrap().end, 1);
         tokio::time::sleep(Duration::from_millis(10)).await;
         assert_eq!((blobs.take_index_loads(), blobs.parts.lock().len()), (loads, loads), "{batch_bytes}");
     }
 }
 
 /// Writes 120 batches of 1 kB to four partitions in turn, with time for sealing. Returns how many segments and extents that adds.
-async fn write_round_robin(served: &Served, store: &ShardStore) -> (usize, usize) {
+async fn write_round_robin(running: &RunningShard, store: &ShardStore) -> (usize, usize) {
     let count = async || {
-        assert!(served.shard.checkpoint().await);
+        assert!(running.shard.checkpoint().await);
         let segments = store.segments.list().await.unwrap();
         (segments.len(), segments.iter().map(|info| info.extents.len()).sum::<usize>())
     };
     let before = count().await;
     for number in 0..120 {
-        served.write(number % 4, &format!("{number:0>1000}")).await;
+        running.write(number % 4, &format!("{number:0>1000}")).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let after = count().await;
@@ -170,43 +170,43 @@ async fn write_round_robin(served: &Served, store: &ShardStore) -> (usize, usize
 
 #[tokio::test(start_paused = true)]
 async fn a_large_local_shard_keeps_fewer_extents_for_the_same_records() {
-    for (store, grows) in [(memory(), true), (open(&Arc::default(), &Arc::default()), false)] {
-        let served = serve(&store, 1000, 0).await;
-        served.create(5).await;
-        // 256 times the largest size to which these files grow.
+    for (store, grows) in [(memory_store(), true), (open(&Arc::default(), &Arc::default()), false)] {
+        let running = serve(&store, 1000, 0).await;
+        running.create(5).await;
+        // Write 256 times the largest size to which these files can grow, so that the shard counts as large.
         for _ in 0..8 {
-            served.write(4, &"x".repeat(512 << 10)).await;
+            running.write(4, &"x".repeat(512 << 10)).await;
         }
-        let (segments, extents) = write_round_robin(&served, &store).await;
+        let (segments, extents) = write_round_robin(&running, &store).await;
         if grows {
             assert!((7..=14).contains(&segments) && extents <= 56, "{segments}, {extents}");
         } else {
             assert_eq!(extents, 120);
         }
 
-        served
+        running
             .shard
             .submit_one(Command::MoveLogStart { partition: partition(4), to: Some(8) })
             .await
             .unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(write_round_robin(&served, &store).await.1, 120, "a small shard has small files again");
-        served.shard.stop().await;
+        assert_eq!(write_round_robin(&running, &store).await.1, 120, "a small shard has small files again");
+        running.shard.stop().await;
 
-        let served = serve(&store, 1000, 0).await;
+        let running = serve(&store, 1000, 0).await;
         let expected = (0..240).step_by(4).map(|number| format!("{:0>1000}", number % 120));
-        assert_eq!(served.values(0, 0).await, expected.collect::<Vec<_>>());
+        assert_eq!(running.values(0, 0).await, expected.collect::<Vec<_>>());
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_replica_loads_only_the_chunks_that_changed() {
-    // A chunk of the manifest holds 14 segments of so many partitions.
+    // With this number of partitions, a chunk of the manifest holds 14 segments.
     const PARTITIONS: i32 = 1000;
     const ROUNDS: usize = 30;
-    let (entries, blobs) = (Arc::<MemoryStore>::default(), Arc::<Observed>::default());
+    let (entries, blobs) = (Arc::<MemoryStore>::default(), Arc::<RecordingBlobs>::default());
     let store = open(&entries, &blobs);
-    let journal = Arc::new(Gated { trims: Semaphore::new(ROUNDS), ..Gated::over(&store.journal) });
+    let journal = Arc::new(GatedJournal { trims: Semaphore::new(ROUNDS), ..GatedJournal::over(&store.journal) });
     let owner =
         serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store.clone() }, 512 << 10, 0).await;
     owner.create(PARTITIONS).await;
@@ -227,7 +227,7 @@ async fn a_read_replica_loads_only_the_chunks_that_changed() {
     checkpoint(&owner, &journal, &mut replica).await;
     assert_eq!(blobs.take_chunk_loads(), 1);
 
-    // The oldest segments go, which moves the ends of chunks.
+    // Delete the oldest segments, which shifts the boundaries of the chunks.
     let commands =
         (0..PARTITIONS).map(|index| Command::MoveLogStart { partition: partition(index), to: Some(2) });
     owner.shard.submit(commands.collect(), Ack::Durable).await.unwrap();

@@ -1,4 +1,4 @@
-//! A large remote shard combines its segments. Records stay where they are, and only parts that change are written again.
+//! Tests of a large remote shard that combines its segments. No records are copied, and only the parts that change are rewritten.
 
 use std::{
     collections::BTreeSet,
@@ -16,7 +16,7 @@ use klamm_store::{
 use klamm_store_blobs::BlockCache;
 
 use super::{
-    compacting::{compact, keyed, offsets},
+    compacting::{compact, keyed_batch, offsets},
     read_replica::{checkpoint, reader},
     *,
 };
@@ -24,17 +24,17 @@ use crate::{ReadReplica, inspect_partitions};
 
 const FILE_BYTES: u64 = 2000;
 const ROUNDS: usize = 60;
-/// It makes the shard large enough for multipart segments of about 20 rounds.
-const BALLAST: i32 = 2;
+/// The partition whose data makes the shard large enough for multipart segments of about 20 rounds.
+const BALLAST_PARTITION: i32 = 2;
 
 #[derive(Default)]
-struct Remote {
+struct RemoteStores {
     journal: Arc<MemoryStore>,
     blobs: Arc<MemoryBlobs>,
     far: Option<Arc<MemoryBlobs>>,
 }
 
-impl Remote {
+impl RemoteStores {
     fn open(&self) -> ShardStore {
         let (journal, cache) = (Arc::clone(&self.journal) as _, BlockCache::new(1 << 20));
         let (log, index) = (Arc::clone(&self.blobs) as _, Arc::clone(&self.blobs) as _);
@@ -49,37 +49,37 @@ impl Remote {
         all.into_iter().map(|info| info.name).collect()
     }
 
-    /// Writes a segment for each round at the first format level, with a batch of partitions 0 and 1.
+    /// Writes one segment for each round, with a batch of partitions 0 and 1. It uses the first format level, so nothing is combined.
     async fn fill(&self, key_of: impl Fn(usize) -> String) {
         let store = self.open();
-        let served = serve(&store, FILE_BYTES, 0).await;
-        served.create(3).await;
-        served.write(BALLAST, &"x".repeat(1 << 20)).await;
-        assert!(served.shard.checkpoint().await);
+        let running = serve(&store, FILE_BYTES, 0).await;
+        running.create(3).await;
+        running.write(BALLAST_PARTITION, &"x".repeat(1 << 20)).await;
+        assert!(running.shard.checkpoint().await);
         for round in 0..ROUNDS {
-            served.send(0, keyed(&key_of(round), round)).await.unwrap().unwrap();
-            served.write(1, &value(round)).await;
-            assert!(served.shard.checkpoint().await);
+            running.send(0, keyed_batch(&key_of(round), round)).await.unwrap().unwrap();
+            running.write(1, &value(round)).await;
+            assert!(running.shard.checkpoint().await);
         }
-        settle(&served).await;
+        settle(&running).await;
         assert_eq!(
             store.segments.list().await.unwrap().len(),
             ROUNDS + 1,
             "that level has no multipart segments"
         );
-        served.shard.stop().await;
+        running.shard.stop().await;
     }
 
-    /// An owner that has combined what it can.
-    async fn combine(&self) -> Served {
-        let served = serve_newest(&self.open()).await;
-        settle(&served).await;
+    /// Starts an owner at the newest format level, and waits until it has combined the segments.
+    async fn combine(&self) -> RunningShard {
+        let running = serve_newest(&self.open()).await;
+        settle(&running).await;
         assert!(self.names("indexes").await.len() < ROUNDS / 2);
-        served
+        running
     }
 
-    async fn assert_nothing_is_missing_or_left_over(&self, served: Served) {
-        served.shard.stop().await;
+    async fn assert_nothing_is_missing_or_left_over(&self, running: RunningShard) {
+        running.shard.stop().await;
         let store = self.open();
         let _next = serve_newest(&store).await;
         let check = store.segments.check().await.unwrap();
@@ -87,15 +87,15 @@ impl Remote {
     }
 }
 
-async fn serve_newest(store: &ShardStore) -> Served {
+async fn serve_newest(store: &ShardStore) -> RunningShard {
     let (partitions, view) = Partitions::new(Arc::clone(&store.segments), 0);
     start(Env::os(), store, FILE_BYTES, partitions, view.with_format_level(|| FormatLevel::NEWEST)).await
 }
 
-/// Lets the cleaner finish, and delete what it has replaced.
-async fn settle(served: &Served) {
+/// Lets the cleaner finish its jobs and delete the segments that it has replaced.
+async fn settle(running: &RunningShard) {
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(served.shard.checkpoint().await);
+    assert!(running.shard.checkpoint().await);
     tokio::time::sleep(Duration::from_secs(1)).await;
 }
 
@@ -107,8 +107,8 @@ fn values(from: usize) -> Vec<String> {
     (from..ROUNDS).map(value).collect()
 }
 
-async fn delete_before(served: &Served, index: i32, offset: i64) {
-    served
+async fn delete_before(running: &RunningShard, index: i32, offset: i64) {
+    running
         .shard
         .submit_one(Command::MoveLogStart { partition: partition(index), to: Some(offset) })
         .await
@@ -117,20 +117,20 @@ async fn delete_before(served: &Served, index: i32, offset: i64) {
 
 #[tokio::test(start_paused = true)]
 async fn combining_copies_no_record() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
     let parts = remote.names("segments").await;
-    let served = remote.combine().await;
+    let running = remote.combine().await;
     assert_eq!(remote.names("segments").await, parts);
-    assert_eq!(served.partitions.segment_metrics().merged_bytes, 0);
-    served.shard.stop().await;
+    assert_eq!(running.partitions.segment_metrics().merged_bytes, 0);
+    running.shard.stop().await;
 
-    let served = serve_newest(&remote.open()).await;
-    settle(&served).await;
-    assert_eq!(served.values(1, 0).await, values(0), "after the next owner's sweep");
-    let fetched = served.partitions.read(&served.view(1), 0, 1 << 20, true).await.unwrap();
+    let running = serve_newest(&remote.open()).await;
+    settle(&running).await;
+    assert_eq!(running.values(1, 0).await, values(0), "after the next owner's sweep");
+    let fetched = running.partitions.read(&running.view(1), 0, 1 << 20, true).await.unwrap();
     assert_eq!(fetched.end, 1, "a fetch stays in one part");
-    remote.assert_nothing_is_missing_or_left_over(served).await;
+    remote.assert_nothing_is_missing_or_left_over(running).await;
 
     let lost = [parts.iter().nth(3).unwrap().clone()];
     remote.blobs.delete(&lost).await.unwrap();
@@ -139,40 +139,40 @@ async fn combining_copies_no_record() {
 
 #[tokio::test(start_paused = true)]
 async fn erasure_writes_only_the_parts_with_deleted_batches() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
-    let (served, before) = (remote.combine().await, remote.names("segments").await);
-    delete_before(&served, 0, 2).await;
-    delete_before(&served, 1, 6).await;
-    assert_eq!(served.partitions.erase(&served.shard).await.unwrap(), 1);
-    settle(&served).await;
+    let (running, before) = (remote.combine().await, remote.names("segments").await);
+    delete_before(&running, 0, 2).await;
+    delete_before(&running, 1, 6).await;
+    assert_eq!(running.partitions.erase(&running.shard).await.unwrap(), 1);
+    settle(&running).await;
     let after = remote.names("segments").await;
     assert_eq!(before.difference(&after).count(), 6);
-    assert_eq!(after.difference(&before).count(), 2, "four small rests, joined up to the size of a part");
+    assert_eq!(after.difference(&before).count(), 2, "four small remainders are joined, up to the size of a part");
     for name in &after {
         let bytes = remote.blobs.get(name).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);
         assert!((1..6).all(|round| !text.contains(&value(round))), "{name}");
     }
-    assert_eq!(served.values(1, 6).await, values(6));
-    assert_eq!(served.values(0, 2).await.len(), ROUNDS - 2);
+    assert_eq!(running.values(1, 6).await, values(6));
+    assert_eq!(running.values(0, 2).await.len(), ROUNDS - 2);
 
     for index in 0..2 {
-        delete_before(&served, index, ROUNDS as i64).await;
+        delete_before(&running, index, ROUNDS as i64).await;
     }
-    settle(&served).await;
+    settle(&running).await;
     assert_eq!(remote.names("segments").await.len(), 1, "the ballast");
-    remote.assert_nothing_is_missing_or_left_over(served).await;
+    remote.assert_nothing_is_missing_or_left_over(running).await;
 }
 
-/// Fails from its second put on, until it is repaired.
-struct Failing {
+/// A blob store whose puts and deletions fail from the second put on, until `is_repaired` is set.
+struct FailingBlobs {
     inner: Arc<MemoryBlobs>,
     puts: AtomicUsize,
     is_repaired: AtomicBool,
 }
 
-impl Failing {
+impl FailingBlobs {
     fn check(&self) -> Result<(), BlobError> {
         let is_up = self.puts.load(Relaxed) < 2 || self.is_repaired.load(Relaxed);
         if is_up { Ok(()) } else { Err(BlobError("an outage".to_owned())) }
@@ -180,7 +180,7 @@ impl Failing {
 }
 
 #[async_trait::async_trait]
-impl Blobs for Failing {
+impl Blobs for FailingBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         self.puts.fetch_add(1, Relaxed);
         self.check()?;
@@ -203,52 +203,52 @@ impl Blobs for Failing {
 
 #[tokio::test(start_paused = true)]
 async fn a_merge_that_fails_leaves_no_copy_of_records() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
     remote.combine().await.shard.stop().await;
     let (puts, is_repaired) = Default::default();
-    let log = Arc::new(Failing { inner: Arc::clone(&remote.blobs), puts, is_repaired });
+    let log = Arc::new(FailingBlobs { inner: Arc::clone(&remote.blobs), puts, is_repaired });
     let (journal, index) = (Arc::clone(&remote.journal) as _, Arc::clone(&remote.blobs) as _);
     let cache = BlockCache::new(1 << 20);
     let store = klamm_store_blobs::open(SHARD, journal, Arc::clone(&log) as _, index, cache, Pace::LOCAL);
-    let served = serve_newest(&store).await;
-    delete_before(&served, 0, 10).await;
-    assert!(served.partitions.erase(&served.shard).await.is_err());
+    let running = serve_newest(&store).await;
+    delete_before(&running, 0, 10).await;
+    assert!(running.partitions.erase(&running.shard).await.is_err());
     log.is_repaired.store(true, Relaxed);
     for index in 0..2 {
-        delete_before(&served, index, ROUNDS as i64).await;
+        delete_before(&running, index, ROUNDS as i64).await;
     }
-    settle(&served).await;
-    settle(&served).await;
+    settle(&running).await;
+    settle(&running).await;
     assert_eq!(remote.names("segments").await.len(), 1, "the ballast");
 }
 
 #[tokio::test(start_paused = true)]
 async fn compaction_writes_only_the_parts_that_change() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     remote
         .fill(|round| if [5, 7, 50].contains(&round) { "same".to_owned() } else { round.to_string() })
         .await;
-    let (served, before) = (remote.combine().await, remote.names("segments").await);
-    assert_eq!(compact(&served).await, ROUNDS as i64);
-    settle(&served).await;
+    let (running, before) = (remote.combine().await, remote.names("segments").await);
+    assert_eq!(compact(&running).await, ROUNDS as i64);
+    settle(&running).await;
     assert_eq!(before.difference(&remote.names("segments").await).count(), 2);
-    served.shard.stop().await;
+    running.shard.stop().await;
 
-    let served = serve_newest(&remote.open()).await;
+    let running = serve_newest(&remote.open()).await;
     let expected: Vec<_> = (0..ROUNDS as i64).filter(|offset| ![5, 7].contains(offset)).collect();
-    assert_eq!(offsets(&served, 0).await, expected);
-    assert_eq!(served.values(1, 0).await, values(0));
+    assert_eq!(offsets(&running, 0).await, expected);
+    assert_eq!(running.values(1, 0).await, values(0));
 }
 
 #[tokio::test(start_paused = true)]
-async fn parts_go_to_the_far_store_and_are_healed_one_by_one() {
+async fn parts_are_tiered_and_repaired_individually() {
     let far = Arc::new(MemoryBlobs::default());
-    let remote = Remote { far: Some(Arc::clone(&far)), ..Remote::default() };
+    let remote = RemoteStores { far: Some(Arc::clone(&far)), ..RemoteStores::default() };
     remote.fill(|round| round.to_string()).await;
-    let (served, parts) = (remote.combine().await, remote.names("segments").await);
+    let (running, parts) = (remote.combine().await, remote.names("segments").await);
     let all = |_| Some(Keep { since_ms: None, bytes: None });
-    served.partitions.tier([7; 16], &all).await.unwrap();
+    running.partitions.tier([7; 16], &all).await.unwrap();
     assert_eq!(far.list("shard-0001/segments").await.unwrap().len(), parts.len());
 
     let damaged = [parts.iter().nth(3).unwrap().clone()];
@@ -256,22 +256,22 @@ async fn parts_go_to_the_far_store_and_are_healed_one_by_one() {
     *bytes.last_mut().unwrap() ^= 1;
     remote.blobs.delete(&damaged).await.unwrap();
     remote.blobs.put(&damaged[0], vec![bytes.into()]).await.unwrap();
-    assert_eq!(served.values(1, 0).await, values(0));
+    assert_eq!(running.values(1, 0).await, values(0));
     assert_eq!(parts.difference(&remote.names("segments").await).collect::<Vec<_>>(), [&damaged[0]]);
 
-    served.partitions.tier([7; 16], &|_| None).await.unwrap();
+    running.partitions.tier([7; 16], &|_| None).await.unwrap();
     assert_eq!(remote.names("segments").await, BTreeSet::new());
-    assert_eq!(served.values(1, 0).await, values(0));
+    assert_eq!(running.values(1, 0).await, values(0));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_read_replica_follows_a_combination() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     remote.fill(|round| round.to_string()).await;
     let mut replica = ReadReplica::load(remote.open(), 0).await.unwrap();
     let store = remote.open();
     let trims = tokio::sync::Semaphore::new(0);
-    let journal = Arc::new(journal::Gated { trims, ..journal::Gated::over(&store.journal) });
+    let journal = Arc::new(journal::GatedJournal { trims, ..journal::GatedJournal::over(&store.journal) });
     let owner = serve_newest(&ShardStore { journal: Arc::clone(&journal) as _, ..store }).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     checkpoint(&owner, &journal, &mut replica).await;

@@ -1,4 +1,4 @@
-//! A read replica serves what the owner serves, through checkpoints, merges and takeovers.
+//! Tests that a read replica serves the same data as the owner, across checkpoints, merges and takeovers.
 
 use klamm_store::{Blobs as _, Pace, memory::MemoryBlobs};
 use klamm_store_blobs::BlockCache;
@@ -7,35 +7,35 @@ use super::*;
 use crate::{PartitionRead, ReadError, ReadReplica, ShardState, Waiter, read_partitions};
 
 #[derive(Default)]
-struct Remote {
+struct RemoteStores {
     journal: Arc<MemoryStore>,
     blobs: Arc<MemoryBlobs>,
 }
 
-impl Remote {
+impl RemoteStores {
     fn open(&self) -> ShardStore {
         let (log, index) = (Arc::clone(&self.blobs) as _, Arc::clone(&self.blobs) as _);
         let cache = BlockCache::new(1 << 20);
         klamm_store_blobs::open(SHARD, Arc::clone(&self.journal) as _, log, index, cache, Pace::LOCAL)
     }
 
-    /// A replica without a tail: it reads everything from the store.
+    /// Loads a replica without an in-memory tail, so that it reads everything from the store.
     async fn replica(&self) -> ReadReplica {
         ReadReplica::load(self.open(), 0).await.unwrap()
     }
 }
 
-pub(super) fn reader(replica: &ReadReplica) -> Served {
+pub(super) fn reader(replica: &ReadReplica) -> RunningShard {
     let ShardState::Serving(epoch) = replica.handle().state() else { panic!("it does not serve") };
-    Served { shard: replica.handle(), partitions: replica.partitions(), epoch }
+    RunningShard { shard: replica.handle(), partitions: replica.partitions(), epoch }
 }
 
-/// Makes a checkpoint, which the replica replays: the owner's trim waits for it.
-pub(super) async fn checkpoint(owner: &Served, journal: &journal::Gated, replica: &mut ReadReplica) {
-    let asked = || journal.trims_asked.load(std::sync::atomic::Ordering::Relaxed);
-    let before = asked();
+/// Makes a checkpoint, and holds the owner's trim back until the replica has replayed it.
+pub(super) async fn checkpoint(owner: &RunningShard, journal: &journal::GatedJournal, replica: &mut ReadReplica) {
+    let requested = || journal.trims_requested.load(std::sync::atomic::Ordering::Relaxed);
+    let before = requested();
     let follow = async {
-        eventually(async || asked() > before).await;
+        eventually(async || requested() > before).await;
         replica.advance_to(owner.shard.durable()).await.unwrap();
         journal.trims.add_permits(1);
     };
@@ -45,10 +45,10 @@ pub(super) async fn checkpoint(owner: &Served, journal: &journal::Gated, replica
 
 #[tokio::test(start_paused = true)]
 async fn follows_checkpoints_and_merges() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     let store = remote.open();
     let trims = tokio::sync::Semaphore::new(0);
-    let journal = Arc::new(journal::Gated { trims, ..journal::Gated::over(&store.journal) });
+    let journal = Arc::new(journal::GatedJournal { trims, ..journal::GatedJournal::over(&store.journal) });
     let owner = serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store.clone() }, 1 << 20, 0).await;
     owner.create(2).await;
     let mut replica = remote.replica().await;
@@ -85,7 +85,7 @@ async fn follows_checkpoints_and_merges() {
 
 #[tokio::test(start_paused = true)]
 async fn follows_takeovers_and_takes_no_commands() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     let first = serve(&remote.open(), 1 << 20, 0).await;
     first.create(1).await;
     let mut replica = remote.replica().await;
@@ -102,7 +102,7 @@ async fn follows_takeovers_and_takes_no_commands() {
 
 #[tokio::test(start_paused = true)]
 async fn fails_when_a_trim_overtakes_it() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     let owner = serve(&remote.open(), 1 << 20, 0).await;
     owner.create(1).await;
     let mut replica = remote.replica().await;
@@ -113,14 +113,14 @@ async fn fails_when_a_trim_overtakes_it() {
     assert_eq!(reader(&replica).view(0).watermarks().high_watermark, 0);
     let names = async || remote.blobs.list("shard-0001").await.unwrap();
     let before = (names().await, remote.open().journal.tail().await.unwrap());
-    let again = remote.replica().await;
-    assert_eq!(reader(&again).values(0, 0).await, ["trimmed", "open"]);
+    let reloaded = remote.replica().await;
+    assert_eq!(reader(&reloaded).values(0, 0).await, ["trimmed", "open"]);
     assert_eq!((names().await, remote.open().journal.tail().await.unwrap()), before, "it changes nothing");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_segment_that_the_owner_deleted_is_not_damage() {
-    let remote = Remote::default();
+    let remote = RemoteStores::default();
     let owner = serve(&remote.open(), 1 << 20, 0).await;
     owner.create(2).await;
     owner.write(0, "deleted").await;
@@ -148,8 +148,8 @@ async fn a_segment_that_the_owner_deleted_is_not_damage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wakes_fetches_for_records_and_when_it_ends() {
-    let remote = Remote::default();
+async fn wakes_fetches_on_new_records_and_when_dropped() {
+    let remote = RemoteStores::default();
     let owner = serve(&remote.open(), 1 << 20, 0).await;
     owner.create(1).await;
     let mut replica = remote.replica().await;
