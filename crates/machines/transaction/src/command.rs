@@ -1,102 +1,102 @@
-//! What the machine is asked, and what it answers.
+//! The commands of the transaction state machine, and its replies.
 
 use klamm_model::ProducerId;
 
 use crate::{Participants, Producer, TransactionalId};
 
-/// What the machine is asked about a transactional id.
+/// A command for the transaction state machine: a request about one transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// The id.
+    /// The transactional id.
     pub id: TransactionalId,
-    /// What is asked.
+    /// The operation to perform on it.
     pub request: Request,
 }
 
-/// The requests.
+/// An operation on a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A producer begins, or goes on after an error (InitProducerId). An open transaction is aborted first.
-    Begin {
-        /// How long its transactions may take, in milliseconds.
+    /// Initialize a producer, or raise its epoch after an error (InitProducerId). An open transaction is aborted first.
+    InitProducer {
+        /// The timeout of the producer's transactions, in milliseconds.
         timeout_ms: i32,
-        /// Who it was, if it goes on (KIP-360).
-        was: Option<Producer>,
-        /// An id that nobody had, once [`Reply::NeedsProducerId`] asked for it.
-        fresh: Option<ProducerId>,
+        /// The producer's current id and epoch, if it is recovering from an error (KIP-360).
+        current_producer: Option<Producer>,
+        /// An unused producer id. The caller supplies one after a [`Reply::NeedsProducerId`].
+        new_producer_id: Option<ProducerId>,
     },
-    /// Partitions or groups are to take part. The transaction begins with the first of them.
-    Join {
-        /// Who asks.
+    /// Add partitions or groups to the producer's transaction. The first addition starts the transaction.
+    AddParticipants {
+        /// The producer that sent the request.
         producer: Producer,
-        /// Who is to take part.
+        /// The partitions and groups to add.
         participants: Participants,
     },
-    /// Whether partitions take part (KIP-890, for clients that add them by themselves).
+    /// Check that partitions are part of the open transaction (KIP-890, for clients that add partitions explicitly).
     Verify {
-        /// Who asks.
+        /// The producer that sent the request.
         producer: Producer,
-        /// Who should take part.
+        /// The partitions and groups that must be part of the transaction.
         participants: Participants,
     },
-    /// Commit or abort.
+    /// Commit or abort the producer's transaction (EndTxn).
     End {
-        /// Who asks.
+        /// The producer that sent the request.
         producer: Producer,
-        /// Whether the transaction takes effect.
+        /// True to commit, false to abort.
         commit: bool,
-        /// Whether the client goes on with the epoch in the answer (KIP-890, `transaction.version` 2).
+        /// Whether the client continues with the raised epoch from the response (KIP-890, `transaction.version` 2).
         raises_epoch: bool,
-        /// As in [`Request::Begin`].
-        fresh: Option<ProducerId>,
+        /// An unused producer id, as in [`Request::InitProducer`].
+        new_producer_id: Option<ProducerId>,
     },
-    /// All who take part in the transaction of this number know that it ended.
+    /// Complete a transaction, after all its participants have received the marker.
     Complete {
-        /// The transaction.
+        /// The transaction's number.
         number: u64,
     },
-    /// The transaction of this number took too long. The caller measures that by a monotonic clock.
+    /// Abort a transaction that has exceeded its timeout. The caller measures the time with a monotonic clock.
     TimeOut {
-        /// The transaction.
+        /// The transaction's number.
         number: u64,
     },
-    /// Forget the id, if nothing happened since this time (wall clock, in milliseconds).
+    /// Remove the transactional id, if it is idle and has no transaction in progress.
     Expire {
-        /// The time.
+        /// The id expires only if its last change was before this wall-clock time, in milliseconds.
         unchanged_since_ms: i64,
     },
 }
 
-/// What the machine answers.
+/// The transaction state machine's reply to a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Request::Begin`] and [`Request::End`]: who the client is from now on.
+    /// The reply to [`Request::InitProducer`] and [`Request::End`]: the producer id and epoch that the client must use from now on.
     Producer(Producer),
-    /// To [`Request::Join`] and [`Request::Verify`]: the transaction's number.
+    /// The reply to [`Request::AddParticipants`] and [`Request::Verify`]: the transaction's number.
     Joined(u64),
-    /// Ask again with a new producer id.
+    /// The caller must allocate a new producer id, and repeat the request with it.
     NeedsProducerId,
-    /// It is not possible.
+    /// The request was rejected with this error.
     Refused(TransactionError),
-    /// To the others.
+    /// The reply to `Complete`, `TimeOut` and `Expire`.
     Done,
     /// The disk is full, and the command needs space.
     Full,
-    /// The command's record is too large for an entry.
+    /// The command's record is too large for a journal entry.
     TooLarge,
 }
 
-/// Why a request is refused. Each but `NotInTransaction` maps to the Kafka error code of the same name.
+/// The reason that a request is rejected. Each variant except `NotInTransaction` maps to the Kafka error code of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransactionError {
-    /// The transactional id is not known, or has another producer id.
+    /// The transactional id is unknown, or belongs to another producer id.
     InvalidProducerIdMapping,
-    /// A newer producer has the transactional id.
+    /// A newer producer has taken over the transactional id.
     ProducerFenced,
-    /// The last transaction is still ending: try again soon.
+    /// The previous transaction's markers are still being written. The client should retry soon.
     ConcurrentTransactions,
-    /// There is nothing to end, or it ended the other way.
+    /// No transaction is open, or it has already ended with the opposite result.
     InvalidTxnState,
-    /// A partition does not take part in an open transaction.
+    /// A partition is not part of an open transaction.
     NotInTransaction,
 }

@@ -1,11 +1,10 @@
-//! The rules by which a request to commit or abort is refused. Several reasons share one Kafka error code, so the
-//! broker logs the reason.
+//! The rules by which a request to commit or abort is rejected. Several reasons share one Kafka error code, so the broker logs the reason.
 
 use std::fmt;
 
 use crate::{Producer, Stage, Transaction, TransactionError, Transactions};
 
-/// Why a [`Request::End`](crate::Request::End) is refused.
+/// The reason that a [`Request::End`](crate::Request::End) is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EndRefusal {
@@ -26,7 +25,7 @@ pub enum EndRefusal {
 }
 
 impl EndRefusal {
-    /// The error that the client gets.
+    /// Returns the error that is reported to the client.
     pub fn error(self) -> TransactionError {
         match self {
             Self::UnknownTransactionalId | Self::ProducerIdMismatch => {
@@ -56,11 +55,11 @@ impl fmt::Display for EndRefusal {
 }
 
 impl Transaction {
-    /// Whether the request has the epoch that the end of the last transaction replaced. Either the response to an
-    /// earlier request was lost, or the transaction timed out.
+    /// Returns true if the request has the epoch that the end of the last transaction replaced. Either the response to an earlier request
+    /// was lost, or the transaction timed out.
     pub(crate) fn is_end_retry(&self, producer: Producer, raises_epoch: bool) -> bool {
         let is_decided = !matches!(self.stage, Stage::Empty | Stage::Ongoing);
-        raises_epoch && is_decided && self.before == Some(producer)
+        raises_epoch && is_decided && self.previous_producer == Some(producer)
     }
 
     pub(crate) fn check_end(

@@ -1,15 +1,15 @@
-//! The coordinator's machine of transactions (KIP-98, KIP-360, KIP-890). It has no I/O.
+//! The transaction coordinator's state machine (KIP-98, KIP-360, KIP-890). It does no I/O.
 //!
-//! It keeps, for each transactional id, who its producer is and how far its transaction is. A transaction ends in two
-//! steps: first the decision is recorded, then all partitions and groups that take part are told, as often as it takes.
-//! The shell that owns the shard does the telling, and closes the transaction with [`Request::Complete`].
+//! For each transactional id, it stores the current producer and the stage of its transaction. A transaction ends in two steps. First the
+//! decision is recorded. Then the marker is sent to all participating partitions and groups, with retries until each has it. The broker
+//! that owns the shard sends the markers, and then closes the transaction with [`Request::Complete`].
 //!
-//! Each transaction has a **number** that rises with the transactions of its id. Participants remember the number of the
-//! last transaction that ended. A write or an ending that comes late is known by its lower number, also where clients do
-//! not raise the producer's epoch after each transaction.
+//! Each transaction has a **number**, which increases with each transaction of its id. Participants store the number of the last
+//! transaction that ended. So they recognize a delayed write or marker by its lower number, even if the client does not raise its producer
+//! epoch after each transaction.
 //!
-//! Invariants: the epoch of a producer id only rises. The number only rises. A transaction that is ending does not change
-//! its participants.
+//! Invariants: the epoch of a producer id and the transaction number never decrease. The participants of a transaction do not change once
+//! it is ending.
 
 mod command;
 mod end_refusal;
@@ -22,6 +22,6 @@ mod tests;
 
 pub use command::{Command, Reply, Request, TransactionError};
 pub use end_refusal::EndRefusal;
-pub use record::{TAGS_FROM, TransactionRecord};
-pub use snapshot::KEYS_FROM;
+pub use record::{RECORD_TAG_MIN, TransactionRecord};
+pub use snapshot::SNAPSHOT_KEY_PREFIX;
 pub use state::{Participants, Producer, Stage, Transaction, TransactionalId, Transactions};

@@ -1,4 +1,4 @@
-//! Decide and replay of transactions.
+//! The `decide` and `replay` steps of the transaction state machine.
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, DecideContext, Decision, Machine, ReplayContext, SnapshotPair, SpaceError};
@@ -9,10 +9,10 @@ use crate::{
     TransactionalId, Transactions, snapshot,
 };
 
-type Decided = Decision<TransactionRecord, Reply>;
+type TransactionDecision = Decision<TransactionRecord, Reply>;
 
-/// Clients give up upon most refusals, so an owner that was replaced must not tell them.
-fn refuse(error: TransactionError) -> Decided {
+/// Rejects a request. Most rejections are fatal for the client, so the shard must first prove that its owner was not replaced.
+fn refuse(error: TransactionError) -> TransactionDecision {
     Decision::proven(Reply::Refused(error))
 }
 
@@ -20,7 +20,7 @@ impl Transaction {
     fn new(producer: Producer) -> Self {
         Self {
             producer,
-            before: None,
+            previous_producer: None,
             marker: producer,
             timeout_ms: 0,
             stage: Stage::Empty,
@@ -31,8 +31,8 @@ impl Transaction {
         }
     }
 
-    /// Why a request of a producer is refused, as far as that depends on who it is.
-    fn knows(&self, producer: Producer) -> Result<(), TransactionError> {
+    /// Checks that `producer` has this transactional id's current producer id and epoch.
+    fn check_producer(&self, producer: Producer) -> Result<(), TransactionError> {
         match producer {
             Producer { id, .. } if id != self.producer.id => Err(TransactionError::InvalidProducerIdMapping),
             _ if producer == self.producer => Ok(()),
@@ -40,44 +40,44 @@ impl Transaction {
         }
     }
 
-    fn begin(
+    fn init_producer(
         &self,
         id: TransactionalId,
         timeout_ms: i32,
-        was: Option<Producer>,
-        fresh: Option<ProducerId>,
-    ) -> Decided {
-        let is_repeated = was.is_some() && was == self.before;
-        if was.is_some_and(|was| was != self.producer) && !is_repeated {
+        current_producer: Option<Producer>,
+        new_producer_id: Option<ProducerId>,
+    ) -> TransactionDecision {
+        let is_retry = current_producer.is_some() && current_producer == self.previous_producer;
+        if current_producer.is_some_and(|current_producer| current_producer != self.producer) && !is_retry {
             return refuse(TransactionError::ProducerFenced);
         }
         match self.stage {
             Stage::PrepareCommit | Stage::PrepareAbort => refuse(TransactionError::ConcurrentTransactions),
-            // A producer that went on since is not disturbed.
-            Stage::Ongoing if is_repeated => refuse(TransactionError::ProducerFenced),
+            // This is a stale retry. It must not abort a transaction that the producer has started since.
+            Stage::Ongoing if is_retry => refuse(TransactionError::ProducerFenced),
             Stage::Ongoing => {
                 let refused = Reply::Refused(TransactionError::ConcurrentTransactions);
                 Decision::record(self.abort(id, None), refused)
             }
-            _ if is_repeated && self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
-            _ => match self.producer.next().or(fresh.map(|id| Producer { id, epoch: 0 })) {
+            _ if is_retry && self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
+            _ => match self.producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 })) {
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(producer) => Decision::record(
-                    TransactionRecord::Begun { id, producer, before: was, timeout_ms },
+                    TransactionRecord::ProducerInitialized { id, producer, previous_producer: current_producer, timeout_ms },
                     Reply::Producer(producer),
                 ),
             },
         }
     }
 
-    /// Aborts an open transaction without its producer, which can't write any more.
-    fn abort(&self, id: TransactionalId, before: Option<Producer>) -> TransactionRecord {
-        let fence = if planted(Bug::KeepEpoch) { self.producer } else { self.producer.fence() };
-        TransactionRecord::Ending { id, commit: false, producer: fence, before, marker: fence }
+    /// Returns the record that aborts an open transaction on the coordinator's initiative, and fences its producer.
+    fn abort(&self, id: TransactionalId, previous_producer: Option<Producer>) -> TransactionRecord {
+        let fenced = if planted(Bug::KeepEpoch) { self.producer } else { self.producer.fence() };
+        TransactionRecord::EndDecided { id, commit: false, producer: fenced, previous_producer, marker: fenced }
     }
 
-    fn join(&self, id: TransactionalId, producer: Producer, mut participants: Participants) -> Decided {
-        if let Err(error) = self.knows(producer) {
+    fn add_participants(&self, id: TransactionalId, producer: Producer, mut participants: Participants) -> TransactionDecision {
+        if let Err(error) = self.check_producer(producer) {
             return refuse(error);
         }
         if self.stage.is_ending() {
@@ -92,11 +92,11 @@ impl Transaction {
             participants.groups.retain(|group| !self.participants.groups.contains(group));
         }
         let number = self.number + u64::from(!is_open);
-        Decision::record(TransactionRecord::Joined { id, participants }, Reply::Joined(number))
+        Decision::record(TransactionRecord::ParticipantsAdded { id, participants }, Reply::Joined(number))
     }
 
-    fn verify(&self, producer: Producer, participants: &Participants) -> Decided {
-        match self.knows(producer) {
+    fn verify(&self, producer: Producer, participants: &Participants) -> TransactionDecision {
+        match self.check_producer(producer) {
             Err(error) => refuse(error),
             Ok(()) if self.stage.is_ending() => refuse(TransactionError::ConcurrentTransactions),
             Ok(()) if self.stage == Stage::Ongoing && self.participants.includes(participants) => {
@@ -112,21 +112,21 @@ impl Transaction {
         producer: Producer,
         commit: bool,
         raises_epoch: bool,
-        fresh: Option<ProducerId>,
-    ) -> Decided {
+        new_producer_id: Option<ProducerId>,
+    ) -> TransactionDecision {
         if let Err(refusal) = self.check_end(producer, commit, raises_epoch) {
             return refuse(refusal.error());
         }
         if self.is_end_retry(producer, raises_epoch) {
-            return match fresh {
+            return match new_producer_id {
                 _ if self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
                 // The transaction timed out, and its abort exhausted the epochs.
                 None => Decision::reply(Reply::NeedsProducerId),
-                Some(fresh) => {
-                    let (next, timeout_ms) = (Producer { id: fresh, epoch: 0 }, self.timeout_ms);
-                    let begun =
-                        TransactionRecord::Begun { id, producer: next, before: Some(producer), timeout_ms };
-                    Decision::record(begun, Reply::Producer(next))
+                Some(new_producer_id) => {
+                    let (next, timeout_ms) = (Producer { id: new_producer_id, epoch: 0 }, self.timeout_ms);
+                    let record_ =
+                        TransactionRecord::ProducerInitialized { id, producer: next, previous_producer: Some(producer), timeout_ms };
+                    Decision::record(record_, Reply::Producer(next))
                 }
             };
         }
@@ -136,20 +136,20 @@ impl Transaction {
         }
         let next = match raises_epoch {
             false => Some(producer),
-            true => producer.next().or(fresh.map(|id| Producer { id, epoch: 0 })),
+            true => producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 })),
         };
         let Some(next) = next else { return Decision::reply(Reply::NeedsProducerId) };
         let marker = if raises_epoch { producer.fence() } else { producer };
-        let before = if raises_epoch { Some(producer) } else { self.before };
-        let record = TransactionRecord::Ending { id, commit, producer: next, before, marker };
+        let previous_producer = if raises_epoch { Some(producer) } else { self.previous_producer };
+        let record = TransactionRecord::EndDecided { id, commit, producer: next, previous_producer, marker };
         Decision::record(record, Reply::Producer(next))
     }
 }
 
 impl Transactions {
-    fn change(&mut self, id: &TransactionalId, at: ReplayContext, change: impl FnOnce(&mut Transaction)) {
-        let known = self.get(id.as_str()).expect("only ids that are known change");
-        let mut transaction = Transaction::clone(known);
+    fn update(&mut self, id: &TransactionalId, at: ReplayContext, change: impl FnOnce(&mut Transaction)) {
+        let current = self.get(id.as_str()).expect("a record only changes an existing transactional id");
+        let mut transaction = Transaction::clone(current);
         transaction.changed_ms = at.time_ms;
         change(&mut transaction);
         self.put(id, transaction);
@@ -163,17 +163,17 @@ impl Machine for Transactions {
     type Reply = Reply;
     type Record = TransactionRecord;
 
-    fn decide(&self, command: Command, _: DecideContext) -> Decided {
+    fn decide(&self, command: Command, _: DecideContext) -> TransactionDecision {
         let Command { id, request } = command;
-        let Some(known) = self.get(id.as_str()) else {
+        let Some(transaction) = self.get(id.as_str()) else {
             return match request {
-                Request::Begin { fresh: None, .. } => Decision::reply(Reply::NeedsProducerId),
-                Request::Begin { timeout_ms, fresh: Some(fresh), .. } => {
-                    let producer = Producer { id: fresh, epoch: 0 };
-                    let record = TransactionRecord::Begun { id, producer, before: None, timeout_ms };
+                Request::InitProducer { new_producer_id: None, .. } => Decision::reply(Reply::NeedsProducerId),
+                Request::InitProducer { timeout_ms, new_producer_id: Some(new_producer_id), .. } => {
+                    let producer = Producer { id: new_producer_id, epoch: 0 };
+                    let record = TransactionRecord::ProducerInitialized { id, producer, previous_producer: None, timeout_ms };
                     Decision::record(record, Reply::Producer(producer))
                 }
-                Request::Join { .. } | Request::Verify { .. } | Request::End { .. } => {
+                Request::AddParticipants { .. } | Request::Verify { .. } | Request::End { .. } => {
                     refuse(TransactionError::InvalidProducerIdMapping)
                 }
                 Request::Complete { .. } | Request::TimeOut { .. } | Request::Expire { .. } => {
@@ -182,25 +182,25 @@ impl Machine for Transactions {
             };
         };
         match request {
-            Request::Begin { timeout_ms, was, fresh } => known.begin(id, timeout_ms, was, fresh),
-            Request::Join { producer, participants } => known.join(id, producer, participants),
-            Request::Verify { producer, participants } => known.verify(producer, &participants),
-            Request::End { producer, commit, raises_epoch, fresh } => {
-                known.end(id, producer, commit, raises_epoch, fresh)
+            Request::InitProducer { timeout_ms, current_producer, new_producer_id } => transaction.init_producer(id, timeout_ms, current_producer, new_producer_id),
+            Request::AddParticipants { producer, participants } => transaction.add_participants(id, producer, participants),
+            Request::Verify { producer, participants } => transaction.verify(producer, &participants),
+            Request::End { producer, commit, raises_epoch, new_producer_id } => {
+                transaction.end(id, producer, commit, raises_epoch, new_producer_id)
             }
-            Request::Complete { number } if known.number == number && known.stage.is_ending() => {
+            Request::Complete { number } if transaction.number == number && transaction.stage.is_ending() => {
                 Decision::record(TransactionRecord::Completed(id), Reply::Done)
             }
-            Request::TimeOut { number } if known.number == number && known.stage == Stage::Ongoing => {
-                // The producer may go on, if it is still there and no other has the id (KIP-588).
-                Decision::record(known.abort(id, Some(known.producer)), Reply::Done)
+            Request::TimeOut { number } if transaction.number == number && transaction.stage == Stage::Ongoing => {
+                // The producer may recover with its old epoch, unless another producer takes the id first (KIP-588).
+                Decision::record(transaction.abort(id, Some(transaction.producer)), Reply::Done)
             }
             Request::Expire { unchanged_since_ms }
-                if known.changed_ms < unchanged_since_ms
-                    && known.stage != Stage::Ongoing
-                    && !known.stage.is_ending() =>
+                if transaction.changed_ms < unchanged_since_ms
+                    && transaction.stage != Stage::Ongoing
+                    && !transaction.stage.is_ending() =>
             {
-                Decision::record(TransactionRecord::Forgotten(id), Reply::Done)
+                Decision::record(TransactionRecord::Expired(id), Reply::Done)
             }
             Request::Complete { .. } | Request::TimeOut { .. } | Request::Expire { .. } => {
                 Decision::reply(Reply::Done)
@@ -211,13 +211,13 @@ impl Machine for Transactions {
     fn space_bytes(command: &Command) -> Option<u64> {
         let id = command.id.as_str().len() as u64;
         match &command.request {
-            Request::Begin { .. } => Some(id + 64),
-            Request::Join { participants, .. } => {
+            Request::InitProducer { .. } => Some(id + 64),
+            Request::AddParticipants { participants, .. } => {
                 let groups: usize = participants.groups.iter().map(|group| group.len() + 4).sum();
                 Some(id + 64 + (participants.partitions.len() * 20 + groups) as u64)
             }
             Request::Verify { .. } => None,
-            // What was begun must come to an end, also on a full disk.
+            // A transaction that has started must be able to end, even on a full disk.
             Request::End { .. }
             | Request::Complete { .. }
             | Request::TimeOut { .. }
@@ -225,8 +225,8 @@ impl Machine for Transactions {
         }
     }
 
-    fn refuse(_: Reply, why: SpaceError) -> Reply {
-        match why {
+    fn refuse(_: Reply, reason: SpaceError) -> Reply {
+        match reason {
             SpaceError::Full => Reply::Full,
             SpaceError::TooLarge => Reply::TooLarge,
         }
@@ -234,21 +234,21 @@ impl Machine for Transactions {
 
     fn replay(&mut self, record: &TransactionRecord, at: ReplayContext) {
         match record {
-            TransactionRecord::Begun { id, producer, before, timeout_ms } => {
-                let number = self.get(id.as_str()).map_or(0, |known| known.number);
+            TransactionRecord::ProducerInitialized { id, producer, previous_producer, timeout_ms } => {
+                let number = self.get(id.as_str()).map_or(0, |current| current.number);
                 let new = Transaction::new(*producer);
-                let begun = Transaction {
-                    before: *before,
+                let initialized = Transaction {
+                    previous_producer: *previous_producer,
                     timeout_ms: *timeout_ms,
                     number,
                     changed_ms: at.time_ms,
                     ..new
                 };
-                self.put(id, begun);
+                self.put(id, initialized);
             }
-            TransactionRecord::Joined { id, participants } => self.change(id, at, |transaction| {
+            TransactionRecord::ParticipantsAdded { id, participants } => self.update(id, at, |transaction| {
                 if transaction.stage != Stage::Ongoing {
-                    assert!(!transaction.stage.is_ending(), "nobody joins a transaction that ends");
+                    assert!(!transaction.stage.is_ending(), "no participant is added to a transaction that is ending");
                     transaction.stage = Stage::Ongoing;
                     transaction.number += 1;
                     transaction.started_ms = at.time_ms;
@@ -257,21 +257,21 @@ impl Machine for Transactions {
                 transaction.participants.partitions.extend(&participants.partitions);
                 transaction.participants.groups.extend(participants.groups.iter().cloned());
             }),
-            TransactionRecord::Ending { id, commit, producer, before, marker } => {
-                self.change(id, at, |transaction| {
-                    (transaction.producer, transaction.before, transaction.marker) =
-                        (*producer, *before, *marker);
-                    // Without an open transaction there is nobody to tell.
+            TransactionRecord::EndDecided { id, commit, producer, previous_producer, marker } => {
+                self.update(id, at, |transaction| {
+                    (transaction.producer, transaction.previous_producer, transaction.marker) =
+                        (*producer, *previous_producer, *marker);
+                    // Without an open transaction there are no markers to send, so it is complete at once.
                     let is_open = transaction.stage == Stage::Ongoing;
                     let stage = Stage::prepare(*commit);
                     transaction.stage = if is_open { stage } else { stage.complete() };
                 });
             }
-            TransactionRecord::Completed(id) => self.change(id, at, |transaction| {
+            TransactionRecord::Completed(id) => self.update(id, at, |transaction| {
                 transaction.stage = transaction.stage.complete();
                 transaction.participants = Participants::default();
             }),
-            TransactionRecord::Forgotten(id) => self.remove(id),
+            TransactionRecord::Expired(id) => self.remove(id),
         }
     }
 

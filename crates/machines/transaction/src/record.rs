@@ -1,4 +1,4 @@
-//! The persisted records, version by tag.
+//! The journal records of the transaction state machine, and their codec. A new version of a record gets a new tag.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -7,59 +7,59 @@ use klamm_model::PartitionId;
 
 use crate::{Participants, Producer, TransactionalId};
 
-/// The lowest tag; those of groups, which share the journal, are lower.
-pub const TAGS_FROM: u8 = 0x40;
-const BEGUN: u8 = TAGS_FROM;
-const JOINED: u8 = 0x41;
-const ENDING: u8 = 0x42;
+/// The lowest tag of a transaction record. Group records, which share the journal, have lower tags.
+pub const RECORD_TAG_MIN: u8 = 0x40;
+const PRODUCER_INITIALIZED: u8 = RECORD_TAG_MIN;
+const PARTICIPANTS_ADDED: u8 = 0x41;
+const END_DECIDED: u8 = 0x42;
 const COMPLETED: u8 = 0x43;
-const FORGOTTEN: u8 = 0x44;
+const EXPIRED: u8 = 0x44;
 
-/// A change of a transactional id's state.
+/// A journal record: one change of a transactional id's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionRecord {
-    /// A producer has the id.
-    Begun {
-        /// The id.
+    /// A producer id and epoch were assigned to the transactional id.
+    ProducerInitialized {
+        /// The transactional id.
         id: TransactionalId,
-        /// The producer.
+        /// The new producer id and epoch.
         producer: Producer,
-        /// Who it was.
-        before: Option<Producer>,
-        /// How long its transactions may take, in milliseconds.
+        /// The id and epoch that the producer had before, by which a retried request is recognized.
+        previous_producer: Option<Producer>,
+        /// The timeout of the producer's transactions, in milliseconds.
         timeout_ms: i32,
     },
-    /// More take part in the transaction, or in a new one.
-    Joined {
-        /// The id.
+    /// Partitions or groups were added to the open transaction, or started a new one.
+    ParticipantsAdded {
+        /// The transactional id.
         id: TransactionalId,
-        /// Those that are new.
+        /// The partitions and groups that were added.
         participants: Participants,
     },
-    /// The transaction ends.
-    Ending {
-        /// The id.
+    /// The coordinator decided to commit or abort the transaction. The markers are sent afterwards.
+    EndDecided {
+        /// The transactional id.
         id: TransactionalId,
-        /// Whether it takes effect.
+        /// True to commit, false to abort.
         commit: bool,
-        /// Who may go on.
+        /// The producer id and epoch that are valid from now on.
         producer: Producer,
-        /// Who that was.
-        before: Option<Producer>,
-        /// As whom it ends.
+        /// The id and epoch that the producer had before, by which a retried request is recognized.
+        previous_producer: Option<Producer>,
+        /// The producer id and epoch that the markers carry.
         marker: Producer,
     },
-    /// All know of the end.
+    /// All participants have received the transaction's marker.
     Completed(TransactionalId),
-    /// Nothing is known of the id any more.
-    Forgotten(TransactionalId),
+    /// The transactional id expired, and its state was removed.
+    Expired(TransactionalId),
 }
 
 pub(crate) fn put_id(out: &mut PayloadWriter, id: &TransactionalId) {
     out.bytes(id.as_str().as_bytes());
 }
 
-pub(crate) fn id(input: &mut PayloadReader) -> Result<TransactionalId, Corrupt> {
+pub(crate) fn read_id(input: &mut PayloadReader) -> Result<TransactionalId, Corrupt> {
     Ok(TransactionalId::from(&*input.text()?))
 }
 
@@ -68,29 +68,29 @@ pub(crate) fn put_producer(out: &mut PayloadWriter, producer: Producer) {
     out.i32(producer.epoch.into());
 }
 
-pub(crate) fn producer(input: &mut PayloadReader) -> Result<Producer, Corrupt> {
+pub(crate) fn read_producer(input: &mut PayloadReader) -> Result<Producer, Corrupt> {
     let (id, epoch) = (input.i64()?, input.i32()?);
     Ok(Producer { id, epoch: epoch.try_into().map_err(|_| Corrupt::Malformed("a producer's epoch"))? })
 }
 
-pub(crate) fn put_before(out: &mut PayloadWriter, before: Option<Producer>) {
-    out.u8(before.is_some().into());
-    before.into_iter().for_each(|before| put_producer(out, before));
+pub(crate) fn put_optional_producer(out: &mut PayloadWriter, producer: Option<Producer>) {
+    out.u8(producer.is_some().into());
+    producer.into_iter().for_each(|producer| put_producer(out, producer));
 }
 
-pub(crate) fn flag(input: &mut PayloadReader) -> Result<bool, Corrupt> {
+pub(crate) fn read_flag(input: &mut PayloadReader) -> Result<bool, Corrupt> {
     match input.u8()? {
         flag @ (0 | 1) => Ok(flag == 1),
         _ => Err(Corrupt::Malformed("a flag of a transaction")),
     }
 }
 
-pub(crate) fn before(input: &mut PayloadReader) -> Result<Option<Producer>, Corrupt> {
-    flag(input)?.then(|| producer(input)).transpose()
+pub(crate) fn read_optional_producer(input: &mut PayloadReader) -> Result<Option<Producer>, Corrupt> {
+    read_flag(input)?.then(|| read_producer(input)).transpose()
 }
 
 impl Participants {
-    /// Writes what [`Self::decode`] reads.
+    /// Encodes the participants in the format that [`Self::decode`] reads.
     pub fn encode(&self, out: &mut PayloadWriter) {
         out.u32(self.partitions.len() as u32);
         self.partitions.iter().for_each(|partition| out.raw(&partition.to_bytes()));
@@ -98,10 +98,10 @@ impl Participants {
         self.groups.iter().for_each(|group| out.bytes(group.as_bytes()));
     }
 
-    /// Reads participants.
+    /// Decodes participants that `encode` wrote.
     ///
     /// # Errors
-    /// If these are other bytes.
+    /// If the input is truncated or malformed.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let count = input.count(PartitionId::BYTES)?;
         let partitions = (0..count).map(|_| Ok(PartitionId::from_bytes(input.array()?)));
@@ -115,32 +115,32 @@ impl Participants {
 impl Record for TransactionRecord {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
-            Self::Begun { id, producer, before, timeout_ms } => {
-                out.u8(BEGUN);
+            Self::ProducerInitialized { id, producer, previous_producer, timeout_ms } => {
+                out.u8(PRODUCER_INITIALIZED);
                 put_id(out, id);
                 put_producer(out, *producer);
-                put_before(out, *before);
+                put_optional_producer(out, *previous_producer);
                 out.i32(*timeout_ms);
             }
-            Self::Joined { id, participants } => {
-                out.u8(JOINED);
+            Self::ParticipantsAdded { id, participants } => {
+                out.u8(PARTICIPANTS_ADDED);
                 put_id(out, id);
                 participants.encode(out);
             }
-            Self::Ending { id, commit, producer, before, marker } => {
-                out.u8(ENDING);
+            Self::EndDecided { id, commit, producer, previous_producer, marker } => {
+                out.u8(END_DECIDED);
                 put_id(out, id);
                 out.u8((*commit).into());
                 put_producer(out, *producer);
-                put_before(out, *before);
+                put_optional_producer(out, *previous_producer);
                 put_producer(out, *marker);
             }
             Self::Completed(id) => {
                 out.u8(COMPLETED);
                 put_id(out, id);
             }
-            Self::Forgotten(id) => {
-                out.u8(FORGOTTEN);
+            Self::Expired(id) => {
+                out.u8(EXPIRED);
                 put_id(out, id);
             }
         }
@@ -148,22 +148,22 @@ impl Record for TransactionRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Ok(match input.u8()? {
-            BEGUN => Self::Begun {
-                id: id(input)?,
-                producer: producer(input)?,
-                before: before(input)?,
+            PRODUCER_INITIALIZED => Self::ProducerInitialized {
+                id: read_id(input)?,
+                producer: read_producer(input)?,
+                previous_producer: read_optional_producer(input)?,
                 timeout_ms: input.i32()?,
             },
-            JOINED => Self::Joined { id: id(input)?, participants: Participants::decode(input)? },
-            ENDING => Self::Ending {
-                id: id(input)?,
-                commit: flag(input)?,
-                producer: producer(input)?,
-                before: before(input)?,
-                marker: producer(input)?,
+            PARTICIPANTS_ADDED => Self::ParticipantsAdded { id: read_id(input)?, participants: Participants::decode(input)? },
+            END_DECIDED => Self::EndDecided {
+                id: read_id(input)?,
+                commit: read_flag(input)?,
+                producer: read_producer(input)?,
+                previous_producer: read_optional_producer(input)?,
+                marker: read_producer(input)?,
             },
-            COMPLETED => Self::Completed(id(input)?),
-            FORGOTTEN => Self::Forgotten(id(input)?),
+            COMPLETED => Self::Completed(read_id(input)?),
+            EXPIRED => Self::Expired(read_id(input)?),
             _ => return Err(Corrupt::Unknown("an unknown kind of transaction record")),
         })
     }

@@ -1,26 +1,26 @@
-//! The persisted form of transactions in snapshots, version 1: one pair for each transactional id.
+//! The encoding of transactions in snapshots, version 1: one key-value pair for each transactional id.
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 
 use crate::{
     Participants, Stage, Transaction, Transactions,
-    record::{before, id, producer, put_before, put_id, put_producer},
+    record::{put_optional_producer, put_id, put_producer, read_id, read_optional_producer, read_producer},
 };
 
 const VERSION: u8 = 1;
 
-/// The first byte of keys; those of groups, which share the snapshot, are lower.
-pub const KEYS_FROM: u8 = 0x40;
+/// The first byte of each transaction's snapshot key. The keys of groups, which share the snapshot, start with lower bytes.
+pub const SNAPSHOT_KEY_PREFIX: u8 = 0x40;
 
 pub(crate) fn encode(transactions: &Transactions) -> Vec<SnapshotPair> {
     let pair = |(id, transaction): (_, &std::sync::Arc<Transaction>)| {
         let (mut key, mut out) = (PayloadWriter::default(), PayloadWriter::default());
-        key.u8(KEYS_FROM);
+        key.u8(SNAPSHOT_KEY_PREFIX);
         put_id(&mut key, id);
         out.u8(VERSION);
         put_producer(&mut out, transaction.producer);
-        put_before(&mut out, transaction.before);
+        put_optional_producer(&mut out, transaction.previous_producer);
         put_producer(&mut out, transaction.marker);
         out.i32(transaction.timeout_ms);
         let stage = Stage::ALL.iter().position(|stage| *stage == transaction.stage);
@@ -32,21 +32,21 @@ pub(crate) fn encode(transactions: &Transactions) -> Vec<SnapshotPair> {
         (Bytes::from(key.finish().concat()), Bytes::from(out.finish().concat()))
     };
     let mut pairs: Vec<_> = transactions.iter().map(pair).collect();
-    // The length stands before the text.
+    // Keys start with the id's length, so their byte order differs from the order of the ids.
     pairs.sort();
     pairs
 }
 
 pub(crate) fn restore(transactions: &mut Transactions, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
-    if key.u8()? != KEYS_FROM || input.u8()? != VERSION {
+    if key.u8()? != SNAPSHOT_KEY_PREFIX || input.u8()? != VERSION {
         return Err(Corrupt::Unknown("a transaction snapshot of an unknown version"));
     }
-    let id = id(&mut key)?;
+    let id = read_id(&mut key)?;
     let transaction = Transaction {
-        producer: producer(&mut input)?,
-        before: before(&mut input)?,
-        marker: producer(&mut input)?,
+        producer: read_producer(&mut input)?,
+        previous_producer: read_optional_producer(&mut input)?,
+        marker: read_producer(&mut input)?,
         timeout_ms: input.i32()?,
         stage: *Stage::ALL
             .get(usize::from(input.u8()?))

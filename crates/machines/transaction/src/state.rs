@@ -5,12 +5,12 @@ use std::{borrow::Borrow, collections::BTreeSet, fmt, sync::Arc};
 use imbl::{OrdMap, OrdSet, ordset::DiffItem};
 use klamm_model::{PartitionId, ProducerEpoch, ProducerId};
 
-/// A transactional id (`transactional.id`): a name that a producer keeps when it starts anew. Cheap to clone.
+/// A transactional id (`transactional.id`), which identifies a producer across restarts. It is cheap to clone.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TransactionalId(Arc<str>);
 
 impl TransactionalId {
-    /// The text.
+    /// Returns the id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -34,49 +34,49 @@ impl fmt::Display for TransactionalId {
     }
 }
 
-/// A producer as partitions know it.
+/// A producer id and epoch, which identify one incarnation of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Producer {
-    /// Its id.
+    /// The producer id.
     pub id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
 impl Producer {
-    /// The last epoch with which a producer can write. The one after it is for the markers that end its last transaction.
+    /// The highest epoch with which a producer can write. The epoch after it is reserved for the markers that end its last transaction.
     const EPOCH_MAX: ProducerEpoch = ProducerEpoch::MAX - 1;
 
-    /// Whether its epoch is one with which a producer can write.
+    /// Returns true if a producer may write with this epoch.
     pub(crate) fn can_write(self) -> bool {
         self.epoch <= Self::EPOCH_MAX
     }
 
-    /// Who comes next on a transactional id; None if its epochs are used up.
-    pub(crate) fn next(self) -> Option<Self> {
+    /// Returns the same producer id with the next epoch, or None if its epochs are exhausted.
+    pub(crate) fn with_next_epoch(self) -> Option<Self> {
         (self.epoch < Self::EPOCH_MAX).then(|| self.fence())
     }
 
-    /// Nobody can write with an earlier epoch any more, once partitions have heard of this one.
+    /// Returns the producer with its epoch raised by one, which fences earlier epochs once the partitions have seen it.
     pub(crate) fn fence(self) -> Self {
         Self { epoch: self.epoch.saturating_add(1), ..self }
     }
 }
 
-/// How far a transaction is, in Kafka's terms.
+/// The stage of a transaction, with the names of Kafka's transaction states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stage {
-    /// The producer has not begun a transaction yet.
+    /// The producer has not started a transaction yet.
     Empty,
-    /// It is open.
+    /// The transaction is open.
     Ongoing,
-    /// It will be committed: the participants are told.
+    /// The commit is decided, and the markers are being sent to the participants.
     PrepareCommit,
-    /// It will be aborted: the participants are told.
+    /// The abort is decided, and the markers are being sent to the participants.
     PrepareAbort,
-    /// It was committed, and all know.
+    /// The transaction is committed, and all participants have the marker.
     CompleteCommit,
-    /// It was aborted, and all know.
+    /// The transaction is aborted, and all participants have the marker.
     CompleteAbort,
 }
 
@@ -91,7 +91,7 @@ impl Stage {
         Self::CompleteAbort,
     ];
 
-    /// Kafka's name for it.
+    /// Returns Kafka's name for this stage.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -107,12 +107,12 @@ impl Stage {
         if commit { Self::PrepareCommit } else { Self::PrepareAbort }
     }
 
-    /// Whether the participants are being told of the end.
+    /// Returns true if the outcome is decided, and the markers are still being sent.
     pub fn is_ending(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// The stage after the participants were told.
+    /// Returns the stage that follows once all participants have the marker.
     pub(crate) fn complete(self) -> Self {
         match self {
             Self::PrepareCommit => Self::CompleteCommit,
@@ -122,17 +122,17 @@ impl Stage {
     }
 }
 
-/// What takes part in a transaction.
+/// The partitions and consumer groups that are part of a transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Participants {
-    /// Partitions that get records.
+    /// The partitions that the transaction writes to.
     pub partitions: BTreeSet<PartitionId>,
-    /// Groups whose offsets are committed.
+    /// The groups whose offsets the transaction commits.
     pub groups: BTreeSet<Arc<str>>,
 }
 
 impl Participants {
-    /// Whether nothing takes part.
+    /// Returns true if there are no partitions and no groups.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty() && self.groups.is_empty()
     }
@@ -142,56 +142,56 @@ impl Participants {
     }
 }
 
-/// A transactional id's producer and its transaction.
+/// The state of a transactional id: its producer, and its current or last transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// The producer that may go on.
+    /// The producer id and epoch that are currently valid.
     pub producer: Producer,
-    /// What it was before its last epoch: a request that is sent again is known by it.
-    pub(crate) before: Option<Producer>,
-    /// As whom the last transaction is ended.
+    /// The producer id and epoch before the last epoch bump, by which a retried request is recognized.
+    pub(crate) previous_producer: Option<Producer>,
+    /// The producer id and epoch that the markers of the last transaction carry.
     pub marker: Producer,
-    /// How long a transaction may take, in milliseconds.
+    /// The transaction timeout, in milliseconds.
     pub timeout_ms: i32,
-    /// How far it is.
+    /// The stage of the current or last transaction.
     pub stage: Stage,
-    /// Rises with each transaction of the id.
+    /// The transaction's number, which increases with each transaction of the id.
     pub number: u64,
-    /// When it began, wall clock.
+    /// The wall-clock time at which the transaction started, in milliseconds; -1 if there was none.
     pub started_ms: i64,
-    /// When it last changed, wall clock.
+    /// The wall-clock time of the last change, in milliseconds.
     pub changed_ms: i64,
-    /// Who takes part.
+    /// The partitions and groups that are part of the transaction.
     pub participants: Participants,
 }
 
-/// The transactional ids of a shard.
+/// The state machine that holds the transactional ids of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transactions {
     pub(crate) all: OrdMap<TransactionalId, Arc<Transaction>>,
-    /// Those whose participants are being told.
+    /// The ids whose transaction markers are being sent.
     pub(crate) ending: OrdSet<TransactionalId>,
-    /// Those that are open.
+    /// The ids that have an open transaction.
     pub(crate) open: OrdSet<TransactionalId>,
 }
 
 impl Transactions {
-    /// One id's transaction.
+    /// Returns the state of a transactional id.
     pub fn get(&self, id: &str) -> Option<&Arc<Transaction>> {
         self.all.get(id)
     }
 
-    /// All, by id.
+    /// Iterates over all transactional ids, in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = (&TransactionalId, &Arc<Transaction>)> {
         self.all.iter()
     }
 
-    /// Those whose participants are to be told of the end.
+    /// Iterates over the transactions whose markers must still be sent.
     pub fn ending(&self) -> impl Iterator<Item = (&TransactionalId, &Arc<Transaction>)> {
         self.ending.iter().map(|id| (id, &self.all[id]))
     }
 
-    /// The ids that are ending here, and were not in an earlier state. The cost follows the changes between the two.
+    /// Returns the ids that are ending in this state, but were not in `earlier`. The cost is proportional to the changes between the two.
     pub fn newly_ending<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TransactionalId> {
         earlier.ending.diff(&self.ending).filter_map(|change| match change {
             DiffItem::Add(id) => Some(id),
@@ -199,7 +199,7 @@ impl Transactions {
         })
     }
 
-    /// Those that are open.
+    /// Iterates over the open transactions.
     pub fn open(&self) -> impl Iterator<Item = (&TransactionalId, &Arc<Transaction>)> {
         self.open.iter().map(|id| (id, &self.all[id]))
     }

@@ -53,9 +53,9 @@ pub(crate) fn downgrade_error_code(code: ErrorCode, knows_fenced: bool, knows_ab
 
 fn with_producer_id(request: Request, id: i64) -> Request {
     match request {
-        Request::Begin { timeout_ms, was, .. } => Request::Begin { timeout_ms, was, fresh: Some(id) },
+        Request::InitProducer { timeout_ms, current_producer, .. } => Request::InitProducer { timeout_ms, current_producer, new_producer_id: Some(id) },
         Request::End { producer, commit, raises_epoch, .. } => {
-            Request::End { producer, commit, raises_epoch, fresh: Some(id) }
+            Request::End { producer, commit, raises_epoch, new_producer_id: Some(id) }
         }
         other => other,
     }
@@ -77,7 +77,7 @@ impl JoinTransactionRequest {
     fn request(self) -> Request {
         let Self { producer, participants, adds } = self;
         match adds {
-            true => Request::Join { producer, participants },
+            true => Request::AddParticipants { producer, participants },
             false => Request::Verify { producer, participants },
         }
     }

@@ -116,12 +116,12 @@ impl Lenient for Coordinators {
                 commits.insert((transaction.producer, transaction.number));
             }
             Either::Transaction(
-                TransactionRecord::Joined { id, .. }
-                | TransactionRecord::Ending { id, .. }
+                TransactionRecord::ParticipantsAdded { id, .. }
+                | TransactionRecord::EndDecided { id, .. }
                 | TransactionRecord::Completed(id),
             ) => {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
-                let is_join = matches!(record, Either::Transaction(TransactionRecord::Joined { .. }));
+                let is_join = matches!(record, Either::Transaction(TransactionRecord::ParticipantsAdded { .. }));
                 if is_join && known.stage.is_ending() {
                     self.transactions.replay(&TransactionRecord::Completed(id.clone()), at);
                 }
@@ -129,7 +129,7 @@ impl Lenient for Coordinators {
             _ => {}
         }
         self.replay(record, at);
-        if let Either::Transaction(TransactionRecord::Ending { id, .. }) = record
+        if let Either::Transaction(TransactionRecord::EndDecided { id, .. }) = record
             && let Some(transaction) = self.transactions.get(id.as_str())
         {
             note_commit(commits, transaction);

@@ -71,7 +71,7 @@ async fn a_small_part_of_a_frame_is_copied_out_of_it() {
         (7000, unknown, false),
     ] {
         let first_batch = batch(&value, 0, None);
-        let memory_store = first_batch.bytes().as_ptr_range();
+        let addresses = first_batch.bytes().as_ptr_range();
         let second = second_partition.map(|partition| produce(partition, batch(&value, 0, None)));
         let commands = [produce(0, first_batch.clone())].into_iter().chain(second).collect();
         let before = running.view(0).watermarks().high_watermark;
@@ -80,7 +80,7 @@ async fn a_small_part_of_a_frame_is_copied_out_of_it() {
             is_produced(&replies[0]) && second_partition.is_none_or(|_| is_produced(&replies[1]) == (second_partition == other))
         );
         let fetched = running.partitions.read(&running.view(0), before, usize::MAX, true).await.unwrap();
-        let shares = fetched.pieces.iter().any(|piece| memory_store.contains(&piece.as_ptr()));
+        let shares = fetched.pieces.iter().any(|piece| addresses.contains(&piece.as_ptr()));
         assert_eq!(shares, is_shared, "{pinned_bytes} {second_partition:?}");
     }
 }

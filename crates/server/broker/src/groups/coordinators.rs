@@ -9,7 +9,7 @@ use klamm_machine::{
 };
 use klamm_shard::{Shard, ShardError};
 use klamm_transaction::{
-    Command as TransactionCommand, KEYS_FROM, Reply as TransactionReply, TransactionRecord, Transactions,
+    Command as TransactionCommand, SNAPSHOT_KEY_PREFIX, Reply as TransactionReply, TransactionRecord, Transactions,
 };
 
 /// The combined state of the group coordinator and the transaction coordinator of one shard.
@@ -49,7 +49,7 @@ impl Record for Either<GroupRecord, TransactionRecord> {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.peek() {
-            Some(tag) if tag >= klamm_transaction::TAGS_FROM => {
+            Some(tag) if tag >= klamm_transaction::RECORD_TAG_MIN => {
                 TransactionRecord::decode(input).map(Self::Transaction)
             }
             _ => GroupRecord::decode(input).map(Self::Group),
@@ -104,7 +104,7 @@ impl Machine for Coordinators {
 
     fn restore(&mut self, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
         match key.first() {
-            Some(&kind) if kind >= KEYS_FROM => self.transactions.restore(key, value),
+            Some(&kind) if kind >= SNAPSHOT_KEY_PREFIX => self.transactions.restore(key, value),
             _ => self.groups.restore(key, value),
         }
     }

@@ -51,7 +51,7 @@ async fn end_transaction(incoming: &Incoming, request: &EndTxnRequest<'_>) -> Re
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         commit: request.committed,
         raises_epoch: incoming.version >= EPOCH_BUMP_SINCE,
-        fresh: None,
+        new_producer_id: None,
     };
     match incoming.broker.call_transaction_coordinator(id, end).await? {
         Reply::Producer(producer) => Ok(producer),

@@ -35,7 +35,7 @@ pub(super) fn end_all(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     for state in shards.groups.values_mut() {
         let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {
-            state.amend(&Either::Transaction(TransactionRecord::Forgotten(id)), owner);
+            state.amend(&Either::Transaction(TransactionRecord::Expired(id)), owner);
         }
     }
     if !coordinated.is_empty() {

@@ -72,13 +72,13 @@ fn begin(state: &mut ShardState<Coordinators>, name: &str, producer: Producer) {
     let participants = Participants { partitions: [ORDERS].into(), groups: [name.into()].into() };
     let offsets = vec![(orders(), 0, committed(1))];
     let records = [
-        Either::Transaction(TransactionRecord::Begun {
+        Either::Transaction(TransactionRecord::ProducerInitialized {
             id: name.into(),
             producer,
-            before: None,
+            previous_producer: None,
             timeout_ms: 60_000,
         }),
-        Either::Transaction(TransactionRecord::Joined { id: name.into(), participants }),
+        Either::Transaction(TransactionRecord::ParticipantsAdded { id: name.into(), participants }),
         Either::Group(GroupRecord::CommittedInTransaction {
             group: name.into(),
             producer: producer.id,
@@ -101,11 +101,11 @@ fn open_transactions_end_as_their_coordinator_decided() {
         begin(&mut groups, name, producer);
         tell(&mut partitions, produce(name, Some((producer.id, 0, 1))));
     }
-    let ending = TransactionRecord::Ending {
+    let ending = TransactionRecord::EndDecided {
         id: "decided".into(),
         commit: true,
         producer: decided,
-        before: None,
+        previous_producer: None,
         marker: decided,
     };
     groups.amend(&Either::Transaction(ending), &OWNER);
