@@ -1,4 +1,4 @@
-//! `klamm backup` and `klamm restore` with real brokers. Here are the helpers.
+//! Tests of `klamm backup` and `klamm restore` with real brokers. This file has the shared helpers.
 
 mod contents;
 mod encryption;
@@ -39,8 +39,8 @@ use crate::{
     wire::{ask, read_frame},
 };
 
-/// A folder for brokers and for an archive.
-struct Site {
+/// A temporary directory for the brokers' data and for a backup archive.
+struct BackupFixture {
     folder: TempDir,
     archive: String,
 }
@@ -59,24 +59,24 @@ fn ready(mut process: Process) -> Broker {
     Broker { process, address, http: String::new() }
 }
 
-/// An empty broker that keeps everything in memory.
+/// Starts an empty broker that stores everything in memory.
 fn in_memory() -> Broker {
     ready(launch("serve --store memory:"))
 }
 
-impl Site {
+impl BackupFixture {
     fn new() -> Self {
         let folder = TempDir::new();
         Self { archive: folder.file("archive").display().to_string(), folder }
     }
 
-    /// A broker with the data folder of this name.
+    /// Starts a broker on the data directory with this name.
     fn broker(&self, name: &str, flags: &str) -> Broker {
         let data = self.folder.file(name);
         ready(launch(&format!("serve --data {} -c klamm.journal.file.bytes=1MiB {flags}", data.display())))
     }
 
-    /// Three brokers that replicate with Raft.
+    /// Starts three brokers that replicate with Raft.
     fn three_brokers(&self) -> Vec<Broker> {
         let list = [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(",");
         let start = |id: usize| {
@@ -95,7 +95,7 @@ impl Site {
         json(broker, &format!("klamm restore {} {flags}", self.archive))
     }
 
-    /// The archive's files in a folder, sorted. So the parts of a partition are in order.
+    /// Returns the files below a directory of the archive. They are sorted, so a partition's parts are in offset order.
     fn files(&self, folder: &str) -> Vec<PathBuf> {
         let mut found = Vec::new();
         walk(&Path::new(&self.archive).join("klamm-backup").join(folder), &mut found);
@@ -113,15 +113,15 @@ fn walk(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The output of a command with `-o json`.
+/// Runs a command with `-o json`, and parses its output.
 fn json(broker: &Broker, line: &str) -> Value {
     serde_json::from_str(&broker.run(&format!("{line} -o json"))).expect("it is JSON")
 }
 
-/// Runs a command that must fail, and say all these words.
+/// Runs a command, and asserts that it fails and that its output contains all of `words`.
 fn fails(broker: &Broker, line: &str, words: &[&str]) {
-    let said = broker.run(&format!("! {line} 2>&1"));
-    assert!(words.iter().all(|word| said.contains(word)), "{line}: {said}");
+    let output = broker.run(&format!("! {line} 2>&1"));
+    assert!(words.iter().all(|word| output.contains(word)), "{line}: {output}");
 }
 
 fn assert_noted(report: &Value, words: &str) {
@@ -132,7 +132,8 @@ fn assert_noted(report: &Value, words: &str) {
     );
 }
 
-/// Each record of a topic with its partition, offset, timestamp, key and headers. Flags may follow the topic's name.
+/// Returns a sorted line for each record of a topic: partition, offset, timestamp, key, headers and value. Flags may follow the topic's
+/// name.
 fn records(broker: &Broker, topic: &str) -> Vec<String> {
     let read = broker.run(&format!("klamm consume {topic} -e -Z -f '%p %o %T %k %h %s\\n' 2> /dev/null"));
     let mut lines: Vec<_> = read.lines().map(str::to_owned).collect();
@@ -141,9 +142,9 @@ fn records(broker: &Broker, topic: &str) -> Vec<String> {
 }
 
 fn assert_same(source: &Broker, target: &Broker, topic: &str, count: usize) {
-    let (wanted, found) = (records(source, topic), records(target, topic));
-    assert_eq!((wanted.len(), found.len()), (count, count), "{topic}");
-    assert_eq!(wanted.iter().zip(&found).find(|(one, other)| one != other), None, "{topic}");
+    let (expected, actual) = (records(source, topic), records(target, topic));
+    assert_eq!((expected.len(), actual.len()), (count, count), "{topic}");
+    assert_eq!(expected.iter().zip(&actual).find(|(one, other)| one != other), None, "{topic}");
 }
 
 fn client(broker: &Broker) -> Client {
@@ -158,7 +159,7 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
     }
 }
 
-/// Moves the start of a topic's first partition.
+/// Deletes the records of partition 0 that are before `offset`.
 fn delete_records(broker: &Broker, topic: &str, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];

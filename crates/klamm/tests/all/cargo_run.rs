@@ -1,11 +1,11 @@
-//! `cargo run` starts a broker. It passes on the variables that the build script sets, and those of the user's build.
+//! `cargo run` must start a broker, although it passes on the variables that the build script and the user's build set.
 
 use klamm_testing::{Process, TempDir, command};
 
 use crate::common::{binary, stores::LIMIT};
 
 #[test]
-fn the_variables_of_a_build_are_no_configuration() {
+fn build_variables_are_not_treated_as_configuration() {
     let directives = include_str!("../../build.rs").split("cargo::rustc-env=").skip(1);
     let set: Vec<&str> = directives.map(|rest| rest.split_once('=').unwrap().0).collect();
     assert!(!set.is_empty());

@@ -1,4 +1,5 @@
-//! The client for Rust, on a broker in the same process: what the scripts for all clients do not reach (testing/conformance/tests/scripts).
+//! Tests of the Rust client against an in-process broker. They cover the cases that the scripts for all clients
+//! (testing/conformance/tests/scripts) do not.
 
 mod logins;
 mod protocols;
@@ -18,7 +19,7 @@ use klamm::{
 use tokio::time::{sleep, timeout};
 
 const TOPIC: &str = "orders";
-/// Shorter than a transaction's timeout, which would end it too.
+/// The time limit of waits. It is shorter than the transaction timeout, so an expired transaction can't make a test pass.
 const LIMIT: Duration = Duration::from_secs(30);
 
 async fn start() -> (MessageBroker, Client) {
@@ -54,8 +55,8 @@ fn transactional() -> ProducerOptions {
     ProducerOptions { transactional_id: Some("copier".to_owned()), ..ProducerOptions::default() }
 }
 
-/// Waits until no transaction is open in partition 0. EndTxn is answered before its markers are written.
-async fn settle(client: &Client) {
+/// Waits until no transaction is open in partition 0. The response to EndTxn is sent before the markers are written.
+async fn wait_for_markers(client: &Client) {
     let of = TopicPartition::new(TOPIC, 0);
     let stable = async {
         let end = client.offsets([&of], At::Latest, false).await.unwrap()[&of];
@@ -66,7 +67,7 @@ async fn settle(client: &Client) {
     timeout(LIMIT, stable).await.expect("the transaction ends");
 }
 
-/// Polls until the member has so many partitions.
+/// Polls until the member is assigned `count` partitions.
 async fn has(member: &mut GroupConsumer, count: usize) {
     while !matches!(member.poll().await.unwrap(), GroupEvent::Assigned(partitions) if partitions.len() == count)
     {
@@ -74,7 +75,7 @@ async fn has(member: &mut GroupConsumer, count: usize) {
 }
 
 #[tokio::test]
-async fn members_of_one_client_share() {
+async fn members_of_one_client_split_the_partitions() {
     let (_broker, client) = start().await;
     let (mut one, mut other) = (member(&client), member(&client));
     has(&mut one, 2).await;
@@ -83,7 +84,7 @@ async fn members_of_one_client_share() {
 }
 
 #[tokio::test]
-async fn offsets_of_transactions_stay() {
+async fn transactional_offsets_survive_leaving_the_group() {
     let (_broker, client) = start().await;
     let mut producer = Producer::start(client.clone(), transactional(), |_| {}).await.unwrap();
     let mut reader = member(&client);
@@ -92,27 +93,27 @@ async fn offsets_of_transactions_stay() {
     let read = BTreeMap::from([(TopicPartition::new(TOPIC, 1), 7)]);
     producer.send_offsets(reader.metadata(), read.clone()).await.unwrap();
     producer.commit().await.unwrap();
-    // The group hears of the commit after the producer does.
-    let heard = async {
+    // The group coordinator learns of the commit after the producer does.
+    let offset_committed = async {
         while !client.committed("billing", None).await.unwrap().contains_key(&TopicPartition::new(TOPIC, 1)) {
             sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LIMIT, heard).await.expect("the offset is committed");
-    // The member itself has nothing to commit.
+    timeout(LIMIT, offset_committed).await.expect("the offset is committed");
+    // The member itself has nothing to commit, so leaving must not overwrite the offset.
     reader.leave().await.unwrap();
     let committed = client.committed("billing", None).await.unwrap();
     assert_eq!(committed[&TopicPartition::new(TOPIC, 1)], 7);
 }
 
 #[tokio::test]
-async fn what_is_not_committed_is_aborted() {
+async fn uncommitted_transactions_are_aborted() {
     let (_broker, client) = start().await;
     let of = TopicPartition::new(TOPIC, 0);
     let mut producer = Producer::start(client.clone(), transactional(), |_| {}).await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("a"), Origin::default()).await.unwrap();
     assert_eq!(producer.finish().await.unwrap().records, 1);
-    settle(&client).await;
+    wait_for_markers(&client).await;
     let ends = |committed| client.offsets([&of], At::Latest, committed);
     assert_eq!(ends(true).await.unwrap()[&of], 2, "nobody waits for a transaction without a producer");
 
@@ -120,11 +121,11 @@ async fn what_is_not_committed_is_aborted() {
     let too_large = Record::new(vec![0; 2 << 20]);
     producer.send(TOPIC, Some(0), &Record::new("b"), Origin::default()).await.unwrap();
     producer.send(TOPIC, Some(0), &too_large, Origin::default()).await.unwrap();
-    assert!(matches!(producer.commit().await, Err(Error::Other(why)) if why.contains("can only be aborted")));
+    assert!(matches!(producer.commit().await, Err(Error::Other(message)) if message.contains("can only be aborted")));
     producer.abort().await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("c"), Origin::default()).await.unwrap();
     producer.commit().await.unwrap();
-    settle(&client).await;
+    wait_for_markers(&client).await;
     let read = client.read(&of, 0, Isolation::ReadCommitted).await.unwrap();
     let values: Vec<_> = read.records.iter().map(|record| record.value.clone().unwrap()).collect();
     assert_eq!(values, ["c"]);
@@ -150,7 +151,7 @@ async fn records_without_a_key_spread() {
     let ends = client.offsets(&partitions, At::Latest, false).await.unwrap();
     assert!(ends.values().all(|end| *end > 0), "{ends:?}");
 
-    // Batches that are full follow each other without a pause.
+    // Full batches are sent back to back, and must be spread over the partitions too.
     let options = ProducerOptions { batch_bytes_max: 100, ..ProducerOptions::default() };
     let mut producer = Producer::start(client.clone(), options, |_| {}).await.unwrap();
     for _ in 0..300 {
@@ -162,7 +163,7 @@ async fn records_without_a_key_spread() {
 }
 
 #[tokio::test]
-async fn a_member_streams_what_a_partitioner_has_placed() {
+async fn a_member_streams_records_placed_by_a_custom_partitioner() {
     let (_broker, client) = start().await;
     let options = ProducerOptions { partitioner: |key, _| key.len(), ..ProducerOptions::default() };
     let mut producer = Producer::start(client.clone(), options, |_| {}).await.unwrap();

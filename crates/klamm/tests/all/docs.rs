@@ -1,4 +1,4 @@
-//! The manual is true.
+//! Checks the manual against the binary: runs the examples of its pages, and compares the configuration reference with the keys.
 
 use std::{env, fs};
 
@@ -61,12 +61,12 @@ case, such as `KLAMM_LISTENER_NAME_INTERNAL_SSL_CLIENT_AUTH`. A change needs a r
 
 ";
 
-/// Text for a cell of a Markdown table.
+/// Escapes text for a cell of a Markdown table.
 fn escape(text: &str) -> String {
     text.replace('|', "\\|").replace('*', "\\*").replace('<', "\\<")
 }
 
-/// The accepted values, without the units, which the page explains once.
+/// Describes the accepted values. The units are omitted, because the page explains them once.
 fn values(kind: Kind) -> String {
     let range = |min: i64, max: i64| {
         if max == i64::MAX { format!("{min} or more") } else { format!("{min} to {max}") }

@@ -1,4 +1,4 @@
-//! Programs use a broker without a network, and Kafka clients see the same.
+//! Tests of the embedded broker: a program uses it without a network, and Kafka clients see the same data.
 
 use klamm::{
     client::{Client, Isolation, Options, Record, TopicPartition},
@@ -13,7 +13,7 @@ fn values(messages: &[Record]) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn messages_stay_and_are_seen_by_others() {
+async fn messages_survive_a_restart_and_are_visible_to_kafka_clients() {
     let folder = TempDir::new();
     let storage = StorageConfig { data: Some(folder.path().to_owned()), ..StorageConfig::default() };
     let broker = MessageBroker::new(BrokerConfig { storage, ..BrokerConfig::default() });
@@ -27,7 +27,7 @@ async fn messages_stay_and_are_seen_by_others() {
     assert_eq!(broker.produce_batch("orders", 0, &batch, ONE).await.unwrap(), 0);
     assert_eq!(broker.produce_message("orders", 0, Record::new("last"), SessionId(2)).await.unwrap(), 300);
 
-    // A client on the network.
+    // A Kafka client reads the same records over TCP.
     let bootstrap = vec![broker.address().await.unwrap()];
     let client = Client::new(klamm::Env::os(), Options { bootstrap, ..Options::default() });
     let of = TopicPartition::new("orders", 0);
@@ -46,7 +46,7 @@ async fn messages_stay_and_are_seen_by_others() {
 }
 
 #[tokio::test]
-async fn groups_remember_how_far_they_are() {
+async fn groups_resume_from_committed_offsets() {
     let broker = MessageBroker::new(BrokerConfig::default());
     broker.start().await.unwrap();
     broker.create_topic("orders", 1, 1).await.unwrap();
@@ -63,16 +63,16 @@ async fn groups_remember_how_far_they_are() {
 }
 
 #[tokio::test]
-async fn mistakes_have_names() {
+async fn invalid_calls_return_typed_errors() {
     let broker = MessageBroker::new(BrokerConfig::default());
     broker.start().await.unwrap();
     broker.create_topic("orders", 2, 1).await.unwrap();
-    let wrong = broker.produce_message("order", 0, Record::new("x"), ONE).await;
-    assert!(matches!(wrong, Err(Error::TopicNotFound(name)) if name == "order"));
-    let wrong = broker.produce_message("orders", 2, Record::new("x"), ONE).await;
-    assert!(matches!(wrong, Err(Error::InvalidPartition { partition: 2, max: 1 })));
-    let wrong = broker.fetch_messages("orders", 0, 5, 1, ONE).await;
-    assert!(matches!(wrong, Err(Error::OffsetOutOfRange { begin: 0, end: 0 })), "{wrong:?}");
+    let result = broker.produce_message("order", 0, Record::new("x"), ONE).await;
+    assert!(matches!(result, Err(Error::TopicNotFound(name)) if name == "order"));
+    let result = broker.produce_message("orders", 2, Record::new("x"), ONE).await;
+    assert!(matches!(result, Err(Error::InvalidPartition { partition: 2, max: 1 })));
+    let result = broker.fetch_messages("orders", 0, 5, 1, ONE).await;
+    assert!(matches!(result, Err(Error::OffsetOutOfRange { begin: 0, end: 0 })), "{result:?}");
     assert!(matches!(broker.produce_batch("orders", 0, &[], ONE).await, Err(Error::Refused(_))));
     broker.delete_topic("orders").await.unwrap();
     assert!(matches!(broker.delete_topic("orders").await, Err(Error::TopicNotFound(_))));
@@ -84,9 +84,9 @@ async fn mistakes_have_names() {
     broker.stop().await;
 
     let config = BrokerConfig::from_toml("[settings]\n\"num.partition\" = \"3\"").unwrap();
-    let wrong = MessageBroker::new(config).start().await.unwrap_err().to_string();
-    assert!(wrong.contains("num.partitions"), "{wrong}");
+    let result = MessageBroker::new(config).start().await.unwrap_err().to_string();
+    assert!(result.contains("num.partitions"), "{result}");
     assert!(
-        matches!(BrokerConfig::from_toml("[storage]\nfolder = \"x\""), Err(Error::Config(why)) if why.contains("line 2"))
+        matches!(BrokerConfig::from_toml("[storage]\nfolder = \"x\""), Err(Error::Config(message)) if message.contains("line 2"))
     );
 }

@@ -1,4 +1,4 @@
-//! The library starts and stops several brokers in one process, on one thread too.
+//! The library starts and stops several brokers in one process, even on a single thread.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -18,7 +18,7 @@ fn config(folder: &TempDir) -> Config {
     Config { listen, data, klamm_journal_file_bytes: 1 << 20, ..Config::default() }
 }
 
-/// Asks for a topic, which makes it; gives the address that the answer names.
+/// Sends a Metadata request that auto-creates the topic, and returns the broker address in the response.
 async fn metadata(address: SocketAddr, topic: &str) -> String {
     let topics = vec![MetadataRequestTopic { name: Some(topic.into()), ..Default::default() }];
     let request =
@@ -55,7 +55,7 @@ async fn several_brokers_in_one_process() {
 }
 
 #[tokio::test]
-async fn remote_stores_may_be_ones_own() {
+async fn the_caller_can_supply_remote_stores() {
     let folder = TempDir::new();
     let connect = |url: &str| {
         assert_eq!(url, "s3://mine/topics");
@@ -71,7 +71,7 @@ async fn remote_stores_may_be_ones_own() {
 }
 
 #[tokio::test]
-async fn an_address_in_use_is_told() {
+async fn reports_an_address_in_use() {
     let folder = TempDir::new();
     let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let config = Config { listen: socket.local_addr().unwrap().to_string(), ..config(&folder) };

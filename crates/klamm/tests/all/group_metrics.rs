@@ -1,4 +1,4 @@
-//! `/metrics` has the groups of all three types.
+//! `/metrics` has series for classic, consumer and share groups.
 
 use klamm_testing::TempDir;
 
@@ -36,6 +36,6 @@ fn groups_of_all_types_have_series() {
     for series in SERIES.lines() {
         assert!(text.lines().any(|line| line == series), "no {series} in\n{text}");
     }
-    // kafka_exporter's dashboards would take a share group for a consumer group.
+    // Share groups must not use the `consumergroup` label, or kafka_exporter's dashboards would show them as consumer groups.
     assert!(!text.contains(r#"consumergroup="workers""#), "{text}");
 }

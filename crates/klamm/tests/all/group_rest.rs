@@ -36,7 +36,7 @@ fn groups_with_members_are_shown_and_refuse_changes() {
     broker.run("klamm group reset reports --topic jobs --to earliest --execute");
     let epoch = join_consumer_group(&broker, "billing", "jobs");
 
-    // The members send no heartbeats, so what needs them comes first.
+    // The members send no heartbeats, so the checks that need them run first, before their sessions expire.
     for (name, kind, assignor) in [("workers", "share", "simple"), ("billing", "consumer", "uniform")] {
         let group = get(&broker, &format!("/{name}"));
         assert_eq!(group["kind"], kind, "{group}");
@@ -49,7 +49,7 @@ fn groups_with_members_are_shown_and_refuse_changes() {
     }
     assert_eq!(call(&broker, "DELETE", "/workers/offsets/jobs", None, 409)["code"], "NON_EMPTY_GROUP");
     assert_eq!(get(&broker, "/billing")["epoch"], epoch);
-    // Two of the seven records from the start offset on are done.
+    // Of the seven records from the start offset on, two are already accepted.
     let offset = json!({"topic": "jobs", "partition": 0, "committed": 3, "end": 10, "lag": 5});
     assert_eq!(get(&broker, "/workers/offsets"), json!({"lag": 5, "offsets": [offset]}));
 
@@ -75,7 +75,7 @@ fn share_offsets_are_reset_and_deleted() {
     call(&broker, "GET", "/idle", None, 404);
     reset("idle", 4, true, true, 200);
     assert_eq!(get(&broker, "/idle")["kind"], "share");
-    // A share group that exists needs no `share`.
+    // An existing share group does not need `share` in the request.
     let moved = json!([{"topic": "jobs", "partition": 0, "current": 4, "new": 7}]);
     assert_eq!(reset("idle", 7, false, true, 200)["offsets"], moved);
     reset("reports", 0, false, true, 200);

@@ -28,10 +28,10 @@ use rustix::process::{Pid, kill_process_group};
 
 use crate::common::{binary, search_path, stores::LIMIT};
 
-/// How many sandboxes run at a time. Most of them wait for brokers.
+/// The number of sandboxes that run concurrently. Most of them wait for brokers.
 const WORKERS: usize = 4;
 
-/// Words of examples, and what runs in their place.
+/// Words in the examples, each with the text that replaces it at run time.
 const PLACEHOLDERS: &[(&str, &str)] = &[
     ("0.0.0.0:9092", "127.0.0.1:0"),
     ("127.0.0.1:0", "127.0.0.1:0"),
@@ -63,7 +63,7 @@ const ADDRESS_FLAGS: &[&str] = &[
     "--server",
 ];
 
-/// The files in each sandbox.
+/// The files that are created in each sandbox, with their contents.
 const FILES: &[(&str, &str)] = &[
     ("klamm.toml", "num.partitions = 6\n"),
     ("server.properties", "num.partitions=6\nlog.retention.hours=24\n"),
@@ -80,23 +80,23 @@ const FILES: &[(&str, &str)] = &[
     ("payment.proto", r#"syntax = "proto3"; import "money.proto"; message Payment { Money sum = 1; }"#),
 ];
 
-/// The servers that examples need.
+/// The servers and data that an example needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Servers {
     Nothing,
     /// `klamm dev` with these flags.
     Dev(&'static str),
-    /// The same with the topic `orders`.
+    /// `klamm dev` with these flags, and with records in the topic `orders`.
     Orders(&'static str),
-    /// `orders`, with an open transaction of `billing-1`.
+    /// A broker with `orders`, and an open transaction of `billing-1`.
     Transaction,
-    /// `orders` on disk, in a broker that also has an object store.
+    /// A broker with `orders` on disk, which also has an object store.
     TwoClasses,
-    /// A broker with these flags ran, and is gone.
+    /// The stores of a broker that ran with these flags and was killed.
     Stopped(&'static str),
-    /// An empty broker, and another one's backup at this location.
+    /// An empty broker, and another broker's backup at this location.
     BackedUp(&'static str),
-    /// An empty broker, and another one with `orders` to copy from.
+    /// An empty broker, and a source broker with `orders` to mirror.
     Source,
     /// A plain broker, and one with TLS and SASL.
     Secure,
@@ -104,22 +104,23 @@ enum Servers {
     Cluster(usize),
     /// Three brokers that wait for `cluster init`.
     Unformed,
-    /// A cluster of one, and broker 4, which does not know of it.
-    Outsider,
+    /// A cluster of one broker, and broker 4, whose seeds do not include that cluster.
+    UnjoinedBroker,
     /// A cluster of three, whose broker 2 has lost its disk.
     LostDisk,
-    /// One of three disks, in `data`. No broker runs.
+    /// The only remaining disk of a cluster of three, in `data`. No broker runs.
     LostMajority,
 }
 
-/// A command, a fragment of its example, the servers, and a script that runs before the first example.
+/// A command, a text that its example must contain, the servers to start, and a script that runs before the first example.
 type Fixture = (&'static str, &'static str, Servers, &'static str);
 
 const ACLS: Servers = Servers::Dev("-c authorization=acls -c super.users=User:ANONYMOUS");
 const EMPTY: Servers = Servers::Dev("");
 const ORDERS: Servers = Servers::Orders("");
 
-/// The first row that fits counts. Consecutive examples of one row share a sandbox, so each sees what those before it did.
+/// The setup of each example. The first matching row applies. Consecutive examples of one row share a sandbox, so each sees the effects of
+/// the earlier ones.
 const FIXTURES: &[Fixture] = &[
     ("", "orders", EMPTY, ""),
     ("", "", Servers::Nothing, ""),
@@ -154,7 +155,7 @@ const FIXTURES: &[Fixture] = &[
     ("quota", "", ACLS, ""),
     ("cert", "", Servers::Nothing, ""),
     ("cluster init", "", Servers::Unformed, ""),
-    ("cluster join", "", Servers::Outsider, ""),
+    ("cluster join", "", Servers::UnjoinedBroker, ""),
     ("cluster remove", "", Servers::Cluster(4), ""),
     ("cluster replace-disk", "", Servers::LostDisk, ""),
     ("cluster recover", "", Servers::LostMajority, ""),
@@ -195,31 +196,31 @@ const GROUP: &str =
     "klamm topic alter orders -p 4; klamm group reset billing --topic orders --to earliest --execute";
 const MIRROR: &str =
     "klamm mirror start --from $SOURCE --sync-interval 100ms; klamm mirror status --wait 1min";
-/// Keeps `klamm doctor` from asking this machine's time service.
+/// Installs a fake `timedatectl`, so that `klamm doctor` does not query this machine's time service.
 const CLOCK: &str = "mkdir -p .local/bin; cd .local/bin; printf '#!/bin/sh\\necho yes\\n' > timedatectl; chmod +x timedatectl";
 
-/// A script that writes this many records to `orders`.
+/// Returns a script that writes `count` records to `orders`.
 fn produce_orders(count: usize) -> String {
     format!(r#"seq {count} | sed 's/.*/{{"item":"lamp","price":&}}/' | klamm produce orders -q -H region=eu"#)
 }
 
 /// A command line from the help.
 struct Example {
-    /// The command whose help has it, such as `topic create`.
+    /// The command whose help contains the example, such as `topic create`.
     page: String,
     line: String,
 }
 
-/// The indented lines under a heading, each up to its explanation.
+/// Returns the indented lines under a heading, without the explanations that follow them.
 fn section<'a>(help: &'a str, heading: &str) -> Vec<&'a str> {
     let lines = help.lines().skip_while(|line| *line != heading).skip(1).filter(|line| !line.is_empty());
     let entries = lines.map_while(|line| line.strip_prefix("  "));
     entries.filter_map(|entry| entry.split("  ").next()).filter(|entry| !entry.is_empty()).collect()
 }
 
-/// The examples of a command and of all its subcommands.
+/// Returns the examples of a command and of all its subcommands.
 fn examples(path: &[&str]) -> Vec<Example> {
-    // Wide, so that no line is wrapped.
+    // Use a wide terminal, so that no line is wrapped.
     let output = Command::new(binary()).args(path).arg("--help").env("COLUMNS", "1000").output().unwrap();
     assert!(output.status.success(), "{path:?} has no help");
     let help = String::from_utf8(output.stdout).unwrap();
@@ -233,7 +234,7 @@ fn examples(path: &[&str]) -> Vec<Example> {
 }
 
 impl Example {
-    /// Its row in [`FIXTURES`].
+    /// Returns the index of the example's row in [`FIXTURES`].
     fn fixture(&self) -> usize {
         let row = FIXTURES.iter().position(|(command, fragment, ..)| {
             (self.page == *command || self.page.starts_with(&format!("{command} ")))
@@ -242,7 +243,7 @@ impl Example {
         row.unwrap_or_else(|| panic!("unknown example, add it to FIXTURES: {}", self.line))
     }
 
-    /// The word after `klamm`, unless it is a flag.
+    /// Returns the word after `klamm`, unless it is a flag.
     fn subcommand(&self) -> Option<&str> {
         self.line.split(' ').skip_while(|word| *word != "klamm").nth(1).filter(|word| !word.starts_with('-'))
     }
@@ -251,28 +252,28 @@ impl Example {
         matches!(self.subcommand(), None | Some("serve" | "dev"))
     }
 
-    /// The broker's flags as they are written, for `klamm config check`, which opens no socket.
+    /// Rewrites a broker example as `klamm config check`, which validates the flags as they are written and opens no socket.
     fn as_config_check(&self) -> String {
         let command = self.subcommand().map_or("klamm".to_owned(), |name| format!("klamm {name}"));
         format!("unset KLAMM_LISTEN KLAMM_HTTP; {}", self.line.replacen(&command, "klamm config check", 1))
     }
 
-    /// What is executed.
+    /// Returns the script to run, with placeholders substituted. Fails on an address, URL or absolute path that has no placeholder.
     fn script(&self) -> Result<String, String> {
         let (mut words, mut previous) = (Vec::new(), "");
         for word in self.line.split(' ') {
             let has_port =
                 word.rsplit_once(':').is_some_and(|(_, port)| port.len() > 2 && port.parse::<u16>().is_ok());
             let is_value = ADDRESS_FLAGS.contains(&previous) && !word.starts_with('-');
-            let is_place = has_port || is_value || word.contains("://") || word.starts_with('/');
+            let is_location = has_port || is_value || word.contains("://") || word.starts_with('/');
             match PLACEHOLDERS.iter().find(|(placeholder, _)| *placeholder == word) {
                 Some((_, substitute)) => words.push(*substitute),
-                None if is_place => return Err(format!("{word} is not in PLACEHOLDERS")),
+                None if is_location => return Err(format!("{word} is not in PLACEHOLDERS")),
                 None => words.push(word),
             }
             previous = word;
         }
-        // Its default address overrides KLAMM_LISTEN.
+        // The default address of `klamm dev` overrides KLAMM_LISTEN.
         if self.subcommand() == Some("dev") && !words.contains(&"--listen") {
             words.push("--listen 127.0.0.1:0");
         }
@@ -291,7 +292,7 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> Result<bool, String>) -> 
     Ok(())
 }
 
-/// A script that runs. All processes of its pipeline are killed with the value.
+/// A running script. Dropping it kills all processes of its pipeline.
 struct Job {
     child: Child,
     output: TempDir,
@@ -314,18 +315,19 @@ impl Job {
         self.child.try_wait().unwrap()
     }
 
-    /// Adds standard error to a failure. It also looks for errors there, because a pipeline has only its last command's status.
+    /// Adds standard error to a failure. It also fails if standard error contains an error, because a pipeline has only its last command's
+    /// status.
     fn verdict(&self, result: Result<(), String>) -> Result<(), String> {
         let stderr = self.read("stderr");
         let has_error = stderr.lines().any(|line| line.starts_with("klamm: ") || line.contains(" ERROR "));
         match result {
-            Err(why) => Err(format!("{why}\n{stderr}")),
+            Err(reason) => Err(format!("{reason}\n{stderr}")),
             Ok(()) if has_error => Err(stderr),
             Ok(()) => Ok(()),
         }
     }
 
-    /// It must exit with 0. Returns its standard output.
+    /// Waits for the script to exit with 0, and returns its standard output.
     fn succeeds(mut self) -> Result<String, String> {
         let result = wait_until("its exit", || match self.status() {
             Some(status) if !status.success() => Err(status.to_string()),
@@ -334,7 +336,7 @@ impl Job {
         self.verdict(result).map(|()| self.read("stdout"))
     }
 
-    /// It must show a sign of life, and still run then.
+    /// Waits until `is_alive` returns true, and fails if the script has exited by then.
     fn keeps_running(mut self, is_alive: impl Fn(&Self) -> Result<bool, String>) -> Result<(), String> {
         let result = wait_until("a sign of life", || {
             let is_alive = is_alive(&self)?;
@@ -353,7 +355,7 @@ impl Drop for Job {
     }
 }
 
-/// A directory, the brokers that run in it, and the environment that leads to them.
+/// A temporary home directory, the brokers that run in it, and the environment variables that point to them.
 struct Sandbox {
     brokers: Vec<Process>,
     variables: BTreeMap<String, String>,
@@ -370,7 +372,7 @@ impl Sandbox {
         sandbox.set("HOME", &home);
         sandbox.set("PATH", &format!("{home}/.local/bin:{}", search_path()));
         sandbox.set("AWS_EC2_METADATA_DISABLED", "true");
-        // Brokers take free ports. Until there is a broker, the tools refuse their address.
+        // Brokers use free ports. Until a broker runs, the tools reject the bootstrap address because of its port 0.
         sandbox.set("KLAMM_LISTEN", "127.0.0.1:0");
         sandbox.set("KLAMM_BOOTSTRAP", "127.0.0.1:0");
         sandbox.set("KLAMM_HTTP", "");
@@ -393,7 +395,7 @@ impl Sandbox {
     }
 
     fn run(&self, script: &str) -> Result<String, String> {
-        Job::start(self.shell(script)).succeeds().map_err(|why| format!("{script}: {why}"))
+        Job::start(self.shell(script)).succeeds().map_err(|reason| format!("{script}: {reason}"))
     }
 
     fn launch(&mut self, arguments: &str) {
@@ -469,7 +471,7 @@ impl Sandbox {
                      -c ssl.certificate.location=broker.pem -c ssl.key.location=broker.key",
                 )?;
                 self.set("SECURE_BROKER", &address);
-                // It would override the context.
+                // This variable would override the context.
                 self.variables.remove("KLAMM_BOOTSTRAP");
             }
             Servers::Cluster(count) => {
@@ -484,7 +486,7 @@ impl Sandbox {
                 wait_until("all brokers", || Ok(self.run("klamm cluster brokers")?.lines().count() > count))?;
             }
             Servers::Unformed => (1..=3).try_for_each(|id| self.launch_peer(id, "--seeds $PEER_1"))?,
-            Servers::Outsider => {
+            Servers::UnjoinedBroker => {
                 self.start(Servers::Cluster(1))?;
                 self.launch_peer(4, "--seeds $PEER_4")?;
             }
@@ -514,7 +516,7 @@ impl Sandbox {
                     Ok(job.read("stdout").lines().any(|line| address_in(line).is_some()))
                 })
             }
-            // Some of them show only new records.
+            // Some of these examples show only new records, so keep producing.
             Some("consume") if !has("-e") && !has("-c") => start().keeps_running(|job| {
                 self.run(&produce_orders(1))?;
                 Ok(!job.read("stdout").is_empty())
@@ -522,7 +524,7 @@ impl Sandbox {
             Some("top") if !has("--once") => {
                 start().keeps_running(|job| Ok(job.read("stdout").contains("orders")))
             }
-            // It takes minutes. `stores::cost` runs a short measurement to its end.
+            // A full measurement takes minutes. The test `stores::cost` runs a short one to completion.
             Some("storage") if has("cost") => {
                 start().keeps_running(|job| Ok(job.read("stderr").lines().any(|line| line == "writing")))
             }
@@ -554,13 +556,13 @@ fn run_together(examples: &[Example], bucket: Option<String>) -> Result<(), Stri
     }
     let prepared = sandbox.start(servers).and_then(|()| sandbox.run(script));
     let result =
-        prepared.map_err(|why| format!("the fixture of `{}`: {why}", examples[0].line)).and_then(|_| {
+        prepared.map_err(|reason| format!("the fixture of `{}`: {reason}", examples[0].line)).and_then(|_| {
             examples
                 .iter()
-                .try_for_each(|one| sandbox.check(one).map_err(|why| format!("$ {}\n{why}", one.line)))
+                .try_for_each(|one| sandbox.check(one).map_err(|reason| format!("$ {}\n{reason}", one.line)))
         });
-    result.map_err(|why| {
-        why + fs::read_to_string(sandbox.home.file("brokers.log")).unwrap_or_default().as_str()
+    result.map_err(|reason| {
+        reason + fs::read_to_string(sandbox.home.file("brokers.log")).unwrap_or_default().as_str()
     })
 }
 
@@ -568,10 +570,10 @@ fn needs_bucket(example: &Example) -> bool {
     example.line.contains("s3://") || FIXTURES[example.fixture()].2 == Servers::TwoClasses
 }
 
-/// Leaves out the examples that need something that this machine lacks.
-fn leave_out(all: &mut Vec<Example>, why: &str, needs: impl Fn(&Example) -> bool) {
+/// Skips the examples that need something that this machine lacks.
+fn skip_examples(all: &mut Vec<Example>, reason: &str, needs: impl Fn(&Example) -> bool) {
     if all.iter().any(&needs) {
-        not_run(why);
+        not_run(reason);
         all.retain(|example| !needs(example));
     }
 }
@@ -586,12 +588,12 @@ fn examples_work() {
             let needs = |one: &Example| {
                 [" | ", " && "].iter().any(|sign| one.line.contains(&format!("{sign}{program} ")))
             };
-            leave_out(&mut all, &format!("{program} is not installed"), needs);
+            skip_examples(&mut all, &format!("{program} is not installed"), needs);
         }
     }
     let s3 = all.iter().any(needs_bucket).then(Server::s3);
-    if let Some(Err(why)) = &s3 {
-        leave_out(&mut all, why, needs_bucket);
+    if let Some(Err(reason)) = &s3 {
+        skip_examples(&mut all, reason, needs_bucket);
     }
     let url = s3.as_ref().and_then(|s3| s3.as_ref().ok()).map(Server::url);
 
@@ -605,8 +607,8 @@ fn examples_work() {
                 while let Some((index, group)) = next() {
                     let bucket =
                         url.as_ref().map(|url| url.replacen("klamm?", &format!("klamm/help{index}?"), 1));
-                    if let Err(why) = run_together(group, bucket) {
-                        failures.lock().unwrap().push(why);
+                    if let Err(reason) = run_together(group, bucket) {
+                        failures.lock().unwrap().push(reason);
                     }
                 }
             });

@@ -1,4 +1,4 @@
-//! The log of the running binary: what it says of what happened, in both formats, whatever clients call themselves.
+//! Tests of the running binary's log: the events that it records, in both formats, and the escaping of names that clients choose.
 
 use std::{
     fs::{self, File},
@@ -21,8 +21,8 @@ use crate::KLAMM;
 mod identity;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// What would colour a terminal and begin a line of its own.
-const EVIL: &str = "\x1b[31m\r\nfake line";
+/// Text that would color a terminal and forge a log line if it were not escaped.
+const LOG_INJECTION: &str = "\x1b[31m\r\nfake line";
 
 /// A broker whose log is read while it runs.
 struct Broker {
@@ -55,19 +55,19 @@ impl Broker {
         assert!(process.wait(LIMIT).expect("it ends").success());
     }
 
-    /// Runs a command of `klamm`, well or not.
+    /// Runs a `klamm` command, and ignores its result.
     fn run(&self, line: &str, input: &str) {
         let mut klamm = Command::new(KLAMM);
         klamm.args(line.split(' ')).args(["-b", &self.address]);
         klamm.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut child = klamm.spawn().unwrap();
-        // A command that fails early does not read.
+        // A command that fails early does not read its input, so the write may fail.
         let _ = child.stdin.take().expect("it is piped").write_all(input.as_bytes());
         child.wait().unwrap();
     }
 
-    /// Sends a request in the name of a client, and waits for its answer.
-    fn ask<R: Request>(&self, client: &str, version: i16, request: &R) {
+    /// Sends a request with this client id, and waits for the response.
+    fn send_request<R: Request>(&self, client: &str, version: i16, request: &R) {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         let frame = encode_request_frame(version, 1, Some(client), request).unwrap().concat();
         stream.write_all(&frame).unwrap();
@@ -78,15 +78,15 @@ impl Broker {
         fs::read_to_string(self.folder.file("log")).unwrap()
     }
 
-    /// Waits for a line that has all parts, and gives it.
-    fn line(&self, parts: &[&str]) -> String {
-        let until = Instant::now() + LIMIT;
+    /// Waits for a log line that contains all of `parts`, and returns it.
+    fn wait_for_line(&self, parts: &[&str]) -> String {
+        let deadline = Instant::now() + LIMIT;
         loop {
             let log = self.log();
             if let Some(line) = log.lines().find(|line| parts.iter().all(|part| line.contains(part))) {
                 return line.to_owned();
             }
-            assert!(Instant::now() < until, "no line has {parts:?}:\n{log}");
+            assert!(Instant::now() < deadline, "no line has {parts:?}:\n{log}");
             thread::sleep(Duration::from_millis(20));
         }
     }
@@ -101,36 +101,36 @@ fn delete(topic: &str) -> DeleteTopicsRequest<'_> {
 }
 
 #[test]
-fn what_happens_is_told() {
+fn logs_broker_topic_and_group_events() {
     let settings = ["group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=100"];
     let mut broker = Broker::start(&settings);
-    broker.line(&[" INFO ", "shard taken over shard=0 holds=metadata epoch=1 entries_replayed=1 took_ms="]);
+    broker.wait_for_line(&[" INFO ", "shard taken over shard=0 holds=metadata epoch=1 entries_replayed=1 took_ms="]);
     let version = concat!("broker started version=", env!("CARGO_PKG_VERSION"), " address=");
-    // It names the default HTTP address too, unless another process has that.
-    broker.line(&[" INFO ", version, &broker.address, " topics=0 partitions=0 groups=0 ", " took_ms="]);
+    // The line also has the default HTTP address, unless another process uses that port.
+    broker.wait_for_line(&[" INFO ", version, &broker.address, " topics=0 partitions=0 groups=0 ", " took_ms="]);
 
     let by = " principal=User:ANONYMOUS client=klamm address=127.0.0.1:";
     broker.run("topic create orders -p 3 -c retention.ms=5000", "");
     let created = "topic created topic=orders partitions=3 configs=\"retention.ms=5000\"";
-    broker.line(&[" INFO ", created, by, " api=CreateTopics"]);
+    broker.wait_for_line(&[" INFO ", created, by, " api=CreateTopics"]);
     broker.run("topic alter orders -p 4", "");
-    broker.line(&["partitions added topic=orders partitions=4 had=3", by]);
+    broker.wait_for_line(&["partitions added topic=orders partitions=4 had=3", by]);
     broker.run("topic alter orders -c max.message.bytes=2000", "");
-    broker.line(&["topic configuration changed topic=orders configs=\"max.message.bytes=2000\"", by]);
+    broker.wait_for_line(&["topic configuration changed topic=orders configs=\"max.message.bytes=2000\"", by]);
     broker.run("produce made -q", "a\nb\n");
-    broker.line(&["topic created topic=made partitions=1", by, " api=Metadata"]);
+    broker.wait_for_line(&["topic created topic=made partitions=1", by, " api=Metadata"]);
     broker.run("produce orders -q", &"x".repeat(3000));
-    broker.line(&[
+    broker.wait_for_line(&[
         " INFO ",
         "batch refused topic=orders partition=",
         " error=MESSAGE_TOO_LARGE why=\"batch of ",
     ]);
 
     broker.run("consume made --group readers --from-beginning --exit-eof", "");
-    broker.line(&["group rebalanced group=readers generation=1 members=1"]);
-    broker.line(&["group is empty group=readers generation=2"]);
+    broker.wait_for_line(&["group rebalanced group=readers generation=1 members=1"]);
+    broker.wait_for_line(&["group is empty group=readers generation=2"]);
     broker.run("group delete readers", "");
-    broker.line(&["group deleted group=readers", by]);
+    broker.wait_for_line(&["group deleted group=readers", by]);
     let join = JoinGroupRequest {
         group_id: "short".into(),
         session_timeout_ms: 100,
@@ -139,19 +139,19 @@ fn what_happens_is_told() {
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
         ..Default::default()
     };
-    broker.ask("dies", 3, &join);
+    broker.send_request("dies", 3, &join);
     let removed = "member removed from its group group=short member=dies-";
-    broker.line(&[removed, " why=\"no heartbeat within the session timeout\" client=dies address=127.0.0.1"]);
+    broker.wait_for_line(&[removed, " why=\"no heartbeat within the session timeout\" client=dies address=127.0.0.1"]);
 
     broker.run("topic delete made", "");
-    broker.line(&["topic deleted topic=made partitions=1", by]);
-    broker.process = None; // as kill -9 does
+    broker.wait_for_line(&["topic deleted topic=made partitions=1", by]);
+    broker.process = None; // Kills the broker, like `kill -9`.
     broker.launch(&settings);
-    broker.line(&["shard taken over shard=0 holds=metadata epoch=2"]);
-    broker.line(&["broker started", " topics=1 partitions=4 groups=1 "]);
+    broker.wait_for_line(&["shard taken over shard=0 holds=metadata epoch=2"]);
+    broker.wait_for_line(&["broker started", " topics=1 partitions=4 groups=1 "]);
     broker.stop();
-    broker.line(&[" INFO ", "broker stops", "signal=SIGTERM"]);
-    broker.line(&[" INFO ", "broker stopped took_ms="]);
+    broker.wait_for_line(&[" INFO ", "broker stops", "signal=SIGTERM"]);
+    broker.wait_for_line(&[" INFO ", "broker stopped took_ms="]);
     assert_eq!(broker.count(" ERROR "), 0, "nothing was wrong:\n{}", broker.log());
 }
 
@@ -159,24 +159,24 @@ fn what_happens_is_told() {
 fn refusals_are_limited_and_counted() {
     let mut broker = Broker::start(&[]);
     for _ in 0..50 {
-        broker.ask("x topic=other", 1, &delete("none"));
+        broker.send_request("x topic=other", 1, &delete("none"));
     }
     let refused = "request refused api=DeleteTopics version=1 error=UNKNOWN_TOPIC_OR_PARTITION";
-    broker.line(&[refused, " client=\"x topic=other\" address="]);
+    broker.wait_for_line(&[refused, " client=\"x topic=other\" address="]);
     let bad = ProduceRequest { acks: 7, timeout_ms: 1000, ..Default::default() };
-    broker.ask("y", 9, &bad);
+    broker.send_request("y", 9, &bad);
     broker.stop();
     assert_eq!(broker.count("request refused api="), 10, "{}", broker.log());
-    broker.line(&["more requests were refused, not logged one by one count=40"]);
+    broker.wait_for_line(&["more requests were refused, not logged one by one count=40"]);
 }
 
 #[test]
-fn clients_forge_no_lines() {
+fn clients_cannot_forge_log_lines() {
     for format in ["klamm.log.format=text", "klamm.log.format=json"] {
         let mut broker = Broker::start(&[format, "klamm.log=debug"]);
-        broker.ask(EVIL, 1, &delete(EVIL));
-        broker.line(&["request refused", "DeleteTopics", "\\u001b[31m\\r\\nfake line"]);
-        broker.line(&["DEBUG", "request answered", "DeleteTopics", "\\u001b[31m\\r\\nfake line"]);
+        broker.send_request(LOG_INJECTION, 1, &delete(LOG_INJECTION));
+        broker.wait_for_line(&["request refused", "DeleteTopics", "\\u001b[31m\\r\\nfake line"]);
+        broker.wait_for_line(&["DEBUG", "request answered", "DeleteTopics", "\\u001b[31m\\r\\nfake line"]);
         broker.stop();
         let log = broker.log();
         assert!(!log.contains(['\x1b', '\r']) && !log.contains("\nfake line"), "{log}");
@@ -184,10 +184,10 @@ fn clients_forge_no_lines() {
 }
 
 #[test]
-fn json_has_an_object_a_line() {
+fn the_json_log_has_one_object_per_line() {
     let mut broker = Broker::start(&["klamm.log.format=json", "klamm.log=trace"]);
     broker.run("topic create orders -p 3", "");
-    broker.ask(EVIL, 1, &delete(EVIL));
+    broker.send_request(LOG_INJECTION, 1, &delete(LOG_INJECTION));
     broker.stop();
     let log = broker.log();
     let lines: Vec<serde_json::Value> =
@@ -197,19 +197,19 @@ fn json_has_an_object_a_line() {
     assert_eq!((&created["level"], &created["topic"]), (&"INFO".into(), &"orders".into()));
     assert_eq!((&created["partitions"], &created["client"]), (&3.into(), &"klamm".into()));
     assert!(created["timestamp"].is_string() && created["target"].is_string(), "{created}");
-    assert_eq!(find("request refused")["client"], EVIL);
+    assert_eq!(find("request refused")["client"], LOG_INJECTION);
 
-    // Why it does not start is JSON too.
+    // A startup error is logged as JSON too.
     let mut second = command(KLAMM);
     second.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log.format=json", "--data"]);
     let output = second.arg(broker.folder.file("log")).output().unwrap();
-    let said: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
-    assert!(!output.status.success() && said["level"] == "ERROR", "{said}");
-    assert!(said["message"].as_str().is_some_and(|why| why.contains("data folder")), "{said}");
+    let logged: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
+    assert!(!output.status.success() && logged["level"] == "ERROR", "{logged}");
+    assert!(logged["message"].as_str().is_some_and(|why| why.contains("data folder")), "{logged}");
 }
 
 #[test]
-fn the_page_on_the_log_has_lines_that_there_are() {
+fn documented_log_lines_exist_in_the_source() {
     let root = klamm_testing::in_repository("");
     let page = fs::read_to_string(root.join("docs/reference/log.md")).unwrap();
     let (mut folders, mut sources) = (vec![root.join("crates")], String::new());
@@ -227,21 +227,21 @@ fn the_page_on_the_log_has_lines_that_there_are() {
         table.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next()).collect();
     assert!(rows.len() > 20, "{rows:?}");
     for line in rows.iter().flat_map(|row| row.split("`, `")) {
-        let said = line.trim_matches(['`', '…']);
-        assert!(sources.contains(said), "no code logs {said:?}");
+        let message = line.trim_matches(['`', '…']);
+        assert!(sources.contains(message), "no code logs {message:?}");
     }
 }
 
 #[test]
-fn waiting_is_not_slow() {
+fn fetch_wait_time_does_not_count_as_slow() {
     let mut broker = Broker::start(&["klamm.log.slow.request.ms=1"]);
     broker.run("topic create wide -p 10000", "");
-    broker.line(&[" INFO ", "slow request api=CreateTopics client=klamm address=", " took_ms="]);
+    broker.wait_for_line(&[" INFO ", "slow request api=CreateTopics client=klamm address=", " took_ms="]);
     let partitions = vec![FetchPartition { partition_max_bytes: 1000, ..Default::default() }];
     let topics = vec![FetchTopic { topic: "wide".into(), partitions, ..Default::default() }];
     let fetch =
         FetchRequest { max_wait_ms: 10_000, min_bytes: 1, max_bytes: 1000, topics, ..Default::default() };
-    broker.ask("patient", 11, &fetch);
+    broker.send_request("patient", 11, &fetch);
     broker.stop();
     let slow = broker.log().lines().find(|line| line.contains("api=Fetch")).map(str::to_owned);
     let took_ms = |line: &str| line.rsplit_once("took_ms=").and_then(|(_, ms)| ms.parse::<f64>().ok());

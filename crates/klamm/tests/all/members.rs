@@ -1,4 +1,5 @@
-//! Members of share groups and consumer groups that send one request at a time, to a single broker. They send no heartbeat but the first.
+//! Minimal members of share groups and consumer groups, which send one request at a time to a single broker. They send only the first
+//! heartbeat.
 
 use std::net::TcpStream;
 
@@ -35,14 +36,14 @@ pub(crate) fn join_consumer_group(broker: &Broker, group: &str, topic: &str) -> 
 
 /// The member of the share group `workers`, which subscribes to the topic `jobs`.
 pub(crate) struct Worker {
-    /// The share session ends with its connection.
+    /// The member's connection. It stays open, because the share session closes with it.
     stream: TcpStream,
     topic_id: Uuid,
     session_epoch: i32,
 }
 
 impl Worker {
-    /// Creates the topic with ten records. The worker has accepted the offsets 0 to 2, 5 and 6, and holds the others.
+    /// Creates the topic with ten records, and returns a worker that has accepted the offsets 0 to 2, 5 and 6, and holds the others.
     pub(crate) fn half_done(broker: &Broker) -> Self {
         broker.run("klamm topic create jobs -p 1 && seq 10 | klamm produce jobs -q");
         let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 0 }];
@@ -98,7 +99,7 @@ impl Worker {
         offsets
     }
 
-    /// Accepts records of the first partition.
+    /// Accepts an inclusive range of offsets in partition 0.
     fn accept(&mut self, first_offset: i64, last_offset: i64) {
         let batch = AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![ACCEPT] };
         let partitions =

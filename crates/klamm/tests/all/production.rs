@@ -1,4 +1,4 @@
-//! Faults that every cluster meets within a year: full disks, damage, stalled stores and wrong clocks. Here are the helpers.
+//! Tests of common production faults: full disks, damaged data, stalled stores and wrong clocks. This file has the shared helpers.
 
 mod clocks;
 mod damage;
@@ -21,17 +21,17 @@ use crate::common::{
     stores::{Broker, LIMIT},
 };
 
-/// Writes a megabyte or so of records that do not compress, and fails after three seconds without an acknowledgement.
+/// Returns a script that writes about a megabyte of incompressible records, and fails if it takes more than three seconds.
 fn produce(topic: &str) -> String {
     format!("head -c 750000 /dev/urandom | base64 -w 10000 | timeout 3 klamm produce {topic} -q")
 }
 
-/// A broker's command line, which can be started again.
+/// A broker's paths and flags, from which it can be started and restarted.
 struct Node {
     data: PathBuf,
     log: PathBuf,
     flags: String,
-    /// A program that runs the broker, with its arguments.
+    /// A program that wraps the broker, such as strace, with its arguments.
     wrapper: &'static [&'static str],
 }
 
@@ -40,7 +40,7 @@ impl Node {
         Self { data, log, flags: flags.to_owned(), wrapper: &[] }
     }
 
-    /// Three brokers that replicate with Raft, and their peer addresses. Their logs go to `logs`.
+    /// Returns three nodes that replicate with Raft, and their peer addresses. Their logs go to the directory `logs`.
     fn three(data: [PathBuf; 3], logs: &Path, flags: &str) -> (Vec<Self>, String) {
         let peers = [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(",");
         let node = |(data, id)| {
@@ -70,7 +70,7 @@ impl Node {
     }
 
     fn ready(&self, (mut process, http): (Process, String)) -> Broker {
-        let address = process.ready(LIMIT).unwrap_or_else(|why| panic!("{why}\n{}", self.log()));
+        let address = process.ready(LIMIT).unwrap_or_else(|error| panic!("{error}\n{}", self.log()));
         Broker { process, address, http }
     }
 

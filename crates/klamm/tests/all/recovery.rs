@@ -1,4 +1,4 @@
-//! `klamm storage salvage` and `klamm cluster recover`, on folders that real brokers have written.
+//! Tests of `klamm storage salvage` and `klamm cluster recover`, on data directories that real brokers have written.
 
 mod cluster;
 mod guards;
@@ -22,25 +22,25 @@ use crate::{
     common::stores::{Broker, LIMIT},
 };
 
-/// The first file of the shard of partitions in a single broker's folder.
+/// The first journal file of the partition shard, in a single broker's data directory.
 const FIRST_FILE: &str = "data/shard-0001/journal/00000000000000000000.log";
 
-/// A working directory with data folders. A single broker's is `data`.
-struct Site(TempDir);
+/// A working directory that contains data directories. A single broker uses `data`.
+struct WorkDir(TempDir);
 
-impl Site {
+impl WorkDir {
     fn new() -> Self {
         Self(TempDir::new())
     }
 
-    /// With the folder of a single broker that was killed after this script.
+    /// Creates a working directory with the data of a single broker that was killed after running this script.
     fn after(script: &str) -> Self {
-        let site = Self::new();
-        site.start().run(script);
-        site
+        let work_dir = Self::new();
+        work_dir.start().run(script);
+        work_dir
     }
 
-    /// Another site with a copy of `data`.
+    /// Returns a new working directory with a copy of `data`.
     fn copy(&self) -> Self {
         let copy = Self::new();
         assert!(
@@ -73,13 +73,13 @@ impl Site {
         Process::spawn(&mut serve).expect("it starts")
     }
 
-    /// What the last broker on a folder has logged.
+    /// Returns the log of the last broker that was started on a data directory.
     fn log(&self, data: &str) -> String {
         fs::read_to_string(self.path(&format!("{data}.log"))).unwrap()
     }
 
     fn ready(&self, data: &str, mut process: Process) -> Broker {
-        let address = process.ready(LIMIT).unwrap_or_else(|why| panic!("{why}\n{}", self.log(data)));
+        let address = process.ready(LIMIT).unwrap_or_else(|error| panic!("{error}\n{}", self.log(data)));
         Broker { process, address, http: String::new() }
     }
 
@@ -87,7 +87,7 @@ impl Site {
         self.ready("data", self.launch("data", &[]))
     }
 
-    /// The error of a broker that must not start.
+    /// Asserts that a broker fails to start, and returns its error.
     fn refusal(&self, data: &str, mut process: Process) -> String {
         assert!(process.ready(LIMIT).is_err(), "the broker starts");
         let log = self.log(data);
@@ -97,13 +97,13 @@ impl Site {
             .to_owned()
     }
 
-    /// A single broker refuses `data`, and names the remedy.
+    /// Asserts that a single broker refuses to start on `data`, and that its error names the remedy.
     fn check_refused(&self) {
         let error = self.refusal("data", self.launch("data", &[]));
         assert!(error.contains("`klamm storage salvage`"), "{error}");
     }
 
-    /// Runs a command without a terminal: its standard output, or its standard error if it fails.
+    /// Runs a command without a terminal. Returns its standard output, or its standard error if it fails.
     fn klamm(&self, line: &str) -> Result<String, String> {
         let output = command(KLAMM)
             .args(line.split(' '))
@@ -115,7 +115,7 @@ impl Site {
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }
 
-    /// Salvages `data`, which is whole afterwards, and has lost no byte. Returns the report.
+    /// Salvages `data`, and returns the report. Asserts that every original file is preserved, and that a second salvage finds nothing.
     fn salvage(&self) -> String {
         let before = self.files("data");
         let report = self.klamm("storage salvage --data data --yes").unwrap();
@@ -136,7 +136,7 @@ impl Site {
         report
     }
 
-    /// The files below a folder, by their paths in it.
+    /// Returns the contents of all files below a directory, by relative path.
     fn files(&self, folder: &str) -> BTreeMap<PathBuf, Vec<u8>> {
         let root = self.path(folder);
         let (mut files, mut folders) = (BTreeMap::new(), vec![root.clone()]);
@@ -152,7 +152,7 @@ impl Site {
         files
     }
 
-    /// The paths in a folder whose names end so, sorted.
+    /// Returns the sorted paths in a directory that end with `suffix`.
     fn list(&self, folder: &str, suffix: &str) -> Vec<PathBuf> {
         let all = fs::read_dir(self.path(folder)).unwrap().map(|entry| entry.unwrap().path());
         let mut paths: Vec<_> = all.filter(|path| path.to_string_lossy().ends_with(suffix)).collect();
@@ -161,26 +161,26 @@ impl Site {
     }
 }
 
-/// Brokers on their own disks. Broker 1 has the folder `data-1`, and so on.
-struct Disks<'a> {
-    site: &'a Site,
+/// A cluster of brokers on their own disks. Broker N uses the data directory `data-N`.
+struct DiskCluster<'a> {
+    work_dir: &'a WorkDir,
     peers: Vec<String>,
 }
 
-impl<'a> Disks<'a> {
-    fn new(site: &'a Site, count: usize) -> Self {
-        Self { site, peers: (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect() }
+impl<'a> DiskCluster<'a> {
+    fn new(work_dir: &'a WorkDir, count: usize) -> Self {
+        Self { work_dir, peers: (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect() }
     }
 
-    /// Starts a broker on any folder, with the flags of the cluster's first start.
+    /// Starts a broker on any data directory, with the flags of the cluster's first start.
     fn launch(&self, id: usize, data: &str) -> Process {
-        self.site.launch(data, &["--cluster", &self.peers.join(","), "-c", &format!("node.id={id}")])
+        self.work_dir.launch(data, &["--cluster", &self.peers.join(","), "-c", &format!("node.id={id}")])
     }
 
     fn start(&self, ids: &[usize]) -> Vec<Broker> {
         let data = |id: &usize| format!("data-{id}");
         let launched: Vec<_> = ids.iter().map(|id| (data(id), self.launch(*id, &data(id)))).collect();
-        launched.into_iter().map(|(data, process)| self.site.ready(&data, process)).collect()
+        launched.into_iter().map(|(data, process)| self.work_dir.ready(&data, process)).collect()
     }
 }
 
@@ -192,7 +192,7 @@ fn flip(file: &Path, position: impl FnOnce(&[u8]) -> usize) {
     fs::write(file, bytes).unwrap();
 }
 
-/// Where a text begins.
+/// Returns the position of the first occurrence of a text.
 fn find(bytes: &[u8], text: &str) -> usize {
     bytes
         .windows(text.len())
@@ -200,7 +200,7 @@ fn find(bytes: &[u8], text: &str) -> usize {
         .unwrap_or_else(|| panic!("no {text}"))
 }
 
-/// Flips a bit of the first such text in a file.
+/// Flips a bit in the first occurrence of a text in a file.
 fn flip_text(file: &Path, text: &str) {
     flip(file, |bytes| find(bytes, text));
 }
@@ -213,7 +213,8 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
     }
 }
 
-/// Creates a topic whose records are on all three replicas when they are acknowledged. That holds once the metadata names the replicas.
+/// Creates a topic whose acknowledged records are on all three replicas. That holds once the metadata lists the replicas, so it waits for
+/// that.
 fn create_on_all(broker: &Broker, topic: &str, partitions: usize) {
     broker.run(&format!("klamm topic create {topic} -p {partitions} -c min.insync.replicas=3"));
     let is_in_sync =
@@ -224,18 +225,18 @@ fn create_on_all(broker: &Broker, topic: &str, partitions: usize) {
     });
 }
 
-/// The lines of a report under a title.
+/// Returns the lines of a report's section.
 fn section<'a>(report: &'a str, title: &str) -> Vec<&'a str> {
     let lines = report.lines().skip_while(|line| line.strip_suffix(':') != Some(title)).skip(1);
     lines.map_while(|line| line.strip_prefix("  ")).collect()
 }
 
-/// The values of a topic, one on each line.
+/// Returns the values of a topic, one on each line.
 fn read(broker: &Broker, topic: &str) -> String {
     broker.run(&format!("klamm consume {topic} -e 2> /dev/null"))
 }
 
-/// The offset that a group has committed for the only partition of a topic.
+/// Returns the offset that a group has committed for the only partition of a topic.
 fn committed(broker: &Broker, group: &str, topic: &str) -> i64 {
     let described = broker.run(&format!("klamm group describe {group}"));
     let row = described.lines().find(|line| line.split_whitespace().next() == Some(topic));

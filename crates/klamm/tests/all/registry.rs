@@ -1,4 +1,4 @@
-//! The schema registry in real brokers: its listeners, its rights, and its state through failures.
+//! Tests of the schema registry in real brokers: its listeners, its permissions, and its state across failures.
 
 mod access;
 mod cluster;
@@ -24,20 +24,20 @@ fn free_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// The body of a request with an Avro record that has a field for each name. All such schemas are compatible.
+/// Returns a request body with an Avro record that has a field for each name. All such schemas are compatible.
 fn schema(fields: &[&str]) -> Value {
     let fields: Vec<_> =
         fields.iter().map(|name| json!({"name": name, "type": "int", "default": 0})).collect();
     json!({"schema": json!({"type": "record", "name": "Order", "fields": fields}).to_string()})
 }
 
-/// The data folders and logs of brokers, by their ids.
+/// A temporary directory with the data directory and the log of each broker, by broker id.
 struct Site(TempDir);
 
-/// A broker that may not serve yet.
+/// A broker that has been spawned, but may not be ready yet.
 struct Launched {
     process: Process,
-    /// Where it serves the registry.
+    /// The HTTP address at which the broker serves the registry.
     http: String,
 }
 
@@ -53,12 +53,12 @@ impl Site {
         Self(TempDir::new())
     }
 
-    /// The log of a broker's last start.
+    /// Returns the log of a broker's last start.
     fn log(&self, id: usize) -> String {
         fs::read_to_string(self.0.file(&format!("log-{id}"))).unwrap_or_default()
     }
 
-    /// `listener` is the flag that gets the registry's address.
+    /// Spawns a broker. `listener` is the flag that receives the registry's address, such as `--http`.
     fn launch(&self, id: usize, listener: &str, flags: &[&str]) -> Launched {
         let (mut serve, http) = (command(binary()), free_address());
         serve.args(["serve", listener, &http, "-c", &format!("node.id={id}"), "-c", "listen=127.0.0.1:0"]);
@@ -76,7 +76,7 @@ impl Drop for Site {
     }
 }
 
-/// Calls the registry on a broker's Kafka listener. Null stands for no body.
+/// Calls the registry through a broker's Kafka listener. A null `body` means no body.
 fn call_by_kafka(
     broker: &Broker,
     login: Option<(&str, &str)>,

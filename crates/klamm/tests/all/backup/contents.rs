@@ -1,4 +1,4 @@
-//! A restored cluster has what the original had, on any store.
+//! A restored cluster has the same contents as the original, on any store.
 
 use std::{fs, os::unix::fs::PermissionsExt as _, time::Duration};
 
@@ -15,7 +15,7 @@ use klamm_testing::{
 };
 
 use super::{
-    Site, ask, assert_noted, assert_same, client, delete_records, json, launch, ready, records, wait_until,
+    BackupFixture, ask, assert_noted, assert_same, client, delete_records, json, launch, ready, records, wait_until,
 };
 use crate::common::stores::Broker;
 
@@ -45,7 +45,7 @@ fn commit(broker: &Broker, group: &str, offset: i64) {
     assert!(ask(broker, 7, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
 }
 
-/// A group's only offset with its leader epoch and its metadata, from whichever broker coordinates it.
+/// Returns a group's only committed offset, with its leader epoch and metadata, from whichever broker coordinates the group.
 pub(super) fn committed(brokers: &[Broker], group: &str) -> (i64, i32, String) {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
     let mut found = None;
@@ -61,10 +61,10 @@ pub(super) fn committed(brokers: &[Broker], group: &str) -> (i64, i32, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn from_a_disk_to_three_brokers() {
-    let site = Site::new();
+async fn restores_a_single_broker_into_three_brokers() {
+    let fixture = BackupFixture::new();
     let flags = "-c authorization=acls -c super.users=User:ANONYMOUS -c log.retention.hours=1000";
-    let source = site.broker("source", flags);
+    let source = fixture.broker("source", flags);
     source.run(FILL);
     delete_records(&source, "trimmed", 40);
     delete_records(&source, "emptied", 100);
@@ -86,12 +86,12 @@ async fn from_a_disk_to_three_brokers() {
         }
     }
 
-    assert_noted(&site.back_up(&source), "group ahead has committed 500");
-    for file in site.files("") {
+    assert_noted(&fixture.back_up(&source), "group ahead has committed 500");
+    for file in fixture.files("") {
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o077, 0, "{}", file.display());
     }
-    let targets = site.three_brokers();
-    let report = site.restore(&targets[1], "");
+    let targets = fixture.three_brokers();
+    let report = fixture.restore(&targets[1], "");
     assert_noted(&report, "topic orders has storage class replicated");
     assert_noted(&report, "topic trimmed now sets retention.ms=3600000000");
     assert_noted(&report, "the restored ACLs have no effect");
@@ -107,8 +107,8 @@ async fn from_a_disk_to_three_brokers() {
         assert_eq!(old.topic(topic, false).await.unwrap().id, new.topic(topic, false).await.unwrap().id);
         let partitions = old.partitions(topic, None).await.unwrap();
         for at in [At::Earliest, At::Latest] {
-            let wanted = old.offsets(&partitions, at, true).await.unwrap();
-            assert_eq!(new.offsets(&partitions, at, true).await.unwrap(), wanted, "{topic}");
+            let expected = old.offsets(&partitions, at, true).await.unwrap();
+            assert_eq!(new.offsets(&partitions, at, true).await.unwrap(), expected, "{topic}");
         }
     }
     assert_eq!(committed(&targets, "billing"), (70, -1, "page 3".to_owned()));
@@ -120,7 +120,7 @@ async fn from_a_disk_to_three_brokers() {
     assert!(target.run("klamm topic describe orders").contains("retention.ms=-1"));
     assert!(target.run("klamm topic create later").contains("2 partitions"));
 
-    // The open transaction was aborted at offset 105, and blocks nobody.
+    // The restore aborted the open transaction at offset 105, so it does not block consumers.
     target.run("echo after | klamm produce ledger -q");
     let after: Vec<_> =
         records(target, "ledger").into_iter().filter(|line| line.ends_with("after")).collect();
@@ -135,16 +135,16 @@ async fn from_a_disk_to_three_brokers() {
 }
 
 #[test]
-fn to_an_object_store_through_an_archive_in_one() {
+fn restores_from_an_s3_archive_into_an_s3_cluster() {
     let s3 = match Server::s3() {
         Ok(s3) => s3,
-        Err(why) => return not_run(&format!("backups in an object store: {why}")),
+        Err(reason) => return not_run(&format!("backups in an object store: {reason}")),
     };
     let url = |prefix: &str| s3.url().replacen("klamm?", &format!("klamm/{prefix}?"), 1);
     let variables: String = environment().iter().map(|(name, value)| format!("{name}='{value}' ")).collect();
     let klamm = |command: &str| format!("{variables} klamm {command} '{}'", url("archive"));
-    let site = Site::new();
-    let source = site.broker("source", "");
+    let fixture = BackupFixture::new();
+    let source = fixture.broker("source", "");
     source.run("klamm topic create numbers -p 3 && seq 3000 | klamm produce numbers -q --batch-bytes 1000");
     let first = json(&source, &klamm("backup create"));
     source.run("seq 3001 3010 | klamm produce numbers -q");
@@ -157,6 +157,6 @@ fn to_an_object_store_through_an_archive_in_one() {
     let target = start();
     json(&target, &klamm("restore"));
     assert_same(&source, &target, "numbers", 3010);
-    drop(target); // killed
+    drop(target); // Kills the broker.
     assert_same(&source, &start(), "numbers", 3010);
 }

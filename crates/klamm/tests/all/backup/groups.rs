@@ -1,4 +1,4 @@
-//! Share groups, consumer groups and the configurations of groups come back, and no release drops them silently.
+//! Share groups, consumer groups and group configurations are restored, and no release drops them silently.
 
 use std::{fs, io::Write as _, net::TcpStream, slice};
 
@@ -11,20 +11,20 @@ use klamm::protocol::{
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
-use super::{Site, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until};
+use super::{BackupFixture, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until};
 use crate::{
     common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},
 };
 
-/// The type of a group among the resources that have configurations.
+/// The resource type of a group in DescribeConfigs and IncrementalAlterConfigs.
 const GROUP: i8 = 32;
 const LEVEL_1: &str = "-c klamm.format.level.initial=1";
 
-/// The start offset and the lag of `workers` in each partition of its only topic, from whichever broker coordinates it.
+/// Returns the start offset and the lag of `workers` in each partition of its only topic, from whichever broker coordinates the group.
 fn positions(brokers: &[Broker]) -> Vec<(i64, i64)> {
-    let asked = DescribeShareGroupOffsetsRequestGroup { group_id: "workers".into(), topics: None };
-    let request = DescribeShareGroupOffsetsRequest { groups: vec![asked] };
+    let group = DescribeShareGroupOffsetsRequestGroup { group_id: "workers".into(), topics: None };
+    let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
     let mut found: Vec<(i64, i64)> = Vec::new();
     wait_until("a coordinator, and the partitions' leaders", || {
         for response in brokers.iter().filter_map(|broker| ask(broker, 1, &request)) {
@@ -56,12 +56,12 @@ fn configured(broker: &Broker, group: &str, key: &str) -> String {
     response.results[0].configs[0].value.as_deref().unwrap().to_owned()
 }
 
-/// The version of the newest manifest. Earlier releases read only 1.
-fn manifest_version(site: &Site) -> u8 {
-    fs::read(site.files("manifests").last().unwrap()).unwrap()[11]
+/// Returns the format version of the newest manifest. Earlier releases read only version 1.
+fn manifest_version(fixture: &BackupFixture) -> u8 {
+    fs::read(fixture.files("manifests").last().unwrap()).unwrap()[11]
 }
 
-/// Whether a broker refuses the call for its groups as earlier releases make it.
+/// Returns true if the broker rejects the request for its groups in the form that earlier releases send.
 fn refuses_earlier_commands(broker: &Broker) -> bool {
     // The length, the key, version 0, a correlation id, an empty client id, the method, and an empty message.
     const READ_GROUPS: &[u8] = b"\0\0\0\x10KL\0\0\0\0\0\x01\0\0\0\x05\0\0\0\0";
@@ -71,36 +71,36 @@ fn refuses_earlier_commands(broker: &Broker) -> bool {
 }
 
 #[test]
-fn a_share_group_gets_only_what_was_not_done() {
-    let site = Site::new();
-    let source = site.broker("source", "");
+fn a_restored_share_group_delivers_only_unfinished_records() {
+    let fixture = BackupFixture::new();
+    let source = fixture.broker("source", "");
     let _worker = Worker::half_done(&source);
     // The group has not fetched from the new partition, and its `share.auto.offset.reset` is `latest`.
     source.run("klamm topic alter jobs -p 2 && seq 4 | klamm produce jobs -p 1 -q");
-    let report = site.back_up(&source);
+    let report = fixture.back_up(&source);
     assert_eq!(report["groups"], 1);
     assert_noted(&report, "the delivery counts of share groups");
-    assert_eq!(manifest_version(&site), 2);
+    assert_eq!(manifest_version(&fixture), 2);
     assert!(refuses_earlier_commands(&source));
 
     let target = in_memory();
-    site.restore(&target, "");
+    fixture.restore(&target, "");
     let mut worker = Worker::join(&target);
     assert_eq!(worker.take(0), [3, 4, 7, 8, 9]);
     assert_eq!(worker.take(1), [0, 1, 2, 3]);
 
-    let targets = site.three_brokers();
-    site.restore(&targets[1], "");
+    let targets = fixture.three_brokers();
+    fixture.restore(&targets[1], "");
     assert_eq!(positions(&targets), [(3, 5), (0, 4)]);
 }
 
 #[test]
-fn a_cluster_that_cannot_take_a_share_group_is_refused_first() {
-    let site = Site::new();
-    let (source, target) = (site.broker("source", ""), site.broker("target", LEVEL_1));
+fn a_target_that_cannot_accept_share_groups_is_rejected_before_any_change() {
+    let fixture = BackupFixture::new();
+    let (source, target) = (fixture.broker("source", ""), fixture.broker("target", LEVEL_1));
     let _worker = Worker::half_done(&source);
-    site.back_up(&source);
-    let restore = format!("klamm restore {}", site.archive);
+    fixture.back_up(&source);
+    let restore = format!("klamm restore {}", fixture.archive);
     fails(&target, &restore, &["share groups needs format level 2", "klamm cluster upgrade"]);
     target.run("klamm topic create still-open");
 
@@ -112,8 +112,8 @@ fn a_cluster_that_cannot_take_a_share_group_is_refused_first() {
 
 #[test]
 fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
-    let (site, key) = (Site::new(), "consumer.session.timeout.ms");
-    let source = site.broker("source", "");
+    let (fixture, key) = (BackupFixture::new(), "consumer.session.timeout.ms");
+    let source = fixture.broker("source", "");
     source.run("seq 10 | klamm produce orders -q");
     let partition = OffsetCommitRequestPartition {
         partition_index: 0,
@@ -131,18 +131,18 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
         ..Default::default()
     };
     assert!(ask(&source, 9, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
-    site.back_up(&source);
-    assert_eq!(manifest_version(&site), 1);
+    fixture.back_up(&source);
+    assert_eq!(manifest_version(&fixture), 1);
     assert!(!refuses_earlier_commands(&source));
 
     configure(&source, "billing", key, "50000");
     configure(&source, "absent", "share.auto.offset.reset", "earliest");
-    site.back_up(&source);
-    assert_eq!(manifest_version(&site), 2);
+    fixture.back_up(&source);
+    assert_eq!(manifest_version(&fixture), 2);
     assert!(refuses_earlier_commands(&source));
 
     let target = in_memory();
-    site.restore(&target, "");
+    fixture.restore(&target, "");
     let groups = target.run("klamm group list -o json");
     assert!(groups.contains("\"consumer\"") && !groups.contains("classic"), "{groups}");
     join_consumer_group(&target, "billing", "orders");
@@ -150,7 +150,7 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
     assert_eq!(configured(&target, "billing", key), "50000");
     assert_eq!(configured(&target, "absent", "share.auto.offset.reset"), "earliest");
 
-    let old = site.broker("old", LEVEL_1);
-    assert_noted(&site.restore(&old, ""), "the configuration of group \"billing\" is not restored");
+    let old = fixture.broker("old", LEVEL_1);
+    assert_noted(&fixture.restore(&old, ""), "the configuration of group \"billing\" is not restored");
     assert_eq!(committed(slice::from_ref(&old), "billing").0, 7);
 }

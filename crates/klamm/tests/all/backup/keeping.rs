@@ -1,10 +1,10 @@
-//! Backups that are kept for long: locked and encrypted buckets, pruning, and sources that have lost records.
+//! Long-term retention of backups: locked and encrypted buckets, pruning, and sources that have lost records.
 
 use std::{fs, sync::mpsc};
 
 use klamm_testing::http_mock::{HttpMock, Reply};
 
-use super::{Site, assert_same, delete_records, fails, in_memory, json, wait_until};
+use super::{BackupFixture, assert_same, delete_records, fails, in_memory, json, wait_until};
 use crate::common::stores::FILL;
 
 #[test]
@@ -43,60 +43,60 @@ fn puts_have_a_checksum_and_the_requested_encryption() {
 
 #[test]
 fn pruning_deletes_only_the_parts_that_no_kept_backup_has() {
-    let (site, source) = (Site::new(), in_memory());
+    let (fixture, source) = (BackupFixture::new(), in_memory());
     let mut ids = Vec::new();
     for round in 0..3 {
         source.run("seq 10 | klamm produce orders -q");
         delete_records(&source, "orders", round * 5);
-        ids.push(site.back_up(&source)["id"].clone());
+        ids.push(fixture.back_up(&source)["id"].clone());
     }
-    let prune = |flags: &str| json(&source, &format!("klamm backup prune {} {flags}", site.archive));
-    fails(&source, &format!("klamm backup prune {}", site.archive), &["--keep-last"]);
+    let prune = |flags: &str| json(&source, &format!("klamm backup prune {} {flags}", fixture.archive));
+    fails(&source, &format!("klamm backup prune {}", fixture.archive), &["--keep-last"]);
     assert_eq!(prune("--keep-last 1 --keep-within 365d")["kept"], 3);
     assert_eq!(prune("--keep-last 1 --dry-run")["deleted"].as_array().unwrap()[..], ids[..2]);
-    assert_eq!((site.files("manifests").len(), site.files("parts").len()), (3, 3));
+    assert_eq!((fixture.files("manifests").len(), fixture.files("parts").len()), (3, 3));
     assert_eq!(prune("--keep-last 2")["freed_bytes"], 0, "the second backup has the first part too");
 
-    let manifests = site.files("manifests");
+    let manifests = fixture.files("manifests");
     let newest = fs::read(&manifests[1]).unwrap();
     fs::write(&manifests[1], &newest[1..]).unwrap();
-    fails(&source, &format!("klamm backup prune {} --keep-last 1", site.archive), &["checksum"]);
+    fails(&source, &format!("klamm backup prune {} --keep-last 1", fixture.archive), &["checksum"]);
     fs::write(&manifests[1], newest).unwrap();
 
-    // A run was killed after it had moved a manifest.
+    // Simulate a prune that was killed after it had moved a manifest.
     let moved = manifests[0].to_str().unwrap().replace("/manifests/", "/pruning/");
     fs::create_dir_all(moved.rsplit_once('/').unwrap().0).unwrap();
     fs::rename(&manifests[0], moved).unwrap();
     assert_ne!(prune("--keep-last 5")["freed_bytes"], 0);
-    assert_eq!(["manifests", "parts", "pruning"].map(|folder| site.files(folder).len()), [1, 2, 0]);
+    assert_eq!(["manifests", "parts", "pruning"].map(|folder| fixture.files(folder).len()), [1, 2, 0]);
     let target = in_memory();
-    site.restore(&target, "");
+    fixture.restore(&target, "");
     assert_same(&source, &target, "orders", 20);
 }
 
 #[test]
 fn a_backup_does_not_build_on_parts_that_are_being_pruned() {
-    let (site, source) = (Site::new(), in_memory());
+    let (fixture, source) = (BackupFixture::new(), in_memory());
     source.run("seq 10 | klamm produce orders -q");
-    site.back_up(&source);
-    let manifest = site.files("manifests").remove(0);
+    fixture.back_up(&source);
+    let manifest = fixture.files("manifests").remove(0);
     let moved = manifest.to_str().unwrap().replace("/manifests/", "/pruning/");
     fs::create_dir_all(moved.rsplit_once('/').unwrap().0).unwrap();
     fs::rename(manifest, moved).unwrap();
-    fails(&source, &format!("klamm backup create {}", site.archive), &["klamm backup prune"]);
-    assert_eq!(site.files("manifests").len(), 0);
-    source.run(&format!("klamm backup prune {} --keep-last 1", site.archive));
-    site.back_up(&source);
-    source.run(&format!("klamm backup verify {}", site.archive));
+    fails(&source, &format!("klamm backup create {}", fixture.archive), &["klamm backup prune"]);
+    assert_eq!(fixture.files("manifests").len(), 0);
+    source.run(&format!("klamm backup prune {} --keep-last 1", fixture.archive));
+    fixture.back_up(&source);
+    source.run(&format!("klamm backup verify {}", fixture.archive));
 }
 
 #[test]
 fn a_lost_segment_fails_the_backup_and_degrades_health() {
-    let site = Site::new();
-    let source = site.broker("source", "");
+    let fixture = BackupFixture::new();
+    let source = fixture.broker("source", "");
     let segments = || {
         let mut files = Vec::new();
-        super::walk(&site.folder.file("source/shard-0001/journal"), &mut files);
+        super::walk(&fixture.folder.file("source/shard-0001/journal"), &mut files);
         files.retain(|file| file.extension().is_some_and(|extension| extension == "log"));
         files.sort();
         files
@@ -108,11 +108,11 @@ fn a_lost_segment_fails_the_backup_and_degrades_health() {
     drop(source);
     fs::remove_file(&segments()[1]).unwrap();
     let http = format!("127.0.0.1:{}", super::free_port());
-    let source = site.broker("source", &format!("--http {http}"));
-    let create = format!("klamm backup create {}", site.archive);
+    let source = fixture.broker("source", &format!("--http {http}"));
+    let create = format!("klamm backup create {}", fixture.archive);
     fails(&source, &create, &["filler[0] has lost the offsets", "salvage"]);
-    assert_eq!(site.files("manifests").len(), 0);
-    // A move would hide the gap.
+    assert_eq!(fixture.files("manifests").len(), 0);
+    // Moving the topic would hide the gap, so the move must not complete.
     fails(&source, "timeout 2 klamm topic move filler --class memory", &[]);
     fails(&source, "klamm cluster check", &["filler", "lost", "1 finding"]);
     let overview = || source.run(&format!("curl -s --noproxy '*' {http}/api/v1/overview"));

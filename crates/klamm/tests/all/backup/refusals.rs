@@ -1,4 +1,4 @@
-//! What is refused before anything changes: targets that are not new, missing rights, and brokers without the API.
+//! Errors that are detected before anything changes: a target that is not new, missing permissions, and brokers without the backup API.
 
 use std::{
     io::Write as _,
@@ -12,19 +12,19 @@ use klamm::protocol::{
 };
 use klamm_testing::command;
 
-use super::{Site, assert_noted, fails, in_memory, json, read_frame};
+use super::{BackupFixture, assert_noted, fails, in_memory, json, read_frame};
 use crate::KLAMM;
 
 const SASL: &str = "--listen SASL_PLAINTEXT://127.0.0.1:0 -c sasl.first.user=admin";
 
 #[test]
-fn only_a_new_cluster_takes_a_backup() {
-    let site = Site::new();
-    let (source, target) = (site.broker("source", ""), in_memory());
-    let restore = format!("klamm restore {}", site.archive);
-    fails(&target, &restore, &[site.archive.as_str()]);
+fn restores_only_into_a_new_cluster() {
+    let fixture = BackupFixture::new();
+    let (source, target) = (fixture.broker("source", ""), in_memory());
+    let restore = format!("klamm restore {}", fixture.archive);
+    fails(&target, &restore, &[fixture.archive.as_str()]);
     source.run("seq 10 | klamm produce numbers -q");
-    site.back_up(&source);
+    fixture.back_up(&source);
     source.run("klamm topic delete numbers");
     fails(&source, &restore, &["this very cluster"]);
 
@@ -38,57 +38,57 @@ fn only_a_new_cluster_takes_a_backup() {
 }
 
 #[test]
-fn a_batch_beyond_the_largest_request_is_refused_first() {
-    let site = Site::new();
+fn a_batch_over_the_request_limit_is_rejected_before_any_change() {
+    let fixture = BackupFixture::new();
     let (source, target) =
-        (site.broker("source", ""), site.broker("target", "-c socket.request.max.bytes=16MiB"));
+        (fixture.broker("source", ""), fixture.broker("target", "-c socket.request.max.bytes=16MiB"));
     source.run("klamm topic create large -c max.message.bytes=20000000");
     source.run("head -c 17000000 /dev/zero | tr '\\0' x | klamm produce large -q");
-    site.back_up(&source);
-    fails(&target, &format!("klamm restore {}", site.archive), &["socket.request.max.bytes of 18"]);
+    fixture.back_up(&source);
+    fails(&target, &format!("klamm restore {}", fixture.archive), &["socket.request.max.bytes of 18"]);
     target.run("klamm topic create still-open");
 }
 
 #[test]
-fn rights_are_needed_and_passwords_survive() {
-    let site = Site::new();
-    let source = site.broker("source", &format!("{SASL}:old"));
+fn permissions_are_required_and_passwords_are_restored() {
+    let fixture = BackupFixture::new();
+    let source = fixture.broker("source", &format!("{SASL}:old"));
     let as_admin = |line: &str| source.run(&format!("set -e; export KLAMM_USER=admin:old; {line}"));
     as_admin("seq 10 | klamm produce orders -q; klamm user set keeper --password k");
     as_admin("klamm group reset billing --topic orders --to earliest --execute");
-    let create = format!("klamm backup create {} --as keeper:k", site.archive);
-    for (lacks, grant) in [
+    let create = format!("klamm backup create {} --as keeper:k", fixture.archive);
+    for (missing_permission, grant) in [
         ("Alter on cluster", "clusteraction cluster"),
         ("Read on topic:orders", "read 'topic:*'"),
         ("Describe on group:billing", "describe 'group:*'"),
     ] {
-        fails(&source, &create, &[lacks]);
+        fails(&source, &create, &[missing_permission]);
         as_admin(&format!("klamm acl allow keeper {grant}"));
     }
-    assert!(site.files("manifests").is_empty());
+    assert!(fixture.files("manifests").is_empty());
     as_admin("klamm acl deny mover alter cluster");
     source.run(&create);
-    let restore = format!("klamm restore {} --topic orders=copy --as keeper:k", site.archive);
-    for (lacks, grant) in [
+    let restore = format!("klamm restore {} --topic orders=copy --as keeper:k", fixture.archive);
+    for (missing_permission, grant) in [
         ("Alter on cluster", "alter cluster"),
         ("Write on topic:copy", "write topic:copy"),
         ("Create on topic:copy", "create topic:copy"),
     ] {
-        fails(&source, &restore, &[lacks]);
+        fails(&source, &restore, &[missing_permission]);
         as_admin(&format!("klamm acl allow keeper {grant}"));
     }
     source.run(&restore);
 
-    let target = site.broker("target", &format!("{SASL}:new"));
+    let target = fixture.broker("target", &format!("{SASL}:new"));
     let as_admin = |line: &str| target.run(&format!("set -e; export KLAMM_USER=admin:new; {line}"));
     as_admin("klamm user set mover --password m; klamm acl allow mover clusteraction cluster");
-    let restore = format!("klamm restore {} --as mover:m", site.archive);
-    for (lacks, grant) in [
+    let restore = format!("klamm restore {} --as mover:m", fixture.archive);
+    for (missing_permission, grant) in [
         ("Alter on cluster", "alter,alterconfigs,create cluster"),
         ("Write on topic:orders", "write 'topic:*'"),
         ("Read on group:billing", "read 'group:*'"),
     ] {
-        fails(&target, &restore, &[lacks]);
+        fails(&target, &restore, &[missing_permission]);
         as_admin(&format!("klamm acl allow mover {grant}"));
     }
     let report = json(&target, &restore);
@@ -123,7 +123,7 @@ fn serve_old(mut stream: TcpStream) {
 
 #[test]
 fn a_broker_without_the_api_is_named() {
-    let (site, listener) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (fixture, listener) = (BackupFixture::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let address = listener.local_addr().unwrap().to_string();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
@@ -131,9 +131,9 @@ fn a_broker_without_the_api_is_named() {
         }
     });
     let output = command(KLAMM)
-        .args(["backup", "create", site.archive.as_str(), "-b", address.as_str()])
+        .args(["backup", "create", fixture.archive.as_str(), "-b", address.as_str()])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains("broker 4 does not serve backups"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains("broker 4 does not serve backups"), "{stderr}");
 }

@@ -1,17 +1,17 @@
-//! The schema registry comes back with its ids, and no release drops it silently.
+//! The schema registry is restored with its ids, and no release drops it silently.
 
 use std::{fs, io::Write as _, net::TcpStream};
 
 use klamm::client::{Compression, Error, ErrorCode, Record, TopicPartition};
 use serde_json::Value;
 
-use super::{Site, assert_noted, client, fails, in_memory, read_frame};
+use super::{BackupFixture, assert_noted, client, fails, in_memory, read_frame};
 use crate::{
     common::stores::Broker,
     schema_validation::{GOOD, ORDER, call, framed, register},
 };
 
-/// What a restored registry must agree on.
+/// Returns the responses that must be the same in the original and the restored registry.
 async fn state(broker: &Broker) -> Vec<(u16, Value)> {
     let mut responses = Vec::new();
     for target in [
@@ -26,7 +26,7 @@ async fn state(broker: &Broker) -> Vec<(u16, Value)> {
     responses
 }
 
-/// Fills a registry, and returns the ids of an order and of the newest schema, which is deleted for good.
+/// Fills a registry. Returns the ids of the order schema and of the newest schema, which is permanently deleted.
 async fn fill(broker: &Broker) -> (i32, i32) {
     register(broker, "soft", "AVRO", r#""int""#).await;
     let order = register(broker, "orders-value", "AVRO", ORDER).await;
@@ -43,7 +43,7 @@ async fn append(broker: &Broker, id: i32) -> Result<i64, Error> {
     client(broker).append(&TopicPartition::new("orders", 0), &[record], Compression::default()).await
 }
 
-/// Whether a broker refuses the call for its catalog as earlier releases make it.
+/// Returns true if the broker rejects the request for its catalog in the form that earlier releases send.
 fn refuses_earlier_commands(broker: &Broker) -> bool {
     // The length, the key, version 0, a correlation id, an empty client id, the method, and an empty message.
     const EXPORT_CATALOG: &[u8] = b"\0\0\0\x10KL\0\0\0\0\0\x01\0\0\0\x02\0\0\0\0";
@@ -54,48 +54,48 @@ fn refuses_earlier_commands(broker: &Broker) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn schemas_keep_their_ids_in_three_brokers() {
-    let (site, source) = (Site::new(), in_memory());
+    let (fixture, source) = (BackupFixture::new(), in_memory());
     assert!(!refuses_earlier_commands(&source));
     let (order, gone) = fill(&source).await;
     assert!(refuses_earlier_commands(&source));
     source.run("klamm topic create orders -p 1 -c klamm.value.schema.validation=payload");
     assert_eq!(append(&source, order).await.unwrap(), 0);
-    assert_eq!(site.back_up(&source)["schemas"], 2);
-    assert_eq!(fs::read(&site.files("manifests")[0]).unwrap()[11], 3, "the manifest's version");
-    assert_eq!(site.back_up(&source)["copied_bytes"], 0);
+    assert_eq!(fixture.back_up(&source)["schemas"], 2);
+    assert_eq!(fs::read(&fixture.files("manifests")[0]).unwrap()[11], 3, "the manifest's version");
+    assert_eq!(fixture.back_up(&source)["copied_bytes"], 0);
 
-    let targets = site.three_brokers();
-    site.restore(&targets[1], "");
-    let wanted = state(&source).await;
-    assert!(wanted.iter().all(|(status, _)| *status == 200), "{wanted:?}");
-    assert_eq!(state(&targets[2]).await, wanted);
+    let targets = fixture.three_brokers();
+    fixture.restore(&targets[1], "");
+    let expected = state(&source).await;
+    assert!(expected.iter().all(|(status, _)| *status == 200), "{expected:?}");
+    assert_eq!(state(&targets[2]).await, expected);
     assert!(register(&targets[0], "new", "AVRO", r#""string""#).await > gone);
     assert!(append(&targets[0], order).await.unwrap() > 0);
     assert_eq!(append(&targets[0], gone).await.unwrap_err().code(), Some(ErrorCode::INVALID_RECORD));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_needs_an_unused_registry_and_goes_on() {
-    let (site, source) = (Site::new(), in_memory());
+async fn a_restore_needs_an_unused_registry_and_can_resume() {
+    let (fixture, source) = (BackupFixture::new(), in_memory());
     fill(&source).await;
     source.run("klamm topic create numbers -p 1 && seq 3 | klamm produce numbers -q");
-    site.back_up(&source);
-    let restore = format!("klamm restore {}", site.archive);
-    let (used, old) = (in_memory(), site.broker("old", "-c klamm.format.level.initial=1"));
+    fixture.back_up(&source);
+    let restore = format!("klamm restore {}", fixture.archive);
+    let (used, old) = (in_memory(), fixture.broker("old", "-c klamm.format.level.initial=1"));
     register(&used, "mine", "AVRO", r#""string""#).await;
     fails(&used, &restore, &["not empty", "schema registry"]);
     fails(&old, &restore, &["schemas needs format level 2"]);
 
-    // A topic's folder has a hexadecimal name, which sorts before `registry`.
-    let (target, parts) = (in_memory(), site.files("parts"));
+    // A topic's directory has a hexadecimal name, which sorts before `registry`.
+    let (target, parts) = (in_memory(), fixture.files("parts"));
     let [of_records, of_schemas] = &parts[..] else { panic!("{parts:?}") };
     let (records, schemas) = (fs::read(of_records).unwrap(), fs::read(of_schemas).unwrap());
     fs::remove_file(of_schemas).unwrap();
-    fails(&target, &format!("klamm backup verify {}", site.archive), &["is missing (the schema registry)"]);
+    fails(&target, &format!("klamm backup verify {}", fixture.archive), &["is missing (the schema registry)"]);
     fs::write(of_schemas, schemas).unwrap();
     fs::remove_file(of_records).unwrap();
     fails(&target, &format!("{restore} --no-verify"), &["is missing (numbers["]);
     fs::write(of_records, records).unwrap();
-    assert_noted(&site.restore(&target, ""), "an earlier run");
+    assert_noted(&fixture.restore(&target, ""), "an earlier run");
     assert_eq!(state(&target).await, state(&source).await);
 }

@@ -1,4 +1,4 @@
-//! Backups under transactional load tear no transaction.
+//! A backup that is taken under transactional load contains each transaction completely or not at all.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use std::{
 
 use klamm::client::{Client, GroupMetadata, Origin, Producer, ProducerOptions, Record, TopicPartition};
 
-use super::{Site, client, in_memory, wait_until};
+use super::{BackupFixture, client, in_memory, wait_until};
 
 const PARTITIONS: i32 = 6;
 const WRITERS: usize = 3;
@@ -26,7 +26,7 @@ fn is_aborted(number: i64) -> bool {
     number % 4 == 3
 }
 
-/// Each transaction writes its number to all partitions, and commits it as the offset of the writer's group.
+/// Runs transactions until the load stops. Each writes its number to all partitions, and commits it as the offset of the writer's group.
 async fn write(client: Client, writer: usize, load: Arc<Load>) {
     let name = format!("writer{writer}");
     let options = ProducerOptions { transactional_id: Some(name.clone()), ..ProducerOptions::default() };
@@ -52,8 +52,8 @@ async fn write(client: Client, writer: usize, load: Arc<Load>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_transaction_is_torn() {
-    let (site, load) = (Site::new(), Arc::new(Load::default()));
-    let sources = site.three_brokers();
+    let (fixture, load) = (BackupFixture::new(), Arc::new(Load::default()));
+    let sources = fixture.three_brokers();
     sources[0].run(&format!("klamm topic create ledger -p {PARTITIONS}"));
     let start = |writer: usize| tokio::spawn(write(client(&sources[writer]), writer, Arc::clone(&load)));
     let writers: Vec<_> = (0..WRITERS).map(start).collect();
@@ -62,7 +62,7 @@ async fn no_transaction_is_torn() {
     for source in sources.iter().cycle().take(4) {
         wait_until("more commits", || committed().into_iter().zip(last).all(|(now, then)| now > then + 2));
         last = committed();
-        backups.push((site.back_up(source)["id"].as_str().unwrap().to_owned(), last));
+        backups.push((fixture.back_up(source)["id"].as_str().unwrap().to_owned(), last));
     }
     load.stops.store(true, Ordering::Relaxed);
     for writer in writers {
@@ -72,18 +72,18 @@ async fn no_transaction_is_torn() {
 
     for (id, before) in backups {
         let target = in_memory();
-        site.restore(&target, &format!("--backup {id}"));
+        fixture.restore(&target, &format!("--backup {id}"));
         let read = target.run("klamm consume ledger -e -f '%p %s\\n' 2> /dev/null");
         for (writer, acknowledged) in before.into_iter().enumerate() {
             let offsets = client(&target).committed(&format!("writer{writer}"), None).await.unwrap();
             let last = offsets[&TopicPartition::new("ledger", 0)];
             assert!(last >= acknowledged, "{id} lacks transaction {acknowledged} of writer {writer}");
-            let wanted: Vec<_> = (1..=last).filter(|number| !is_aborted(*number)).collect();
+            let expected: Vec<_> = (1..=last).filter(|number| !is_aborted(*number)).collect();
             for partition in 0..PARTITIONS {
                 let prefix = format!("{partition} writer{writer} ");
                 let numbers = read.lines().filter_map(|line| line.strip_prefix(prefix.as_str()));
-                let found: Vec<i64> = numbers.map(|number| number.parse().unwrap()).collect();
-                assert_eq!(found, wanted, "{id}: {prefix}");
+                let actual: Vec<i64> = numbers.map(|number| number.parse().unwrap()).collect();
+                assert_eq!(actual, expected, "{id}: {prefix}");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The usual compose environments of apache/kafka, cp-kafka and Bitnami, as processes on loopback.
+//! The usual Docker Compose environments of apache/kafka, cp-kafka and Bitnami, run as processes on loopback.
 
 use std::{fs, process::Command};
 
@@ -7,7 +7,7 @@ use klamm_testing::{Process, Signal, TempDir, servers::free_port};
 use super::{LIMIT, klamm, run};
 use crate::common::stores::eventually;
 
-/// A node with the variables that have white space between them. `@` alone stands for its data directory.
+/// Returns the command for a node with these whitespace-separated variables. The value `@` stands for its data directory.
 fn node(folder: &TempDir, name: &str, variables: &str) -> Command {
     let mut node = klamm();
     node.envs([("KLAMM_KAFKA_ENV", "true"), ("KLAMM_HTTP", ""), ("KLAMM_LOG", "error")]);
@@ -20,7 +20,7 @@ fn node(folder: &TempDir, name: &str, variables: &str) -> Command {
     node
 }
 
-/// The same node, with Kafka's settings in a file that `--config` names.
+/// Converts a node's command, so that Kafka's settings come from a `--config` file instead of variables.
 fn from_file(folder: &TempDir, in_container: &Command) -> Command {
     let lines = in_container.get_envs().filter_map(|(name, value)| {
         let key = name.to_str()?.strip_prefix("KAFKA_")?.to_ascii_lowercase().replace('_', ".");
@@ -40,26 +40,26 @@ fn address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-fn ask(address: &str, line: &str, input: &str) -> Result<String, String> {
-    let (out, err, good) = run(klamm().args(line.split(' ')).args(["-b", address]), input.as_bytes());
-    if good { Ok(out) } else { Err(err) }
+fn run_tool(address: &str, line: &str, input: &str) -> Result<String, String> {
+    let (out, err, succeeded) = run(klamm().args(line.split(' ')).args(["-b", address]), input.as_bytes());
+    if succeeded { Ok(out) } else { Err(err) }
 }
 
-/// All brokers have these ids in their metadata, and each reads what the first was given.
+/// Asserts that every broker's metadata lists these ids, and that a record produced through the first broker can be read through each.
 fn assert_one_cluster(brokers: &mut [Process], ids: &[i64]) {
     let addresses: Vec<_> = brokers.iter_mut().map(|broker| broker.ready(LIMIT).unwrap()).collect();
     for address in &addresses {
         eventually(|| {
             let listed: serde_json::Value =
-                serde_json::from_str(&ask(address, "cluster brokers -o json", "")?).unwrap();
+                serde_json::from_str(&run_tool(address, "cluster brokers -o json", "")?).unwrap();
             let found: Vec<_> =
                 listed.as_array().unwrap().iter().filter_map(|row| row["broker"].as_i64()).collect();
             if found == ids { Ok(()) } else { Err(listed.to_string()) }
         });
     }
-    ask(&addresses[0], "produce greetings", "hello\n").unwrap();
+    run_tool(&addresses[0], "produce greetings", "hello\n").unwrap();
     for address in &addresses {
-        assert_eq!(ask(address, "consume greetings --from-beginning -e", "").unwrap(), "hello\n");
+        assert_eq!(run_tool(address, "consume greetings --from-beginning -e", "").unwrap(), "hello\n");
     }
 }
 
@@ -101,7 +101,7 @@ fn brokers_find_each_other_through_dedicated_controllers() {
     let mut controllers = [0, 1].map(controller);
     assert_one_cluster(&mut brokers, &[101, 102, 103]);
 
-    // The controllers remember the cluster, so a new broker begins no second one while it is down.
+    // The controllers remember the cluster, so a new broker does not bootstrap a second one while the first is down.
     drop(brokers);
     for controller in &mut controllers {
         controller.signal(Signal::TERM).unwrap();
@@ -122,7 +122,7 @@ fn brokers_find_each_other_through_dedicated_controllers() {
 }
 
 #[test]
-fn a_single_brokers_data_is_kept_out_of_a_cluster() {
+fn a_single_brokers_data_cannot_join_a_cluster() {
     let (folder, own, peer) = (TempDir::new(), address(), address());
     let single = format!(
         "KAFKA_NODE_ID=1 KAFKA_BROKER_ID=1 KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer}
@@ -131,15 +131,15 @@ fn a_single_brokers_data_is_kept_out_of_a_cluster() {
     assert_one_cluster(&mut [spawn(node(&folder, "data", &single))], &[1]);
 
     let several = format!("{single} KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer},2@{}", address());
-    let (_, err, good) = run(&mut node(&folder, "data", &several), b"");
+    let (_, err, succeeded) = run(&mut node(&folder, "data", &several), b"");
     assert!(
-        !good && err.contains("has the topics of a single broker") && err.contains("KLAMM_CLUSTER_SEEDS="),
+        !succeeded && err.contains("has the topics of a single broker") && err.contains("KLAMM_CLUSTER_SEEDS="),
         "{err}"
     );
 
     let mut alone = spawn(node(&folder, "data", &format!("{several} KLAMM_CLUSTER_SEEDS=")));
     assert_eq!(
-        ask(&alone.ready(LIMIT).unwrap(), "consume greetings --from-beginning -e", "").unwrap(),
+        run_tool(&alone.ready(LIMIT).unwrap(), "consume greetings --from-beginning -e", "").unwrap(),
         "hello\n"
     );
 }
@@ -155,7 +155,7 @@ fn confluents_environment_needs_no_listeners_and_uses_all_directories() {
     start.env("KAFKA_LOG_DIRS", format!("{},{}", folder.file("one").display(), folder.file("two").display()));
     let mut broker = spawn(start);
     broker.ready(LIMIT).unwrap();
-    ask(&format!("127.0.0.1:{port}"), "produce greetings", "hello\n").unwrap();
+    run_tool(&format!("127.0.0.1:{port}"), "produce greetings", "hello\n").unwrap();
     for name in ["one", "two"] {
         let mut names = fs::read_dir(folder.file(name)).unwrap().map(|entry| entry.unwrap().file_name());
         assert!(names.any(|name| name.to_string_lossy().starts_with("shard-")), "{name}");
@@ -171,8 +171,8 @@ fn config_check_counts_the_classes_and_fails_on_a_blocking_one() {
         "node.id=1\ncontroller.quorum.voters=1@a:9093,2@b:9093\nnum.io.threads=8\nlog.cleaner.enable=false",
     )
     .unwrap();
-    let (out, err, good) = run(klamm().args(["config", "check"]).arg(&file), b"");
-    assert!(!good && err.contains("4 settings: 2 applied, 1 harmless, 1 blocking"), "{err}");
+    let (out, err, succeeded) = run(klamm().args(["config", "check"]).arg(&file), b"");
+    assert!(!succeeded && err.contains("4 settings: 2 applied, 1 harmless, 1 blocking"), "{err}");
     assert!(
         out.contains("\"cluster.seeds\" = \"a:9093,b:9093\"")
             && out.contains("unsupported.log.cleaner.enable"),

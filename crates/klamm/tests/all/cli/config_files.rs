@@ -19,15 +19,15 @@ fn brokers_start_from_each_format() {
     ] {
         let file = folder.file(name).display().to_string();
         fs::write(&file, text).unwrap();
-        let shown = Broker::with(&["--config", &file]).good("config|show|--broker|1", "");
+        let shown = Broker::with(&["--config", &file]).run_ok("config|show|--broker|1", "");
         assert!(
             shown.lines().any(|line| line.starts_with("num.partitions") && line.contains(" 7 ")),
             "{shown}"
         );
     }
-    let (out, err, good) =
+    let (out, err, succeeded) =
         run(klamm().args(["config", "check"]).env("KLAMM_CONFIG", folder.file("server.properties")), b"");
-    assert!(good && out.contains("is good") && err.contains("num.io.threads has no effect"), "{out}{err}");
+    assert!(succeeded && out.contains("is good") && err.contains("num.io.threads has no effect"), "{out}{err}");
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn check_fails_where_a_broker_would() {
     let logins = "node.id=1\ncontroller.quorum.voters=1@a:9093,2@b:9093,3@c:9093\nsasl.enabled.mechanisms=PLAIN\n\
                   listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SASL_PLAINTEXT://:9094\n";
     let seed = "process.roles=controller\nlisteners=CONTROLLER://:9093\n";
-    for (name, text, is_good, told) in [
+    for (name, text, is_valid, message) in [
         ("server.properties", logins, false, "could join this cluster"),
         ("server.properties", seed, true, "note: anyone who reaches"),
         ("k.yml", "cluster.seeds: a:9093\npeer.listen: 0.0.0.0:9093\n", false, "could join this cluster"),
@@ -48,8 +48,8 @@ fn check_fails_where_a_broker_would() {
         ("server.properties", "listeners=SSL://:9093\n", false, "the listener SSL uses TLS"),
     ] {
         fs::write(folder.file(name), text).unwrap();
-        let (out, err, good) = run(klamm().args(["config", "check"]).arg(folder.file(name)), b"");
-        assert!(good == is_good && format!("{out}{err}").contains(told), "{text}: {out}{err}");
+        let (out, err, succeeded) = run(klamm().args(["config", "check"]).arg(folder.file(name)), b"");
+        assert!(succeeded == is_valid && format!("{out}{err}").contains(message), "{text}: {out}{err}");
     }
 }
 
@@ -57,24 +57,24 @@ fn check_fails_where_a_broker_would() {
 fn a_file_over_the_size_limit_names_the_remedy() {
     let folder = TempDir::new();
     let file = folder.file("k.toml");
-    // The second size is also over the limit for all input files.
+    // The second size also exceeds the general limit of input files.
     for bytes in [5 << 20, 17 << 20] {
         fs::File::create(&file).unwrap().set_len(bytes).unwrap();
         for line in ["config check", "config check --config"] {
-            let (_, err, good) = run(klamm().args(line.split(' ')).arg(&file), b"");
+            let (_, err, succeeded) = run(klamm().args(line.split(' ')).arg(&file), b"");
             let expected = "limit of 4 MiB; check that it is the right file, or shorten it";
-            assert!(!good && err.contains(expected), "{line}, {bytes} bytes: {err}");
+            assert!(!succeeded && err.contains(expected), "{line}, {bytes} bytes: {err}");
         }
     }
 }
 
 #[test]
-fn broken_contexts_are_not_quoted() {
+fn a_contexts_parse_error_does_not_quote_the_file() {
     let folder = TempDir::new();
     fs::create_dir(folder.file("klamm")).unwrap();
     fs::write(folder.file("klamm/contexts.toml"), "[contexts.a]\nas = \"alice:hunter2\n").unwrap();
-    let (_, err, good) = run(klamm().args(["context", "list"]).env("XDG_CONFIG_HOME", folder.path()), b"");
-    assert!(!good && err.contains("line 2") && !err.contains("hunter2"), "{err}");
+    let (_, err, succeeded) = run(klamm().args(["context", "list"]).env("XDG_CONFIG_HOME", folder.path()), b"");
+    assert!(!succeeded && err.contains("line 2") && !err.contains("hunter2"), "{err}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Which data folders a broker starts on. One that it refuses can be repaired by putting back what is missing.
+//! The data directories on which a broker starts or refuses to start. Restoring the missing files repairs a refused directory.
 
 use std::{fs, time::Instant};
 
@@ -6,22 +6,22 @@ use klamm_testing::{Process, TempDir, servers::free_port};
 
 use super::{LIMIT, klamm, run};
 
-/// A working directory, and the flags that name data folders in it.
-struct Site(TempDir, String);
+/// A working directory, and the flags that name data directories in it.
+struct WorkDir(TempDir, String);
 
-impl Site {
+impl WorkDir {
     fn new(flags: &str) -> Self {
         Self(TempDir::new(), flags.to_owned())
     }
 
-    /// With a record.
+    /// Creates a working directory in which a broker has stored one record.
     fn used(flags: &str) -> Self {
-        let site = Self::new(flags);
-        site.serve("produce t").unwrap();
-        site
+        let work_dir = Self::new(flags);
+        work_dir.serve("produce t").unwrap();
+        work_dir
     }
 
-    /// Starts a broker, runs a command, and kills the broker: the command's output, or why there was no broker.
+    /// Starts a broker, runs a command, and kills the broker. Returns the command's output, or the broker's log if it did not start.
     fn serve(&self, line: &str) -> Result<String, String> {
         let mut serve = klamm();
         serve
@@ -31,8 +31,8 @@ impl Site {
         let mut broker =
             Process::spawn(serve.stderr(fs::File::create(self.0.file("stderr")).unwrap())).unwrap();
         let address = broker.ready(LIMIT).map_err(|_| self.log())?;
-        let (out, err, good) = run(klamm().args(line.split(' ')).args(["-b", &address]), b"kept");
-        assert!(good, "{line}: {err}");
+        let (out, err, succeeded) = run(klamm().args(line.split(' ')).args(["-b", &address]), b"kept");
+        assert!(succeeded, "{line}: {err}");
         Ok(out)
     }
 
@@ -49,7 +49,7 @@ impl Site {
         fs::rename(self.0.file(from), self.0.file(to)).unwrap();
     }
 
-    /// A supervisor starts the broker again, so the refusal must last.
+    /// Asserts twice that the broker refuses to start. A supervisor restarts it, so the refusal must persist.
     fn check_refused(&self, expected: &str) {
         for _ in 0..2 {
             let log = self.serve("topic list").expect_err(expected);
@@ -60,7 +60,7 @@ impl Site {
         }
     }
 
-    fn check_needs(&self, parts: &[&str]) {
+    fn check_each_is_required(&self, parts: &[&str]) {
         for part in parts {
             self.rename(part, "away");
             self.check_refused(part);
@@ -78,28 +78,28 @@ fn foreign_folders_are_refused_untouched() {
         ("--data ours --index file:theirs", "recovery-point-offset-checkpoint", "Apache Kafka"),
         ("--meta file:ours --log file:theirs", "PG_VERSION", "PostgreSQL"),
     ] {
-        let site = Site::new(flags);
-        site.write(&format!("theirs/{name}"), "");
-        site.check_refused(program);
-        assert_eq!(fs::read_dir(site.0.file("theirs")).unwrap().count(), 1);
+        let work_dir = WorkDir::new(flags);
+        work_dir.write(&format!("theirs/{name}"), "");
+        work_dir.check_refused(program);
+        assert_eq!(fs::read_dir(work_dir.0.file("theirs")).unwrap().count(), 1);
     }
 }
 
 #[test]
 fn folder_shared_with_kafka_opens_until_shards_are_renamed() {
-    let site = Site::used("--data d");
-    site.write("d/meta.properties", "");
-    assert_eq!(site.serve("consume t -e").unwrap(), "kept\n");
-    assert!(site.log().contains("also another program's"));
+    let work_dir = WorkDir::used("--data d");
+    work_dir.write("d/meta.properties", "");
+    assert_eq!(work_dir.serve("consume t -e").unwrap(), "kept\n");
+    assert!(work_dir.log().contains("also another program's"));
     for shard in [0, 1, 3] {
-        site.rename(&format!("d/shard-000{shard}"), &format!("d/shard-{shard}.0123abcd-stray"));
+        work_dir.rename(&format!("d/shard-000{shard}"), &format!("d/shard-{shard}.0123abcd-stray"));
     }
-    site.check_refused("that Apache Kafka renamed");
+    work_dir.check_refused("that Apache Kafka renamed");
 }
 
 #[test]
 fn missing_shards_are_refused() {
-    Site::used("--data d").check_needs(&[
+    WorkDir::used("--data d").check_each_is_required(&[
         "d/shard-0000",
         "d/shard-0001",
         "d/shard-0003",
@@ -109,26 +109,26 @@ fn missing_shards_are_refused() {
 
 #[test]
 fn a_folder_that_lost_all_its_shards_is_refused() {
-    let site = Site::used("--data d");
-    for entry in fs::read_dir(site.0.file("d")).unwrap().map(Result::unwrap) {
+    let work_dir = WorkDir::used("--data d");
+    for entry in fs::read_dir(work_dir.0.file("d")).unwrap().map(Result::unwrap) {
         if entry.file_name().to_string_lossy().starts_with("shard-") {
             fs::remove_dir_all(entry.path()).unwrap();
         }
     }
-    site.check_refused("was used before and has no shards");
-    fs::remove_file(site.0.file("d/format")).unwrap();
-    site.serve("produce t").unwrap();
+    work_dir.check_refused("was used before and has no shards");
+    fs::remove_file(work_dir.0.file("d/format")).unwrap();
+    work_dir.serve("produce t").unwrap();
 }
 
 #[test]
 fn missing_one_of_two_folders_is_refused() {
-    Site::used("--meta file:first --log file:second").check_needs(&["first", "second"]);
+    WorkDir::used("--meta file:first --log file:second").check_each_is_required(&["first", "second"]);
 }
 
 #[test]
 fn missing_parts_of_replicas_are_refused() {
-    let site = Site::used(&format!("--data d --bootstrap-expect 1 -c peer.listen=127.0.0.1:{}", free_port()));
-    site.check_needs(&[
+    let work_dir = WorkDir::used(&format!("--data d --bootstrap-expect 1 -c peer.listen=127.0.0.1:{}", free_port()));
+    work_dir.check_each_is_required(&[
         "d/replicas/log",
         "d/replicas/log/journal",
         "d/replicas/identity",
@@ -139,39 +139,39 @@ fn missing_parts_of_replicas_are_refused() {
 #[test]
 fn interrupted_first_starts_are_repeated() {
     for left in ["d/lost+found/1", "d/klamm.toml", "d/shard-0000/journal/spare.tmp"] {
-        let site = Site::new("--data d");
-        site.write("d/format", "klamm data format 2\n");
-        site.write("d/first-start", "");
-        site.write(left, "");
-        site.serve("produce t").unwrap();
+        let work_dir = WorkDir::new("--data d");
+        work_dir.write("d/format", "klamm data format 2\n");
+        work_dir.write("d/first-start", "");
+        work_dir.write(left, "");
+        work_dir.serve("produce t").unwrap();
     }
 }
 
 #[test]
 fn configuration_may_gain_shards() {
-    let mut site = Site::used("--meta file:d --log memory:");
-    site.1 = "--meta file:d --log file:records".to_owned();
-    // A file in the new shard's place ends the start after the metadata has named the shard.
-    site.write("records/format", "klamm data format 2\n");
-    site.write("records/shard-0003", "");
-    site.check_refused("records/shard-0003");
-    fs::remove_file(site.0.file("records/shard-0003")).unwrap();
-    site.serve("produce on-disk").unwrap();
+    let mut work_dir = WorkDir::used("--meta file:d --log memory:");
+    work_dir.1 = "--meta file:d --log file:records".to_owned();
+    // A file at the new shard's path makes the startup fail after the metadata has recorded the shard.
+    work_dir.write("records/format", "klamm data format 2\n");
+    work_dir.write("records/shard-0003", "");
+    work_dir.check_refused("records/shard-0003");
+    fs::remove_file(work_dir.0.file("records/shard-0003")).unwrap();
+    work_dir.serve("produce on-disk").unwrap();
 }
 
 #[test]
 fn missing_segment_is_reported() {
-    let site = Site::new("--data d -c klamm.journal.file.bytes=1MiB");
-    site.write("lines", &format!("{}\n", "x".repeat(999)).repeat(2500));
-    let began = Instant::now();
-    // The first file is a segment once a checkpoint has moved the head past it.
-    while !site.0.file("d/shard-0001/head").exists() {
-        assert!(began.elapsed() < LIMIT, "no checkpoint");
-        site.serve(&format!("produce t {}", site.0.file("lines").display())).unwrap();
+    let work_dir = WorkDir::new("--data d -c klamm.journal.file.bytes=1MiB");
+    work_dir.write("lines", &format!("{}\n", "x".repeat(999)).repeat(2500));
+    let started_at = Instant::now();
+    // The first file becomes a segment once a checkpoint has moved the head past it.
+    while !work_dir.0.file("d/shard-0001/head").exists() {
+        assert!(started_at.elapsed() < LIMIT, "no checkpoint");
+        work_dir.serve(&format!("produce t {}", work_dir.0.file("lines").display())).unwrap();
     }
-    site.serve("topic list").unwrap();
-    assert!(!site.log().contains("a segment is missing"));
-    site.rename("d/shard-0001/journal/00000000000000000000.log", "away");
-    site.serve("topic list").unwrap();
-    assert!(site.log().contains("a segment is missing"), "{}", site.log());
+    work_dir.serve("topic list").unwrap();
+    assert!(!work_dir.log().contains("a segment is missing"));
+    work_dir.rename("d/shard-0001/journal/00000000000000000000.log", "away");
+    work_dir.serve("topic list").unwrap();
+    assert!(work_dir.log().contains("a segment is missing"), "{}", work_dir.log());
 }

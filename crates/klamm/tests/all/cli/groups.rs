@@ -5,23 +5,23 @@ use serde_json::{Value, json};
 use super::Broker;
 
 fn json_of(broker: &Broker, line: &str) -> Value {
-    serde_json::from_str(&broker.good(&format!("{line}|-o|json"), "")).unwrap()
+    serde_json::from_str(&broker.run_ok(&format!("{line}|-o|json"), "")).unwrap()
 }
 
 #[test]
 fn a_static_member_resumes_in_both_protocols() {
     let broker = Broker::start();
-    broker.good("produce|t|-q", "1\n2\n3\n");
+    broker.run_ok("produce|t|-q", "1\n2\n3\n");
     for protocol in ["classic", "consumer"] {
         let consume =
             format!("consume|t|-g|{protocol}|--group-protocol|{protocol}|--instance-id|a|--from-beginning");
-        assert_eq!(broker.good(&format!("{consume}|-c|1"), ""), "1\n");
-        assert_eq!(broker.good(&format!("{consume}|-e"), ""), "2\n3\n");
+        assert_eq!(broker.run_ok(&format!("{consume}|-c|1"), ""), "1\n");
+        assert_eq!(broker.run_ok(&format!("{consume}|-e"), ""), "2\n3\n");
         let group = json_of(&broker, &format!("group|describe|{protocol}"));
         assert_eq!((&group["kind"], &group["members"][0]["instance"]), (&json!(protocol), &json!("a")));
         let listed = json_of(&broker, &format!("group|list|--type|{protocol}"));
         assert_eq!((&listed[0]["group"], &listed[1]), (&json!(protocol), &Value::Null));
-        let refusal = broker.bad(&format!("group|delete-offsets|{protocol}|-t|t"));
+        let refusal = broker.run_err(&format!("group|delete-offsets|{protocol}|-t|t"));
         assert!(refusal.contains("GROUP_SUBSCRIBED_TO_TOPIC"), "{refusal}");
     }
 }
@@ -30,28 +30,28 @@ fn a_static_member_resumes_in_both_protocols() {
 fn a_static_member_with_another_topic_gets_that_topic() {
     let broker = Broker::start();
     for topic in ["a", "b"] {
-        broker.good(&format!("produce|{topic}|-q"), format!("of {topic}\n"));
+        broker.run_ok(&format!("produce|{topic}|-q"), format!("of {topic}\n"));
         let consume = format!("consume|{topic}|-g|g|--instance-id|x|--from-beginning|-c|1");
-        assert_eq!(broker.good(&consume, ""), format!("of {topic}\n"));
+        assert_eq!(broker.run_ok(&consume, ""), format!("of {topic}\n"));
     }
 }
 
 #[test]
-fn a_share_group_delivers_again_what_the_reader_left() {
+fn a_share_group_redelivers_unread_records() {
     let broker = Broker::start();
-    broker.good("produce|t|-q", "1\n2\n3\n4\n5\n");
-    assert!(broker.bad("consume|t|--share-group|g|--from-beginning").contains("group reset g --share"));
-    broker.good("group|reset|g|--share|-t|t|--to|earliest|--execute", "");
-    let (out, err, good) = broker.shell("klamm consume t --share-group g --max-records 4 | head -2", b"");
-    assert!(good && out == "1\n2\n", "{out} {err}");
-    assert_eq!(broker.good("consume|t|--share-group|g|-e", ""), "3\n4\n5\n");
+    broker.run_ok("produce|t|-q", "1\n2\n3\n4\n5\n");
+    assert!(broker.run_err("consume|t|--share-group|g|--from-beginning").contains("group reset g --share"));
+    broker.run_ok("group|reset|g|--share|-t|t|--to|earliest|--execute", "");
+    let (out, err, succeeded) = broker.shell("klamm consume t --share-group g --max-records 4 | head -2", b"");
+    assert!(succeeded && out == "1\n2\n", "{out} {err}");
+    assert_eq!(broker.run_ok("consume|t|--share-group|g|-e", ""), "3\n4\n5\n");
     let group = json_of(&broker, "group|describe|g");
     assert_eq!((&group["kind"], &group["members"]), (&json!("share"), &json!([])));
     assert_eq!(group["offsets"], json!([{"topic": "t", "partition": 0, "committed": 5, "end": 5, "lag": 0}]));
 
-    assert!(broker.bad("group|delete-offsets|g|-t|t|-p|0").contains("leave out -p"));
-    broker.good("group|delete-offsets|g|-t|t", "");
+    assert!(broker.run_err("group|delete-offsets|g|-t|t|-p|0").contains("leave out -p"));
+    broker.run_ok("group|delete-offsets|g|-t|t", "");
     assert_eq!(json_of(&broker, "group|lag|g"), json!([]));
-    broker.good("group|reset|classic|-t|t|--to|earliest|--execute", "");
-    assert!(broker.bad("group|reset|classic|--share|-t|t|--to|earliest").contains("not a share group"));
+    broker.run_ok("group|reset|classic|-t|t|--to|earliest|--execute", "");
+    assert!(broker.run_err("group|reset|classic|--share|-t|t|--to|earliest").contains("not a share group"));
 }

@@ -1,4 +1,4 @@
-//! The image's entry script with the environment of a Kafka container.
+//! Tests of the image's entry script with the environment of a Kafka container.
 
 use std::{fs, path::Path, process::Command};
 
@@ -6,7 +6,7 @@ use klamm_testing::{Process, TempDir, command};
 
 use super::{KLAMM, LIMIT, klamm, run};
 
-/// The script, with defaults like the image's, but on loopback.
+/// Returns a command that runs the entry script with defaults like the image's, but on loopback.
 fn entry(folder: &TempDir) -> Command {
     let path = format!("{}:{}", Path::new(KLAMM).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut entry = command(klamm_testing::in_repository("deploy/entry"));
@@ -30,8 +30,8 @@ fn sasl_environment_requires_a_login() {
     let address = broker.ready(LIMIT).unwrap();
     let list = |more: &[&str]| run(klamm().args(["topic", "list", "-b", &address]).args(more), b"");
     assert!(!list(&[]).2);
-    let (_, err, good) = list(&["--as", "admin:secret"]);
-    assert!(good, "{err}");
+    let (_, err, succeeded) = list(&["--as", "admin:secret"]);
+    assert!(succeeded, "{err}");
 }
 
 #[test]
@@ -45,8 +45,8 @@ fn unsupported_security_settings_stop_the_start() {
         assert!(fs::read_to_string(folder.file("stderr")).unwrap().contains("KAFKA_OPTS"));
     }
     fs::write(folder.file("server.properties"), "authorizer.class.name=com.example.Own").unwrap();
-    let (_, err, good) = run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
-    assert!(!good && err.contains("authorizer.class.name"), "{err}");
+    let (_, err, succeeded) = run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
+    assert!(!succeeded && err.contains("authorizer.class.name"), "{err}");
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn log_dirs_do_not_hide_existing_data() {
 }
 
 #[test]
-fn the_users_own_variables_are_stronger_than_kafkas() {
+fn the_users_klamm_variables_override_kafka_variables() {
     let folder = TempDir::new();
     let mut start = entry(&folder);
     start.env("KAFKA_LISTENERS", "PLAINTEXT://127.0.0.2:0").env("KAFKA_LOG_DIRS", folder.file("other"));

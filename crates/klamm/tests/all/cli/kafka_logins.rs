@@ -1,4 +1,4 @@
-//! Who can log in to a broker that has the environment of a Kafka container.
+//! Authentication on a broker that has the environment of a Kafka container.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use super::{LIMIT, klamm, run};
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
 const SCRAM: Option<Mechanism> = Some(Mechanism::Sha512);
 
-/// The listeners A, B and C with SASL, OPEN without, and HTTP.
+/// A broker's directory and addresses: the SASL listeners A, B and C, the listener OPEN without SASL, and HTTP.
 struct Container {
     folder: TempDir,
     addresses: [String; 5],
@@ -54,7 +54,7 @@ impl Container {
         fs::read_to_string(self.folder.file("log")).unwrap()
     }
 
-    /// Writes a JAAS file, and gives the value of `KAFKA_OPTS` for it.
+    /// Writes a JAAS file, and returns the value of `KAFKA_OPTS` that names it.
     fn jaas(&self, text: &str) -> String {
         fs::write(self.folder.file("jaas.conf"), text).unwrap();
         format!("-Xmx1g -Djava.security.auth.login.config={}", self.folder.file("jaas.conf").display())
@@ -67,7 +67,7 @@ impl Container {
         )
     }
 
-    /// The names of the listeners that let these clients in.
+    /// Returns the names of the SASL listeners on which the client from `client` can authenticate.
     async fn admitting(&self, client: impl Fn(usize) -> Client) -> String {
         let mut names = String::new();
         for (listener, name) in "ABC".chars().enumerate() {
@@ -81,11 +81,11 @@ impl Container {
         names
     }
 
-    async fn knowing(&self, user: &str, password: &str, mechanism: Option<Mechanism>) -> String {
+    async fn listeners_accepting(&self, user: &str, password: &str, mechanism: Option<Mechanism>) -> String {
         self.admitting(|listener| self.client(listener, Some(login(user, password, mechanism)))).await
     }
 
-    /// Whether HTTP logs in whoever posts this.
+    /// Returns true if the HTTP listener accepts a login with this JSON body.
     fn http_admits(&self, json: &str) -> bool {
         let mut stream = TcpStream::connect(&self.addresses[4]).unwrap();
         let head = "POST /api/v1/session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json";
@@ -126,14 +126,14 @@ async fn jaas_users_log_in_where_they_do_in_kafka() {
         ("stored", "hunter2", None, ""),
         ("stored", "hunter2", SCRAM, "ABC"),
     ] {
-        assert_eq!(container.knowing(user, password, mechanism).await, listeners, "{user}");
+        assert_eq!(container.listeners_accepting(user, password, mechanism).await, listeners, "{user}");
     }
     assert!(container.http_admits(r#"{"user":"cy","password":"hunter2\"c"}"#));
     assert!(!container.http_admits(r#"{"user":"bo","password":"hunter2b"}"#));
 
     // Without an authorizer, everyone may do everything.
-    let (_, err, good) = run(klamm().args(["topic", "create", "t", "-b", &container.addresses[3]]), b"");
-    assert!(good, "{err}");
+    let (_, err, succeeded) = run(klamm().args(["topic", "create", "t", "-b", &container.addresses[3]]), b"");
+    assert!(succeeded, "{err}");
     let ann = container.client(0, Some(login("ann", "hunter2, a", None)));
     let described = format!("{:?}", ann.configs(&ConfigOwner::Broker(1)).await.unwrap());
     let (printed, ..) = run(&mut container.command(&["config", "print"], &variables), b"");
@@ -143,12 +143,12 @@ async fn jaas_users_log_in_where_they_do_in_kafka() {
 
     drop(broker);
     let _broker = container.start(&variables[..4]);
-    assert_eq!(container.knowing("ann", "hunter2, a", None).await, "");
-    assert_eq!(container.knowing("cy", "hunter2\"c", None).await, "AC");
+    assert_eq!(container.listeners_accepting("ann", "hunter2, a", None).await, "");
+    assert_eq!(container.listeners_accepting("cy", "hunter2\"c", None).await, "AC");
 }
 
 #[tokio::test]
-async fn bitnamis_users_have_the_rights_that_the_authorizer_gives() {
+async fn bitnami_users_get_their_permissions_from_the_authorizer() {
     for allows_everyone in [false, true] {
         let container = Container::new();
         let _broker = container.start(&[
@@ -158,7 +158,7 @@ async fn bitnamis_users_have_the_rights_that_the_authorizer_gives() {
             ("KAFKA_CFG_SUPER_USERS", "User:other; User:ann"),
             ("KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND", &allows_everyone.to_string()),
         ]);
-        assert_eq!(container.knowing("bo", "b", None).await, "ABC");
+        assert_eq!(container.listeners_accepting("bo", "b", None).await, "ABC");
         let creates = |topic: &str, listener: usize, more: &[&str]| {
             run(
                 klamm().args(["topic", "create", topic, "-b", &container.addresses[listener]]).args(more),
@@ -193,7 +193,7 @@ async fn each_listener_checks_its_own_audience() {
             move |listener| container.client(listener, None).with_token(TokenSource::fixed(token.clone()))
         })
     };
-    // The broker reads the keys after its start.
+    // The broker loads the JWKS keys after it has started, so retry.
     let deadline = Instant::now() + LIMIT;
     while admitting(token(r#""aud":"a","#)).await != "ABC" {
         assert!(Instant::now() < deadline, "{}", container.log());
@@ -205,9 +205,9 @@ async fn each_listener_checks_its_own_audience() {
 }
 
 #[test]
-fn a_jaas_file_that_klamm_cannot_honour_stops_the_start() {
+fn an_unsupported_jaas_file_fails_the_startup() {
     let container = Container::new();
-    for (text, said) in [
+    for (text, message) in [
         ("KafkaServer {\n com.example.Ldap required password=\"hunter2\"; };".to_owned(), "line 2"),
         (format!("a.KafkaServer {{ {PLAIN} user_a=\"hunter2\"; }};"), "b.KafkaServer"),
     ] {
@@ -220,12 +220,12 @@ fn a_jaas_file_that_klamm_cannot_honour_stops_the_start() {
                 .is_err()
         );
         let log = container.log();
-        assert!(log.contains(said) && log.contains("KAFKA_OPTS") && !log.contains("hunter2"), "{log}");
+        assert!(log.contains(message) && log.contains("KAFKA_OPTS") && !log.contains("hunter2"), "{log}");
     }
 }
 
 #[test]
-fn a_properties_file_goes_with_the_jaas_file_of_kafka_opts() {
+fn a_properties_file_uses_the_jaas_file_from_kafka_opts() {
     let folder = TempDir::new();
     let file = folder.file("server.properties");
     fs::write(&file, "listeners=SASL_PLAINTEXT://localhost:0\nsasl.enabled.mechanisms=PLAIN").unwrap();

@@ -1,4 +1,5 @@
-//! PKCS12 and JKS for a broker in the environment of Kafka's images, and for the commands. `crates/foundation/tls/fixtures/make` wrote the stores.
+//! PKCS12 and JKS stores, for a broker in the environment of Kafka's images and for the commands. `crates/foundation/tls/fixtures/make`
+//! generates the stores.
 
 use std::{fs, process::Command};
 
@@ -10,7 +11,8 @@ fn fixture(name: &str) -> String {
     klamm_testing::in_repository("crates/foundation/tls/fixtures").join(name).display().to_string()
 }
 
-/// An absolute name stands for itself, and not for a file in `/etc/kafka/secrets`.
+/// Returns a command with the TLS variables of a Kafka container. The file names are absolute, so they are not resolved in
+/// `/etc/kafka/secrets`.
 fn in_container(folder: &TempDir) -> Command {
     fs::write(folder.file("store"), "store-secret\n").unwrap();
     fs::write(folder.file("key"), "key-secret\n").unwrap();
@@ -56,14 +58,14 @@ fn broker_and_commands_use_stores_and_show_no_password() {
     let store = [format!("--tls-cert={}", fixture("several.p12"))];
     let pem = [format!("--tls-cert={}", fixture("chain.pem")), format!("--tls-key={}", fixture("aes.key"))];
     for files in [&store[..], &pem] {
-        let (out, err, good) = show(files, "key-secret");
-        assert!(good && out.contains("ssl.key.password") && !out.contains("-secret"), "{out}{err}");
-        let (_, err, good) = show(files, "hunter2");
-        assert!(!good && err.contains("password is wrong; check KLAMM_TLS_KEY_PASSWORD"), "{err}");
+        let (out, err, succeeded) = show(files, "key-secret");
+        assert!(succeeded && out.contains("ssl.key.password") && !out.contains("-secret"), "{out}{err}");
+        let (_, err, succeeded) = show(files, "hunter2");
+        assert!(!succeeded && err.contains("password is wrong; check KLAMM_TLS_KEY_PASSWORD"), "{err}");
     }
     assert!(!fs::read_to_string(folder.file("log")).unwrap().contains("-secret"));
-    let (out, err, good) = run(in_container(&folder).args(["config", "print"]), b"");
-    assert!(good && out.contains("keytool.jks") && !out.contains("-secret"), "{out}{err}");
+    let (out, err, succeeded) = run(in_container(&folder).args(["config", "print"]), b"");
+    assert!(succeeded && out.contains("keytool.jks") && !out.contains("-secret"), "{out}{err}");
 }
 
 #[test]
@@ -75,26 +77,26 @@ fn the_doctor_opens_stores() {
     doctor
         .env("KAFKA_SSL_KEYSTORE_CREDENTIALS", folder.file("unicode"))
         .env_remove("KAFKA_SSL_KEY_CREDENTIALS");
-    let (out, err, good) =
+    let (out, err, succeeded) =
         run(doctor.env("KAFKA_SSL_TRUSTSTORE_CREDENTIALS", folder.file("key")).arg("doctor"), b"");
     let line = |file| out.lines().find(|line| line.contains(file)).unwrap_or_default();
     assert!(line("keytool-unicode.jks").contains("it expires in"), "{out}{err}");
-    assert!(!good && line("trust.p12").contains("check ssl.truststore.password"), "{out}{err}");
+    assert!(!succeeded && line("trust.p12").contains("check ssl.truststore.password"), "{out}{err}");
 }
 
 #[test]
 fn a_password_in_place_of_its_file_is_not_shown() {
     let folder = TempDir::new();
     let mut check = in_container(&folder);
-    let (_, err, good) =
+    let (_, err, succeeded) =
         run(check.env("KAFKA_SSL_KEY_CREDENTIALS", "hunter2").args(["config", "check"]), b"");
-    assert!(!good && err.contains("KAFKA_SSL_KEY_CREDENTIALS") && !err.contains("hunter2"), "{err}");
+    assert!(!succeeded && err.contains("KAFKA_SSL_KEY_CREDENTIALS") && !err.contains("hunter2"), "{err}");
 }
 
 #[test]
 fn the_source_of_a_mirror_has_its_own_passwords() {
     let broker = Broker::start();
-    for (flag, file, told) in [
+    for (flag, file, message) in [
         ("--from-tls-cert", "keytool.p12", "needs a password; check KLAMM_MIRROR_KEYSTORE_PASSWORD"),
         ("--from-tls-ca", "trust.p12", "needs a password; check KLAMM_MIRROR_TRUSTSTORE_PASSWORD"),
     ] {
@@ -109,7 +111,7 @@ fn the_source_of_a_mirror_has_its_own_passwords() {
             flag,
             &fixture(file),
         ]);
-        let (_, err, good) = run(start.env("KLAMM_TLS_KEYSTORE_PASSWORD", "store-secret"), b"");
-        assert!(!good && err.contains(told), "{err}");
+        let (_, err, succeeded) = run(start.env("KLAMM_TLS_KEYSTORE_PASSWORD", "store-secret"), b"");
+        assert!(!succeeded && err.contains(message), "{err}");
     }
 }

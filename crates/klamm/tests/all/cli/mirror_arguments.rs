@@ -1,12 +1,12 @@
-//! `klamm mirror` refuses wrong arguments before it calls a broker, and its errors quote no secret.
+//! `klamm mirror` rejects invalid arguments before it connects to a broker, and its errors quote no secret.
 
 use std::fs;
 
 use klamm_testing::TempDir;
 
-use super::{another_service, klamm, run};
+use super::{non_kafka_server, klamm, run};
 
-/// The arguments, and a part of the error. `SOURCE` stands for an address of the test's.
+/// Each command line, with a part of its expected error. `SOURCE` stands for the address of the test's server.
 const REFUSALS: &[(&str, &str)] = &[
     ("start --from alice:hunter2@SOURCE", "--from expects HOST:PORT"),
     ("start --from SOURCE --from-user alice:hunter2", "KLAMM_MIRROR_PASSWORD"),
@@ -33,7 +33,7 @@ const REFUSALS: &[(&str, &str)] = &[
     ("verify --topics orders-[0-9]+", "no regular expression"),
     ("promote --topics=", "a topic's name"),
     ("promote --force --wait 1s", "cannot be used with"),
-    // The arguments are right, and the broker is none.
+    // The arguments are valid, but the server is not a broker.
     (
         "start --from SOURCE --from-user alice --from-password-file secret --registry http://a:hunter2@SOURCE",
         "SOURCE",
@@ -42,7 +42,7 @@ const REFUSALS: &[(&str, &str)] = &[
 
 #[test]
 fn wrong_arguments_are_refused_without_their_secrets() {
-    let (folder, address) = (TempDir::new(), another_service(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
+    let (folder, address) = (TempDir::new(), non_kafka_server(b"HTTP/1.1 400 Bad Request\r\n\r\n"));
     for (name, bytes) in [("secret", &b"hunter2\n"[..]), ("binary", b"hunter2\xff"), ("empty", b"\n")] {
         fs::write(folder.file(name), bytes).unwrap();
     }
@@ -60,8 +60,8 @@ fn wrong_arguments_are_refused_without_their_secrets() {
     for (line, expected) in REFUSALS {
         let mut tool = klamm();
         tool.current_dir(folder.path()).args(["-b", &address, "mirror"]);
-        let (out, err, is_good) = run(tool.args(line.replace("SOURCE", &address).split(' ')), b"");
-        assert!(!is_good && out.is_empty(), "{line}: {out}");
+        let (out, err, succeeded) = run(tool.args(line.replace("SOURCE", &address).split(' ')), b"");
+        assert!(!succeeded && out.is_empty(), "{line}: {out}");
         assert!(err.contains(&expected.replace("SOURCE", &address)), "{line}: {err}");
         assert!(!err.contains("hunter2"), "{line}: {err}");
     }

@@ -1,4 +1,5 @@
-//! Records keep their bytes between any two interfaces, and "the last N" counts records in each.
+//! A record written through any interface is read back unchanged through any other. In each interface, "the last N" counts records, not
+//! offsets.
 
 use std::time::{Duration, Instant};
 
@@ -59,9 +60,9 @@ impl Fixture {
     }
 
     fn cli(&self, line: &str, input: &str) -> String {
-        let (out, err, good) =
+        let (out, err, succeeded) =
             run(super::klamm().args(line.split(' ')).args(["-b", &self.kafka]), input.as_bytes());
-        assert!(good, "{line}: {err}");
+        assert!(succeeded, "{line}: {err}");
         out
     }
 
@@ -72,12 +73,12 @@ impl Fixture {
         if !body.is_empty() {
             curl.args(["--json", "@-"]);
         }
-        let (out, err, good) = run(&mut curl, body.as_bytes());
-        assert!(good, "{path}: {out}{err}");
+        let (out, err, succeeded) = run(&mut curl, body.as_bytes());
+        assert!(succeeded, "{path}: {out}{err}");
         serde_json::from_str(&out).unwrap()
     }
 
-    /// The first response of a call.
+    /// Calls a gRPC method, and returns its first response message.
     async fn grpc<R: prost::Message + Default>(&self, method: &str, message: impl prost::Message) -> R {
         let socket = tokio::net::TcpStream::connect(&self.grpc).await.unwrap();
         let (mut sender, connection) =
@@ -100,8 +101,8 @@ impl Fixture {
         R::decode(&bytes[5..5 + length(&bytes[1..])]).unwrap()
     }
 
-    fn write_json(&self, by: Interface, topic: &str, records: &[String]) {
-        match by {
+    fn write_json(&self, interface: Interface, topic: &str, records: &[String]) {
+        match interface {
             Interface::Cli => drop(self.cli(&format!("produce {topic} --json"), &records.join("\n"))),
             _ => drop(
                 self.rest(&format!("{topic}/records"), &format!("{{\"records\":[{}]}}", records.join(","))),
@@ -109,13 +110,13 @@ impl Fixture {
         }
     }
 
-    async fn write(&self, by: Interface, topic: &str, records: &[Record]) {
-        match by {
+    async fn write(&self, interface: Interface, topic: &str, records: &[Record]) {
+        match interface {
             Interface::Cli | Interface::Rest => {
                 let of = TopicPartition::new(topic, 0);
                 let lines: Vec<_> =
                     records.iter().map(|record| json::write(&of, record).to_string()).collect();
-                self.write_json(by, topic, &lines);
+                self.write_json(interface, topic, &lines);
             }
             Interface::Grpc => {
                 let messages = records.iter().cloned().map(to_grpc).collect();
@@ -136,9 +137,9 @@ impl Fixture {
         }
     }
 
-    /// The records from an offset on, without their offsets.
-    async fn read(&self, by: Interface, topic: &str, offset: i64) -> Vec<Record> {
-        let records: Vec<Record> = match by {
+    /// Reads the records from an offset on, and clears their offsets for comparison.
+    async fn read(&self, interface: Interface, topic: &str, offset: i64) -> Vec<Record> {
+        let records: Vec<Record> = match interface {
             Interface::Cli => {
                 let lines = self.cli(&format!("consume {topic} --json -e -o {offset}"), "");
                 lines.lines().map(|line| json::parse(line.as_bytes()).unwrap().0).collect()
@@ -173,24 +174,24 @@ impl Fixture {
         records.into_iter().map(|record| Record { offset: -1, ..record }).collect()
     }
 
-    async fn values(&self, by: Interface, topic: &str, offset: i64) -> String {
-        let records = self.read(by, topic, offset).await;
+    async fn values(&self, interface: Interface, topic: &str, offset: i64) -> String {
+        let records = self.read(interface, topic, offset).await;
         records.iter().map(|record| str::from_utf8(record.value.as_deref().unwrap()).unwrap()).collect()
     }
 
-    /// Waits until the topic has these values of one letter each, and asks for each number of last ones.
+    /// Waits until the topic's one-letter values spell `all`, and then checks reading the last N records for every N.
     async fn check_last(&self, topic: &str, all: &str) {
-        let began = Instant::now();
+        let started_at = Instant::now();
         while self.values(Interface::Embedded, topic, 0).await != all {
-            assert!(began.elapsed() < LIMIT, "{topic} does not get to {all}");
+            assert!(started_at.elapsed() < LIMIT, "{topic} does not get to {all}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        for by in [Interface::Cli, Interface::Rest, Interface::Grpc] {
+        for interface in [Interface::Cli, Interface::Rest, Interface::Grpc] {
             for count in 1..=all.len() + 1 {
-                let last = self.values(by, topic, -(count as i64)).await;
-                assert_eq!(last, all[all.len().saturating_sub(count)..], "the last {count} by {by:?}");
+                let last = self.values(interface, topic, -(count as i64)).await;
+                assert_eq!(last, all[all.len().saturating_sub(count)..], "the last {count} by {interface:?}");
             }
-            assert_eq!(self.values(by, topic, -i64::MAX).await, all);
+            assert_eq!(self.values(interface, topic, -i64::MAX).await, all);
         }
     }
 }
@@ -234,7 +235,7 @@ fn any_field() -> impl Strategy<Value = Option<Bytes>> {
 }
 
 fn any_record() -> impl Strategy<Value = Record> {
-    // -1 asks for the current time.
+    // Exclude -1, which requests the current time.
     let timestamp = prop_oneof![-(1_i64 << 60)..-1, Just(0_i64), 0..1_i64 << 40];
     (timestamp, any_field(), any_field(), vec((any_text(), any_field()), 0..6)).prop_map(
         |(timestamp_ms, key, value, headers)| Record { offset: -1, timestamp_ms, key, value, headers },
@@ -274,11 +275,11 @@ async fn inline_json_keeps_numbers_and_order() {
         headers: vec![("z".into(), Some("1.10".into())), ("a".into(), None), ("z".into(), Some("".into()))],
         ..Record::new(format!("[{numbers}]")).key(r#"{"z":"\\","a":"\" b","z":1.0}"#)
     };
-    for by in [Interface::Cli, Interface::Rest] {
-        let topic = format!("{by:?}");
+    for interface in [Interface::Cli, Interface::Rest] {
+        let topic = format!("{interface:?}");
         fixture.broker.create_topic(&topic, 1, 1).await.unwrap();
-        fixture.write_json(by, &topic, &[format!("{{{fields}, \"value\": [{numbers}]}}")]);
-        assert_eq!(fixture.read(Interface::Client, &topic, 0).await[0], expected, "{by:?}");
+        fixture.write_json(interface, &topic, &[format!("{{{fields}, \"value\": [{numbers}]}}")]);
+        assert_eq!(fixture.read(Interface::Client, &topic, 0).await[0], expected, "{interface:?}");
     }
     fixture.broker.stop().await;
 }

@@ -1,4 +1,4 @@
-//! A binary has SQL, or says how to get it.
+//! A binary either supports SQL, or explains how to build one that does.
 
 use std::net::TcpStream;
 
@@ -8,13 +8,13 @@ const HAS_SQL: bool = cfg!(feature = "sql");
 const REMEDY: &str = "--features sql";
 
 #[test]
-fn the_command_runs_or_says_how_to_get_it() {
+fn sql_runs_or_names_the_missing_feature() {
     let http = format!("127.0.0.1:{}", free_port());
     let broker = Broker::with(&["--http", &http, "-c", "sql.priority=normal"]);
     let with_address = format!("-b|{}|sql|-o|csv|-c|SELECT 1", broker.address);
     for line in ["sql", "sql|--help", "sql|-h", with_address.as_str()] {
-        let (_, said, good) = broker.run(line, b"");
-        assert_eq!((good, said.contains(REMEDY)), (HAS_SQL, !HAS_SQL), "{line}: {said}");
+        let (_, stderr, succeeded) = broker.run(line, b"");
+        assert_eq!((succeeded, stderr.contains(REMEDY)), (HAS_SQL, !HAS_SQL), "{line}: {stderr}");
     }
 
     let body = r#"{"sql":"SELECT 1"}"#;

@@ -37,23 +37,23 @@ fn commands_log_in_with_the_token_in_a_file() {
         tool.current_dir(folder.path()).env("XDG_CONFIG_HOME", folder.path()).args(line.split(' '));
         run(&mut tool, b"hello\n")
     };
-    let good = |line: &str| {
-        let (out, err, good) = tool(line);
-        assert!(good, "{line}: {err}");
+    let ok = |line: &str| {
+        let (out, err, ok) = tool(line);
+        assert!(ok, "{line}: {err}");
         out
     };
-    good(&format!("context set here -b {address} --token-file token"));
-    // The broker reads the keys after its start.
+    ok(&format!("context set here -b {address} --token-file token"));
+    // The broker loads the JWKS keys after it has started, so retry.
     let deadline = Instant::now() + LIMIT;
     while let (_, err, false) = tool("topic list") {
         assert!(Instant::now() < deadline, "{err}");
         sleep(Duration::from_millis(20));
     }
-    good("produce t -q");
-    assert_eq!(good("consume t -e"), "hello\n");
-    good("backup create backups");
-    for (file, said) in [("expired", "invalid_token"), ("missing", "can't get a token: missing")] {
-        let (_, err, good) = tool(&format!("topic list --token-file {file}"));
-        assert!(!good && err.contains(said), "{err}");
+    ok("produce t -q");
+    assert_eq!(ok("consume t -e"), "hello\n");
+    ok("backup create backups");
+    for (file, message) in [("expired", "invalid_token"), ("missing", "can't get a token: missing")] {
+        let (_, err, ok) = tool(&format!("topic list --token-file {file}"));
+        assert!(!ok && err.contains(message), "{err}");
     }
 }

@@ -21,10 +21,10 @@ use tokio::time::{Instant, sleep};
 use super::LIMIT;
 
 const ALICE: &str = r#"{"sub":"alice","exp":9000000000}"#;
-/// How long a login holds. A request that takes a fifth of it to reach the broker may come too late.
+/// The lifetime of a login. A request that takes a fifth of it to reach the broker may arrive after the login has expired.
 const LIFETIME: Duration = Duration::from_secs(5);
 
-/// A broker that believes the issuer's tokens, and the options that lead to it.
+/// Starts a broker that trusts the issuer's tokens, and returns it with the client options for it.
 async fn start(issuer: &Issuer, folder: &TempDir) -> (MessageBroker, Options) {
     let keys = folder.file("keys.json");
     std::fs::write(&keys, issuer.keys()).unwrap();
@@ -38,7 +38,7 @@ async fn start(issuer: &Issuer, folder: &TempDir) -> (MessageBroker, Options) {
     let broker = MessageBroker::new(BrokerConfig { network, settings, ..BrokerConfig::default() });
     broker.start().await.unwrap();
     let options = Options { bootstrap: vec![broker.address().await.unwrap()], ..Options::default() };
-    // The broker reads the keys after its start.
+    // The broker loads the JWKS keys after it has started, so retry.
     let client = Client::new(Env::os(), options.clone()).with_token(TokenSource::fixed(issuer.token(ALICE)));
     let deadline = Instant::now() + LIMIT;
     while let Err(error) = client.topics().await {

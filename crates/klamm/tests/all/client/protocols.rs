@@ -24,7 +24,7 @@ async fn produce(client: &Client) {
     }
 }
 
-/// Reads at least so many records, and returns their partitions and offsets.
+/// Reads at least `count` records, and returns their partitions and offsets.
 async fn read(member: &mut GroupConsumer, count: usize) -> BTreeSet<(i32, i64)> {
     let mut seen = BTreeSet::new();
     while seen.len() < count {
@@ -62,7 +62,7 @@ async fn a_partition_is_committed_before_it_moves() {
 }
 
 #[tokio::test]
-async fn a_static_member_keeps_its_place() {
+async fn a_static_member_stays_in_the_group_after_leaving() {
     for protocol in [GroupProtocol::Classic, GroupProtocol::Consumer] {
         let (_broker, client) = start().await;
         let mut ids = BTreeSet::new();
@@ -91,7 +91,7 @@ async fn refused_joins_have_the_brokers_code() {
 }
 
 #[tokio::test]
-async fn groups_are_listed_configured_and_lose_offsets() {
+async fn lists_and_configures_groups_and_deletes_offsets() {
     let (_broker, client) = start().await;
     let [first, second] = [0, 1].map(|partition| TopicPartition::new(TOPIC, partition));
     client.set_offsets(GROUP, &[(first.clone(), 0), (second.clone(), 0)].into()).await.unwrap();

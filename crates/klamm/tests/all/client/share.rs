@@ -13,7 +13,7 @@ use klamm::{
 use klamm_testing::{TempDir, servers::free_port};
 use tokio::time::{Instant, sleep};
 
-use super::{LIMIT, TOPIC, settle, start, transactional};
+use super::{LIMIT, TOPIC, wait_for_markers, start, transactional};
 
 const GROUP: &str = "workers";
 
@@ -21,7 +21,7 @@ fn first() -> TopicPartition {
     TopicPartition::new(TOPIC, 0)
 }
 
-/// Writes one batch to partition 0, and has the group begin at the start.
+/// Configures the group to start at the earliest offset, and writes one batch of `count` records to partition 0.
 async fn fill(client: &Client, count: usize) {
     let earliest = ConfigChange::Set("share.auto.offset.reset".to_owned(), "earliest".to_owned());
     client.alter_group_configs(GROUP, &[earliest]).await.unwrap();
@@ -36,7 +36,7 @@ fn worker(client: &Client, records_max: usize) -> ShareConsumer {
     ShareConsumer::new(client.clone(), options)
 }
 
-/// Polls until it has at least so many records.
+/// Polls until the worker has acquired at least `count` records.
 async fn acquire(worker: &mut ShareConsumer, count: usize) -> Vec<ShareRecord> {
     let (deadline, mut all) = (Instant::now() + LIMIT, Vec::new());
     while all.len() < count {
@@ -46,13 +46,13 @@ async fn acquire(worker: &mut ShareConsumer, count: usize) -> Vec<ShareRecord> {
     all
 }
 
-/// The offsets and delivery counts.
+/// Returns the offset and the delivery count of each record.
 fn deliveries(records: &[ShareRecord]) -> Vec<(i64, i16)> {
     records.iter().map(|one| (one.record.offset, one.delivery_count)).collect()
 }
 
 /// Waits until the group has this start offset and lag in partition 0.
-async fn reaches(client: &Client, start: i64, lag: i64) {
+async fn wait_for_position(client: &Client, start: i64, lag: i64) {
     let deadline = Instant::now() + LIMIT;
     loop {
         let all = client.share_offsets(GROUP).await.unwrap();
@@ -65,30 +65,30 @@ async fn reaches(client: &Client, start: i64, lag: i64) {
 }
 
 #[tokio::test]
-async fn only_released_records_come_again() {
+async fn only_released_records_are_redelivered() {
     let (_broker, client) = start().await;
     fill(&client, 4).await;
     let mut worker = worker(&client, 10);
     let jobs = acquire(&mut worker, 4).await;
     assert_eq!(deliveries(&jobs), [(0, 1), (1, 1), (2, 1), (3, 1)]);
     assert!(worker.lock_timeout().is_some());
-    let fates =
+    let acknowledgements =
         [Acknowledgement::Accept, Acknowledgement::Release, Acknowledgement::Reject, Acknowledgement::Renew];
-    for (job, how) in jobs.iter().zip(fates) {
-        worker.acknowledge(job, how);
+    for (job, acknowledgement) in jobs.iter().zip(acknowledgements) {
+        worker.acknowledge(job, acknowledgement);
     }
     let results = worker.commit().await.partitions;
     assert!(results.len() == 1 && results[&first()].is_ok(), "{results:?}");
-    reaches(&client, 1, 2).await;
+    wait_for_position(&client, 1, 2).await;
 
-    let again = acquire(&mut worker, 1).await;
-    assert_eq!(deliveries(&again), [(1, 2)]);
-    worker.acknowledge(&again[0], Acknowledgement::Accept);
+    let redelivered = acquire(&mut worker, 1).await;
+    assert_eq!(deliveries(&redelivered), [(1, 2)]);
+    worker.acknowledge(&redelivered[0], Acknowledgement::Accept);
     worker.acknowledge(&jobs[3], Acknowledgement::Accept);
-    // This poll sends them.
+    // This poll sends the acknowledgements.
     assert!(worker.poll().await.unwrap().is_empty());
     assert!(worker.commit().await.partitions[&first()].is_ok());
-    reaches(&client, 4, 0).await;
+    wait_for_position(&client, 4, 0).await;
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn markers_are_acknowledged_as_gaps() {
     let mut producer = Producer::start(client.clone(), transactional(), |_| {}).await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("job"), Origin::default()).await.unwrap();
     producer.commit().await.unwrap();
-    settle(&client).await;
+    wait_for_markers(&client).await;
     fill(&client, 1).await;
     let mut worker = worker(&client, 10);
     let jobs = acquire(&mut worker, 3).await;
@@ -127,7 +127,7 @@ async fn markers_are_acknowledged_as_gaps() {
         worker.acknowledge(job, Acknowledgement::Accept);
     }
     worker.commit().await.check().unwrap();
-    reaches(&client, 4, 0).await;
+    wait_for_position(&client, 4, 0).await;
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn start_offsets_are_set_and_deleted_without_members() {
     fill(&client, 4).await;
     client.set_share_offsets(GROUP, &[(first(), 3)].into()).await.unwrap();
     assert_eq!(client.groups_of_type(GroupType::Share).await.unwrap()[0].id, GROUP);
-    reaches(&client, 3, 1).await;
+    wait_for_position(&client, 3, 1).await;
     let offset = client.group_offsets(GROUP, false).await.unwrap().remove(0);
     assert_eq!((offset.offset, offset.end, offset.lag), (3, Some(4), Some(1)));
 
@@ -153,7 +153,7 @@ async fn start_offsets_are_set_and_deleted_without_members() {
 }
 
 #[tokio::test]
-async fn a_member_goes_on_after_its_broker_restarts() {
+async fn a_member_resumes_after_its_broker_restarts() {
     let (folder, listen) = (TempDir::new(), format!("127.0.0.1:{}", free_port()));
     let broker = MessageBroker::new(BrokerConfig {
         network: NetworkConfig { listen: listen.clone(), http: String::new() },
@@ -173,9 +173,9 @@ async fn a_member_goes_on_after_its_broker_restarts() {
     broker.start().await.unwrap();
     worker.acknowledge(&jobs[1], Acknowledgement::Accept);
     assert!(worker.commit().await.check().is_err(), "the session has ended");
-    let again = acquire(&mut worker, 1).await;
-    assert_eq!(again.iter().map(|one| one.record.offset).collect::<Vec<_>>(), [1]);
-    worker.acknowledge(&again[0], Acknowledgement::Accept);
+    let redelivered = acquire(&mut worker, 1).await;
+    assert_eq!(redelivered.iter().map(|one| one.record.offset).collect::<Vec<_>>(), [1]);
+    worker.acknowledge(&redelivered[0], Acknowledgement::Accept);
     worker.commit().await.check().unwrap();
     broker.stop().await;
 }

@@ -16,9 +16,9 @@ fn refused_handshakes_are_logged_within_a_limit() {
     let folder = TempDir::new();
     let file = |name: &str| folder.file(name).display().to_string();
     for user in ["alice", "stranger"] {
-        let made =
+        let output =
             command(KLAMM).args(["cert", "dev", "--user", user, "--out", &file(user)]).output().unwrap();
-        assert!(made.status.success());
+        assert!(output.status.success());
     }
     let mut broker =
         Broker { process: None, address: "SSL://127.0.0.1:0".to_owned(), folder: TempDir::new() };
@@ -33,7 +33,7 @@ fn refused_handshakes_are_logged_within_a_limit() {
         stream.write_all(b"plain text").unwrap();
         let _ = stream.read_to_end(&mut Vec::new());
     }
-    broker.line(&[" WARN ", "TLS handshake refused", "security.protocol", "address=127.0.0.1:"]);
+    broker.wait_for_line(&[" WARN ", "TLS handshake refused", "security.protocol", "address=127.0.0.1:"]);
     assert!(broker.count("TLS handshake refused") <= 20);
 
     let connect = |options: &[&str]| {
@@ -44,12 +44,12 @@ fn refused_handshakes_are_logged_within_a_limit() {
             .unwrap();
     };
     connect(&[]);
-    broker.line(&["TLS handshake refused", "give the client a certificate"]);
+    broker.wait_for_line(&["TLS handshake refused", "give the client a certificate"]);
     connect(&["-cert", &file("stranger/client.pem"), "-key", &file("stranger/client.key")]);
-    broker.line(&["TLS handshake refused", "CN=stranger", "trusted"]);
+    broker.wait_for_line(&["TLS handshake refused", "CN=stranger", "trusted"]);
 }
 
-/// Serves a key set behind a redirect, and returns the setting that names it.
+/// Serves a JWKS key set behind a redirect, and returns the broker setting with its URL.
 fn serve_keys(keys: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -91,15 +91,15 @@ fn a_new_cluster_refuses_unexpected_audiences_across_restarts() {
             "super.users=User:alice",
             &format!("sasl.oauthbearer.expected.audience={audience}"),
         ]);
-        let until = Instant::now() + LIMIT;
+        let deadline = Instant::now() + LIMIT;
         while broker.count("broker started") <= start || !logs_in(&broker, &unaddressed) {
-            assert!(Instant::now() < until, "{}", broker.log());
+            assert!(Instant::now() < deadline, "{}", broker.log());
             thread::sleep(Duration::from_millis(200));
         }
         assert_eq!(logs_in(&broker, &for_mail), audience == "*");
         broker.stop();
     }
-    broker.line(&["login failed", "set sasl.oauthbearer.expected.audience"]);
+    broker.wait_for_line(&["login failed", "set sasl.oauthbearer.expected.audience"]);
 
     let mut doctor = command(KLAMM);
     doctor.args(["doctor", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "-c", &keys]);

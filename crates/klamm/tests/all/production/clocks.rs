@@ -1,4 +1,4 @@
-//! A wall clock that is a year off deletes nothing. The brokers run in this process, each with a clock of its own.
+//! A wall clock that is wrong by a year must not delete data. The brokers run in this process, each with its own clock.
 
 use std::{
     sync::{
@@ -22,12 +22,12 @@ const YEAR_MS: i64 = 365 * 86_400_000;
 const RECORDS: usize = 60;
 const GROUPS: &str = "a b c d e f";
 
-struct WrongClock {
+struct SkewedClock {
     system: OsClock,
     error_ms: AtomicI64,
 }
 
-impl Clock for WrongClock {
+impl Clock for SkewedClock {
     fn wall_ms(&self) -> i64 {
         self.system.wall_ms() + self.error_ms.load(Relaxed)
     }
@@ -39,20 +39,20 @@ impl Clock for WrongClock {
 
 struct Cluster {
     brokers: Vec<Klamm>,
-    clocks: Vec<Arc<WrongClock>>,
+    clocks: Vec<Arc<SkewedClock>>,
     runtime: Runtime,
     folder: TempDir,
 }
 
 impl Cluster {
-    /// A broker for each of these errors, with records and committed offsets.
+    /// Starts a broker for each of these clock errors, and writes records and committed offsets.
     fn start(errors_ms: &[i64]) -> Self {
         let (folder, runtime) = (TempDir::new(), Runtime::new().unwrap());
         let peers = Vec::from_iter(errors_ms.iter().map(|_| format!("127.0.0.1:{}", free_port()))).join(",");
         let clock =
-            |error_ms: &i64| Arc::new(WrongClock { system: OsClock::new(), error_ms: (*error_ms).into() });
+            |error_ms: &i64| Arc::new(SkewedClock { system: OsClock::new(), error_ms: (*error_ms).into() });
         let clocks: Vec<_> = errors_ms.iter().map(clock).collect();
-        let start = |(clock, id): (&Arc<WrongClock>, usize)| {
+        let start = |(clock, id): (&Arc<SkewedClock>, usize)| {
             let mut settings = format!(
                 "listen=127.0.0.1:0 http= data={} log.retention.check.interval.ms=100 offsets.retention.check.interval.ms=100",
                 folder.file(&id.to_string()).display()
@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     fn count(&self, topic: &str) -> usize {
-        // The command fails if retention overtakes it.
+        // Retry, because the command fails if retention deletes the records that it is about to read.
         self.run(&format!(
             "for try in 1 2 3; do klamm consume {topic} -e > $OUT && exec cat $OUT; done; false"
         ))
@@ -99,7 +99,7 @@ impl Cluster {
         .count()
     }
 
-    /// Lets retention run on every broker, and checks that it has left the records and the offsets alone.
+    /// Waits until retention has run on every broker, and checks that it has not deleted the records and offsets that should stay.
     fn check_nothing_expired(&self) {
         for _ in 0..2 {
             self.run("for partition in 0 1 2 3 4 5; do seq 2 | klamm produce brief -q -p $partition --batch-bytes 1; done");
@@ -112,7 +112,7 @@ impl Cluster {
         assert!(GROUPS.split(' ').all(|group| groups.contains(&format!("\"{group}\""))), "{groups}");
     }
 
-    fn check_age_still_counts(&self) {
+    fn check_time_retention_works(&self) {
         self.run("klamm topic alter kept -c retention.ms=1000");
         eventually(|| (self.count("kept") == 0).then_some(()).ok_or("old records stay".to_owned()));
     }
@@ -126,14 +126,14 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn a_jump_deletes_nothing() {
+fn a_clock_jump_deletes_nothing() {
     for count in [1, 3] {
         let cluster = Cluster::start(&vec![0; count]);
         for error_ms in [-YEAR_MS, YEAR_MS] {
             cluster.clocks.iter().for_each(|clock| clock.error_ms.store(error_ms, Relaxed));
             cluster.check_nothing_expired();
         }
-        cluster.check_age_still_counts();
+        cluster.check_time_retention_works();
     }
 }
 
@@ -143,6 +143,6 @@ fn the_majority_overrules_a_clock_that_starts_wrong() {
     for errors_ms in [[YEAR_MS, 0, 0], [0, YEAR_MS, 0], [0, 0, -YEAR_MS]] {
         let cluster = Cluster::start(&errors_ms);
         cluster.check_nothing_expired();
-        cluster.check_age_still_counts();
+        cluster.check_time_retention_works();
     }
 }

@@ -1,4 +1,4 @@
-//! Damage on one replica is repaired from the others, and is not copied to new ones.
+//! A damaged replica is repaired from the other replicas, and the damage is not copied to new ones.
 
 use std::{fs, os::unix::fs::FileExt as _, path::Path};
 
@@ -17,12 +17,12 @@ fn cluster(folder: &TempDir, flags: &str) -> (Vec<Node>, String, Vec<Broker>) {
     (nodes, peers, brokers)
 }
 
-/// Changes a byte of a record in each file below `folder` that has it. Returns their count.
+/// Corrupts a byte of a record in each file below `folder` that contains it. Returns the number of such files.
 fn damage(folder: &Path, record: &str) -> usize {
     damage_at(folder, record, 100)
 }
 
-/// The same for the byte at a distance from the record's value.
+/// Like `damage`, but corrupts the byte at `distance` from the start of the record's value.
 fn damage_at(folder: &Path, record: &str, distance: i64) -> usize {
     let mut count = 0;
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -38,14 +38,14 @@ fn damage_at(folder: &Path, record: &str, distance: i64) -> usize {
     count
 }
 
-/// A file's bytes with their positions kept as text. Empty if the broker has deleted it.
+/// Reads a file with the high bits cleared, so that positions in the text match byte offsets. Empty if the broker has deleted the file.
 fn ascii(path: &Path) -> Vec<u8> {
     let mut bytes = fs::read(path).unwrap_or_default();
     bytes.iter_mut().for_each(|byte| *byte &= 0x7f);
     bytes
 }
 
-/// Waits until the first file has left the replicas' log, so that no start reads it.
+/// Waits until the first file is trimmed from the replicas' log, so that a restart does not read it.
 fn await_trim(node: &Node) {
     eventually(|| {
         node.data.join("replicas/log/head").exists().then_some(()).ok_or("the log is whole".to_owned())
@@ -78,7 +78,7 @@ fn replace_disks_after_damage(record: &str, distance: i64) {
         brokers[0].run(&format!("timeout 120 klamm cluster replace-disk {} --seeds {peers}", index + 1));
         brokers.insert(index, nodes[index].ready(launched));
     }
-    // The tails still have the records.
+    // Restart the brokers, because their in-memory tails still have the records.
     brokers.clear();
     assert_eq!(start_all(&nodes)[0].count("ledger"), RECORDS);
 }
@@ -93,8 +93,8 @@ fn the_last_intact_copy_is_not_given_up() {
     }
     brokers.pop();
     for command in ["replace-disk", "remove"] {
-        let said = brokers[0].run(&format!("! timeout 120 klamm cluster {command} 3 --seeds {peers} 2>&1"));
-        assert!(said.contains("no running broker has an intact copy"), "{said}");
+        let output = brokers[0].run(&format!("! timeout 120 klamm cluster {command} 3 --seeds {peers} 2>&1"));
+        assert!(output.contains("no running broker has an intact copy"), "{output}");
     }
     let last = nodes[2].start();
     brokers[0].run(&format!("timeout 120 klamm cluster remove 3 --seeds {peers}"));
@@ -103,7 +103,7 @@ fn the_last_intact_copy_is_not_given_up() {
 }
 
 #[test]
-fn the_scrub_repairs_records_that_nobody_reads() {
+fn the_scrub_repairs_unread_records() {
     let folder = TempDir::new();
     let flags = format!("{SMALL_FILES} -c klamm.scrub.interval.ms=500 -c klamm.scrub.bytes.per.second=1GiB");
     let (nodes, _, brokers) = cluster(&folder, &flags);

@@ -1,4 +1,5 @@
-//! A full disk refuses records, and nothing else. Each disk is a small tmpfs; not run where mounting is not allowed.
+//! A broker with a full disk rejects new records, but everything else keeps working. Each disk is a small tmpfs, so the tests are skipped
+//! where mounting is not allowed.
 
 use std::{fs, io::Write as _, path::PathBuf, process::Command};
 
@@ -8,7 +9,7 @@ use super::{Node, produce, start_all};
 use crate::common::stores::{Broker, eventually};
 
 const SMALL_FILES: &str = "-c klamm.journal.file.bytes=2MiB";
-/// The broker is strace's parent, so it ends with its [`Broker`].
+/// A wrapper that makes `fallocate` fail. With `-D` the broker is strace's parent, so dropping its [`Broker`] stops the broker itself.
 const WITHOUT_FALLOCATE: &[&str] = &[
     "strace",
     "-Dfqq",
@@ -37,7 +38,7 @@ impl SmallDisk {
         self.0.join("data")
     }
 
-    /// Takes all free space, as another program would.
+    /// Fills all free space, as another program would.
     fn fill(&self) {
         let mut file = fs::File::create(self.0.join("foreign")).unwrap();
         let free = rustix::fs::statvfs(&self.0).unwrap();
@@ -55,12 +56,12 @@ fn is_refusing(brokers: &[Broker]) -> bool {
     brokers.iter().any(|broker| broker.get("/api/v1/overview").contains("disk_full"))
 }
 
-/// Writes to `junk` and a little to `keep`, which share a shard, until records are refused.
+/// Writes much to `junk` and a little to `keep`, which share a shard, until records are rejected.
 fn fill(brokers: &[Broker]) {
     eventually(|| {
-        let is_taken = brokers[0]
+        let is_accepted = brokers[0]
             .succeeds(&format!("seq 5000 | timeout 3 klamm produce keep -q && {}", produce("junk")));
-        if !is_taken && is_refusing(brokers) { Ok(()) } else { Err("records are still taken".to_owned()) }
+        if !is_accepted && is_refusing(brokers) { Ok(()) } else { Err("records are still taken".to_owned()) }
     });
 }
 
@@ -70,7 +71,7 @@ fn create_topics(broker: &Broker) {
     );
 }
 
-/// Reads and commits go on, and `remedy` makes room for much more than a reserve.
+/// Checks that reads and commits still work, and that `remedy` frees much more space than the broker's reserve.
 fn check_recovery(brokers: &[Broker], remedy: &str) {
     let (broker, kept) = (&brokers[0], brokers[0].count("keep"));
     assert!(kept >= 100);
@@ -87,7 +88,8 @@ fn check_recovery(brokers: &[Broker], remedy: &str) {
 
 #[test]
 fn a_single_broker_frees_interleaved_records() {
-    // Retention would not run for five minutes, and a default journal file is larger than the disk.
+    // Space must be freed promptly, although regular retention would not run for five minutes, and a default journal file is larger than
+    // the disk.
     for (flags, remedy) in
         [(SMALL_FILES, "klamm topic alter junk -c retention.ms=1"), ("", "klamm topic delete junk")]
     {

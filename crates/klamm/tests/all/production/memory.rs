@@ -1,4 +1,4 @@
-//! Buffers and metrics keep to their limits.
+//! Buffers and metrics stay within their limits.
 
 use std::{fs, io::Write as _, net::TcpStream, time::Duration};
 
@@ -30,7 +30,7 @@ fn the_shards_and_replicas_of_32_cores_share_the_budget() {
     for component in ["records", "replica_entries"] {
         let [used, limit] =
             ["used", "limit"].map(|kind| format!("klamm_memory_{kind}_bytes{{component=\"{component}\"}}"));
-        // Groups that hold little take no share.
+        // Allow 1 MiB of slack: Raft groups that hold little memory do not count toward the shares.
         let limit = value(&broker, &limit) + (1 << 20);
         eventually(|| {
             let used = value(&broker, &used);
@@ -40,7 +40,7 @@ fn the_shards_and_replicas_of_32_cores_share_the_budget() {
     assert_eq!(broker.count("wide"), 8000);
 }
 
-/// The highest resident memory so far.
+/// Returns the broker's peak resident memory so far.
 fn peak_bytes(broker: &Broker) -> usize {
     let status = fs::read_to_string(format!("/proc/{}/status", broker.process.id())).unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
@@ -69,7 +69,7 @@ fn retries_do_not_pile_up_behind_a_stalled_store() {
     let before = peak_bytes(&broker);
     store.freeze();
     for _ in 0..RETRIES {
-        // The client gives up on each try, also on one that the broker does not read.
+        // The client abandons each attempt, even one that the broker does not read.
         let mut stream = TcpStream::connect(&broker.address).unwrap();
         stream.set_write_timeout(Some(Duration::from_millis(10))).unwrap();
         let _ = stream.write_all(&frame);

@@ -1,15 +1,15 @@
-//! A cluster is recovered from one of its disks.
+//! `klamm cluster recover` rebuilds a cluster from one of its disks.
 
 use std::fs;
 
 use klamm::Env;
 use klamm_store_raft::Operator;
 
-use super::{Disks, Site, committed, create_on_all, section, wait_until};
+use super::{DiskCluster, WorkDir, committed, create_on_all, section, wait_until};
 use crate::common::stores::{FILL, all_of};
 
 /// Waits until all disks are members, and have all their replicas.
-fn wait_until_settled(disks: &Disks<'_>) {
+fn wait_until_settled(disks: &DiskCluster<'_>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let operator = runtime.block_on(async { Operator::new(Env::os(), disks.peers.clone(), "") });
     wait_until("all replicas", || {
@@ -20,15 +20,15 @@ fn wait_until_settled(disks: &Disks<'_>) {
     });
 }
 
-fn check_old_disk_refused(disks: &Disks<'_>, id: usize) {
-    let error = disks.site.refusal("old", disks.launch(id, "old"));
+fn check_old_disk_refused(disks: &DiskCluster<'_>, id: usize) {
+    let error = disks.work_dir.refusal("old", disks.launch(id, "old"));
     assert!(error.contains("the cluster was recovered without this disk"), "{error}");
 }
 
 #[test]
 fn one_disk_of_three_becomes_a_cluster_of_three_again() {
-    let site = Site::new();
-    let disks = Disks::new(&site, 3);
+    let work_dir = WorkDir::new();
+    let disks = DiskCluster::new(&work_dir, 3);
     let brokers = disks.start(&[1, 2, 3]);
     create_on_all(&brokers[0], "numbers", 6);
     create_on_all(&brokers[0], "filler", 1);
@@ -36,31 +36,31 @@ fn one_disk_of_three_becomes_a_cluster_of_three_again() {
         "seq 1 3 | klamm produce few -q && klamm group reset billing --topic few --to offset 2 --execute",
     );
     brokers[0].run("seq 1 300 | klamm produce numbers -q --batch-bytes 100");
-    // The disks have snapshots and segments then, and a log that was trimmed.
+    // Write enough data that the disks have snapshots, segments and a trimmed log.
     brokers[0].run(FILL);
     brokers[0].run("seq 301 600 | klamm produce numbers -q --batch-bytes 100");
     drop(brokers);
-    fs::rename(site.path("data-1"), site.path("old")).unwrap();
-    fs::remove_dir_all(site.path("data-3")).unwrap();
+    fs::rename(work_dir.path("data-1"), work_dir.path("old")).unwrap();
+    fs::remove_dir_all(work_dir.path("data-3")).unwrap();
 
     let alone = disks.launch(2, "data-2");
-    wait_until("the advice", || site.log("data-2").contains("`klamm cluster recover`"));
-    assert!(site.klamm("cluster recover --data data-2 --yes").unwrap_err().contains("is in use"));
+    wait_until("the advice", || work_dir.log("data-2").contains("`klamm cluster recover`"));
+    assert!(work_dir.klamm("cluster recover --data data-2 --yes").unwrap_err().contains("is in use"));
     drop(alone);
-    let before = site.files("data-2");
-    assert!(site.klamm("storage salvage --data data-2 --yes").unwrap_err().contains("replace-disk"));
-    assert!(site.klamm("cluster recover --data data-2").unwrap_err().contains("add --yes"));
-    let planned = site.klamm("cluster recover --data data-2 --dry-run").unwrap();
-    assert!(site.files("data-2") == before, "the folder changed without a confirmation");
+    let before = work_dir.files("data-2");
+    assert!(work_dir.klamm("storage salvage --data data-2 --yes").unwrap_err().contains("replace-disk"));
+    assert!(work_dir.klamm("cluster recover --data data-2").unwrap_err().contains("add --yes"));
+    let planned = work_dir.klamm("cluster recover --data data-2 --dry-run").unwrap();
+    assert!(work_dir.files("data-2") == before, "the folder changed without a confirmation");
 
-    let report = site.klamm("cluster recover --data data-2 --yes").unwrap();
+    let report = work_dir.klamm("cluster recover --data data-2 --yes").unwrap();
     assert!(report.starts_with(&planned) && section(&report, "Lost").is_empty(), "{report}");
     assert!(report.contains("few-0: any records from offset 3 on"), "{report}");
-    let (after, kept) = (site.files("data-2"), site.files("data-2/recover-1"));
+    let (after, kept) = (work_dir.files("data-2"), work_dir.files("data-2/recover-1"));
     assert!(
         before.iter().all(|(name, bytes)| after.get(name) == Some(bytes) || kept.get(name) == Some(bytes))
     );
-    assert!(site.klamm("cluster recover --data data-2 --yes").unwrap().starts_with("nothing to recover"));
+    assert!(work_dir.klamm("cluster recover --data data-2 --yes").unwrap().starts_with("nothing to recover"));
 
     let survivor = disks.start(&[2]).remove(0);
     assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(1..=600));
@@ -80,9 +80,9 @@ fn one_disk_of_three_becomes_a_cluster_of_three_again() {
 }
 
 #[test]
-fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
-    let site = Site::new();
-    let disks = Disks::new(&site, 4);
+fn partitions_that_the_disk_lacks_are_reported_and_start_empty() {
+    let work_dir = WorkDir::new();
+    let disks = DiskCluster::new(&work_dir, 4);
     let brokers = disks.start(&[1, 2, 3, 4]);
     let write = |add: u32| {
         format!(
@@ -96,13 +96,13 @@ fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
 
     // Each shard is on three of the four disks.
     let lacks = |id: &usize| {
-        site.klamm(&format!("cluster recover --data data-{id} --dry-run"))
+        work_dir.klamm(&format!("cluster recover --data data-{id} --dry-run"))
             .is_ok_and(|report| report.contains(": all records"))
     };
     let id = (1..=4).find(lacks).expect("some disk lacks a partition");
-    let report = site.klamm(&format!("cluster recover --data data-{id} --yes")).unwrap();
+    let report = work_dir.klamm(&format!("cluster recover --data data-{id} --yes")).unwrap();
     assert!(report.contains("this disk has no replica"), "{report}");
-    // Two replicas acknowledge a record, so this one may lack it.
+    // A record is acknowledged once two replicas have it, so the surviving replica may lack it.
     let left: Vec<_> = (0..8)
         .filter(|partition| report.contains(&format!("numbers-{partition}: any records from offset 1 on")))
         .collect();
@@ -114,10 +114,10 @@ fn partitions_that_the_disk_lacks_are_named_and_begin_empty() {
     assert_eq!(read.lines().count(), 8);
 }
 
-/// Whether a disk has a piece table of one page: a count, 25 bytes for each piece, and a CRC.
-fn has_piece_table(site: &Site, data: &str) -> bool {
-    let files = site.list(&format!("{data}/replicas/values"), ".value");
-    // A file may have been deleted since.
+/// Returns true if a disk has a one-page piece table: a count, 25 bytes for each piece, and a CRC.
+fn has_piece_table(work_dir: &WorkDir, data: &str) -> bool {
+    let files = work_dir.list(&format!("{data}/replicas/values"), ".value");
+    // A file may have been deleted since it was listed.
     files.iter().filter_map(|path| fs::read(path).ok()).any(|bytes| {
         bytes
             .first_chunk::<4>()
@@ -127,20 +127,20 @@ fn has_piece_table(site: &Site, data: &str) -> bool {
 
 #[test]
 fn a_disk_with_piece_tables_is_recovered() {
-    let site = Site::new();
-    let disks = Disks::new(&site, 3);
+    let work_dir = WorkDir::new();
+    let disks = DiskCluster::new(&work_dir, 3);
     let brokers = disks.start(&[1, 2, 3]);
     create_on_all(&brokers[0], "numbers", 1);
-    // Ten files of the shared log, so that the first segments leave it.
+    // Fill ten files of the shared log, so that the first segments are moved out of it.
     brokers[0].run("seq -f %01000g 1 10000 | klamm produce numbers -q --batch-bytes 16000");
-    wait_until("a piece table", || has_piece_table(&site, "data-2"));
+    wait_until("a piece table", || has_piece_table(&work_dir, "data-2"));
     brokers[0].run("seq 10001 10100 | klamm produce numbers -q");
     drop(brokers);
 
-    let report = site.klamm("cluster recover --data data-2 --yes").unwrap();
+    let report = work_dir.klamm("cluster recover --data data-2 --yes").unwrap();
     assert!(section(&report, "Lost").is_empty(), "{report}");
     let survivor = disks.start(&[2]).remove(0);
     survivor.run("seq 10101 10200 | klamm produce numbers -q");
     assert!(all_of(&survivor, "numbers") == Vec::from_iter(1..=10200), "records are missing\n{report}");
-    assert!(has_piece_table(&site, "data-2"));
+    assert!(has_piece_table(&work_dir, "data-2"));
 }

@@ -1,21 +1,21 @@
-//! The console blocks of docs/operate/recovery.md show what really happens. Numbers may differ, and a line `…` stands for any lines.
+//! Runs the console blocks of docs/operate/recovery.md, and compares their output. Numbers may differ, and a line `…` stands for any lines.
 
 use std::fs;
 
 use klamm_testing::command;
 
-use super::{Disks, FIRST_FILE, Site, create_on_all, flip_text};
+use super::{DiskCluster, FIRST_FILE, WorkDir, create_on_all, flip_text};
 use crate::common::{
     pages::{Example, examples, plain},
     search_path,
 };
 
 #[test]
-fn the_page_on_recovery() {
-    let site =
-        Site::after("for value in first second third; do echo order-$value | klamm produce orders -q; done");
-    flip_text(&site.path(FIRST_FILE), "order-second");
-    let brokers = Disks::new(&site, 3).start(&[1, 2, 3]);
+fn recovery_page_examples_match_the_real_output() {
+    let work_dir =
+        WorkDir::after("for value in first second third; do echo order-$value | klamm produce orders -q; done");
+    flip_text(&work_dir.path(FIRST_FILE), "order-second");
+    let brokers = DiskCluster::new(&work_dir, 3).start(&[1, 2, 3]);
     create_on_all(&brokers[0], "orders", 1);
     brokers[0].run("seq 10 | klamm produce orders -q");
     brokers[0].run(
@@ -30,15 +30,15 @@ fn the_page_on_recovery() {
         let mut shell = command("sh");
         shell
             .args(["-c", &format!("{{ {line}; }} 2>&1")])
-            .current_dir(site.0.path())
+            .current_dir(work_dir.0.path())
             .env("PATH", search_path());
-        let said = String::from_utf8(shell.output().unwrap().stdout).unwrap();
-        let (wanted, mut found): (Vec<_>, _) =
-            (output.iter().map(|line| plain(line)).collect(), said.lines().map(plain));
-        let is_true = match wanted.iter().any(|line| line == "…") {
-            true => wanted.iter().filter(|line| *line != "…").all(|line| found.any(|next| next == *line)),
-            false => found.eq(wanted),
+        let printed = String::from_utf8(shell.output().unwrap().stdout).unwrap();
+        let (expected, mut actual): (Vec<_>, _) =
+            (output.iter().map(|line| plain(line)).collect(), printed.lines().map(plain));
+        let is_match = match expected.iter().any(|line| line == "…") {
+            true => expected.iter().filter(|line| *line != "…").all(|line| actual.any(|next| next == *line)),
+            false => actual.eq(expected),
         };
-        assert!(is_true, "docs/operate/recovery.md shows something else than:\n$ {line}\n{said}");
+        assert!(is_match, "docs/operate/recovery.md shows something else than:\n$ {line}\n{printed}");
     }
 }

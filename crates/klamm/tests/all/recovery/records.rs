@@ -1,4 +1,4 @@
-//! Each kind of damage in a shard of partitions: the report names exactly the records that can't be read afterwards.
+//! For each kind of damage in a partition shard, the report lists exactly the records that can't be read afterwards.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -7,68 +7,68 @@ use klamm::{
     client::{Client, Error, Options, Origin, Producer, ProducerOptions, Record},
 };
 
-use super::{FIRST_FILE, Site, committed, find, flip, flip_text, read, section, wait_until};
+use super::{FIRST_FILE, WorkDir, committed, find, flip, flip_text, read, section, wait_until};
 use crate::common::stores::Broker;
 
 const JOURNAL: &str = "data/shard-0001/journal";
 const SNAPSHOTS: &str = "data/shard-0001/snapshots";
 const HEAD: &str = "data/shard-0001/head";
 
-/// Nine runs of 300 kB fill two files and begin a third. Each record of the tail is an entry of its own.
+/// Nine runs of 300 kB fill two journal files and start a third. Each `tail-N` record is a separate journal entry.
 const FILL: &str = "for run in $(seq 9); do seq -f \"$run-%0998g\" 300 | klamm produce t -q; done; \
                     for number in $(seq 5); do echo tail-$number | klamm produce t -q; done; \
                     klamm group reset billing --topic t --to offset 2703 --execute";
 
-/// The records of `t` by offset, without the zeros that fill them.
+/// Returns the records of `t` by offset, without their zero padding.
 fn records(broker: &Broker) -> BTreeMap<i64, String> {
     let lines = broker.run("klamm consume t -e -f '%o %s\\n' 2> /dev/null | sed 's/-0*/-/'");
     let all = lines.lines().map(|line| line.split_once(' ').unwrap());
     all.map(|(offset, value)| (offset.parse().unwrap(), value.to_owned())).collect()
 }
 
-/// A folder with two segments, a snapshot and an active file, and its records.
-struct Filled {
-    site: Site,
+/// A data directory with two segments, a snapshot and an active file, and the records that it contains.
+struct FilledDir {
+    work_dir: WorkDir,
     records: BTreeMap<i64, String>,
 }
 
-impl Filled {
+impl FilledDir {
     fn new() -> Self {
-        let site = Site::new();
-        let broker = site.start();
+        let work_dir = WorkDir::new();
+        let broker = work_dir.start();
         broker.run(FILL);
         let records = records(&broker);
-        let files = site.list(JOURNAL, ".log");
+        let files = work_dir.list(JOURNAL, ".log");
         assert_eq!((records.len(), files.len()), (2705, 3));
-        // A chunk's name has its slot. The chunks of the checkpoint before it are deleted after the head has moved.
+        // A snapshot chunk's name contains its slot. The previous checkpoint's chunks are deleted after the head has moved.
         let active: u64 = files[2].file_stem().unwrap().to_string_lossy().parse().unwrap();
         let is_current = |chunk: &PathBuf| {
             chunk.extension().is_none() && chunk.to_string_lossy().contains(&format!("-{active:016x}-"))
         };
         wait_until("the second checkpoint", || {
-            let chunks = site.list(SNAPSHOTS, "");
-            site.path(HEAD).exists() && !chunks.is_empty() && chunks.iter().all(is_current)
+            let chunks = work_dir.list(SNAPSHOTS, "");
+            work_dir.path(HEAD).exists() && !chunks.is_empty() && chunks.iter().all(is_current)
         });
         drop(broker);
-        Self { site, records }
+        Self { work_dir, records }
     }
 
-    /// A copy with damage, which is given the three files of the journal.
-    fn damaged(&self, damage: impl FnOnce(&Site, &[PathBuf])) -> Site {
-        let site = self.site.copy();
-        damage(&site, &site.list(JOURNAL, ".log"));
-        site
+    /// Returns a damaged copy. The closure `damage` receives the copy and its three journal files.
+    fn damaged(&self, damage: impl FnOnce(&WorkDir, &[PathBuf])) -> WorkDir {
+        let work_dir = self.work_dir.copy();
+        damage(&work_dir, &work_dir.list(JOURNAL, ".log"));
+        work_dir
     }
 
-    /// The broker refuses the folder. See [`Self::check`].
-    fn check_refused(&self, site: &Site) -> usize {
-        site.check_refused();
-        self.check(site)
+    /// Asserts that the broker refuses the directory, and then runs [`Self::check`].
+    fn check_refused(&self, work_dir: &WorkDir) -> usize {
+        work_dir.check_refused();
+        self.check(work_dir)
     }
 
-    /// Salvages a copy, and compares the report with what a broker then serves. Returns how many records are lost.
-    fn check(&self, site: &Site) -> usize {
-        let report = site.salvage();
+    /// Salvages a copy, and compares the report with the records that a broker then serves. Returns the number of lost records.
+    fn check(&self, work_dir: &WorkDir) -> usize {
+        let report = work_dir.salvage();
         let number =
             |line: &str, word: usize| line.split([' ', ',']).nth(word).unwrap().parse::<i64>().unwrap();
         let (mut expected, mut end) = (self.records.clone(), self.records.len() as i64);
@@ -85,29 +85,29 @@ impl Filled {
         expected.retain(|offset, _| *offset < end);
         let lost = self.records.len() - expected.len();
 
-        let broker = site.start();
+        let broker = work_dir.start();
         broker.run("echo new | klamm produce t -q");
         expected.insert(end, "new".to_owned());
         assert!(records(&broker) == expected, "other records are lost than these:\n{report}");
         assert_eq!(committed(&broker, "billing", "t"), end.min(2703), "{report}");
-        assert!(!site.log("data").contains("ERROR"), "{}", site.log("data"));
+        assert!(!work_dir.log("data").contains("ERROR"), "{}", work_dir.log("data"));
         lost
     }
 }
 
 #[test]
 fn a_damaged_journal_loses_only_its_damaged_entries() {
-    let filled = Filled::new();
+    let filled = FilledDir::new();
     let active = filled.damaged(|_, files| flip_text(&files[2], "tail-3"));
     assert_eq!(filled.check_refused(&active), 1);
 
     let header = filled.damaged(|_, files| flip(&files[2], |_| 10));
     assert_eq!(filled.check_refused(&header), 0);
 
-    // As after a crash before the first checkpoint was complete.
-    let unsealed = filled.damaged(|site, files| {
-        fs::remove_file(site.path(HEAD)).unwrap();
-        fs::remove_dir_all(site.path(SNAPSHOTS)).unwrap();
+    // Simulate a crash before the first checkpoint was complete.
+    let unsealed = filled.damaged(|work_dir, files| {
+        fs::remove_file(work_dir.path(HEAD)).unwrap();
+        fs::remove_dir_all(work_dir.path(SNAPSHOTS)).unwrap();
         let bytes = fs::read(&files[1]).unwrap();
         fs::write(&files[1], &bytes[..bytes.len() - 64]).unwrap();
         flip_text(&files[1], "6-0000000000");
@@ -120,12 +120,12 @@ fn a_damaged_journal_loses_only_its_damaged_entries() {
 
 #[test]
 fn a_damaged_head_snapshot_or_index_loses_nothing() {
-    let filled = Filled::new();
-    let all: [fn(&Site, &[PathBuf]); 5] = [
-        |site, _| flip(&site.path(HEAD), |_| 20),
-        |site, _| flip(&site.list(SNAPSHOTS, "")[0], |_| 20),
-        |site, _| fs::remove_file(site.path("data/format")).unwrap(),
-        // The trailer, and the directory before it.
+    let filled = FilledDir::new();
+    let all: [fn(&WorkDir, &[PathBuf]); 5] = [
+        |work_dir, _| flip(&work_dir.path(HEAD), |_| 20),
+        |work_dir, _| flip(&work_dir.list(SNAPSHOTS, "")[0], |_| 20),
+        |work_dir, _| fs::remove_file(work_dir.path("data/format")).unwrap(),
+        // Damage the segment's trailer, and then the directory that precedes it.
         |_, files| flip(&files[0], |bytes| bytes.len() - 1),
         |_, files| flip(&files[0], |bytes| bytes.len() - 70),
     ];
@@ -134,10 +134,10 @@ fn a_damaged_head_snapshot_or_index_loses_nothing() {
     }
 }
 
-/// A broker starts on these, and fails or skips when it reads them.
+/// A broker starts despite this damage, and fails or skips only when it reads the affected records.
 #[test]
 fn a_damaged_or_missing_segment_becomes_a_gap() {
-    let filled = Filled::new();
+    let filled = FilledDir::new();
     let batch = filled.damaged(|_, files| flip_text(&files[0], "2-0000000000"));
     assert!((1..=300).contains(&filled.check(&batch)));
 
@@ -149,8 +149,8 @@ fn a_damaged_or_missing_segment_becomes_a_gap() {
 
 #[test]
 fn merged_segments_are_salvaged_too() {
-    let filled = Filled::new();
-    // A salvage makes a merged segment of the active file.
+    let filled = FilledDir::new();
+    // A salvage turns the active file into a merged segment.
     let merged = filled.damaged(|_, files| flip(&files[2], |_| 10));
     merged.salvage();
 
@@ -189,18 +189,18 @@ fn transact(address: &str) -> Result<(), Error> {
 
 #[test]
 fn a_lost_abort_marker_neither_shows_its_records_nor_blocks_readers() {
-    let site = Site::new();
-    let broker = site.start();
+    let work_dir = WorkDir::new();
+    let broker = work_dir.start();
     broker.run("klamm topic create t");
     transact(&broker.address).unwrap();
     drop(broker);
-    // The header of the entry after the aborted record.
-    flip(&site.path(FIRST_FILE), |bytes| {
+    // Damage the header of the entry after the aborted record.
+    flip(&work_dir.path(FIRST_FILE), |bytes| {
         let record = find(bytes, "is-aborted");
         record + find(&bytes[record..], "KLJE") + 20
     });
-    site.check_refused();
-    let report = site.salvage();
+    work_dir.check_refused();
+    let report = work_dir.salvage();
     let lost = [
         "t-0: offsets 1 to 1",
         "t-0: the transaction of payments from offset 0 on is aborted, because no commit of it is recorded",
@@ -208,7 +208,7 @@ fn a_lost_abort_marker_neither_shows_its_records_nor_blocks_readers() {
     ];
     assert_eq!(section(&report, "Lost"), lost);
 
-    let broker = site.start();
+    let broker = work_dir.start();
     broker.run("echo plain | klamm produce t -q");
     assert_eq!(read(&broker, "t"), "is-committed\nplain\n");
     transact(&broker.address).unwrap();

@@ -1,4 +1,4 @@
-//! Logins, access control lists, audit lines and metrics, by HTTP and on the Kafka listener.
+//! The registry's authentication, ACLs, audit lines and metrics, over HTTP and on the Kafka listener.
 
 use std::{fs, time::UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::common::stores::eventually;
 
-/// `admin:secret`, `alice:wonderland`, `alice:glass` and `alice:wrong`.
+/// Basic credentials for `admin:secret`, `alice:wonderland`, `alice:glass` and `alice:wrong`.
 const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";
 const ALICE: &str = "Basic YWxpY2U6d29uZGVybGFuZA==";
 const GLASS: &str = "Basic YWxpY2U6Z2xhc3M=";
@@ -20,7 +20,7 @@ const WRONG: &str = "Basic YWxpY2U6d3Jvbmc=";
 const FLAGS: [&str; 4] = ["--listen", "SASL_PLAINTEXT://127.0.0.1:0", "-c", "sasl.first.user=admin:secret"];
 
 #[test]
-fn subjects_have_the_rights_of_their_topics() {
+fn subjects_use_the_permissions_of_their_topics() {
     let site = Site::new();
     let issuer = Issuer::default();
     fs::write(site.0.file("keys"), issuer.keys()).unwrap();
@@ -51,7 +51,7 @@ fn subjects_have_the_rights_of_their_topics() {
     assert_eq!(anonymous.header("www-authenticate"), Some("basic realm=\"klamm\""));
     assert!(call_by_kafka(&broker, None, ("GET", "/subjects"), &nothing).is_err());
 
-    // She has no right on the cluster.
+    // Alice has no permission on the cluster, but may read the global configuration.
     assert_eq!(alice("GET /config", &nothing).ok()["compatibilityLevel"], "BACKWARD");
     alice("POST /subjects/orders-value/versions", &order).check_error(403, "on topic:orders");
     allow("write", "topic:orders");
@@ -95,7 +95,7 @@ fn subjects_have_the_rights_of_their_topics() {
         });
     }
 
-    // A connection remembers its login, but only for the same credentials, and only while they hold.
+    // A connection caches its login, but only for the same credentials, and only while they are valid.
     let mut kept = Connection::open(&broker.http).unwrap();
     let mut status = |authorization: &str| {
         let header = format!("Authorization: {authorization}");

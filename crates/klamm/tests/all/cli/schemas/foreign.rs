@@ -1,4 +1,5 @@
-//! The client against a scripted registry: behind a path and a login, without contexts or pages, and with faults.
+//! Tests the registry client against a mock registry that has a path prefix, requires a login, lacks contexts and paging, and injects
+//! faults.
 
 use std::{
     io::{BufRead as _, BufReader, Write as _},
@@ -11,10 +12,10 @@ use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
 
-/// The paths that were asked for.
+/// The paths that the mock registry has received.
 type Requests = Arc<Mutex<Vec<String>>>;
 
-/// `ann:a/b@c` in Base64.
+/// The expected authorization header, with `ann:a/b@c` in Base64.
 const LOGIN: &str = "authorization: Basic YW5uOmEvYkBj";
 
 fn respond(path: &str, is_first: bool) -> (u16, Value) {
@@ -36,7 +37,7 @@ fn respond(path: &str, is_first: bool) -> (u16, Value) {
     }
 }
 
-/// Serves GET, and returns its address.
+/// Starts the mock registry, which serves only GET, and returns its address.
 fn serve(requests: Requests) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -46,9 +47,9 @@ fn serve(requests: Requests) -> String {
             let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
             let Some(path) = head.first().and_then(|line| line.split([' ', '?']).nth(1)) else { continue };
             let mut requests = requests.lock().unwrap();
-            let is_known = head.iter().any(|line| line == LOGIN);
+            let is_authenticated = head.iter().any(|line| line == LOGIN);
             let (status, body) =
-                if is_known { respond(path, requests.is_empty()) } else { (401, Value::Null) };
+                if is_authenticated { respond(path, requests.is_empty()) } else { (401, Value::Null) };
             requests.push(path.to_owned());
             let body = body.to_string();
             let _ = write!(
@@ -61,10 +62,10 @@ fn serve(requests: Requests) -> String {
     address
 }
 
-/// A clock that stands still, so that nothing expires however slow the test is.
-struct Stopped;
+/// A frozen clock, so that no cache entry expires however slow the test is.
+struct FrozenClock;
 
-impl klamm_env::Clock for Stopped {
+impl klamm_env::Clock for FrozenClock {
     fn wall_ms(&self) -> i64 {
         0
     }
@@ -75,9 +76,9 @@ impl klamm_env::Clock for Stopped {
 }
 
 #[tokio::test]
-async fn a_foreign_registry_is_asked_sparingly() {
+async fn limits_requests_to_an_external_registry() {
     let requests = Requests::default();
-    let (address, env) = (serve(Arc::clone(&requests)), Env { clock: Arc::new(Stopped), ..Env::os() });
+    let (address, env) = (serve(Arc::clone(&requests)), Env { clock: Arc::new(FrozenClock), ..Env::os() });
     let registry = RegistryClient::at_url(&format!("http://ann:a/b%40c@{address}/sr/"), &env).unwrap();
     let count = || requests.lock().unwrap().len();
     for _ in 0..3 {
@@ -94,7 +95,7 @@ async fn a_foreign_registry_is_asked_sparingly() {
     }
     assert!(count() < 100, "{} requests", count());
 
-    let stranger = RegistryClient::at_url(&format!("http://bob:wonderland@{address}/sr"), &env).unwrap();
-    let said = format!("{stranger:?} {}", stranger.latest("s").await.unwrap_err());
-    assert!(said.contains("401") && !said.contains("wonderland"), "{said}");
+    let unauthorized = RegistryClient::at_url(&format!("http://bob:wonderland@{address}/sr"), &env).unwrap();
+    let message = format!("{unauthorized:?} {}", unauthorized.latest("s").await.unwrap_err());
+    assert!(message.contains("401") && !message.contains("wonderland"), "{message}");
 }
