@@ -1,4 +1,4 @@
-//! Faults that `klamm dev` injects into Kafka requests from the network. No other broker has a table of them.
+//! Faults that `klamm dev` injects into Kafka requests from the network. Other brokers have no fault table.
 
 mod error_response;
 #[cfg(test)]
@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use self::error_response::Injection;
 
-/// Faults in the table, used-up ones included.
+/// The maximum number of faults in the table, including exhausted ones.
 const FAULTS_MAX: usize = 10_000;
 const DELAY_MS_MAX: u64 = 3_600_000;
 
-/// A fault, as a test asks for it.
+/// The request body with which a test defines a fault.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct FaultSpec {
@@ -31,7 +31,7 @@ pub(crate) struct FaultSpec {
     pub(crate) broker: Option<i32>,
 }
 
-/// Why a fault can't be injected.
+/// The reason why a fault can't be added.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FaultError {
     #[error("{0:?} is no API that Klamm serves; the names are Kafka's, such as Produce or OffsetCommit")]
@@ -52,7 +52,7 @@ pub(crate) enum FaultError {
     TooMany,
 }
 
-/// A fault, and how often it has struck.
+/// An injected fault, with the number of requests that it has affected and will still affect.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Fault {
     id: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Fault {
     effect: Effect,
 }
 
-/// What happens to a request after the delay.
+/// The effect of a fault on a request, after the delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Effect {
     Handle,
@@ -78,7 +78,7 @@ enum Effect {
     Disconnect,
 }
 
-/// The faults of all brokers of a process. A request meets the oldest one that applies to it.
+/// The fault table of all brokers in the process. A request gets the oldest fault that matches it.
 #[derive(Debug, Default)]
 pub(crate) struct Faults(Mutex<Table>);
 
@@ -89,7 +89,7 @@ struct Table {
 }
 
 impl Faults {
-    /// Returns the new fault's id.
+    /// Validates a fault, adds it to the table, and returns its id.
     pub(crate) fn add(&self, spec: &FaultSpec) -> Result<u64, FaultError> {
         let mut served = klamm_broker::served().iter().map(|served| served.key);
         let api = served.find(|api| api.name().eq_ignore_ascii_case(&spec.api));
@@ -129,8 +129,8 @@ impl Faults {
         self.0.lock().faults.clear();
     }
 
-    /// The delay and the injection for a request, if a fault applies to it.
-    fn strike(&self, broker: i32, frame: &[u8]) -> Option<(Duration, Injection)> {
+    /// Finds the fault that matches a request and counts the hit. Returns the delay and the injection.
+    fn match_request(&self, broker: i32, frame: &[u8]) -> Option<(Duration, Injection)> {
         let mut table = self.0.lock();
         if table.faults.is_empty() {
             return None;
@@ -144,7 +144,7 @@ impl Faults {
         let injection = match fault.effect {
             Effect::Handle => Injection::Handle,
             Effect::Disconnect => Injection::Disconnect,
-            Effect::Error(code) => error_response::of(api, &header, body, code)?,
+            Effect::Error(code) => error_response::injection_for(api, &header, body, code)?,
         };
         if matches!(injection, Injection::EndFetchSession(_)) {
             return Some((Duration::ZERO, injection));
@@ -160,7 +160,7 @@ fn error_named(name: &str) -> Result<ErrorCode, FaultError> {
     known.copied().ok_or_else(|| FaultError::UnknownError(name.to_owned()))
 }
 
-/// The faults as one broker meets them.
+/// Applies the shared fault table to the requests of one broker.
 #[derive(Debug, Clone)]
 pub(crate) struct Injector {
     pub(crate) faults: Arc<Faults>,
@@ -168,26 +168,26 @@ pub(crate) struct Injector {
 }
 
 impl Injector {
-    /// Gives a request to `handle`, unless a fault takes its place. A request that fails has no effect on the broker.
+    /// Passes a request to `handle`, unless a fault replaces its handling. A request that is failed has no effect on the broker.
     pub(crate) fn call(&self, frame: Bytes, handle: impl FnOnce(Bytes) -> Call) -> Call {
-        let Some((delay, injection)) = self.faults.strike(self.broker, &frame) else { return handle(frame) };
-        let ready = |answer| -> klamm_net::ResponseFuture { Box::pin(std::future::ready(answer)) };
-        let answer = match injection {
+        let Some((delay, injection)) = self.faults.match_request(self.broker, &frame) else { return handle(frame) };
+        let ready = |response| -> klamm_net::ResponseFuture { Box::pin(std::future::ready(response)) };
+        let response = match injection {
             Injection::Handle => handle(frame).response,
             Injection::Disconnect => ready(Response::close("an injected fault")),
             Injection::Respond(frame) | Injection::EndFetchSession(frame) => ready(Response::Frame(frame)),
             Injection::FailTopics { version, code } => {
-                let answer = handle(frame).response;
-                Box::pin(async move { error_response::fail_topics(answer.await, version, code) })
+                let response = handle(frame).response;
+                Box::pin(async move { error_response::fail_topics(response.await, version, code) })
             }
         };
-        let answer = async move {
+        let response = async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            answer.await
+            response.await
         };
-        // Later requests of the connection must not overtake it.
-        Call { overlaps: false, response: Box::pin(answer) }
+        // Later requests on the connection must not overtake this one.
+        Call { overlaps: false, response: Box::pin(response) }
     }
 }

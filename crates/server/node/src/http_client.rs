@@ -1,6 +1,6 @@
-//! The HTTP client's settings for identity providers.
+//! HTTP requests to identity providers.
 //!
-//! Each call has a client of its own, so it opens a new connection and reads the system's roots again. The caller enforces the
+//! Each call creates its own client, so it opens a new connection and reloads the system's root certificates. The caller enforces the
 //! deadline, which can span several calls.
 
 use std::{io, time::Duration};
@@ -20,7 +20,7 @@ pub(crate) async fn get(env: &Env, url: &Url) -> io::Result<Bytes> {
     client.get(url, "application/json, application/jwk-set+json, */*;q=0.1").await.map_err(io_error)
 }
 
-/// Sends a request to `url`, in place of the request's own URI. It follows no redirect.
+/// Sends a request to `url`, which replaces the request's own URI. Redirects are not followed.
 #[klamm_env::boxed]
 pub(crate) async fn send(env: &Env, url: &Url, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
     let (client, mut request) = (client(env), request);

@@ -1,4 +1,5 @@
-//! Knows the keys of whoever issues tokens. They are read at the start and now and then, and when a token has a key that is not known.
+//! Fetches and caches the signing keys (JWKS) of a token issuer. They are fetched at startup, periodically, and when a token has an unknown
+//! key.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
@@ -17,9 +18,9 @@ use url::Url;
 
 use crate::{Config, http_client};
 
-/// The deadline for reading the keys.
+/// The timeout for fetching the keys.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay after a failure to read the keys.
+/// The delay after a failed fetch of the keys.
 const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 /// Tokens with an unknown key, which anyone can send, cause at most one refresh in this time.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -35,32 +36,32 @@ pub(crate) enum IssuerError {
     UnsupportedScheme { url: String },
 }
 
-struct Known {
+struct JwksValidator {
     env: Env,
     rules: TokenRules,
     keys: ArcSwapOption<KeySet>,
-    /// There is a token with another key.
+    /// Notified when a token has an unknown key, to trigger an early refresh.
     stale: Notify,
 }
 
-/// The keys, and a task that reads them. Dropping this ends the task.
+/// A token issuer's keys, and the task that refreshes them. Dropping this stops the task.
 pub(crate) struct Issuer {
-    known: Arc<Known>,
+    validator: Arc<JwksValidator>,
     task: JoinHandle<()>,
 }
 
 impl Issuer {
-    /// Begins to read the keys; None if no tokens are believed.
+    /// Starts fetching the keys. Returns `None` if no JWKS URL is configured, so that no tokens are accepted.
     ///
     /// # Errors
-    /// If the URL is none, or tokens were asked for without one.
+    /// If the URL is invalid, or OAUTHBEARER was explicitly enabled without one.
     pub(crate) fn start(env: &Env, config: &Config, cluster: &Cluster) -> Result<Option<Self>, IssuerError> {
         let text = &config.sasl_oauthbearer_jwks_endpoint_url;
         if text.is_empty() {
             let default = Config::default().sasl_enabled_mechanisms;
             let list = &config.sasl_enabled_mechanisms;
-            let is_wanted = list.contains("OAUTHBEARER") && *list != default;
-            return if is_wanted { Err(IssuerError::MissingUrl) } else { Ok(None) };
+            let is_enabled = list.contains("OAUTHBEARER") && *list != default;
+            return if is_enabled { Err(IssuerError::MissingUrl) } else { Ok(None) };
         }
         let url = Url::parse(text).map_err(|cause| IssuerError::MalformedUrl { url: text.clone(), cause })?;
         if !["http", "https", "file"].contains(&url.scheme()) {
@@ -70,16 +71,16 @@ impl Issuer {
             Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
             audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
         );
-        let known =
-            Arc::new(Known { env: env.clone(), rules, keys: ArcSwapOption::empty(), stale: Notify::new() });
+        let validator =
+            Arc::new(JwksValidator { env: env.clone(), rules, keys: ArcSwapOption::empty(), stale: Notify::new() });
         let refresh = Duration::from_millis(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
-        let task = tokio::spawn(read_always(Arc::clone(&known), url, refresh));
-        Ok(Some(Self { known, task }))
+        let task = tokio::spawn(refresh_keys_forever(Arc::clone(&validator), url, refresh));
+        Ok(Some(Self { validator, task }))
     }
 
-    /// Who believes the tokens.
-    pub(crate) fn tokens(&self) -> Arc<dyn TokenValidator> {
-        Arc::clone(&self.known) as _
+    /// Returns the validator for this issuer's tokens.
+    pub(crate) fn validator(&self) -> Arc<dyn TokenValidator> {
+        Arc::clone(&self.validator) as _
     }
 }
 
@@ -89,13 +90,13 @@ impl Drop for Issuer {
     }
 }
 
-impl fmt::Debug for Known {
+impl fmt::Debug for JwksValidator {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Known").field("rules", &self.rules).finish_non_exhaustive()
+        f.debug_struct("JwksValidator").field("rules", &self.rules).finish_non_exhaustive()
     }
 }
 
-impl TokenValidator for Known {
+impl TokenValidator for JwksValidator {
     fn check(&self, token: &str) -> Result<Bearer, BadToken> {
         let keys = self.keys.load();
         let keys = keys.as_ref().ok_or(BadToken::KeysNotLoaded)?;
@@ -107,7 +108,7 @@ impl TokenValidator for Known {
     }
 }
 
-/// The audiences that tokens may have. An upgrade must not lock out the clients of a cluster that never named one.
+/// Returns the audiences that tokens may have. An upgrade must not lock out the clients of an older cluster that never configured one.
 fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
     let named: Vec<_> =
         configured.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
@@ -121,19 +122,19 @@ fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
     named
 }
 
-async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
+async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: Duration) {
     loop {
-        let fetched = timeout(FETCH_TIMEOUT, fetch(&known.env, &url)).await;
-        let fetched = fetched.unwrap_or_else(|late| Err(io::Error::other(late)));
+        let fetched = timeout(FETCH_TIMEOUT, fetch(&validator.env, &url)).await;
+        let fetched = fetched.unwrap_or_else(|elapsed| Err(io::Error::other(elapsed)));
         let parse = if url.scheme() == "file" { KeySet::read_private } else { KeySet::read };
         let delay = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
             Ok(keys) => {
-                if known.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {
+                if validator.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {
                     for problem in keys.problems() {
                         tracing::warn!(%url, %problem, "some tokens can't be verified with this key set");
                     }
                 }
-                known.keys.store(Some(Arc::new(keys)));
+                validator.keys.store(Some(Arc::new(keys)));
                 refresh
             }
             Err(error) => {
@@ -142,7 +143,7 @@ async fn read_always(known: Arc<Known>, url: Url, refresh: Duration) {
             }
         };
         sleep(REFRESH_INTERVAL_MIN.min(delay)).await;
-        let _ = timeout(delay.saturating_sub(REFRESH_INTERVAL_MIN), known.stale.notified()).await;
+        let _ = timeout(delay.saturating_sub(REFRESH_INTERVAL_MIN), validator.stale.notified()).await;
     }
 }
 

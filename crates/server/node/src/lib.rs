@@ -1,10 +1,9 @@
 //! Klamm's broker as a library. The crate `klamm` re-exports all of it, and adds the command line.
 //!
-//! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores`
-//! is the only module that names concrete backends. `service` connects the network to the broker. `watch` checks the
-//! disk's space, and `storage_metrics` reports it. `jwks` fetches the keys that verify tokens. `dynamic_config` applies
-//! what is configured while the broker runs. [`recovery`] repairs the folders of a broker that does not run. [`dev`] runs
-//! brokers for tests, and `faults` fails their requests.
+//! Code map: [`Klamm`] starts and stops a broker; a process may have several. `config` reads the settings. `stores` is the only module that
+//! names concrete backends. `service` connects the network to the broker. `watch` checks the free disk space, and `storage_metrics` reports
+//! it. `jwks` fetches the keys that verify tokens. `dynamic_config` applies configuration changes while the broker runs. [`recovery`]
+//! repairs the data directories of a stopped broker. [`dev`] runs brokers for tests, and `faults` injects failures into their requests.
 
 mod certificates;
 pub mod config;
@@ -32,7 +31,7 @@ pub use certificates::{CertificateError, between_brokers, certificate_expiries};
 pub use config::Config;
 pub use klamm_client as client;
 pub use klamm_env::Env;
-/// The codec of Kafka's protocol, for proxies, analysers and tests. `Decoder` reads, and `Encoder` writes.
+/// The codec of Kafka's protocol, for proxies, analyzers and tests. `Decoder` reads, and `Encoder` writes.
 ///
 /// ```
 /// use klamm::protocol::{Decode, Decoder, HeartbeatRequest, decode_request_header, encode_request_frame};

@@ -1,4 +1,5 @@
-//! What each listener checks logins against, besides the cluster's users: the users of the configuration, and the issuer of tokens.
+//! The credentials that each listener accepts in addition to the cluster's users: PLAIN users from the configuration, and tokens from an
+//! issuer.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -11,13 +12,13 @@ use crate::{
     jwks::{Issuer, IssuerError},
 };
 
-/// The section of a JAAS file for all listeners.
-const SECTION: &str = "KafkaServer";
+/// The section of a JAAS file that applies to all listeners.
+const JAAS_SERVER_SECTION: &str = "KafkaServer";
 
-/// One thing for each listener that has it, and one for HTTP, gRPC and PostgreSQL's protocol.
+/// An optional value for each Kafka listener, and one that HTTP, gRPC and the PostgreSQL protocol share.
 pub(crate) struct ByListener<T> {
     listeners: BTreeMap<String, T>,
-    others: Option<T>,
+    other_protocols: Option<T>,
 }
 
 impl<T: Clone> ByListener<T> {
@@ -26,37 +27,38 @@ impl<T: Clone> ByListener<T> {
     }
 
     pub(crate) fn of_other_protocols(&self) -> Option<T> {
-        self.others.clone()
+        self.other_protocols.clone()
     }
 }
 
 type TokensByListener = ByListener<Arc<dyn TokenValidator>>;
 
-/// What the configuration adds to the cluster's users.
+/// The PLAIN users and token validators that the configuration adds to the cluster's users.
 pub(crate) struct Verifiers {
     pub(crate) users: ByListener<PlainUsers>,
     pub(crate) tokens: TokensByListener,
 }
 
-/// The listeners that offer a mechanism, with their configurations.
-fn offering<'a>(config: &Config, doors: &[&'a Door], mechanism: &str) -> Vec<(&'a str, Config)> {
-    let with_sasl = doors.iter().filter(|door| door.protocol.has_sasl());
-    let all = with_sasl.map(|door| (door.name.as_str(), config.of_listener(&door.name)));
-    all.filter(|(_, own)| own.sasl_enabled_mechanisms.contains(mechanism)).collect()
+/// Returns the name and effective configuration of each listener that offers `mechanism`.
+fn listeners_offering<'a>(config: &Config, listener_configs: &[&'a Door], mechanism: &str) -> Vec<(&'a str, Config)> {
+    let with_sasl = listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl());
+    let all = with_sasl.map(|listener_config| (listener_config.name.as_str(), config.of_listener(&listener_config.name)));
+    all.filter(|(_, effective_config)| effective_config.sasl_enabled_mechanisms.contains(mechanism)).collect()
 }
 
-/// The users of PLAIN, in Kafka's order: `sasl.plain.users`, else the JAAS file's section of the listener, else that of all listeners.
+/// Returns each listener's PLAIN users, with Kafka's precedence: `sasl.plain.users`, else the listener's section of the JAAS file, else the
+/// section for all listeners.
 ///
 /// # Errors
-/// If the file can't be read, asks for what Klamm can't do, or has no section for a listener that needs one.
+/// If the file can't be read, needs something that Klamm does not support, or has no section for a listener that needs one.
 pub(crate) async fn plain_users(
     env: &Env,
     config: &Config,
-    doors: &[&Door],
+    listener_configs: &[&Door],
 ) -> Result<ByListener<PlainUsers>, ConfigError> {
     const KEY: &str = "sasl.jaas.location";
     let path = &config.sasl_jaas_location;
-    let bad = |expected: String| ConfigError::BadValue {
+    let bad_value = |expected: String| ConfigError::BadValue {
         key: KEY,
         value: path.clone(),
         expected,
@@ -68,29 +70,29 @@ pub(crate) async fn plain_users(
             .disk
             .read_input(Path::new(path))
             .await
-            .map_err(|error| bad(format!("a JAAS file: {error}")))?;
+            .map_err(|error| bad_value(format!("a JAAS file: {error}")))?;
         sections =
-            jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| bad(error.to_string()))?;
+            jaas::sections(&String::from_utf8_lossy(&bytes)).map_err(|error| bad_value(error.to_string()))?;
     }
-    let own_section = |listener: &str| format!("{}.{SECTION}", listener.to_ascii_lowercase());
+    let own_section = |listener: &str| format!("{}.{JAAS_SERVER_SECTION}", listener.to_ascii_lowercase());
     let users_in = |section: &str| {
         let users = sections.get(section).map(|entries| jaas::plain_users(entries, true));
-        users.transpose().map_err(|error| bad(error.to_string()))
+        users.transpose().map_err(|error| bad_value(error.to_string()))
     };
-    // A login module that Klamm lacks is refused for any mechanism.
-    for door in doors.iter().filter(|door| door.protocol.has_sasl()) {
-        if users_in(&own_section(&door.name))?.is_none() {
-            users_in(SECTION)?;
+    // Reject an unsupported login module, whichever mechanisms the listener offers.
+    for listener_config in listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl()) {
+        if users_in(&own_section(&listener_config.name))?.is_none() {
+            users_in(JAAS_SERVER_SECTION)?;
         }
     }
     let (mut listeners, mut others) = (BTreeMap::new(), config.plain_users()?);
-    for (name, own) in offering(config, doors, "PLAIN") {
-        let users = match own.plain_users()?.or(users_in(&own_section(name))?) {
+    for (name, effective_config) in listeners_offering(config, listener_configs, "PLAIN") {
+        let users = match effective_config.plain_users()?.or(users_in(&own_section(name))?) {
             Some(users) => users,
             None if path.is_empty() => continue,
             None => {
-                let missing = || bad(format!("a section {SECTION} or {}, for PLAIN", own_section(name)));
-                let users = users_in(SECTION)?.ok_or_else(missing)?;
+                let missing = || bad_value(format!("a section {JAAS_SERVER_SECTION} or {}, for PLAIN", own_section(name)));
+                let users = users_in(JAAS_SERVER_SECTION)?.ok_or_else(missing)?;
                 others.get_or_insert_with(|| users.clone());
                 users
             }
@@ -100,17 +102,17 @@ pub(crate) async fn plain_users(
         }
         listeners.insert(name.to_owned(), users.into_iter().collect());
     }
-    Ok(ByListener { listeners, others: others.map(PlainUsers::from_iter) })
+    Ok(ByListener { listeners, other_protocols: others.map(PlainUsers::from_iter) })
 }
 
-/// Begins to read the keys of the issuers of tokens. Listeners with the same settings share an issuer, which ends when it is dropped.
+/// Starts fetching the keys of the token issuers. Listeners with the same settings share an issuer, whose task stops when it is dropped.
 ///
 /// # Errors
 /// As [`Issuer::start`].
 pub(crate) fn issuers(
     env: &Env,
     config: &Config,
-    doors: &[&Door],
+    listener_configs: &[&Door],
     cluster: &Cluster,
 ) -> Result<(Vec<Issuer>, TokensByListener), IssuerError> {
     let settings = |config: &Config| -> Vec<_> {
@@ -125,16 +127,16 @@ pub(crate) fn issuers(
         {
             started.insert(settings.clone(), issuer);
         }
-        Ok(started.get(&settings).map(Issuer::tokens))
+        Ok(started.get(&settings).map(Issuer::validator))
     };
-    let (offering, mut listeners) = (offering(config, doors, "OAUTHBEARER"), BTreeMap::new());
-    for (name, own) in &offering {
-        listeners.extend(tokens_of(own)?.map(|tokens| ((*name).to_owned(), tokens)));
+    let (offering, mut listeners) = (listeners_offering(config, listener_configs, "OAUTHBEARER"), BTreeMap::new());
+    for (name, effective_config) in &offering {
+        listeners.extend(tokens_of(effective_config)?.map(|tokens| ((*name).to_owned(), tokens)));
     }
-    // Rules that every listener has replaced may be incomplete, and would let in tokens that no listener takes.
-    let is_in_use = offering.is_empty() || offering.iter().any(|(_, own)| settings(own) == settings(config));
+    // If every listener overrides the broker-wide rules, those rules may be incomplete, and would accept tokens that no listener accepts.
+    let is_in_use = offering.is_empty() || offering.iter().any(|(_, effective_config)| settings(effective_config) == settings(config));
     let has_keys = !config.sasl_oauthbearer_jwks_endpoint_url.is_empty();
-    let has_sasl = doors.iter().any(|door| door.protocol.has_sasl());
-    let others = if is_in_use && (has_keys || !has_sasl) { tokens_of(config)? } else { None };
-    Ok((started.into_values().collect(), ByListener { listeners, others }))
+    let has_sasl = listener_configs.iter().any(|listener_config| listener_config.protocol.has_sasl());
+    let other_protocols = if is_in_use && (has_keys || !has_sasl) { tokens_of(config)? } else { None };
+    Ok((started.into_values().collect(), ByListener { listeners, other_protocols }))
 }

@@ -1,4 +1,5 @@
-//! Divides `klamm.memory.bytes` among a broker's buffers (`docs/adr/0052`). Pure. A size that is configured keeps its value.
+//! Divides `klamm.memory.bytes` among a broker's buffers (`docs/adr/0052`). A size that is configured explicitly keeps its value. This
+//! module does no I/O.
 
 use std::sync::Arc;
 
@@ -8,26 +9,26 @@ use tokio::sync::Semaphore;
 
 use crate::Config;
 
-/// The budget of an embedded broker, which does not know what its program needs.
+/// The default budget of an embedded broker, which can't know how much memory its host program needs.
 const EMBEDDED_BYTES: u64 = 1 << 30;
-/// No smaller budget is divided.
+/// The minimum budget. A smaller configured value is raised to this.
 const BUDGET_BYTES_MIN: u64 = 128 << 20;
-/// No more segments are merged at a time, and no more are copied.
-const SEGMENTS_MAX: u64 = 1024;
+/// The upper limit on the number of segments that are merged concurrently, and on the number that are copied concurrently.
+const CONCURRENT_SEGMENTS_MAX: u64 = 1024;
 
-/// The parts of the budget. The rest is for metadata, responses and the allocator.
+/// The shares of the memory budget. The remainder is for metadata, responses and allocator overhead.
 pub(crate) struct MemoryBudget {
-    /// The tails and the unsealed entries of all shards.
+    /// The memory for the tails and the unsealed entries of all shards.
     pub(crate) records: RecordsMemory,
-    /// The newest entries of all Raft groups.
+    /// The memory for the newest entries of all Raft groups.
     pub(crate) replica_entries: Arc<MemoryPool>,
-    /// The requests of all connections.
+    /// The memory for the in-flight requests of all connections.
     pub(crate) requests_bytes: usize,
-    /// The read cache for remote stores.
+    /// The size of the read cache for remote stores.
     pub(crate) cache_bytes: u64,
     /// How many segments the replicas may hold at a time while they copy or verify them.
     pub(crate) copies_max: usize,
-    /// The keys during a compaction.
+    /// The memory for record keys during a compaction.
     pub(crate) compaction_bytes: usize,
 }
 
@@ -35,7 +36,7 @@ impl MemoryBudget {
     pub(crate) fn of(config: &Config) -> Self {
         let total = config.klamm_memory_bytes.map_or(EMBEDDED_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
         let sixteenths = |count: u64| usize::try_from(total / 16 * count).unwrap_or(usize::MAX);
-        // A program sets fields without a source.
+        // A program that embeds the broker sets the fields directly, so they have no source. Compare with the default value too.
         let default = Config::default();
         let is_default = |key: &str, is_equal: bool| is_equal && !config.sources.of(key).is_set();
         let at_most_an_eighth =
@@ -49,7 +50,7 @@ impl MemoryBudget {
             default.klamm_cache_bytes as usize,
         );
         let segments_max =
-            (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1)).clamp(1, SEGMENTS_MAX) as usize;
+            (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1)).clamp(1, CONCURRENT_SEGMENTS_MAX) as usize;
         Self {
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(3)),

@@ -1,4 +1,4 @@
-//! One running broker, and its stop. Several brokers fit in a process.
+//! A running broker, and its shutdown. A process can run several brokers.
 
 mod error;
 mod folder_format;
@@ -23,32 +23,32 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 pub use self::error::StartError;
 #[cfg(feature = "sql")]
-use crate::sql::{DatabaseEngine, served::Served};
+use crate::sql::{DatabaseEngine, served::SqlService};
 use crate::{
     certificates::Certificates,
     config::Config,
     dynamic_config::DynamicConfig,
     jwks::Issuer,
     stores::Stores,
-    watch::{Watch, log_left_out},
+    watch::{Watchdog, log_suppressed},
 };
 
-/// How long a stop waits for answers under way.
-const GRACE: Duration = Duration::from_secs(10);
-/// How long a stop waits for the audit topic, which the last broker of a cluster can't write.
-const AUDIT_FLUSH_MAX: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for the responses to in-flight requests.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
+/// How long a shutdown waits to flush events to the audit topic. The last broker of a cluster can't write them.
+const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Waits until a store has failed, and says why.
-async fn failed(mut failure: watch::Receiver<Option<String>>) -> String {
-    // A copy, since a future that holds the reference can't be spawned.
-    let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
-    match why {
-        Ok(why) => why.unwrap_or_default(),
+/// Waits until a store has failed fatally, and returns the reason.
+async fn store_failure(mut failure: watch::Receiver<Option<String>>) -> String {
+    // Clone the value, because a future that holds the channel's guard can't be spawned.
+    let reason = failure.wait_for(Option::is_some).await.map(|reason| reason.clone());
+    match reason {
+        Ok(reason) => reason.unwrap_or_default(),
         Err(_) => std::future::pending().await,
     }
 }
 
-/// A running broker. Dropping it ends it at once; [`Klamm::stop`] ends it in good order.
+/// A running broker. Dropping it stops it immediately; [`Klamm::stop`] stops it gracefully.
 pub struct Klamm {
     env: Env,
     server: Arc<Server>,
@@ -58,7 +58,7 @@ pub struct Klamm {
     #[cfg(feature = "grpc")]
     grpc: Option<klamm_grpc::Grpc>,
     #[cfg(feature = "sql")]
-    sql: Option<Served>,
+    sql: Option<SqlService>,
     certificates: Certificates,
     broker: Arc<Broker>,
     member: Member,
@@ -68,22 +68,22 @@ pub struct Klamm {
     tiering: Option<Tiering>,
     scrub: Option<Scrub>,
     issuers: Vec<Issuer>,
-    tuning: DynamicConfig,
-    watch: Watch,
-    /// Tasks that end by themselves, or with this value.
+    dynamic_config: DynamicConfig,
+    watch: Watchdog,
+    /// Background tasks, which are aborted on drop unless they have finished.
     tasks: JoinSet<()>,
     failure: watch::Receiver<Option<String>>,
-    /// Has the folder's lock until the end.
+    /// The stores. They hold the data directory's lock, so this field is dropped last.
     stores: Arc<Stores>,
 }
 
 impl Klamm {
-    /// Where clients of the first listener connect.
+    /// Returns the bound address of the first Kafka listener.
     pub fn address(&self) -> SocketAddr {
         self.addresses()[0]
     }
 
-    /// A Kafka client of this broker, and through it of its cluster, that needs no network. It may do everything.
+    /// Returns an in-process Kafka client of this broker, and through it of its cluster. The client has all permissions.
     pub fn client(&self) -> Client {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
@@ -96,7 +96,7 @@ impl Klamm {
         )
     }
 
-    /// Where gRPC is served, if it is.
+    /// Returns the gRPC address, if gRPC is enabled.
     pub fn grpc_address(&self) -> Option<SocketAddr> {
         #[cfg(feature = "grpc")]
         return self.grpc.as_ref().map(klamm_grpc::Grpc::address);
@@ -104,7 +104,7 @@ impl Klamm {
         None
     }
 
-    /// Where SQL is served by PostgreSQL's protocol, if it is.
+    /// Returns the address for SQL over the PostgreSQL protocol, if that is enabled.
     pub fn postgres_address(&self) -> Option<SocketAddr> {
         #[cfg(feature = "sql")]
         return self.sql.as_ref()?.postgres.as_ref().map(klamm_postgres::Postgres::address);
@@ -112,89 +112,89 @@ impl Klamm {
         None
     }
 
-    /// The database that this broker serves, unless `sql.enable` is false. It may do everything. Drop it before the broker stops.
+    /// Returns the database that this broker serves, unless `sql.enable` is false. It has all permissions. Drop it before the broker stops.
     #[cfg(feature = "sql")]
     pub fn database(&self) -> Option<DatabaseEngine> {
         self.sql.as_ref().map(|sql| DatabaseEngine(Arc::clone(&sql.http.database)))
     }
 
-    /// Where clients connect, in the order of the listeners.
+    /// Returns the bound addresses of the Kafka listeners, in their configured order.
     pub fn addresses(&self) -> &[SocketAddr] {
         self.server.local_addresses()
     }
 
-    /// The same as a text, with commas between.
+    /// Returns the addresses of the Kafka listeners as comma-separated text.
     pub fn listens_on(&self) -> String {
         self.addresses().iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
     }
 
-    /// Where health and metrics are told by HTTP.
+    /// Returns the HTTP address for health checks and metrics, if HTTP is enabled.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(Http::address)
     }
 
-    /// Where a browser on this machine finds the web console, if it is served.
+    /// Returns the web console's URL for a browser on this machine, if the console is enabled.
     pub fn console_url(&self) -> Option<&str> {
         self.console_url.as_deref()
     }
 
-    /// The schema registry's own address (`registry`), if it has one. [`Self::http_address`] serves it, too.
+    /// Returns the schema registry's own address (`registry`), if it has one. [`Self::http_address`] serves the registry, too.
     pub fn registry_address(&self) -> Option<SocketAddr> {
         self.registry.as_ref().map(Http::address)
     }
 
-    /// Goes on with a configuration that was read again, as far as it can change while the broker runs, and looks at the files of the
-    /// certificate.
+    /// Applies the keys of a reloaded configuration that can change while the broker runs, and reloads certificates whose files have
+    /// changed.
     pub async fn reload(&self, config: &Config) {
-        self.tuning.reload(config);
+        self.dynamic_config.reload(config);
         self.certificates.reload().await;
     }
 
-    /// What is to be logged, as `klamm.log` says it. It changes while the broker runs.
+    /// Returns a receiver of the log filter, in the syntax of `klamm.log`. The filter can change while the broker runs.
     pub fn log_filter(&self) -> klamm_env::watch::Receiver<String> {
         self.broker.loggers.filter()
     }
 
-    /// Waits until somebody asks by HTTP that the configuration is read again.
+    /// Waits until a reload of the configuration is requested over HTTP.
     pub async fn reload_asked(&self) {
         self.broker.reload_requested.notified().await;
     }
 
-    /// Where everything is kept, for people; without secrets.
+    /// Returns a human-readable description of the broker's stores, without secrets.
     pub fn stores(&self) -> String {
         self.stores.plan.to_string()
     }
 
-    /// How many topics there are.
+    /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.broker.topic_count()
     }
 
-    /// Waits until the broker can't go on (a disk that fails to sync, a shard that halted), and says why. The process must
-    /// end then: what is in memory may not be believed any more.
+    /// Waits until the broker fails fatally (a disk fails to sync, or a shard halts), and returns the reason. The process must then exit,
+    /// because its in-memory state can no longer be trusted.
     pub async fn failed(&self) -> String {
         tokio::select! { biased;
-            why = failed(self.failure.clone()) => {
+            reason = store_failure(self.failure.clone()) => {
                 if self.stores.is_removed() {
-                    // Nothing is wrong here: others get its shards first.
-                    let _ = timeout(GRACE, self.member.leave()).await;
+                    // A removed broker is healthy, so it hands its shards to the other brokers first.
+                    let _ = timeout(SHUTDOWN_GRACE, self.member.leave()).await;
                 }
-                why
+                reason
             }
-            why = self.member.failed() => why,
+            reason = self.member.failed() => reason,
         }
     }
 
-    /// Whether `klamm cluster remove` has taken this broker out of its cluster. [`Self::failed`] then reports an end that was wanted.
+    /// Whether `klamm cluster remove` has removed this broker from its cluster. [`Self::failed`] then reports an intended shutdown.
     pub fn is_removed(&self) -> bool {
         self.stores.is_removed()
     }
 
-    /// Stops in good order: answers what is under way, makes it durable, closes.
+    /// Stops the broker gracefully: completes in-flight requests, makes their writes durable, and closes the stores.
     pub async fn stop(self) {
         let failure = self.failure.clone();
         tokio::select! { biased;
-            why = failed(failure) => tracing::error!("the broker failed during shutdown: {why}"),
+            reason = store_failure(failure) => tracing::error!("the broker failed during shutdown: {reason}"),
             () = self.stop_all() => {}
         }
     }
@@ -203,7 +203,7 @@ impl Klamm {
         self.broker.id()
     }
 
-    /// The ids of the live brokers, in order. Metadata also names those that have just ended.
+    /// Returns the sorted ids of the live brokers. A Metadata response also lists brokers that have just stopped.
     pub(crate) fn live_brokers(&self) -> Vec<i32> {
         let topology = self.broker.topology(&Principal::program(), Ipv4Addr::LOCALHOST.into());
         topology.members.iter().filter(|member| member.is_live).map(|member| member.id).collect()
@@ -221,12 +221,12 @@ impl Klamm {
         self.broker.apply_retention().await;
     }
 
-    /// Gives this broker's shards to the others.
+    /// Hands this broker's shards over to the other brokers.
     pub(crate) async fn hand_over(&self) {
         self.member.leave().await;
     }
 
-    /// Ends without waiting for requests under way or for other brokers. Unlike a drop, it returns when the tasks have ended.
+    /// Stops without waiting for in-flight requests or for other brokers. Unlike a drop, it returns only when the tasks have finished.
     #[klamm_env::boxed]
     pub(crate) async fn abort(self) {
         self.close(Duration::ZERO).await;
@@ -234,18 +234,18 @@ impl Klamm {
 
     #[klamm_env::boxed]
     async fn stop_all(self) {
-        let (clock, began) = (Arc::clone(&self.env.clock), self.env.clock.monotonic());
+        let (clock, started_at) = (Arc::clone(&self.env.clock), self.env.clock.monotonic());
         self.hand_over().await;
-        self.close(GRACE).await;
-        let took = clock.monotonic().saturating_sub(began);
+        self.close(SHUTDOWN_GRACE).await;
+        let took = clock.monotonic().saturating_sub(started_at);
         tracing::info!(took_ms = took.as_millis() as u64, "broker stopped");
     }
 
-    /// Requests under way have `grace` to be answered.
+    /// Stops all components and closes the stores. In-flight requests have `grace` to complete.
     async fn close(self, grace: Duration) {
         self.server.shutdown(grace).await;
-        log_left_out(&self.server, &self.broker, Duration::MAX);
-        if timeout(grace.min(AUDIT_FLUSH_MAX), self.broker.flush_audit_events()).await.is_err() {
+        log_suppressed(&self.server, &self.broker, Duration::MAX);
+        if timeout(grace.min(AUDIT_FLUSH_TIMEOUT), self.broker.flush_audit_events()).await.is_err() {
             tracing::warn!("the last audit events are only in the log");
         }
         drop((
@@ -255,7 +255,7 @@ impl Klamm {
             self.tiering,
             self.scrub,
             self.issuers,
-            self.tuning,
+            self.dynamic_config,
             self.watch,
             self.tasks,
             self.http,

@@ -1,6 +1,7 @@
-//! The console's client at an OpenID provider. `oauth2` runs the code flow with PKCE, and `klamm-bearer` verifies the ID token.
+//! The console's OpenID Connect client. `oauth2` runs the authorization code flow with PKCE, and `klamm-bearer` verifies the ID token.
 //!
-//! The provider is first called at a login, so a broker starts without it. Its keys are read at each login, so none is stale.
+//! The provider is first contacted at a login, so a broker can start while it is down. Its keys are fetched at each login, so they are
+//! never stale.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 
@@ -32,9 +33,9 @@ use crate::{
     http_client,
 };
 
-/// The time for all calls to the provider in one step of a login.
+/// The timeout for all calls to the provider in one step of a login.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Callers without a login can cause calls to the provider, so only so many run at once.
+/// The maximum number of concurrent calls to the provider, because unauthenticated clients can trigger them.
 const CALLS_MAX: usize = 16;
 const METADATA_LIFETIME: Duration = Duration::from_secs(600);
 
@@ -70,19 +71,20 @@ struct Metadata {
     token_endpoint_auth_methods_supported: Vec<String>,
 }
 
-/// An OpenID provider.
+/// The client of one OpenID provider.
 pub(crate) struct Provider {
     env: Env,
     settings: OidcSettings,
-    /// The issuer is left to [`Metadata::issuer`], which may differ from the configured one by a final slash.
+    /// The token rules, without the issuer. That comes from [`Metadata::issuer`], which may differ from the configured one by a trailing
+    /// slash.
     rules: TokenRules,
-    /// With the time at which it was read, by the monotonic clock.
+    /// The cached discovery document, with the monotonic time at which it was fetched.
     metadata: Mutex<Option<(Duration, Arc<Metadata>)>>,
     calls: Semaphore,
 }
 
-fn provider_error(what: &str, error: impl fmt::Display) -> SignOnError {
-    SignOnError::Provider(format!("can't read the provider's {what}: {error}"))
+fn provider_error(resource: &str, error: impl fmt::Display) -> SignOnError {
+    SignOnError::Provider(format!("can't read the provider's {resource}: {error}"))
 }
 
 fn bad_token(error: BadToken) -> SignOnError {
@@ -90,7 +92,7 @@ fn bad_token(error: BadToken) -> SignOnError {
         BadToken::UnknownKey | BadToken::KeysNotLoaded => {
             "the ID token is not signed with one of the provider's keys".to_owned()
         }
-        BadToken::Invalid(why) => format!("the ID token is refused: {why}"),
+        BadToken::Invalid(reason) => format!("the ID token is refused: {reason}"),
     })
 }
 
@@ -100,14 +102,14 @@ impl Provider {
         Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CALLS_MAX) }
     }
 
-    async fn limited<T>(&self, calls: BoxFuture<'_, Result<T, SignOnError>>) -> Result<T, SignOnError> {
+    async fn with_limits<T>(&self, calls: BoxFuture<'_, Result<T, SignOnError>>) -> Result<T, SignOnError> {
         let admitted = async {
             let _permit = self.calls.acquire().await;
             calls.await
         };
-        let late =
+        let timed_out =
             || SignOnError::Provider(format!("the provider did not respond within {} s", TIMEOUT.as_secs()));
-        timeout(TIMEOUT, admitted).await.unwrap_or_else(|_| Err(late()))
+        timeout(TIMEOUT, admitted).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
     async fn metadata(&self) -> Result<Arc<Metadata>, SignOnError> {
@@ -146,7 +148,7 @@ impl Provider {
             SignOnError::Refused("the console's URL is not known; set http.oidc.console.url".to_owned())
         })?;
         let offers =
-            |method: &str| metadata.token_endpoint_auth_methods_supported.iter().any(|own| own == method);
+            |method: &str| metadata.token_endpoint_auth_methods_supported.iter().any(|supported| supported == method);
         let is_in_body = offers("client_secret_post") && !offers("client_secret_basic");
         let client = Client::<EndpointNotSet>::new(ClientId::new(self.settings.client_id.clone()))
             .set_auth_uri(AuthUrl::from_url(metadata.authorization_endpoint.clone()))
@@ -186,7 +188,7 @@ impl Provider {
         Ok(Bearer { expires_ms, ..claims.bearer(&rules).map_err(bad_token)? })
     }
 
-    /// The ID token and the access token for a code.
+    /// Exchanges an authorization code for the ID token and the access token.
     async fn exchange(
         &self,
         metadata: &Metadata,
@@ -228,7 +230,7 @@ impl IdentityProvider for Provider {
     }
 
     async fn begin(&self, redirect_uri: &str) -> Result<(String, LoginAttempt), SignOnError> {
-        let metadata = self.limited(Box::pin(self.metadata())).await?;
+        let metadata = self.with_limits(Box::pin(self.metadata())).await?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
         let (url, state) = self
@@ -244,7 +246,7 @@ impl IdentityProvider for Provider {
     }
 
     async fn redeem(&self, code: &str, attempt: &LoginAttempt) -> Result<Bearer, SignOnError> {
-        self.limited(Box::pin(self.authenticate(code, attempt))).await
+        self.with_limits(Box::pin(self.authenticate(code, attempt))).await
     }
 }
 

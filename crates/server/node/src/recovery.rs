@@ -1,5 +1,5 @@
-//! Offline repairs of the folders that a configuration names (`docs/operate/recovery.md`). Each function only reads, and returns a [`Repair`]
-//! to look at and to apply.
+//! Offline repairs of the data directories in a configuration (`docs/operate/recovery.md`). Each function only reads, and returns a
+//! [`Repair`] that the caller can inspect and apply.
 
 use klamm_env::Env;
 use klamm_model::StorageClass;
@@ -8,17 +8,17 @@ pub use klamm_recovery::{RecoveryError, Repair, Report};
 
 use crate::{
     Config,
-    stores::{Place, Plan},
+    stores::{StoreLocation, StorePlan},
 };
 
-fn plan_of(config: &Config) -> Result<Plan, RecoveryError> {
-    Plan::of(config).map_err(|error| RecoveryError::Stores(error.to_string()))
+fn plan_of(config: &Config) -> Result<StorePlan, RecoveryError> {
+    StorePlan::of(config).map_err(|error| RecoveryError::Stores(error.to_string()))
 }
 
-/// Plans the salvage of a single broker's damaged folders; None if nothing is damaged.
+/// Plans the salvage of a single broker's damaged data directories. Returns `None` if nothing is damaged.
 ///
 /// # Errors
-/// If a folder is in use, a cluster's or a later release's, or a store is not a folder.
+/// If a directory is in use, belongs to a cluster or was written by a later release, or if a store is not a directory.
 pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
     let plan = plan_of(config)?;
     if let Some(cluster) = &plan.cluster {
@@ -29,8 +29,8 @@ pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
             "{plan} can't be salvaged: only folders can, with their snapshots in them; use the store's own tools, or restore a backup"
         ))
     };
-    let Place::Folder(meta) = &plan.meta else { return Err(unsupported()) };
-    let has_remote = plan.logs.iter().any(|log| matches!(log, Place::Remote(..)));
+    let StoreLocation::Folder(meta) = &plan.meta else { return Err(unsupported()) };
+    let has_remote = plan.logs.iter().any(|log| matches!(log, StoreLocation::Remote(..)));
     if has_remote || (plan.index != plan.meta && !plan.logs.contains(&plan.index)) {
         return Err(unsupported());
     }
@@ -38,17 +38,18 @@ pub async fn salvage(config: &Config, env: &Env) -> Result<Option<Repair>, Recov
     klamm_recovery::salvage(env, &layout).await
 }
 
-/// Plans to make this broker's disk a cluster of its own; None if its cluster has no other disk.
+/// Plans the recovery of a cluster from this broker's disk alone. Returns `None` if its cluster has no other disk.
 ///
 /// # Errors
-/// If the folder is in use, a single broker's or a later release's, or the disk is damaged or lacks the metadata.
+/// If the directory is in use, belongs to a single broker or was written by a later release, or if the disk is damaged or lacks the
+/// metadata.
 pub async fn recover(config: &Config, env: &Env) -> Result<Option<Repair>, RecoveryError> {
     let plan = plan_of(config)?;
-    let is_replicated = |place: &Place| place.class() == StorageClass::Replicated;
+    let is_replicated = |location: &StoreLocation| location.class() == StorageClass::Replicated;
     let data = match (&plan.cluster, &plan.meta) {
         (Some(cluster), meta) if is_replicated(meta) && is_replicated(&plan.index) => &cluster.folder,
-        // The flags of the cluster may be left out.
-        (None, Place::Folder(folder)) => folder,
+        // The operator may omit the cluster's flags, so the plan then looks like a single broker's.
+        (None, StoreLocation::Folder(folder)) => folder,
         _ => {
             return Err(RecoveryError::Stores(format!(
                 "{plan} can't be recovered: only a cluster that keeps its metadata and its snapshots on its own disks can"

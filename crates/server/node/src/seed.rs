@@ -6,14 +6,14 @@ use klamm_env::Env;
 
 use crate::{Config, StartError, StoreError, between_brokers, stores};
 
-/// Tells the brokers of a cluster on local disks of each other, in the place of a dedicated controller of Kafka's.
+/// A seed, through which the brokers of a cluster on local disks discover each other. It replaces a dedicated Kafka controller.
 pub struct Seed(stores::Seed);
 
 impl Seed {
-    /// Listens on `peer.listen`, and remembers the brokers in the data directory.
+    /// Starts listening on `peer.listen`. The seed stores the list of brokers in the data directory.
     ///
     /// # Errors
-    /// If the address or the directory can't be had, or the cluster would be open to strangers.
+    /// If the address can't be bound, the directory can't be opened, or unauthenticated peers could join the cluster.
     pub async fn start(config: &Config, env: &Env) -> Result<Self, StartError> {
         let address = stores::seed_address(config).map_err(StoreError::from)?;
         let env = between_brokers(env, config).await?;
@@ -25,12 +25,12 @@ impl Seed {
         Ok(Self(seed.map_err(refused)?))
     }
 
-    /// Where brokers reach it.
+    /// Returns the address that the seed listens on.
     pub fn address(&self) -> SocketAddr {
         self.0.address()
     }
 
-    /// Closes its port.
+    /// Stops the seed and closes its port.
     pub async fn stop(self) {
         self.0.stop().await;
     }

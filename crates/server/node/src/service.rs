@@ -1,4 +1,4 @@
-//! Joins the network to the broker: a session for each connection.
+//! Connects the network server to the broker, with a session for each connection.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -8,11 +8,11 @@ use klamm_net::{Call, ConnectionInfo, Response, Service, Session};
 
 use crate::faults::Injector;
 
-/// The broker as the clients of a listener see it.
+/// The broker's service for one Kafka listener.
 pub(crate) struct KafkaService {
     pub(crate) broker: Arc<Broker>,
     pub(crate) listener: Arc<Listener>,
-    /// Only under `klamm dev`.
+    /// Injects faults into requests. Set only under `klamm dev`.
     pub(crate) injector: Option<Injector>,
 }
 
@@ -60,13 +60,13 @@ impl Session for KafkaSession {
 }
 
 fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {
-    let (overlaps, answer) = session.call(frame);
-    let answer = async move {
-        match answer.await {
+    let (overlaps, response) = session.call(frame);
+    let response = async move {
+        match response.await {
             klamm_broker::ResponseAction::Frame(frame) => Response::Frame(frame),
             klamm_broker::ResponseAction::Nothing => Response::Nothing,
             klamm_broker::ResponseAction::Close(reason) => Response::close(reason),
         }
     };
-    Call { overlaps, response: Box::pin(answer) }
+    Call { overlaps, response: Box::pin(response) }
 }

@@ -1,4 +1,4 @@
-//! SQL for programs that are written in Rust: tables of one's own, topics as tables, and queries that follow a topic. It needs the feature `sql`.
+//! SQL for Rust programs: stored tables, topics as tables, and continuous queries over topics. It needs the feature `sql`.
 //!
 //! ```
 //! use klamm::embedded::{BrokerConfig, MessageBroker};
@@ -26,7 +26,7 @@
 //! # }
 //! ```
 //!
-//! Code map: here, the calls. `served` is the database that a broker serves by HTTP and by PostgreSQL's protocol.
+//! Code map: this file has the public API. `served` is the database that a broker serves over HTTP and the PostgreSQL protocol.
 
 pub(crate) mod served;
 
@@ -46,16 +46,16 @@ use self::arrow::{
 };
 use crate::{Env, stores::environment};
 
-/// The settings of a database. By default it is in memory, and has no broker.
+/// The settings of a database. By default it is in memory, and is not connected to a broker.
 #[derive(Clone)]
 pub struct DbConfig {
-    /// Where tables are kept: a folder, a URL such as `s3://bucket/prefix`, or `memory:`.
+    /// Where tables are stored: a directory, a URL such as `s3://bucket/prefix`, or `memory:`.
     pub store: String,
     /// A client of Klamm or of Apache Kafka. The topics that it may read are tables.
     pub client: Option<Client>,
     /// Whether the materialized views of the store run in this program. Only one program should run them.
     pub runs_views: bool,
-    /// What statements may use.
+    /// The resource limits of statements.
     pub limits: Limits,
 }
 
@@ -65,11 +65,11 @@ impl Default for DbConfig {
     }
 }
 
-/// A database in this process. Its clones are the same database. Each call fails with the [`Error`] of its statement.
+/// A database in this process. Clones share the same database. Each call fails with the [`Error`] of its statement.
 #[derive(Clone)]
 pub struct DatabaseEngine(pub(crate) Arc<Database>);
 
-/// The whole result of a statement.
+/// The complete result of a statement.
 #[derive(Debug, Clone)]
 pub struct Rows {
     /// The columns.
@@ -78,13 +78,13 @@ pub struct Rows {
     pub batches: Vec<RecordBatch>,
 }
 
-/// The host of a [`DatabaseEngine`].
-struct InProgram {
+/// The `Host` of a [`DatabaseEngine`] that a program opened.
+struct ProgramHost {
     brokers: OverClient,
     registry: Option<RegistryClient>,
 }
 
-impl Host for InProgram {
+impl Host for ProgramHost {
     fn client(&self, caller: &Caller) -> Option<Client> {
         self.brokers.client(caller)
     }
@@ -103,45 +103,45 @@ impl Host for InProgram {
 }
 
 impl DatabaseEngine {
-    /// Opens a database. Its materialized views go on where they stopped.
+    /// Opens a database. Its materialized views resume where they stopped.
     ///
     /// # Errors
-    /// If the store's URL is wrong.
+    /// If the store's URL is invalid.
     pub fn new(config: DbConfig) -> Result<Self, Error> {
         Self::with_registry(config, None)
     }
 
-    /// As [`Self::new`], and the schemas of topics come from the schema registry at this URL, not from the cluster's own.
+    /// Like [`Self::new`], but the topics' schemas come from the schema registry at `url`, not from the cluster's own.
     ///
     /// # Errors
-    /// If a URL is wrong.
+    /// If a URL is invalid.
     pub fn with_registry_url(config: DbConfig, url: &str) -> Result<Self, Error> {
         let registry = RegistryClient::at_url(url, &Env::os())
             .map_err(|error| Error { kind: ErrorKind::Invalid, message: error.to_string() })?;
         Self::with_registry(config, Some(registry))
     }
 
-    /// The same with any client of a registry, for the command line.
+    /// Like `with_registry_url`, with any registry client. For the command line.
     #[doc(hidden)]
     pub fn with_registry(
         DbConfig { store, client, runs_views, limits }: DbConfig,
         registry: Option<RegistryClient>,
     ) -> Result<Self, Error> {
         let settings =
-            Settings { store: Some(store), open: opener(), files: FileAccess::All, runs_views, limits };
+            Settings { store: Some(store), open: store_opener(), files: FileAccess::All, runs_views, limits };
         Ok(Self(Arc::new(Database::open(
             Env::os(),
-            InProgram { brokers: OverClient(client), registry },
+            ProgramHost { brokers: OverClient(client), registry },
             settings,
         )?)))
     }
 
-    /// For statements with parameters, and for results that don't fit in memory.
+    /// Opens a session, for statements with parameters and for results that don't fit in memory.
     pub fn session(&self) -> Session {
         self.0.session(Caller::PROGRAM, None)
     }
 
-    /// Runs statements in order, up to the first that fails. Returns the rows of the last. Warnings go to the log.
+    /// Runs statements in order, and stops at the first that fails. Returns the rows of the last one. Warnings go to the log.
     pub async fn execute_sql(&self, sql: &str) -> Result<Rows, Error> {
         let (rows, warnings) = self.execute_sql_with_warnings(sql).await?;
         for warning in warnings {
@@ -150,17 +150,17 @@ impl DatabaseEngine {
         Ok(rows)
     }
 
-    /// The same, and returns the warnings of all statements: what they could not decode, or have left out.
+    /// Like `execute_sql`, and also returns the statements' warnings about data that they could not decode or skipped.
     pub async fn execute_sql_with_warnings(&self, sql: &str) -> Result<(Rows, Vec<String>), Error> {
         let (session, mut warnings) = (self.session(), Vec::new());
         let mut rows = Rows { schema: Schema::empty().into(), batches: Vec::new() };
         for statement in Statement::split(sql)? {
-            let mut answer = session.run(statement, Vec::new()).await?;
-            rows = Rows { schema: Arc::clone(answer.schema()), batches: Vec::new() };
-            while let Some(batch) = answer.next().await? {
+            let mut result = session.run(statement, Vec::new()).await?;
+            rows = Rows { schema: Arc::clone(result.schema()), batches: Vec::new() };
+            while let Some(batch) = result.next().await? {
                 rows.batches.push(batch);
             }
-            warnings.extend_from_slice(answer.warnings());
+            warnings.extend_from_slice(result.warnings());
         }
         Ok((rows, warnings))
     }
@@ -170,19 +170,19 @@ impl DatabaseEngine {
         self.execute_sql(&schema.to_sql()?).await.map(drop)
     }
 
-    /// Adds JSON objects to a table or a topic, and counts them. If one does not fit the columns, none is added.
+    /// Inserts JSON objects into a table or a topic, and returns their number. If one does not match the columns, none is inserted.
     pub async fn insert_data(&self, table: &str, rows: Vec<Value>) -> Result<u64, Error> {
         self.session().insert(table.to_owned(), rows).await
     }
 
-    /// The names of all tables, views and topics, sorted.
+    /// Returns the sorted names of all tables, views and topics.
     pub async fn list_tables(&self) -> Result<Vec<String>, Error> {
         let rows = self.execute_sql("SHOW TABLES").await?.to_json()?;
         Ok(rows.iter().filter_map(|row| row["name"].as_str()).map(str::to_owned).collect())
     }
 
-    /// Keeps the results of a query over `topic` in the table and the topic `output`. The query may call the topic `stream`.
-    /// This creates a materialized view unless `output` exists, so a program can call it at each start.
+    /// Maintains the results of a query over `topic` in the table and topic `output`. The query may refer to the topic as `stream`. This
+    /// creates a materialized view unless `output` exists, so a program can call it at each start.
     pub async fn process_stream(&self, topic: &str, sql: &str, output: &str) -> Result<(), Error> {
         let query = Statement::one(sql)?.renaming("stream", topic)?;
         self.execute_sql(&format!("CREATE MATERIALIZED VIEW IF NOT EXISTS {} AS {query}", quoted(output)))
@@ -192,7 +192,8 @@ impl DatabaseEngine {
 }
 
 impl Rows {
-    /// An object for each row. NaN, the infinities, and decimals that a JSON number would round are strings. A second column `id` is `id_1`.
+    /// Converts each row to a JSON object. NaN, the infinities, and decimals that a JSON number would round become strings. A second column
+    /// named `id` becomes `id_1`.
     ///
     /// # Errors
     /// If a column can't be written as JSON.
@@ -202,8 +203,8 @@ impl Rows {
     }
 }
 
-/// Object stores are opened as the broker's are, with the same credentials.
-fn opener() -> Arc<OpenStore> {
+/// Returns a function that opens object stores as the broker does, with the same credentials.
+fn store_opener() -> Arc<OpenStore> {
     Arc::new(|url| {
         let objects = klamm_store_object::objects(url, &environment())?;
         Ok((objects.store, objects.prefix))

@@ -1,5 +1,5 @@
-//! Inspects what the stores hold, from outside of a broker. A broker may run meanwhile, unless it keeps its files in
-//! a folder. `cost` measures what records cost in an object store, by the price lists in `prices`.
+//! Inspects the stores from outside a broker. A broker may be running at the same time, unless it uses a local data directory. `cost`
+//! measures what records cost in an object store, using the price lists in `prices`.
 
 pub mod cost;
 pub mod prices;
@@ -16,43 +16,43 @@ use tokio::time::timeout;
 
 use crate::{
     Config, StoreError,
-    stores::{Patience, Plan, Stores, connect, open, seed_address, without_secrets},
+    stores::{OnUnreachable, StorePlan, Stores, connect, open, seed_address, without_secrets},
 };
 
-/// A shard and what it has in its stores.
+/// The result of inspecting one shard's stores.
 #[derive(Debug)]
 pub struct ShardReport {
-    /// The shard.
+    /// The id of the shard.
     pub shard: u32,
-    /// What it is for, such as `metadata` or `partitions (object)`.
+    /// The shard's role, such as `metadata` or `partitions (object)`.
     pub holds: String,
-    /// How many entries its journal has behind the newest checkpoint.
+    /// The number of journal entries after the newest checkpoint.
     pub entries: u64,
-    /// Its segments.
+    /// The result of checking the shard's segments.
     pub storage: StorageCheck,
 }
 
-/// For a store that may not be there.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for a remote store that may be unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A store that is not on this machine.
+/// The result of probing a remote store.
 #[derive(Debug)]
 pub struct Reached {
-    /// Its URL, without secrets.
+    /// The store's URL, without secrets.
     pub url: String,
-    /// How long its answer took, or what is wrong.
+    /// The store's response time, or the error.
     pub took: Result<Duration, String>,
 }
 
-/// The folder of this machine in which a broker keeps something; None if it keeps everything elsewhere.
+/// Returns the broker's local data directory, or `None` if it stores nothing on this machine's disks.
 ///
 /// # Errors
-/// If the configuration names a store that there is not.
+/// If the configured stores are invalid.
 pub fn folder(config: &Config) -> Result<Option<PathBuf>, StoreError> {
-    Ok(Plan::of(config)?.folder())
+    Ok(StorePlan::of(config)?.folder())
 }
 
-/// Checks the stores and the cluster that a configuration names, as a start does. It opens nothing.
+/// Validates the configured stores and cluster, as a start does. It opens nothing.
 ///
 /// # Errors
 /// If no broker or seed would start with them.
@@ -60,36 +60,36 @@ pub fn check_plan(config: &Config) -> Result<(), StoreError> {
     if config.cluster_seed_only {
         seed_address(config)?;
     } else {
-        Plan::of(config)?;
+        StorePlan::of(config)?;
     }
     Ok(())
 }
 
-/// Asks each store that is not on this machine whether it is there.
+/// Probes each remote store in the configuration to see whether it is reachable.
 ///
 /// # Errors
-/// If the configuration names a store that there is not.
+/// If the configured stores are invalid.
 pub async fn reach(config: &Config, env: &Env) -> Result<Vec<Reached>, StoreError> {
     let mut all = Vec::new();
-    for url in Plan::of(config)?.remote_urls() {
-        let began = env.clock.monotonic();
-        let took = match timeout(PATIENCE, open(&url)).await {
-            Ok(Ok(_)) => Ok(env.clock.monotonic() - began),
+    for url in StorePlan::of(config)?.remote_urls() {
+        let started_at = env.clock.monotonic();
+        let took = match timeout(PROBE_TIMEOUT, open(&url)).await {
+            Ok(Ok(_)) => Ok(env.clock.monotonic() - started_at),
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err(format!("no response within {} s", PATIENCE.as_secs())),
+            Err(_) => Err(format!("no response within {} s", PROBE_TIMEOUT.as_secs())),
         };
         all.push(Reached { url: without_secrets(&url), took });
     }
     Ok(all)
 }
 
-/// Inspects every shard whose data outlives a process.
+/// Inspects every durable shard.
 ///
 /// # Errors
 /// If a store can't be opened, or a shard can't be read.
 pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, StoreError> {
-    let plan = Plan::of(config)?;
-    let stores = Stores::open(env, plan, config, Patience::GiveUp, &connect).await?;
+    let plan = StorePlan::of(config)?;
+    let stores = Stores::open(env, plan, config, OnUnreachable::GiveUp, &connect).await?;
     let unreadable = |shard: ShardId| {
         move |error: FollowError| StoreError::Refused(format!("shard {shard} can't be read: {error}"))
     };

@@ -1,4 +1,4 @@
-//! What metrics tell of stores and disks.
+//! The metrics of a broker's stores and disks.
 
 use std::sync::{
     Arc,
@@ -11,16 +11,16 @@ use klamm_http::Below;
 use klamm_net::Server;
 use klamm_store::Usage;
 
-use crate::{config::Door, stores::Stores, watch::Seen};
+use crate::{config::Door, stores::Stores, watch::LatestDiskSpace};
 
-/// The stores of a broker, and what was seen of its disk.
-pub(crate) struct OfBroker {
+/// The source of a broker's storage metrics: its stores, its latest disk space, and its failed certificate reloads.
+pub(crate) struct StorageMetrics {
     pub(crate) stores: Arc<Stores>,
-    pub(crate) seen: Seen,
+    pub(crate) disk_space: LatestDiskSpace,
     pub(crate) refused_certificates: Arc<AtomicU64>,
 }
 
-impl Below for OfBroker {
+impl Below for StorageMetrics {
     fn stores(&self) -> Vec<(String, Arc<Usage>)> {
         self.stores.usage()
     }
@@ -41,26 +41,27 @@ impl Below for OfBroker {
     }
 
     fn space(&self) -> Option<Space> {
-        *self.seen.lock()
+        *self.disk_space.lock()
     }
 }
 
-/// Tells a broker's snapshots of its first listener, its connections and its disk. It does not keep the server alive.
-pub(crate) fn host(
+/// Returns a function that supplies the broker's status snapshots with its first listener, connection count and disk space. It does not
+/// keep the server alive.
+pub(crate) fn host_info_source(
     server: &Arc<Server>,
-    seen: &Seen,
-    door: Option<&Door>,
+    disk_space: &LatestDiskSpace,
+    listener_config: Option<&Door>,
 ) -> impl Fn() -> HostInfo + Send + Sync + use<> {
-    let listener = door.zip(server.local_addresses().first()).map(|(door, local)| FirstListener {
-        address: door.advertised.clone().unwrap_or_else(|| local.to_string()),
-        has_tls: door.protocol.has_tls(),
-        has_sasl: door.protocol.has_sasl(),
+    let listener = listener_config.zip(server.local_addresses().first()).map(|(listener_config, local)| FirstListener {
+        address: listener_config.advertised.clone().unwrap_or_else(|| local.to_string()),
+        has_tls: listener_config.protocol.has_tls(),
+        has_sasl: listener_config.protocol.has_sasl(),
     });
     let listener = listener.unwrap_or_default();
-    let (server, seen) = (Arc::downgrade(server), Arc::clone(seen));
+    let (server, disk_space) = (Arc::downgrade(server), Arc::clone(disk_space));
     move || HostInfo {
         connections: server.upgrade().map_or(0, |server| server.counts().open),
-        space: *seen.lock(),
+        space: *disk_space.lock(),
         listener: listener.clone(),
     }
 }

@@ -1,4 +1,4 @@
-//! The concrete backends. No other module names them.
+//! Opens the concrete storage backends. No other module names them.
 
 mod layout;
 mod optional;
@@ -33,65 +33,65 @@ use tokio::{sync::watch, time::timeout};
 use crate::{Config, memory::MemoryBudget};
 
 pub use plan::PlanError;
-pub(crate) use plan::{Place, Plan, without_secrets};
+pub(crate) use plan::{StoreLocation, StorePlan, without_secrets};
 pub(crate) use read_only::ReadOnlyStores;
-use replication::Replication;
+use replication::RaftCluster;
 pub(crate) use replication::seed_address;
 use shard_folders::ShardFolders;
 
 /// The delay between checks of a store that is unreachable while the broker starts.
 const CONNECT_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
-/// A store that takes longer to answer does not answer.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// A store that takes longer than this to respond to a check counts as unreachable.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Where a data folder has what a broker of a cluster keeps.
-const REPLICAS: &str = "replicas";
+/// The subdirectory of the data directory in which a cluster's broker stores its Raft replicas.
+const REPLICAS_DIRECTORY: &str = "replicas";
 
-/// Why a store can't be had.
+/// The reason why a store can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The stores make no sense together.
+    /// The configured stores are invalid or inconsistent.
     #[error(transparent)]
-    Plan(#[from] PlanError),
-    /// The data folder can't be had.
+    StorePlan(#[from] PlanError),
+    /// The data directory can't be opened.
     #[error(transparent)]
     Folder(#[from] FolderError),
     /// A shard's files can't be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A remote store refuses.
+    /// A store can't be used, for the reason in the message.
     #[error("{0}")]
     Refused(String),
 }
 
-/// Opens what shards are kept in.
+/// The open backends of a broker, from which the store of each shard is opened.
 pub(crate) struct Stores {
     env: Env,
-    pub(crate) plan: Plan,
-    /// Folders that this process owns.
+    pub(crate) plan: StorePlan,
+    /// The data directories that this process has locked.
     folders: BTreeMap<PathBuf, DataFolder>,
-    /// The free space of each of them.
+    /// The free-space monitor of each data directory.
     monitors: BTreeMap<PathBuf, SpaceMonitor>,
     pub(crate) memory: MemoryBudget,
-    /// Which of them has each shard of the storage class `disk`; known once the metadata is.
+    /// The data directory of each shard of the storage class `disk`. It is filled in once the metadata is loaded.
     shard_folders: Mutex<ShardFolders>,
-    /// The format level at which a new cluster begins.
+    /// The format level at which a new cluster starts.
     pub(crate) initial_level: FormatLevel,
     /// Remote stores by their URLs.
     backends: BTreeMap<String, Arc<dyn Backend>>,
     pub(crate) cache: Arc<BlockCache>,
     file_bytes: u64,
     opened: Mutex<Vec<Arc<FileStore>>>,
-    /// Why nothing may be believed any more; None while all is well.
+    /// The reason for the first fatal store failure, after which in-memory state can't be trusted. `None` while the stores are healthy.
     failure: watch::Sender<Option<String>>,
-    /// This broker's part of what the cluster keeps on its own disks.
+    /// This broker's Raft replicas, if the cluster stores data on its brokers' own disks.
     replicas: Option<Arc<Replicas>>,
 }
 
 /// Opens the remote store that a URL names, such as `s3://bucket/prefix`. It makes no request yet.
 pub type Connect<'a> = dyn Fn(&str) -> Result<Arc<dyn Backend>, ConnectError> + Send + Sync + 'a;
 
-/// The variables of this process that object stores read.
+/// Returns the environment variables of this process that object stores read.
 pub(crate) fn environment() -> BTreeMap<String, String> {
     // `vars` would panic on any variable that is not Unicode.
     std::env::vars_os()
@@ -100,34 +100,34 @@ pub(crate) fn environment() -> BTreeMap<String, String> {
         .collect()
 }
 
-/// An object store in memory that takes as long as a cloud's, and counts as they do.
+/// Creates an in-memory object store that simulates the latency of a cloud store, and counts requests as one does.
 pub(crate) fn simulated() -> Arc<dyn Backend> {
     klamm_store_object::simulated()
 }
 
-/// A store in memory that several brokers of this process share.
+/// Creates an in-memory store that several brokers of this process can share.
 pub(crate) fn in_memory() -> Arc<dyn Backend> {
     klamm_store_object::in_memory()
 }
 
-/// Opens a remote store for somebody who waits for it.
+/// Opens and checks a remote store for an interactive caller. It fails at once if the store is unreachable.
 #[klamm_env::boxed]
 pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
-    let Place::Remote(_, url) = Place::parse(url)? else {
+    let StoreLocation::Remote(_, url) = StoreLocation::parse(url)? else {
         return Err(StoreError::Refused(format!("{} is not a remote store", without_secrets(url))));
     };
     let backend = connect(&url).map_err(refused)?;
-    ready(&url, &*backend, Patience::GiveUp).await?;
+    wait_until_ready(&url, &*backend, OnUnreachable::GiveUp).await?;
     Ok(backend)
 }
 
-/// Deletes all that an object store has under the prefix that a URL names.
+/// Deletes all objects under the prefix in an object store's URL.
 pub(crate) async fn remove(url: &str) -> Result<(), StoreError> {
     klamm_store_object::remove(url, &environment()).await.map_err(refused)
 }
 
-/// A configured format level, or else `max`. A program may have put any number into its [`Config`].
-pub(crate) fn level_up_to(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
+/// Returns the configured format level, clamped to `max`, or `max` if none is set. A program may have put any number into its [`Config`].
+pub(crate) fn clamp_format_level(configured: Option<i64>, max: FormatLevel) -> FormatLevel {
     configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
 }
 
@@ -135,9 +135,9 @@ fn refused(error: ConnectError) -> StoreError {
     StoreError::Refused(error.to_string())
 }
 
-/// The store that really has this URL.
+/// Opens the real backend for a URL. This is the default `Connect` function.
 pub(crate) fn connect(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    match Place::parse(url).map(|place| place.class()) {
+    match StoreLocation::parse(url).map(|location| location.class()) {
         Ok(StorageClass::Postgres) => klamm_store_postgres::open(url),
         Ok(StorageClass::Redis) => klamm_store_redis::open(url),
         Ok(StorageClass::Tikv) => optional::tikv(url),
@@ -146,54 +146,54 @@ pub(crate) fn connect(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     }
 }
 
-/// What to do while a store does not answer.
+/// How to proceed when a store is unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
-    /// Wait for it, and say so in the log: a broker may be started before its store.
+pub(crate) enum OnUnreachable {
+    /// Log a warning and retry, because a broker may be started before its store.
     Wait,
-    /// Give up: somebody waits for an answer.
+    /// Fail at once, because a user is waiting for the result.
     GiveUp,
 }
 
-/// Checks a store.
-async fn ready(url: &str, backend: &dyn Backend, patience: Patience) -> Result<(), StoreError> {
+/// Checks that a store is usable. If it is unreachable, retries or fails according to `on_unreachable`.
+async fn wait_until_ready(url: &str, backend: &dyn Backend, on_unreachable: OnUnreachable) -> Result<(), StoreError> {
     loop {
         match backend.check().await {
             Ok(()) => return Ok(()),
-            Err(ConnectError::Refused(why)) => return Err(StoreError::Refused(why)),
-            Err(ConnectError::Unreachable(why)) if patience == Patience::GiveUp => {
-                return Err(StoreError::Refused(why));
+            Err(ConnectError::Refused(reason)) => return Err(StoreError::Refused(reason)),
+            Err(ConnectError::Unreachable(reason)) if on_unreachable == OnUnreachable::GiveUp => {
+                return Err(StoreError::Refused(reason));
             }
-            Err(ConnectError::Unreachable(why)) => {
-                tracing::warn!(store = %without_secrets(url), "the store does not answer; waiting for it: {why}");
+            Err(ConnectError::Unreachable(reason)) => {
+                tracing::warn!(store = %without_secrets(url), "the store does not answer; waiting for it: {reason}");
                 tokio::time::sleep(CONNECT_BACKOFF.initial()).await;
             }
         }
     }
 }
 
-/// Keeps the first reason why nothing may be believed any more.
-fn fatal(failure: &watch::Sender<Option<String>>) -> FatalHandler {
+/// Returns a handler that publishes the first fatal error to `failure`.
+fn fatal_handler(failure: &watch::Sender<Option<String>>) -> FatalHandler {
     let failure = failure.clone();
-    Arc::new(move |why: String| {
+    Arc::new(move |reason: String| {
         failure.send_if_modified(|failure| {
             let first = failure.is_none();
-            failure.get_or_insert(why.clone());
+            failure.get_or_insert(reason.clone());
             first
         });
     })
 }
 
-/// Watches the free space of a folder that this process has locked.
-async fn monitor(env: &Env, folder: &DataFolder, config: &Config) -> SpaceMonitor {
+/// Starts monitoring the free space of a data directory that this process has locked.
+async fn start_space_monitor(env: &Env, folder: &DataFolder, config: &Config) -> SpaceMonitor {
     let threshold_bytes = config.klamm_disk_min_free_bytes.map(|bytes| bytes.max(0).unsigned_abs());
     SpaceMonitor::start(env, folder.path(), threshold_bytes, config.klamm_journal_file_bytes).await
 }
 
-/// Opens this broker's part of what the cluster keeps on its own disks.
-async fn replicas(
+/// Opens this broker's data directory, Raft log and replicas, for a cluster on the brokers' own disks.
+async fn open_replicas(
     env: &Env,
-    plan: &Plan,
+    plan: &StorePlan,
     config: &Config,
     memory: &MemoryBudget,
     failure: &watch::Sender<Option<String>>,
@@ -208,8 +208,8 @@ async fn replicas(
             folder.path().display()
         )));
     }
-    let path = folder.path().join(REPLICAS);
-    let monitor = monitor(env, &folder, config).await;
+    let path = folder.path().join(REPLICAS_DIRECTORY);
+    let monitor = start_space_monitor(env, &folder, config).await;
     let options = Options {
         file_bytes: config.klamm_journal_file_bytes,
         space: Some(monitor.space()),
@@ -217,16 +217,16 @@ async fn replicas(
     };
     let shard = klamm_store_raft::LOG_SHARD;
     let log =
-        FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal(failure)).await?;
-    let own = &cluster.listen;
-    let listener = env.net.listen(own).await.map_err(|error| {
-        StoreError::Refused(format!("can't listen for the other brokers of the cluster on {own}: {error}"))
+        FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure)).await?;
+    let replicas_or_address = &cluster.listen;
+    let listener = env.net.listen(replicas_or_address).await.map_err(|error| {
+        StoreError::Refused(format!("can't listen for the other brokers of the cluster on {replicas_or_address}: {error}"))
     })?;
     let settings = klamm_store_raft::Settings {
         address: cluster.address.clone(),
         seeds: cluster.seeds.clone(),
-        expected_brokers: cluster.expects,
-        broker_id: cluster.number,
+        expected_brokers: cluster.expected_brokers,
+        broker_id: cluster.broker_id,
         rack: config.broker_rack.clone(),
         secret: config.cluster_secret.clone(),
         file_bytes: config.klamm_journal_file_bytes,
@@ -242,8 +242,8 @@ async fn replicas(
         entries_memory: Arc::clone(&memory.replica_entries),
         copies_max: memory.copies_max,
         on_fatal: Box::new({
-            let ended = fatal(failure);
-            move |why| ended(why)
+            let on_fatal = fatal_handler(failure);
+            move |reason| on_fatal(reason)
         }),
     };
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
@@ -253,7 +253,7 @@ async fn replicas(
 }
 
 impl Stores {
-    /// `env`, in which the broker listens for its peers on the port that its replicas have already.
+    /// Returns `env` with a network on which the broker's peer listener shares the port that its Raft replicas already use.
     pub(crate) fn with_peer_port(&self, mut env: Env) -> Env {
         if let (Some(replicas), Some(cluster)) = (&self.replicas, &self.plan.cluster) {
             env.net = replicas.share_port(cluster.listen.clone(), Arc::clone(&env.net));
@@ -261,7 +261,7 @@ impl Stores {
         env
     }
 
-    /// Passes the operators' requests for changes of the cluster to the broker's audit topic.
+    /// Forwards operators' requests for membership changes to the broker's audit topic.
     pub(crate) fn audit_cluster_changes(&self, broker: &Arc<klamm_broker::Broker>) {
         let (Some(replicas), broker) = (&self.replicas, Arc::downgrade(broker)) else { return };
         replicas.on_change_request(Box::new(move |request: klamm_store_raft::ChangeRequest| {
@@ -276,13 +276,13 @@ impl Stores {
         }));
     }
 
-    /// Takes the folders and connects to the remote stores.
+    /// Locks the data directories and connects to the remote stores.
     #[klamm_env::boxed]
     pub(crate) async fn open(
         env: &Env,
-        plan: Plan,
+        plan: StorePlan,
         config: &Config,
-        patience: Patience,
+        on_unreachable: OnUnreachable,
         connect: &Connect<'_>,
     ) -> Result<Self, StoreError> {
         layout::check_folders(&*env.disk, &plan).await?;
@@ -290,72 +290,72 @@ impl Stores {
         layout::begin_first_start(&*env.disk, &plan).await?;
         let (file_bytes, memory) = (config.klamm_journal_file_bytes, MemoryBudget::of(config));
         let (mut folders, mut monitors, mut backends) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let (mut opened, mut own, failure) = (Vec::new(), None, watch::Sender::new(None));
-        for place in plan.logs.iter().chain([&plan.meta]) {
-            if let Place::Folder(path) = place
+        let (mut opened, mut own_replicas, failure) = (Vec::new(), None, watch::Sender::new(None));
+        for location in plan.logs.iter().chain([&plan.meta]) {
+            if let StoreLocation::Folder(path) = location
                 && !folders.contains_key(path)
             {
                 let folder = DataFolder::open(&env.disk, path).await?;
-                if env.disk.list(path).await.unwrap_or_default().iter().any(|name| name == REPLICAS) {
+                if env.disk.list(path).await.unwrap_or_default().iter().any(|name| name == REPLICAS_DIRECTORY) {
                     return Err(StoreError::Refused(format!(
                         "{} belongs to a broker of a cluster; start it with --cluster, or choose another directory with --data",
                         path.display()
                     )));
                 }
-                monitors.insert(folder.path().to_owned(), monitor(env, &folder, config).await);
+                monitors.insert(folder.path().to_owned(), start_space_monitor(env, &folder, config).await);
                 folders.insert(path.clone(), folder);
             }
         }
-        let replicas_of = |cluster: &Replication| Place::replicated(&cluster.folder);
+        let replicas_of = |cluster: &RaftCluster| StoreLocation::replicated(&cluster.folder);
         let replicated = plan.cluster.as_ref().map(replicas_of);
-        for place in plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&replicated) {
-            // A folder for indexes alone is used like an object store.
-            let url = match place {
-                Place::Remote(_, url) => url.clone(),
-                Place::Folder(path) if !folders.contains_key(path) => plan::folder_url(path),
-                Place::Folder(_) | Place::Memory => continue,
+        for location in plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&replicated) {
+            // A directory that holds only indexes is used like an object store.
+            let url = match location {
+                StoreLocation::Remote(_, url) => url.clone(),
+                StoreLocation::Folder(path) if !folders.contains_key(path) => plan::folder_url(path),
+                StoreLocation::Folder(_) | StoreLocation::Memory => continue,
             };
             if let Entry::Vacant(vacant) = backends.entry(url) {
-                let backend = match place.class() {
+                let backend = match location.class() {
                     StorageClass::Replicated => {
                         let (folder, monitor, files, backend) =
-                            replicas(env, &plan, config, &memory, &failure).await?;
+                            open_replicas(env, &plan, config, &memory, &failure).await?;
                         monitors.insert(folder.path().to_owned(), monitor);
                         folders.insert(folder.path().to_owned(), folder);
                         opened.push(files);
-                        own = Some(Arc::clone(&backend));
+                        own_replicas = Some(Arc::clone(&backend));
                         backend
                     }
-                    StorageClass::Tiered => connect(&plan::behind(vacant.key())?).map_err(refused)?,
+                    StorageClass::Tiered => connect(&plan::tiered_object_url(vacant.key())?).map_err(refused)?,
                     _ => connect(vacant.key()).map_err(refused)?,
                 };
-                if place.class() == StorageClass::Tiered {
-                    // Records stay on the disks until it answers.
-                    let checked = timeout(ANSWER_MAX, backend.check()).await;
-                    if let Some(why) = match &checked {
+                if location.class() == StorageClass::Tiered {
+                    // Do not wait for the object store: records stay on the local disks until it is reachable.
+                    let checked = timeout(CHECK_TIMEOUT, backend.check()).await;
+                    if let Some(reason) = match &checked {
                         Ok(Ok(())) => None,
-                        Ok(Err(why)) => Some(why.to_string()),
+                        Ok(Err(reason)) => Some(reason.to_string()),
                         Err(_) => Some("no response".to_owned()),
                     } {
-                        tracing::warn!("the object store behind the disks can't be used now: {why}");
+                        tracing::warn!("the object store behind the disks can't be used now: {reason}");
                     }
                     vacant.insert(backend);
                     continue;
                 }
                 let mut broken = failure.subscribe();
                 tokio::select! { biased;
-                    // A disk that fails while the broker waits for the others.
-                    Ok(why) = broken.wait_for(Option::is_some) => {
-                        return Err(StoreError::Refused(why.clone().unwrap_or_default()));
+                    // A disk can fail while the broker waits for a store or for its peers.
+                    Ok(reason) = broken.wait_for(Option::is_some) => {
+                        return Err(StoreError::Refused(reason.clone().unwrap_or_default()));
                     }
-                    answers = ready(vacant.key(), &*backend, patience) => answers?,
+                    result = wait_until_ready(vacant.key(), &*backend, on_unreachable) => result?,
                 }
                 vacant.insert(backend);
             }
         }
         let opened = Mutex::new(opened);
         let cache = BlockCache::new(memory.cache_bytes);
-        let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
+        let level_max = clamp_format_level(config.klamm_format_level_max, FormatLevel::NEWEST);
         Ok(Self {
             env: env.clone(),
             plan,
@@ -363,34 +363,34 @@ impl Stores {
             monitors,
             memory,
             shard_folders: Mutex::default(),
-            initial_level: level_up_to(config.klamm_format_level_initial, level_max),
+            initial_level: clamp_format_level(config.klamm_format_level_initial, level_max),
             backends,
             cache,
             file_bytes,
             opened,
             failure,
-            replicas: own,
+            replicas: own_replicas,
         })
     }
 
-    /// This broker's id, if the configuration or its cluster says it.
+    /// Returns this broker's id from its Raft cluster or the configuration, if either has one.
     pub(crate) fn id(&self, config: &Config) -> Option<BrokerId> {
         let given = config.node_id.and_then(|id| BrokerId::try_from(id).ok());
         self.replicas.as_ref().and_then(|replicas| replicas.broker_id()).or(given)
     }
 
-    /// How many brokers on their own disks have a lower id than this one.
+    /// Returns the number of brokers in the Raft cluster that have a lower id than this one.
     pub(crate) fn rank(&self) -> u32 {
         self.replicas.as_ref().map_or(0, |replicas| replicas.rank() as u32)
     }
 
-    /// What the remote stores were asked for, by their names.
+    /// Returns the request counters of each remote store, by the store's name.
     pub(crate) fn usage(&self) -> Vec<(String, Arc<Usage>)> {
-        let places = self.plan.logs.iter().chain([&self.plan.meta, &self.plan.index]);
-        let mut all: Vec<_> = places
-            .filter_map(|place| match place {
-                Place::Remote(_, url) => Some((place.to_string(), self.backends.get(url)?.usage()?)),
-                Place::Folder(_) | Place::Memory => None,
+        let locations = self.plan.logs.iter().chain([&self.plan.meta, &self.plan.index]);
+        let mut all: Vec<_> = locations
+            .filter_map(|location| match location {
+                StoreLocation::Remote(_, url) => Some((location.to_string(), self.backends.get(url)?.usage()?)),
+                StoreLocation::Folder(_) | StoreLocation::Memory => None,
             })
             .collect();
         all.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -398,12 +398,12 @@ impl Stores {
         all
     }
 
-    /// Whether the cluster does not want this broker any more.
+    /// Whether this broker has been removed from its cluster.
     pub(crate) fn is_removed(&self) -> bool {
         self.replicas.as_ref().is_some_and(|replicas| replicas.broker_id().is_none())
     }
 
-    /// Ends when this broker's replica of a shard has caught up; None if this storage class has no replicas.
+    /// Returns a future that completes when this broker's replica of a shard has caught up, or `None` if the storage class has no replicas.
     pub(crate) fn caught_up(
         &self,
         shard: ShardId,
@@ -413,24 +413,24 @@ impl Stores {
         Some(replicas.caught_up(shard))
     }
 
-    /// The brokers' own disks, if they keep the shards of this role.
+    /// Returns this broker's Raft replicas, if shards with this role are stored on them.
     fn replicas_for(&self, role: ShardRole) -> Option<&Arc<Replicas>> {
         let is_replicated = match role {
             ShardRole::Partitions(class) => class.has_replicas(),
-            ShardRole::Groups => matches!(self.plan.meta, Place::Remote(StorageClass::Replicated, _)),
+            ShardRole::Groups => matches!(self.plan.meta, StoreLocation::Remote(StorageClass::Replicated, _)),
         };
         self.replicas.as_ref().filter(|_| is_replicated)
     }
 
-    /// Limits the copying of replicas to this broker, in bytes a second.
+    /// Limits the rate at which replicas are copied to this broker, in bytes per second.
     pub(crate) fn set_copy_rate(&self, rate: u64) {
         if let Some(replicas) = &self.replicas {
             replicas.set_copy_rate(rate);
         }
     }
 
-    /// Records the cluster's format level in this broker's data folders.
-    pub(crate) async fn raise_folders(&self, level: FormatLevel) -> Result<(), FolderError> {
+    /// Records the cluster's format level in this broker's data directories.
+    pub(crate) async fn raise_format_level(&self, level: FormatLevel) -> Result<(), FolderError> {
         for folder in self.folders.values() {
             folder.raise(&*self.env.disk, level).await?;
         }
@@ -440,30 +440,30 @@ impl Stores {
         Ok(())
     }
 
-    /// Tells why nothing may be believed any more.
+    /// Returns a receiver for the reason of the first fatal store failure.
     pub(crate) fn failure(&self) -> watch::Receiver<Option<String>> {
         self.failure.subscribe()
     }
 
-    /// The store of the metadata's shard, or of one that holds groups.
+    /// Opens the store of the metadata shard, or of a shard that holds groups.
     pub(crate) async fn meta(&self, shard: ShardId) -> Result<ShardStore, StoreError> {
-        self.shard(shard, &self.plan.meta).await
+        self.open_shard(shard, &self.plan.meta).await
     }
 
-    /// The store of a shard that holds partitions; None if no store of this class is configured.
+    /// Opens the store of a shard that holds partitions. Returns `None` if no store of this class is configured.
     pub(crate) async fn log(
         &self,
         shard: ShardId,
         class: StorageClass,
     ) -> Result<Option<ShardStore>, StoreError> {
         if class == StorageClass::Disk {
-            let folder = self.shard_folders().place(shard);
+            let folder = self.shard_folders().assign(shard);
             if let Some(folder) = folder {
-                return self.shard(shard, &Place::Folder(folder)).await.map(Some);
+                return self.open_shard(shard, &StoreLocation::Folder(folder)).await.map(Some);
             }
         }
         match self.plan.log(class) {
-            Some(place) => self.shard(shard, place).await.map(Some),
+            Some(location) => self.open_shard(shard, location).await.map(Some),
             None => Ok(None),
         }
     }
@@ -472,42 +472,42 @@ impl Stores {
         self.shard_folders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The measurements of a data folder's disk.
+    /// Returns the free-space measurements of a data directory's disk.
     pub(crate) fn disk_space(&self, folder: &Path) -> Option<Arc<DiskSpace>> {
         self.monitors.get(folder).map(SpaceMonitor::space)
     }
 
-    /// The folder of each shard of the storage class `disk`, as [`Plan::log_dirs`] names it.
+    /// Returns the data directory of each shard of the storage class `disk`, as [`StorePlan::log_dirs`] names it.
     pub(crate) fn shard_dirs(&self) -> BTreeMap<ShardId, String> {
         let folders = self.shard_folders();
         folders.iter().map(|(shard, folder)| (shard, folder.display().to_string())).collect()
     }
 
     #[klamm_env::boxed]
-    async fn shard(&self, shard: ShardId, place: &Place) -> Result<ShardStore, StoreError> {
-        match place {
-            Place::Memory => Ok(MemoryStore::open(shard)),
-            Place::Remote(StorageClass::Tiered, url) => {
-                let own = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
-                let index = self.index().unwrap_or_else(|| own.blobs());
+    async fn open_shard(&self, shard: ShardId, location: &StoreLocation) -> Result<ShardStore, StoreError> {
+        match location {
+            StoreLocation::Memory => Ok(MemoryStore::open(shard)),
+            StoreLocation::Remote(StorageClass::Tiered, url) => {
+                let replicas_or_address = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
+                let index = self.index_blobs().unwrap_or_else(|| replicas_or_address.blobs());
                 let (cache, far) = (Arc::clone(&self.cache), self.backends[url].blobs());
-                let (driver, near, pace) = (own.driver(shard), own.blobs(), own.pace());
+                let (driver, near, pace) = (replicas_or_address.driver(shard), replicas_or_address.blobs(), replicas_or_address.pace());
                 let store = klamm_store_blobs::open_tiered(shard, driver, near, far, index, cache, pace);
-                Ok(ShardStore { replication: own.replication(shard), ..store })
+                Ok(ShardStore { replication: replicas_or_address.replication(shard), ..store })
             }
-            Place::Remote(_, url) => {
+            StoreLocation::Remote(_, url) => {
                 let backend = &self.backends[url];
                 let (driver, log) = (backend.driver(shard), backend.blobs());
-                // Beside a journal on the network, a folder of journals keeps no index: its lock is for files.
-                let index = self.index().unwrap_or_else(|| backend.blobs());
+                // A locked data directory holds only local shards. If `store.index` names one, the journal's backend stores the indexes.
+                let index = self.index_blobs().unwrap_or_else(|| backend.blobs());
                 let (cache, pace) = (Arc::clone(&self.cache), backend.pace());
                 let store = klamm_store_blobs::open(shard, driver, log, index, cache, pace);
                 Ok(ShardStore { replication: backend.replication(shard), ..store })
             }
-            Place::Folder(path) => {
-                let store = self.files(shard, &self.folders[path]).await?;
-                // Files have their own index; snapshots go where the configuration wants them.
-                Ok(match self.index().filter(|_| self.plan.index != *place) {
+            StoreLocation::Folder(path) => {
+                let store = self.open_file_store(shard, &self.folders[path]).await?;
+                // Local files contain their own index. Only snapshots go to `store.index`.
+                Ok(match self.index_blobs().filter(|_| self.plan.index != *location) {
                     Some(index) => {
                         ShardStore { snapshots: Arc::new(BlobSnapshots::new(shard, index)), ..store }
                     }
@@ -517,27 +517,27 @@ impl Stores {
         }
     }
 
-    /// The store of indexes and snapshots, if it is one of named values.
-    fn index(&self) -> Option<Arc<dyn Blobs>> {
+    /// Returns the blob store for indexes and snapshots, or `None` if `store.index` is memory or a locked data directory.
+    fn index_blobs(&self) -> Option<Arc<dyn Blobs>> {
         let url = match &self.plan.index {
-            Place::Remote(_, url) => url.clone(),
-            Place::Folder(path) => plan::folder_url(path),
-            Place::Memory => return None,
+            StoreLocation::Remote(_, url) => url.clone(),
+            StoreLocation::Folder(path) => plan::folder_url(path),
+            StoreLocation::Memory => return None,
         };
         self.backends.get(&url).map(|backend| backend.blobs())
     }
 
-    async fn files(&self, shard: ShardId, folder: &DataFolder) -> Result<ShardStore, StoreError> {
-        let fatal = fatal(&self.failure);
+    async fn open_file_store(&self, shard: ShardId, folder: &DataFolder) -> Result<ShardStore, StoreError> {
+        let fatal_handler = fatal_handler(&self.failure);
         let space = self.monitors.get(folder.path()).map(SpaceMonitor::space);
         let options = Options { file_bytes: self.file_bytes, space, ..Options::default() };
         let folder = folder.shard(shard);
-        let opened = FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal).await?;
+        let opened = FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal_handler).await?;
         self.opened.lock().unwrap_or_else(PoisonError::into_inner).push(opened.files);
         Ok(opened.store)
     }
 
-    /// Ends the stores' own tasks; call it once the shards have stopped.
+    /// Stops the stores' background tasks. Call it after the shards have stopped.
     #[klamm_env::boxed]
     pub(crate) async fn close(&self) {
         for backend in self.backends.values() {
@@ -612,11 +612,11 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn answer(&self) -> bool {
-        let answers = |backend: &Arc<dyn Backend>| {
+        let result = |backend: &Arc<dyn Backend>| {
             let backend = Arc::clone(backend);
-            async move { matches!(timeout(ANSWER_MAX, backend.check()).await, Ok(Ok(()))) }
+            async move { matches!(timeout(CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
         };
         let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
-        join_all(needed.map(|(_, backend)| answers(backend))).await.into_iter().all(|answers| answers)
+        join_all(needed.map(|(_, backend)| result(backend))).await.into_iter().all(|result| result)
     }
 }

@@ -1,5 +1,4 @@
-//! Checks regularly what an operator should know in time: how full the disk is, whether the clock is wrong, and how
-//! many messages the log left out.
+//! A periodic task that warns the operator about a filling disk and a wrong clock, and reports how many log lines were suppressed.
 
 use std::{
     net::Ipv4Addr,
@@ -17,51 +16,51 @@ use parking_lot::Mutex;
 use tokio::{task::JoinHandle, time::timeout};
 use tracing::{info, warn};
 
-/// Between two looks.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// How full the disk is at each warning, in percent.
-const WARNINGS_PERCENT: [u64; 3] = [90, 95, 99];
-/// A disk whose use goes up and down around a warning's limit by less than this is warned of once, in percent.
-const SLACK_PERCENT: u64 = 2;
+/// The time between two checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The disk usage thresholds at which a warning is logged, in percent.
+const WARNING_THRESHOLDS_PERCENT: [u64; 3] = [90, 95, 99];
+/// The hysteresis, in percent: usage that fluctuates around a threshold by less than this causes only one warning.
+const HYSTERESIS_PERCENT: u64 = 2;
 
 /// The rate at which a disk fills is measured over this time.
 const TREND_WINDOW: Duration = Duration::from_secs(600);
-/// A disk that will be full sooner is warned of once in each window, however much space it has.
+/// A disk that will be full within this time causes one warning per window, however much space it has.
 const TIME_LEFT_MIN: Duration = Duration::from_secs(2 * 3600);
-/// A warning names so many topics.
+/// The number of largest topics that a warning lists.
 const LARGEST_TOPICS: usize = 3;
 /// How long a warning waits for the other brokers to report the sizes of topics.
 const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The space of the data folder's disk, as of the last look; of several, that with the least left.
-pub(crate) type Seen = Arc<Mutex<Option<Space>>>;
+/// The disk space of the data directory at the latest check. With several directories, it is that of the one with the least free space.
+pub(crate) type LatestDiskSpace = Arc<Mutex<Option<Space>>>;
 
-/// The task. Dropping this ends it.
-pub(crate) struct Watch(JoinHandle<()>);
+/// The handle of the periodic checks. Dropping it stops the task.
+pub(crate) struct Watchdog(JoinHandle<()>);
 
-impl Watch {
-    /// Starts the task; it looks at once.
+impl Watchdog {
+    /// Starts the task. The first check runs immediately.
     pub(crate) fn start(
         Env { clock, disk, .. }: Env,
         folders: Vec<(Option<Arc<DiskSpace>>, PathBuf)>,
         server: Weak<Server>,
         broker: Weak<Broker>,
-        seen: Seen,
+        latest_space: LatestDiskSpace,
     ) -> Self {
         Self(tokio::spawn(async move {
             let mut folders: Vec<_> =
-                folders.into_iter().map(|folder| (folder, Fullness::default(), Trend::default())).collect();
-            let clock_lines = LogLimit::once_per_minute();
+                folders.into_iter().map(|folder| (folder, WarningLevel::default(), FillTrend::default())).collect();
+            let clock_log_limit = LogLimit::once_per_minute();
             let mut could_expire = true;
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
-                log_left_out(&server, &broker, clock.monotonic());
+                log_suppressed(&server, &broker, clock.monotonic());
                 drop(server);
-                log_clock(&*clock, &clock_lines, &mut could_expire);
-                // There are places without a size, and a look that failed is made up for by the next.
+                log_clock(&*clock, &clock_log_limit, &mut could_expire);
+                // Some file systems report no size, and a check that fails is repeated in the next round.
                 let mut least = None::<Space>;
                 for ((monitored, folder), fullness, trend) in &mut folders {
                     let Ok(space) = disk.space(folder).await else { continue };
-                    // For producers, the disk is full at its threshold.
+                    // For producers, the disk is full once it reaches the minimum free space.
                     let usable =
                         monitored.as_ref().and_then(|disk| disk.bytes_for_records()).unwrap_or(space.usable);
                     let is_imminent = trend.observe(clock.monotonic(), usable);
@@ -72,46 +71,46 @@ impl Watch {
                 }
                 drop(broker);
                 if least.is_some() {
-                    *seen.lock() = least;
+                    *latest_space.lock() = least;
                 }
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
         }))
     }
 }
 
-impl Drop for Watch {
+impl Drop for Watchdog {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-/// Says how many lines the log left out until now, since the last time.
-pub(crate) fn log_left_out(server: &Server, broker: &Broker, now: Duration) {
+/// Logs how many lines the rate limits have suppressed since the previous call.
+pub(crate) fn log_suppressed(server: &Server, broker: &Broker, now: Duration) {
     server.log_suppressed(now);
     broker.log_suppressed(now);
 }
 
-/// Warns of a clock that is not followed. `could_expire` is the result of the last look: just after a start, the clocks of a cluster
-/// have not been compared yet.
-fn log_clock(clock: &dyn Clock, lines: &LogLimit, could_expire: &mut bool) {
+/// Warns if the broker disregards the system clock, or if expiry is paused. `could_expire` is the result of the previous check: a pause
+/// must last for two checks, because the cluster's clocks have not been compared just after a start.
+fn log_clock(clock: &dyn Clock, log_limit: &LogLimit, could_expire: &mut bool) {
     let (ahead_ms, may_expire) = (clock.wall_ms().saturating_sub(clock.steady_ms()), clock.may_expire());
     let is_paused = !std::mem::replace(could_expire, may_expire) && !may_expire;
-    if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && lines.allows(clock.monotonic()) {
+    if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && log_limit.allows(clock.monotonic()) {
         warn!(
             ahead_ms,
             may_expire,
             "the system's clock has jumped, or differs from the cluster's; the broker disregards it"
         );
-    } else if is_paused && lines.allows(clock.monotonic()) {
+    } else if is_paused && log_limit.allows(clock.monotonic()) {
         warn!(
             "no majority of the brokers agrees on the time, so nothing expires; start the others, or synchronise their clocks"
         );
     }
 }
 
-/// The cluster's largest topics with their sizes: a disk also has the replicas of partitions that other brokers lead. If those do not
-/// respond, only this broker's partitions count.
+/// Formats the cluster's largest topics with their sizes. It covers the whole cluster because a disk also has replicas of partitions that
+/// other brokers lead. If those brokers do not respond, only this broker's partitions count.
 #[klamm_env::boxed]
 async fn largest_topics(broker: &Arc<Broker>) -> String {
     let options = Options {
@@ -139,18 +138,18 @@ async fn largest_topics(broker: &Arc<Broker>) -> String {
     largest.join(", ")
 }
 
-/// How fast a disk fills.
+/// Tracks how fast a disk fills.
 #[derive(Debug, Default)]
-struct Trend {
-    /// When the current window began, and the free bytes then.
+struct FillTrend {
+    /// The start time of the current window, and the free bytes at that time.
     start: Option<(Duration, u64)>,
-    /// The bytes a second that were used up in the last complete window, or else so far.
+    /// The bytes consumed per second in the last complete window, or else since the start.
     rate: u64,
     has_complete_window: bool,
 }
 
-impl Trend {
-    /// Takes in the free bytes. True at the end of a window whose rate would fill the disk soon.
+impl FillTrend {
+    /// Records the free bytes. Returns true at the end of a window whose rate would fill the disk within `TIME_LEFT_MIN`.
     fn observe(&mut self, now: Duration, free_bytes: u64) -> bool {
         let (since, before) = *self.start.get_or_insert((now, free_bytes));
         let elapsed = now.saturating_sub(since);
@@ -169,25 +168,25 @@ impl Trend {
     }
 }
 
-/// How many warnings hold.
+/// The number of warning thresholds that a disk's usage has currently passed.
 #[derive(Debug, Default)]
-struct Fullness(usize);
+struct WarningLevel(usize);
 
-/// What changed since the last look.
+/// A change in a disk's warning level since the previous check.
 #[derive(Debug, PartialEq, Eq)]
-enum Change {
+enum WarningChange {
     NearlyFull,
-    SpaceAgain,
+    SpaceRecovered,
 }
 
-impl Fullness {
-    fn look(&mut self, used_percent: u64) -> Option<Change> {
-        let passed = |percent| WARNINGS_PERCENT.iter().filter(|limit| **limit <= percent).count();
+impl WarningLevel {
+    fn update(&mut self, used_percent: u64) -> Option<WarningChange> {
+        let passed = |percent| WARNING_THRESHOLDS_PERCENT.iter().filter(|limit| **limit <= percent).count();
         let before = self.0;
-        self.0 = passed(used_percent).max(before.min(passed(used_percent + SLACK_PERCENT)));
+        self.0 = passed(used_percent).max(before.min(passed(used_percent + HYSTERESIS_PERCENT)));
         match self.0 {
-            now if now > before => Some(Change::NearlyFull),
-            0 if before > 0 => Some(Change::SpaceAgain),
+            now if now > before => Some(WarningChange::NearlyFull),
+            0 if before > 0 => Some(WarningChange::SpaceRecovered),
             _ => None,
         }
     }
@@ -203,13 +202,13 @@ impl Fullness {
         let free_percent = u128::from(free_bytes) * 100 / u128::from(total.max(1));
         let used_percent = 100_u64.saturating_sub(free_percent as u64);
         let data = folder.display();
-        match self.look(used_percent).or(is_imminent.then_some(Change::NearlyFull)) {
-            Some(Change::NearlyFull) => {
+        match self.update(used_percent).or(is_imminent.then_some(WarningChange::NearlyFull)) {
+            Some(WarningChange::NearlyFull) => {
                 let (minutes_left, largest_topics) =
                     (time_left.map(|left| left.as_secs() / 60), largest_topics(broker).await);
                 warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
-            Some(Change::SpaceAgain) => info!(%data, used_percent, free_bytes, "the disk has space again"),
+            Some(WarningChange::SpaceRecovered) => info!(%data, used_percent, free_bytes, "the disk has space again"),
             None => {}
         }
     }
@@ -221,21 +220,21 @@ mod tests {
 
     #[test]
     fn each_limit_is_warned_of_once() {
-        let mut fullness = Fullness::default();
-        let mut said = |percent| fullness.look(percent);
-        let full = || Some(Change::NearlyFull);
-        assert_eq!([said(0), said(89), said(90), said(91), said(94)], [None, None, full(), None, None]);
-        assert_eq!([said(95), said(100), said(100)], [full(), full(), None]);
-        assert_eq!([said(98), said(99), said(96), said(99)], [None, None, None, full()]);
-        assert_eq!([said(89), said(90), said(88)], [None, None, None], "there is a slack");
-        assert_eq!([said(87), said(87), said(90)], [Some(Change::SpaceAgain), None, full()]);
-        assert_eq!([said(100), said(0)], [full(), Some(Change::SpaceAgain)], "it may jump");
+        let mut fullness = WarningLevel::default();
+        let mut update = |percent| fullness.update(percent);
+        let full = || Some(WarningChange::NearlyFull);
+        assert_eq!([update(0), update(89), update(90), update(91), update(94)], [None, None, full(), None, None]);
+        assert_eq!([update(95), update(100), update(100)], [full(), full(), None]);
+        assert_eq!([update(98), update(99), update(96), update(99)], [None, None, None, full()]);
+        assert_eq!([update(89), update(90), update(88)], [None, None, None], "there is a slack");
+        assert_eq!([update(87), update(87), update(90)], [Some(WarningChange::SpaceRecovered), None, full()]);
+        assert_eq!([update(100), update(0)], [full(), Some(WarningChange::SpaceRecovered)], "it may jump");
     }
 }
 
 #[test]
 fn a_disk_that_fills_fast_is_reported_at_the_end_of_a_window() {
-    let mut trend = Trend::default();
+    let mut trend = FillTrend::default();
     let mut observe = |minutes: u64, free_minutes: u64| {
         trend.observe(Duration::from_secs(minutes * 60), free_minutes * 60_000)
     };

@@ -312,7 +312,7 @@ fn no_protocol_is_open_to_the_network_by_mistake() {
     {
         let listeners = load("", &[], &[(key, "0.0.0.0:1")])
             .and_then(|config| config.listeners().map_err(|error| error.to_string()));
-        assert!(listeners.is_err_and(|why| why.contains("--insecure")), "{key}");
+        assert!(listeners.is_err_and(|message| message.contains("--insecure")), "{key}");
     }
 }
 

@@ -1,12 +1,12 @@
-//! Writes and reads messages, and keeps the offsets of groups.
+//! Produces and fetches messages, and commits the offsets of groups.
 
 use klamm_client::{At, Client, Compression, Isolation, Record, TopicPartition};
 
 use super::{Error, MessageBroker, SessionId};
 
 impl MessageBroker {
-    /// Appends a message to a partition and gives its offset. When this returns, the message is as durable as the topic's storage makes it. If a broker
-    /// of a cluster fails meanwhile, the message may be there twice.
+    /// Appends a message to a partition and returns its offset. When this returns, the message is as durable as the topic's storage allows.
+    /// If a broker of a cluster fails during the call, the message may be stored twice.
     ///
     /// # Errors
     /// [`Error::TopicNotFound`], [`Error::InvalidPartition`], [`Error::Storage`].
@@ -20,7 +20,7 @@ impl MessageBroker {
         self.produce_batch(topic, partition, &[message], session).await
     }
 
-    /// Appends messages to a partition, all or none, and gives the offset of the first. This costs hardly more than a single message.
+    /// Appends messages to a partition atomically, and returns the offset of the first. This costs little more than a single message.
     ///
     /// # Errors
     /// As [`Self::produce_message`].
@@ -31,12 +31,12 @@ impl MessageBroker {
         messages: &[Record],
         session: SessionId,
     ) -> Result<i64, Error> {
-        let of = TopicPartition::new(topic, partition);
-        Ok(self.session(session).await?.append(&of, messages, Compression::default()).await?)
+        let topic_partition = TopicPartition::new(topic, partition);
+        Ok(self.session(session).await?.append(&topic_partition, messages, Compression::default()).await?)
     }
 
-    /// Reads up to `max` messages from an offset on. There are none at the partition's end; messages of open and aborted transactions are left
-    /// out.
+    /// Reads up to `max` messages, starting at `offset`. Returns none at the end of the partition. Messages of open and aborted
+    /// transactions are skipped.
     ///
     /// # Errors
     /// [`Error::TopicNotFound`], [`Error::InvalidPartition`], [`Error::OffsetOutOfRange`].
@@ -51,7 +51,8 @@ impl MessageBroker {
         fetch(&self.session(session).await?, &TopicPartition::new(topic, partition), offset, max).await
     }
 
-    /// Reads up to `max` messages from where a group has committed, or from the first one that is there. [`Self::commit_offset`] moves the group on.
+    /// Reads up to `max` messages from the group's committed offset, or from the earliest available one. [`Self::commit_offset`] advances
+    /// the group.
     ///
     /// # Errors
     /// As [`Self::fetch_messages`].
@@ -63,17 +64,17 @@ impl MessageBroker {
         max: usize,
         session: SessionId,
     ) -> Result<Vec<Record>, Error> {
-        let (client, of) = (self.session(session).await?, TopicPartition::new(topic, partition));
-        let begin = offset(&client, &of, At::Earliest).await?;
-        let committed = client.committed(group, Some(std::slice::from_ref(&of))).await?;
-        let from = committed.get(&of).copied().unwrap_or(begin).max(begin);
-        fetch(&client, &of, from, max).await
+        let (client, topic_partition) = (self.session(session).await?, TopicPartition::new(topic, partition));
+        let begin = offset(&client, &topic_partition, At::Earliest).await?;
+        let committed = client.committed(group, Some(std::slice::from_ref(&topic_partition))).await?;
+        let from = committed.get(&topic_partition).copied().unwrap_or(begin).max(begin);
+        fetch(&client, &topic_partition, from, max).await
     }
 
-    /// Notes that a group has read a partition up to an offset: that of the next message.
+    /// Commits a group's offset for a partition. `offset` is that of the next message to read.
     ///
     /// # Errors
-    /// [`Error::Refused`] while the group has members that joined by the network: they commit for themselves.
+    /// [`Error::Refused`] while the group has members that joined over the network, because they commit their own offsets.
     pub async fn commit_offset(
         &self,
         topic: &str,
@@ -81,11 +82,11 @@ impl MessageBroker {
         group: &str,
         offset: i64,
     ) -> Result<(), Error> {
-        let of = TopicPartition::new(topic, partition);
-        Ok(self.client().await?.set_offsets(group, &[(of, offset)].into()).await?)
+        let topic_partition = TopicPartition::new(topic, partition);
+        Ok(self.client().await?.set_offsets(group, &[(topic_partition, offset)].into()).await?)
     }
 
-    /// Where a group has committed, if it has.
+    /// Returns a group's committed offset for a partition, if it has one.
     ///
     /// # Errors
     /// [`Error::NotRunning`], [`Error::Refused`].
@@ -95,11 +96,11 @@ impl MessageBroker {
         partition: i32,
         group: &str,
     ) -> Result<Option<i64>, Error> {
-        let of = TopicPartition::new(topic, partition);
-        Ok(self.client().await?.committed(group, Some(std::slice::from_ref(&of))).await?.get(&of).copied())
+        let topic_partition = TopicPartition::new(topic, partition);
+        Ok(self.client().await?.committed(group, Some(std::slice::from_ref(&topic_partition))).await?.get(&topic_partition).copied())
     }
 
-    /// The offset that the next message gets.
+    /// Returns the offset that the next message will get.
     ///
     /// # Errors
     /// [`Error::TopicNotFound`], [`Error::InvalidPartition`].
@@ -108,26 +109,26 @@ impl MessageBroker {
     }
 }
 
-async fn offset(client: &Client, of: &TopicPartition, at: At) -> Result<i64, Error> {
-    let all = client.partitions(&of.topic, Some(of.partition)).await?;
-    Ok(client.offsets(&all, at, false).await?[of])
+async fn offset(client: &Client, topic_partition: &TopicPartition, at: At) -> Result<i64, Error> {
+    let all = client.partitions(&topic_partition.topic, Some(topic_partition.partition)).await?;
+    Ok(client.offsets(&all, at, false).await?[topic_partition])
 }
 
-async fn fetch(client: &Client, of: &TopicPartition, offset: i64, max: usize) -> Result<Vec<Record>, Error> {
+async fn fetch(client: &Client, topic_partition: &TopicPartition, offset: i64, max: usize) -> Result<Vec<Record>, Error> {
     let (mut next, mut messages) = (offset, Vec::new());
     while messages.len() < max {
-        let fetched = match client.read(of, next, Isolation::ReadCommitted).await {
+        let fetched = match client.read(topic_partition, next, Isolation::ReadCommitted).await {
             Ok(fetched) => fetched,
             Err(klamm_client::Error::OutOfRange { .. }) => {
                 let (begin, end) = (
-                    self::offset(client, of, At::Earliest).await?,
-                    self::offset(client, of, At::Latest).await?,
+                    self::offset(client, topic_partition, At::Earliest).await?,
+                    self::offset(client, topic_partition, At::Latest).await?,
                 );
                 return Err(Error::OffsetOutOfRange { begin, end });
             }
             Err(error) => return Err(error.into()),
         };
-        // What was aborted is passed over.
+        // Stop only when the position does not advance: a fetch that skips aborted records can be empty.
         if fetched.next == next {
             break;
         }

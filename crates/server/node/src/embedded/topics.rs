@@ -1,4 +1,4 @@
-//! Topics, and what there is to know of them.
+//! Topic management and statistics of an embedded broker.
 
 use std::time::Duration;
 
@@ -6,40 +6,40 @@ use klamm_client::{At, ErrorCode, NewTopic, TopicPartition};
 
 use super::{Error, MessageBroker};
 
-/// What a broker does.
+/// Statistics of an embedded broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stats {
-    /// Sessions that called within the last ten minutes.
+    /// The number of sessions that made a call within the last ten minutes.
     pub sessions: usize,
-    /// Topics of the cluster.
+    /// The number of topics in the cluster, without internal ones.
     pub topics: usize,
-    /// Their partitions.
+    /// The total number of partitions of those topics.
     pub partitions: usize,
-    /// How long the broker has run.
+    /// How long the broker has been running.
     pub uptime: Duration,
 }
 
-/// A topic.
+/// Statistics of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicStats {
-    /// Its partitions, by number.
+    /// The topic's partitions, by index.
     pub partitions: Vec<PartitionStats>,
 }
 
-/// A partition.
+/// The offset range of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionStats {
-    /// The offset of its first message.
+    /// The offset of the first available message.
     pub begin: i64,
-    /// The offset that its next message gets.
+    /// The offset that the next message will get.
     pub end: i64,
 }
 
 impl MessageBroker {
-    /// Makes a topic. In a broker of its own, `replication` is 1.
+    /// Creates a topic. On a single broker, `replication` is 1.
     ///
     /// # Errors
-    /// [`Error::TopicExists`]; [`Error::Refused`] for a name or numbers that can't be.
+    /// [`Error::TopicExists`]; [`Error::Refused`] for an invalid name, partition count or replication factor.
     pub async fn create_topic(&self, name: &str, partitions: i32, replication: i16) -> Result<(), Error> {
         let new = NewTopic {
             name: name.to_owned(),
@@ -53,7 +53,7 @@ impl MessageBroker {
         })
     }
 
-    /// The names of all topics but Kafka's internal ones, in order.
+    /// Returns the sorted names of all topics except Kafka's internal ones.
     ///
     /// # Errors
     /// [`Error::NotRunning`].
@@ -83,7 +83,7 @@ impl MessageBroker {
         Ok(())
     }
 
-    /// What the broker does.
+    /// Returns the broker's statistics.
     ///
     /// # Errors
     /// [`Error::NotRunning`].
@@ -102,7 +102,7 @@ impl MessageBroker {
         })
     }
 
-    /// How much a topic has.
+    /// Returns the offset range of each partition of a topic.
     ///
     /// # Errors
     /// [`Error::TopicNotFound`].

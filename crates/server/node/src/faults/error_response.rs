@@ -1,11 +1,11 @@
-//! The response that fails a request with a given error. The error stands where clients look for it: at each partition, topic or group
-//! of the request, or else at the top.
+//! Builds the response that fails a request with a given error. The error is set where clients look for it: on each partition, topic or
+//! group of the request, or else at the top level.
 
 use bytes::Bytes;
 use klamm_net::Response;
 use klamm_protocol::{self as protocol, ApiKey, Decode, Decoder, ErrorCode, Message, RequestHeader};
 
-/// The APIs that [`of`] knows.
+/// The APIs for which [`injection_for`] can build an error response.
 pub(super) const APIS: [ApiKey; 23] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -36,15 +36,15 @@ pub(super) fn api_names() -> String {
     APIS.map(ApiKey::name).join(", ")
 }
 
-/// What becomes of a request that a fault applies to.
+/// The action for a request that matches a fault.
 #[derive(Debug)]
 pub(super) enum Injection {
-    /// The broker handles it.
+    /// The broker handles the request normally.
     Handle,
     Disconnect,
-    /// This is its response.
+    /// Send this response frame in place of the broker's.
     Respond(Vec<Bytes>),
-    /// An incremental fetch names no partitions. This response makes the client send a full one, which the fault then strikes.
+    /// An incremental fetch names no partitions. This response makes the client send a full fetch, to which the fault then applies.
     EndFetchSession(Vec<Bytes>),
     /// The broker handles this Metadata request, since clients need the list of brokers; [`fail_topics`] changes the response.
     FailTopics {
@@ -53,7 +53,7 @@ pub(super) enum Injection {
     },
 }
 
-/// A message with these fields, and defaults in the others.
+/// Builds a protocol message with the given fields, and defaults for the others.
 macro_rules! with {
     ($($path:ident)::+ { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         #[allow(clippy::needless_update, reason = "some callers name every field")]
@@ -62,7 +62,7 @@ macro_rules! with {
     }};
 }
 
-fn each<T, U>(items: Vec<T>, map: impl FnMut(T) -> U) -> Vec<U> {
+fn map_all<T, U>(items: Vec<T>, map: impl FnMut(T) -> U) -> Vec<U> {
     items.into_iter().map(map).collect()
 }
 
@@ -71,8 +71,9 @@ fn encode(header: &RequestHeader<'_>, response: &impl Message) -> Option<Vec<Byt
     encoded.ok().map(|(frame, _)| frame)
 }
 
-/// None for a request that is malformed or has nothing to fail: the broker handles it.
-pub(super) fn of(
+/// Returns the injection that fails a request with `error_code`. Returns `None` if the request is malformed or has nothing to fail, and the
+/// broker then handles it.
+pub(super) fn injection_for(
     api: ApiKey,
     header: &RequestHeader<'_>,
     mut body: Decoder<'_>,
@@ -95,8 +96,8 @@ pub(super) fn of(
         }
         ApiKey::Fetch => {
             let request: protocol::FetchRequest<'_> = request!();
-            let of_session = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
-            if of_session.contains(&error_code) {
+            let session_errors = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
+            if session_errors.contains(&error_code) {
                 encode(header, &with!(FetchResponse { error_code }))
             } else if request.session_epoch > 0 {
                 let response = with!(FetchResponse { error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND });
@@ -144,9 +145,9 @@ pub(super) fn of(
     frame.map(Injection::Respond)
 }
 
-/// Gives each topic of a Metadata response the error.
-pub(super) fn fail_topics(answer: Response, version: i16, code: ErrorCode) -> Response {
-    let Response::Frame(frame) = &answer else { return answer };
+/// Sets the error on each topic of a Metadata response.
+pub(super) fn fail_topics(original: Response, version: i16, code: ErrorCode) -> Response {
+    let Response::Frame(frame) = &original else { return original };
     let frame = frame.concat();
     let failed = || {
         let mut decoder = Decoder::trusting(frame.get(4..)?);
@@ -158,12 +159,12 @@ pub(super) fn fail_topics(answer: Response, version: i16, code: ErrorCode) -> Re
         }
         protocol::encode_response_frame(version, header.correlation_id, &response).ok()
     };
-    failed().map_or(answer, |(frame, _)| Response::Frame(frame))
+    failed().map_or(original, |(frame, _)| Response::Frame(frame))
 }
 
 fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {
-    let responses = each(request.topic_data, |topic| {
-        let partition_responses = each(topic.partition_data, |partition| {
+    let responses = map_all(request.topic_data, |topic| {
+        let partition_responses = map_all(topic.partition_data, |partition| {
             with!(produce::PartitionProduceResponse { index: partition.index, error_code, base_offset: -1 })
         });
         with!(produce::TopicProduceResponse {
@@ -176,8 +177,8 @@ fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> prot
 }
 
 fn fetch(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> protocol::FetchResponse<'_> {
-    let responses = each(request.topics, |topic| {
-        let partitions = each(topic.partitions, |partition| {
+    let responses = map_all(request.topics, |topic| {
+        let partitions = map_all(topic.partitions, |partition| {
             with!(fetch::PartitionData {
                 partition_index: partition.partition,
                 error_code,
@@ -194,8 +195,8 @@ fn list_offsets(
     request: protocol::ListOffsetsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::ListOffsetsResponse<'_> {
-    let topics = each(request.topics, |topic| {
-        let partitions = each(topic.partitions, |partition| {
+    let topics = map_all(request.topics, |topic| {
+        let partitions = map_all(topic.partitions, |partition| {
             let partition_index = partition.partition_index;
             with!(list_offsets::ListOffsetsPartitionResponse { partition_index, error_code })
         });
@@ -208,8 +209,8 @@ fn offset_commit(
     request: protocol::OffsetCommitRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::OffsetCommitResponse<'_> {
-    let topics = each(request.topics, |topic| {
-        let partitions = each(topic.partitions, |partition| {
+    let topics = map_all(request.topics, |topic| {
+        let partitions = map_all(topic.partitions, |partition| {
             let partition_index = partition.partition_index;
             with!(offset_commit::OffsetCommitResponsePartition { partition_index, error_code })
         });
@@ -226,8 +227,8 @@ fn txn_offset_commit(
     request: protocol::TxnOffsetCommitRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::TxnOffsetCommitResponse<'_> {
-    let topics = each(request.topics, |topic| {
-        let partitions = each(topic.partitions, |partition| {
+    let topics = map_all(request.topics, |topic| {
+        let partitions = map_all(topic.partitions, |partition| {
             let partition_index = partition.partition_index;
             with!(txn_offset_commit::TxnOffsetCommitResponsePartition { partition_index, error_code })
         });
@@ -244,8 +245,8 @@ fn offset_fetch(
 ) -> protocol::OffsetFetchResponse<'_> {
     match version {
         ..=1 => {
-            let topics = each(request.topics.unwrap_or_default(), |topic| {
-                let partitions = each(topic.partition_indexes, |partition_index| {
+            let topics = map_all(request.topics.unwrap_or_default(), |topic| {
+                let partitions = map_all(topic.partition_indexes, |partition_index| {
                     let committed_offset = -1;
                     with!(offset_fetch::OffsetFetchResponsePartition {
                         partition_index,
@@ -259,7 +260,7 @@ fn offset_fetch(
         }
         2..=7 => with!(OffsetFetchResponse { error_code }),
         _ => {
-            let groups = each(request.groups, |group| {
+            let groups = map_all(request.groups, |group| {
                 with!(offset_fetch::OffsetFetchResponseGroup { group_id: group.group_id, error_code })
             });
             with!(OffsetFetchResponse { groups })
@@ -275,7 +276,7 @@ fn find_coordinator(
     if version < 4 {
         return with!(FindCoordinatorResponse { error_code, node_id: -1, port: -1 });
     }
-    let coordinators = each(request.coordinator_keys, |key| {
+    let coordinators = map_all(request.coordinator_keys, |key| {
         with!(find_coordinator::Coordinator { key, error_code, node_id: -1, port: -1 })
     });
     with!(FindCoordinatorResponse { coordinators })
@@ -285,7 +286,7 @@ fn create_topics(
     request: protocol::CreateTopicsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::CreateTopicsResponse<'_> {
-    let topics = each(request.topics, |topic| {
+    let topics = map_all(request.topics, |topic| {
         with!(create_topics::CreatableTopicResult { name: topic.name, error_code })
     });
     with!(CreateTopicsResponse { topics })
@@ -295,7 +296,7 @@ fn delete_topics(
     request: protocol::DeleteTopicsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::DeleteTopicsResponse<'_> {
-    let mut responses = each(request.topics, |topic| {
+    let mut responses = map_all(request.topics, |topic| {
         with!(delete_topics::DeletableTopicResult { name: topic.name, topic_id: topic.topic_id, error_code })
     });
     let by_name = |name| with!(delete_topics::DeletableTopicResult { name: Some(name), error_code });
@@ -311,8 +312,8 @@ fn add_partitions(
     if version >= 4 {
         return with!(AddPartitionsToTxnResponse { error_code });
     }
-    let results_by_topic_v3_and_below = each(request.v3_and_below_topics, |topic| {
-        let results_by_partition = each(topic.partitions, |partition_index| {
+    let results_by_topic_v3_and_below = map_all(request.v3_and_below_topics, |topic| {
+        let results_by_partition = map_all(topic.partitions, |partition_index| {
             let partition_error_code = error_code;
             with!(add_partitions_to_txn::AddPartitionsToTxnPartitionResult {
                 partition_index,

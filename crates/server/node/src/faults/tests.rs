@@ -1,4 +1,4 @@
-//! Which requests the faults strike, and that each version of each API takes an error.
+//! Tests of which requests the faults match, and that every version of each supported API can return an error.
 
 use klamm_protocol::{Request, encode_request_frame};
 use serde_json::json;
@@ -35,28 +35,28 @@ fn bad_faults_are_refused() {
 }
 
 #[test]
-fn faults_strike_in_order_at_their_broker() {
+fn faults_apply_in_order_to_their_broker() {
     let faults = Faults::default();
     add(&faults, json!({"api": "Heartbeat", "delay_ms": 5, "count": 2, "broker": 2})).unwrap();
     add(&faults, json!({"api": "Heartbeat", "delay_ms": 9})).unwrap();
     let heartbeat = frame(4, &klamm_protocol::HeartbeatRequest::default());
-    assert!(faults.strike(2, &frame(4, &klamm_protocol::SyncGroupRequest::default())).is_none());
+    assert!(faults.match_request(2, &frame(4, &klamm_protocol::SyncGroupRequest::default())).is_none());
     let delays =
-        [2, 1, 1, 2, 2].map(|broker| faults.strike(broker, &heartbeat).map(|(delay, _)| delay.as_millis()));
+        [2, 1, 1, 2, 2].map(|broker| faults.match_request(broker, &heartbeat).map(|(delay, _)| delay.as_millis()));
     assert_eq!(delays, [Some(5), Some(9), None, Some(5), None]);
 }
 
 #[test]
-fn an_incremental_fetch_does_not_use_a_fault_up() {
+fn incremental_fetch_does_not_consume_a_fault() {
     let faults = Faults::default();
     add(&faults, json!({"api": "Fetch", "error": "NOT_LEADER_OR_FOLLOWER"})).unwrap();
     let fetch = klamm_protocol::FetchRequest { session_id: 3, session_epoch: 4, ..Default::default() };
-    assert!(matches!(faults.strike(1, &frame(12, &fetch)), Some((_, Injection::EndFetchSession(_)))));
+    assert!(matches!(faults.match_request(1, &frame(12, &fetch)), Some((_, Injection::EndFetchSession(_)))));
     assert_eq!(faults.list()[0].remaining, 1);
 }
 
 #[test]
-fn every_version_takes_an_error() {
+fn every_version_can_return_an_error() {
     let mut checked = Vec::new();
     macro_rules! check {
         ($($request:ident $({ $($field:ident: $value:expr),* })?),*) => {$(
@@ -65,9 +65,9 @@ fn every_version_takes_an_error() {
             for version in api.versions() {
                 let faults = Faults::default();
                 add(&faults, json!({"api": api.name(), "error": "REQUEST_TIMED_OUT"})).unwrap();
-                let struck = faults.strike(1, &frame(version, &request));
-                let fails = matches!(struck, Some((_, Injection::Respond(_) | Injection::FailTopics { .. })));
-                assert!(fails, "{api} v{version}: {struck:?}");
+                let matched = faults.match_request(1, &frame(version, &request));
+                let fails = matches!(matched, Some((_, Injection::Respond(_) | Injection::FailTopics { .. })));
+                assert!(fails, "{api} v{version}: {matched:?}");
             }
             checked.push(api);
         )*};

@@ -1,4 +1,4 @@
-//! Why a broker did not start.
+//! The errors of starting a broker.
 
 use std::io;
 
@@ -7,38 +7,38 @@ use klamm_model::ShardId;
 
 use crate::{certificates::CertificateError, config::ConfigError, stores::StoreError};
 
-/// Why a broker did not start. The text is for the person who started it.
+/// The reason why a broker did not start. The text is meant for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The address can't be had.
-    #[error("can't listen on {address}: {error}{}", hint(.error))]
+    /// A listen address can't be bound.
+    #[error("can't listen on {address}: {error}{}", listen_hint(.error))]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// The configuration contradicts itself.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// There is no certificate.
+    /// A TLS certificate can't be loaded.
     #[error(transparent)]
     Certificate(#[from] CertificateError),
     /// The keys that verify tokens can't be loaded.
     #[error("{0}")]
     Tokens(String),
-    /// SQL's settings are wrong.
+    /// The SQL settings are invalid.
     #[error("can't serve SQL: {0}")]
     Sql(String),
-    /// The stores can't be had.
+    /// The stores can't be opened.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A shard can't be loaded.
     #[error("shard {shard} of {data} can't be loaded: {why}")]
     Shard {
-        /// The shard.
+        /// The id of the shard.
         shard: ShardId,
-        /// The stores.
+        /// A description of the broker's stores.
         data: String,
         /// The cause, followed by the remedy if there is one.
         why: String,
@@ -46,13 +46,14 @@ pub enum StartError {
     /// A disk failed to sync while the broker started.
     #[error("{0}")]
     Failed(String),
-    /// The broker has no place in its cluster.
+    /// The broker can't join its cluster.
     #[error(transparent)]
     Join(#[from] JoinError),
 }
 
 impl StartError {
-    /// The error for a shard that can't be loaded. The released variant has no field for a typed cause, so the remedy is chosen here.
+    /// Creates the error for a shard that can't be loaded. The released variant has no field for a typed cause, so the remedy is chosen
+    /// here.
     pub(super) fn shard(shard: ShardId, data: String, error: &LoadError) -> Self {
         Self::Shard { shard, data, why: format!("{error}{}", remedy(error.cause())) }
     }
@@ -69,7 +70,7 @@ fn remedy(cause: LoadCause) -> &'static str {
     }
 }
 
-fn hint(error: &io::Error) -> &'static str {
+fn listen_hint(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             "; another process listens there (choose another with --listen, or port 0)"
@@ -82,7 +83,7 @@ fn hint(error: &io::Error) -> &'static str {
 }
 
 #[test]
-fn a_full_disk_is_not_called_damaged() {
+fn full_disk_is_not_reported_as_damage() {
     assert_eq!(
         StartError::shard(ShardId::CLUSTER, "data".to_owned(), &LoadError::DiskFull).to_string(),
         "shard 0 of data can't be loaded: its disk has no storage space; free some space and start again"

@@ -1,5 +1,5 @@
-//! Keeps the format of this broker's data folders in step with the cluster's format level. An earlier release then refuses a folder by
-//! its file `format`, before it repairs or appends anything.
+//! Keeps the format of this broker's data directories in step with the cluster's format level. An earlier release then refuses a directory
+//! because of its `format` file, before it repairs or appends anything.
 
 use std::{
     sync::{Arc, Weak},
@@ -16,17 +16,18 @@ use crate::stores::Stores;
 /// The delay after a failed write of the format file.
 const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
-/// Raises the folders to the cluster's level now, and in a task whenever that rises.
+/// Raises the data directories to the cluster's format level now, and spawns a task that does so whenever the level rises.
 pub(super) async fn start(stores: &Arc<Stores>, parts: &LocalShards, tasks: &mut JoinSet<()>) {
     let level = parts.image.load().format_level();
     let raised = if raise(stores, level).await { level } else { FormatLevel::FIRST };
     if raised < FormatLevel::NEWEST {
-        tasks.spawn(follow(Arc::downgrade(stores), parts.clone(), raised));
+        tasks.spawn(follow_format_level(Arc::downgrade(stores), parts.clone(), raised));
     }
 }
 
-/// It holds the stores only while it writes: they have the folders' locks.
-async fn follow(stores: Weak<Stores>, parts: LocalShards, mut raised: FormatLevel) {
+/// Raises the data directories whenever the cluster's level rises. It holds `stores` only while it writes, because they own the
+/// directories' locks.
+async fn follow_format_level(stores: Weak<Stores>, parts: LocalShards, mut raised: FormatLevel) {
     let mut changes = parts.image.changes();
     while raised < FormatLevel::NEWEST {
         let level = parts.image.load().format_level();
@@ -47,9 +48,10 @@ async fn follow(stores: Weak<Stores>, parts: LocalShards, mut raised: FormatLeve
     }
 }
 
-/// Whether it succeeded. A failure stops nothing: a broker must start on a full disk, and shard 0 has the level in any case.
+/// Records `level` in the data directories, and returns whether that succeeded. A failure is not fatal: a broker must be able to start on a
+/// full disk, and shard 0 has the level in any case.
 async fn raise(stores: &Stores, level: FormatLevel) -> bool {
-    let raised = stores.raise_folders(level).await;
+    let raised = stores.raise_format_level(level).await;
     if let Err(error) = &raised {
         tracing::warn!(%error, "the format level is not recorded in the data folder; trying again");
     }

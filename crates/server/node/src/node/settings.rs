@@ -1,4 +1,4 @@
-//! Derives the settings of a broker's parts from its configuration and its stores.
+//! Derives the settings of a broker's components from its configuration and its stores.
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,29 +14,29 @@ use super::error::StartError;
 use crate::{
     config::{Config, ConfigError, Door},
     logins::Verifiers,
-    stores::{Stores, level_up_to, shard_count},
+    stores::{Stores, clamp_format_level, shard_count},
 };
 
-/// What the settings are derived from.
-pub(super) struct Starting<'a> {
+/// The configuration and stores of a starting broker, from which the settings are derived.
+pub(super) struct StartContext<'a> {
     pub(super) config: &'a Config,
     pub(super) stores: &'a Stores,
 }
 
-impl Starting<'_> {
-    pub(super) fn failed(&self, shard: ShardId, error: &LoadError) -> StartError {
+impl StartContext<'_> {
+    pub(super) fn shard_error(&self, shard: ShardId, error: &LoadError) -> StartError {
         StartError::shard(shard, self.stores.plan.to_string(), error)
     }
 
-    /// How the broker takes part in its cluster.
-    pub(super) fn member(
+    /// Returns the settings for the broker's cluster membership.
+    pub(super) fn member_settings(
         &self,
         listeners: &[(Door, Box<dyn Listener>)],
         clock: Arc<SteadyClock>,
     ) -> Settings {
         let config = self.config;
         let mut endpoints: Vec<_> =
-            listeners.iter().map(|(door, listener)| endpoint(door, &**listener)).collect();
+            listeners.iter().map(|(listener_config, listener)| endpoint(listener_config, &**listener)).collect();
         let Endpoint { host, port, .. } = endpoints[0].clone();
         if endpoints.len() == 1 {
             endpoints.clear();
@@ -46,7 +46,7 @@ impl Starting<'_> {
             None => address.to_owned(),
         };
         let peer_listen = match (&self.stores.plan.cluster, config.peer_listen.as_str()) {
-            // Shared with the replicas: see `Stores::with_peer_port`.
+            // The port is shared with the Raft replicas: see `Stores::with_peer_port`.
             (Some(cluster), _) => vec![cluster.listen.clone()],
             (None, "") => vec![any_port(config.first_address())],
             (None, given) => vec![given.to_owned()],
@@ -56,7 +56,7 @@ impl Starting<'_> {
             _ => config.own_peer_host(),
         };
         let id = self.stores.id(config);
-        let level_max = level_up_to(config.klamm_format_level_max, FormatLevel::NEWEST);
+        let level_max = clamp_format_level(config.klamm_format_level_max, FormatLevel::NEWEST);
         let classes = self.stores.plan.classes();
         Settings {
             shards_min: shard_count::min(config, &self.stores.plan),
@@ -93,15 +93,15 @@ impl Starting<'_> {
         }
     }
 
-    /// Who says what clients may do.
+    /// Creates the authorizer: one that enforces ACLs, or one that allows all clients.
     pub(super) fn authorizer(
         &self,
         listeners: &[(Door, Box<dyn Listener>)],
         parts: &LocalShards,
     ) -> Arc<dyn Authorizer> {
         let config = self.config;
-        let knows_clients = listeners.iter().any(|(door, _)| config.authenticates_clients(door));
-        if config.authorization == "none" || config.authorization == "auto" && !knows_clients {
+        let authenticates_clients = listeners.iter().any(|(listener_config, _)| config.authenticates_clients(listener_config));
+        if config.authorization == "none" || config.authorization == "auto" && !authenticates_clients {
             if parts.image.load().acls().iter().next().is_some() {
                 tracing::warn!(
                     "INSECURE: the cluster has ACLs, and they are not enforced; set authorization=acls"
@@ -115,16 +115,16 @@ impl Starting<'_> {
         Arc::new(AclAuthorizer::new(parts.clone(), super_users, config.allow_everyone_if_no_acl_found))
     }
 
-    pub(super) fn broker(
+    pub(super) fn broker_config(
         &self,
         id: BrokerId,
-        doors: &[&Door],
+        listener_configs: &[&Door],
         verifiers: &Verifiers,
     ) -> Result<BrokerConfig, ConfigError> {
-        let listeners = doors.iter().map(|door| listener(self.config, door, verifiers));
+        let listeners = listener_configs.iter().map(|listener_config| broker_listener(self.config, listener_config, verifiers));
         let listeners = listeners.collect::<Result<_, _>>()?;
         let logins = self.config.logins(
-            doors,
+            listener_configs,
             verifiers.tokens.of_other_protocols(),
             verifiers.users.of_other_protocols().unwrap_or_default(),
         );
@@ -155,7 +155,8 @@ impl Starting<'_> {
     }
 }
 
-/// The settings of KIP-848 groups. A `Config` that a program filled in was not checked, so what can't be parsed has the default.
+/// Returns the settings of KIP-848 groups. A `Config` that a program built directly was not validated, so a value that can't be parsed gets
+/// the default.
 fn consumer_groups(config: &Config) -> ConsumerConfig {
     let default = ConsumerConfig::default();
     let mut assignors = Vec::new();
@@ -175,41 +176,41 @@ fn consumer_groups(config: &Config) -> ConsumerConfig {
     }
 }
 
-/// A listener as the broker knows it. It offers OAUTHBEARER only if tokens can be checked.
-fn listener(
+/// Returns the broker's settings for a listener. It offers OAUTHBEARER only if it has a token validator.
+fn broker_listener(
     config: &Config,
-    door: &Door,
+    listener_config: &Door,
     verifiers: &Verifiers,
 ) -> Result<klamm_broker::Listener, ConfigError> {
-    let config = config.of_listener(&door.name);
+    let config = config.of_listener(&listener_config.name);
     let enabled = config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
-    let tokens = verifiers.tokens.of(&door.name);
+    let tokens = verifiers.tokens.of(&listener_config.name);
     let valid_for = Duration::from_millis(config.connections_max_reauth_ms);
     Ok(klamm_broker::Listener {
-        name: door.name.clone(),
-        advertised: door.advertised.as_deref().and_then(host_and_port),
-        has_sasl: door.protocol.has_sasl(),
+        name: listener_config.name.clone(),
+        advertised: listener_config.advertised.as_deref().and_then(host_and_port),
+        has_sasl: listener_config.protocol.has_sasl(),
         mechanisms: enabled.filter(|sasl| *sasl != Sasl::Token || tokens.is_some()).collect(),
         tokens,
-        plain_users: verifiers.users.of(&door.name),
+        plain_users: verifiers.users.of(&listener_config.name),
         login_valid_for: Some(valid_for).filter(|valid_for| !valid_for.is_zero()),
         principal_mapper: config.principal_mapper()?,
     })
 }
 
-/// Where clients of a listener reach the broker, if they are on other machines.
-fn endpoint(door: &Door, listener: &dyn Listener) -> Endpoint {
-    let advertised = door.advertised.as_deref().and_then(host_and_port);
+/// Returns the endpoint at which clients on other machines reach a listener.
+fn endpoint(listener_config: &Door, listener: &dyn Listener) -> Endpoint {
+    let advertised = listener_config.advertised.as_deref().and_then(host_and_port);
     let (host, port) = advertised.unwrap_or_else(|| {
-        let host = host_and_port(&door.address).map(|(host, _)| host).unwrap_or_default();
-        let is_everywhere = host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        let host = host_and_port(&listener_config.address).map(|(host, _)| host).unwrap_or_default();
+        let is_wildcard = host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
         let port = listener.local_address().map_or(0, |address| address.port());
-        (if is_everywhere { host_name() } else { host }, port)
+        (if is_wildcard { host_name() } else { host }, port)
     });
-    Endpoint { listener: door.name.clone(), host, port }
+    Endpoint { listener: listener_config.name.clone(), host, port }
 }
 
-/// The parts of `host:port`.
+/// Splits `host:port`, and removes the brackets around an IPv6 host.
 fn host_and_port(address: &str) -> Option<(String, u16)> {
     let (host, port) = address.rsplit_once(':')?;
     Some((host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?))

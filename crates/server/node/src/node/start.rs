@@ -11,9 +11,9 @@ use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
 use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, failed, folder_format, readiness, settings::Starting};
+use super::{Klamm, error::StartError, store_failure, folder_format, readiness, settings::StartContext};
 #[cfg(feature = "sql")]
-use crate::sql::served::Served;
+use crate::sql::served::SqlService;
 use crate::{
     certificates::Certificates,
     config::{Config, Door},
@@ -22,12 +22,12 @@ use crate::{
     logins::{self, Verifiers},
     oidc::Provider,
     service::KafkaService,
-    storage_metrics::{self, OfBroker},
-    stores::{Connect, Patience, Plan, ReadOnlyStores, StoreError, Stores, connect},
-    watch::{Seen, Watch},
+    storage_metrics::{self, StorageMetrics},
+    stores::{Connect, OnUnreachable, StorePlan, ReadOnlyStores, StoreError, Stores, connect},
+    watch::{LatestDiskSpace, Watchdog},
 };
 
-/// Where clients reach a broker that starts.
+/// The bound listeners of a starting broker, and the faults to inject into their requests.
 struct Endpoints {
     listeners: Vec<(Door, Box<dyn Listener>)>,
     http: Option<Http>,
@@ -36,13 +36,13 @@ struct Endpoints {
 }
 
 impl Klamm {
-    /// Starts a broker; when this returns, clients are served.
+    /// Starts a broker. When this returns, it serves clients.
     pub async fn start(config: Config, env: Env) -> Result<Self, StartError> {
         Self::start_on_stores(config, env, &connect).await
     }
 
-    /// Starts a broker whose remote stores `connect` opens: stores of one's own, or a simulated one. It is called once for each
-    /// URL that the configuration names. The URL's scheme still says the storage class.
+    /// Starts a broker whose remote stores are opened by `connect`, for custom or simulated backends. `connect` is called once for each URL
+    /// in the configuration. The URL's scheme still determines the storage class.
     pub async fn start_on_stores(
         config: Config,
         env: Env,
@@ -51,7 +51,7 @@ impl Klamm {
         Self::start_with_faults(config, env, connect, None).await
     }
 
-    /// As [`Self::start_on_stores`]. Requests from the network meet `faults`.
+    /// Like [`Self::start_on_stores`], and injects `faults` into requests from the network.
     #[klamm_env::boxed]
     pub(crate) async fn start_with_faults(
         config: Config,
@@ -61,41 +61,41 @@ impl Klamm {
     ) -> Result<Self, StartError> {
         let clock = Arc::new(SteadyClock::new(env.clock));
         let env = Env { clock: Arc::clone(&clock) as _, ..env };
-        let began = env.clock.monotonic();
+        let started_at = env.clock.monotonic();
         if config.cluster_seed_only {
             let why = "cluster.seed.only makes this process a seed, and no broker; start it with `klamm serve` or `Seed::start`";
             return Err(StoreError::Refused(why.to_owned()).into());
         }
-        let doors = config.listeners()?;
+        let listener_configs = config.listeners()?;
         for why in config.caveats() {
             tracing::warn!(why, "the configuration may not do what is meant");
         }
-        for address in config.unauthenticated_addresses(&doors) {
+        for address in config.unauthenticated_addresses(&listener_configs) {
             tracing::warn!(address, "INSECURE: whoever reaches this address is served without a login");
         }
-        let certificates = Certificates::load(&env, &config, &doors).await?;
-        let mut listeners = Vec::with_capacity(doors.len());
-        for door in doors {
-            let listener = env.net.listen(&door.address).await;
+        let certificates = Certificates::load(&env, &config, &listener_configs).await?;
+        let mut listeners = Vec::with_capacity(listener_configs.len());
+        for listener_config in listener_configs {
+            let listener = env.net.listen(&listener_config.address).await;
             let listener =
-                listener.map_err(|error| StartError::Listen { address: door.address.clone(), error })?;
-            listeners.push((door, listener));
+                listener.map_err(|error| StartError::Listen { address: listener_config.address.clone(), error })?;
+            listeners.push((listener_config, listener));
         }
-        let plan = Plan::of(&config).map_err(StoreError::from)?;
-        // The registry first: an address that was chosen wins over the default of `http`.
+        let plan = StorePlan::of(&config).map_err(StoreError::from)?;
+        // Bind the registry first, so that an explicitly configured address wins over the default of `http`.
         let (registry, _) = listen_for_http(&config.registry, true, &env, &certificates).await?;
-        let is_chosen = config.sources.of("http").is_set();
-        let (http, http_taken) = listen_for_http(&config.http, is_chosen, &env, &certificates).await?;
-        let between = certificates.peer_env();
-        let stores = Stores::open(&between, plan, &config, Patience::Wait, connect).await?;
+        let is_explicit = config.sources.of("http").is_set();
+        let (http, http_bind_error) = listen_for_http(&config.http, is_explicit, &env, &certificates).await?;
+        let peer_env = certificates.peer_env();
+        let stores = Stores::open(&peer_env, plan, &config, OnUnreachable::Wait, connect).await?;
         let failure = stores.failure();
         let endpoints = Endpoints { listeners, http, registry, faults };
-        // A shard whose store is dead for good tries for ever: the start must not wait for it.
+        // A shard whose store has failed permanently retries forever, so the start must not wait for it.
         let started = tokio::select! { biased;
-            why = failed(failure) => Err(StartError::Failed(why)),
-            started = Self::start_on(&config, env, clock, between, stores, certificates, endpoints) => started,
+            why = store_failure(failure) => Err(StartError::Failed(why)),
+            started = Self::start_on(&config, env, clock, peer_env, stores, certificates, endpoints) => started,
         }?;
-        if let Some(error) = http_taken {
+        if let Some(error) = http_bind_error {
             let address = &config.http;
             tracing::info!(%address, %error, "nothing is served by HTTP; --http chooses another address");
         }
@@ -114,7 +114,7 @@ impl Klamm {
             registry = started.registry_address().map(tracing::field::display),
             grpc = started.grpc_address().map(tracing::field::display),
             postgres = started.postgres_address().map(tracing::field::display),
-            took_ms = env.clock.monotonic().saturating_sub(began).as_millis() as u64,
+            took_ms = env.clock.monotonic().saturating_sub(started_at).as_millis() as u64,
             "broker started"
         );
         Ok(started)
@@ -125,37 +125,37 @@ impl Klamm {
         config: &Config,
         env: Env,
         clock: Arc<SteadyClock>,
-        between: Env,
+        peer_env: Env,
         stores: Stores,
         certificates: Certificates,
         Endpoints { listeners, http, registry, faults }: Endpoints,
     ) -> Result<Self, StartError> {
         let external_registry = config.external_registry(&env).await?;
         let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
-        let doors: Vec<_> = listeners.iter().map(|(door, _)| door).collect();
+        let listener_configs: Vec<_> = listeners.iter().map(|(listener_config, _)| listener_config).collect();
         let (trusted_proxies, audit_topic) = (config.trusted_proxies()?, config.audit_topic_name()?);
-        let provider = config.oidc_settings(&doors)?.map(|settings| {
+        let provider = config.oidc_settings(&listener_configs)?.map(|settings| {
             Arc::new(Provider::new(env.clone(), config, settings)) as Arc<dyn IdentityProvider>
         });
-        let users = logins::plain_users(&env, config, &doors).await?;
+        let users = logins::plain_users(&env, config, &listener_configs).await?;
         let stores = Arc::new(stores);
-        let start = Starting { config, stores: &stores };
-        let settings = start.member(&listeners, clock);
+        let start = StartContext { config, stores: &stores };
+        let settings = start.member_settings(&listeners, clock);
         let joined =
-            klamm_member::join(stores.with_peer_port(between), Arc::clone(&stores) as _, settings).await;
+            klamm_member::join(stores.with_peer_port(peer_env), Arc::clone(&stores) as _, settings).await;
         let joined = joined.map_err(|error| match error {
-            JoinFailure::Metadata(error) => start.failed(ShardId::CLUSTER, &error),
+            JoinFailure::Metadata(error) => start.shard_error(ShardId::CLUSTER, &error),
             JoinFailure::Other(error) => error.into(),
         })?;
         let (id, parts) = (joined.id, joined.parts.clone());
         let mut tasks = JoinSet::new();
         folder_format::start(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
-        let first_door = doors.first().map(|door| (*door).clone());
+        let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts);
-        let (issuers, tokens) = logins::issuers(&env, config, &doors, &parts.image.load())
+        let (issuers, tokens) = logins::issuers(&env, config, &listener_configs, &parts.image.load())
             .map_err(|error| StartError::Tokens(error.to_string()))?;
-        let broker_config = start.broker(id, &doors, &Verifiers { users, tokens })?;
+        let broker_config = start.broker_config(id, &listener_configs, &Verifiers { users, tokens })?;
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
@@ -174,7 +174,7 @@ impl Klamm {
             }
         }
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
-            klamm_member::StartError::Shard { shard, why } => start.failed(shard, &why),
+            klamm_member::StartError::Shard { shard, why } => start.shard_error(shard, &why),
             klamm_member::StartError::Store(error) => StoreError::Refused(error.to_string()).into(),
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
@@ -182,14 +182,14 @@ impl Klamm {
         broker.add_first_users(&config.initial_users()?).await;
 
         let mirroring = Mirroring::start(Arc::clone(&broker), env.clone());
-        let served = listeners.into_iter().map(|(door, listener)| {
-            let listener = match certificates.listener_acceptor(&door.name) {
+        let served = listeners.into_iter().map(|(listener_config, listener)| {
+            let listener = match certificates.listener_acceptor(&listener_config.name) {
                 Some(tls) => tls.secure(listener),
                 None => listener,
             };
-            let known = broker.listener(&door.name);
+            let broker_listener = broker.listener(&listener_config.name);
             let injector = faults.clone().map(|faults| Injector { faults, broker: id });
-            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: known, injector }))
+            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: broker_listener, injector }))
         });
         let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
         let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;
@@ -206,24 +206,24 @@ impl Klamm {
         let scrub = (!interval.is_zero())
             .then(|| Scrub::start(Arc::clone(&broker), interval, config.klamm_scrub_bytes_per_second));
         let server = Arc::new(server);
-        // Only health checks ask.
+        // Only health checks read the readiness, so skip it if no listener serves them.
         if http.is_some() || registry.is_some() || !config.grpc.is_empty() {
             readiness::start(&stores, &parts, &mut tasks);
         }
         let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));
-        let tuning = DynamicConfig::start(config.clone(), id, parts, &broker, &server, &stores);
-        let seen = Seen::default();
-        broker.set_host(storage_metrics::host(&server, &seen, first_door.as_ref()));
-        let below = Arc::new(OfBroker {
+        let dynamic_config = DynamicConfig::start(config.clone(), id, parts, &broker, &server, &stores);
+        let disk_space = LatestDiskSpace::default();
+        broker.set_host(storage_metrics::host_info_source(&server, &disk_space, first_listener.as_ref()));
+        let below = Arc::new(StorageMetrics {
             stores: Arc::clone(&stores),
-            seen: Arc::clone(&seen),
+            disk_space: Arc::clone(&disk_space),
             refused_certificates: certificates.failed_reloads(),
         });
         #[cfg(feature = "sql")]
-        let sql = Served::start(config, &stores.plan, &env, &broker, &certificates).await?;
+        let sql = SqlService::start(config, &stores.plan, &env, &broker, &certificates).await?;
         #[cfg(feature = "sql")]
-        broker.set_table_store(sql.as_ref().and_then(Served::table_store));
+        broker.set_table_store(sql.as_ref().and_then(SqlService::table_store));
         #[cfg(not(feature = "sql"))]
         broker.set_table_store(None);
         let watched = AppState {
@@ -254,7 +254,7 @@ impl Klamm {
         let (weak_server, weak_broker) = (Arc::downgrade(&server), Arc::downgrade(&broker));
         let folders = stores.plan.folder().into_iter().chain(stores.plan.log_folders().into_iter().skip(1));
         let folders = folders.map(|folder| (stores.disk_space(&folder), folder));
-        let watch = Watch::start(env.clone(), folders.collect(), weak_server, weak_broker, seen);
+        let watch = Watchdog::start(env.clone(), folders.collect(), weak_server, weak_broker, disk_space);
         let failure = stores.failure();
         Ok(Self {
             env,
@@ -275,7 +275,7 @@ impl Klamm {
             tiering,
             scrub,
             issuers,
-            tuning,
+            dynamic_config,
             watch,
             tasks,
             failure,
@@ -284,31 +284,31 @@ impl Klamm {
     }
 }
 
-/// Answers health probes from now on. Several brokers of a machine need not choose addresses: the default is the first one's, and the
-/// others get the reason instead of a server.
+/// Binds an HTTP listener, which responds to health probes from now on. If the default address can't be bound, returns the error in place
+/// of a server, so that several brokers can run on one machine without configuring addresses.
 async fn listen_for_http(
     address: &str,
-    is_chosen: bool,
+    is_explicit: bool,
     env: &Env,
     certificates: &Certificates,
 ) -> Result<(Option<Http>, Option<io::Error>), StartError> {
     if address.is_empty() {
         return Ok((None, None));
     }
-    let refused = |error| StartError::Listen { address: address.to_owned(), error };
+    let listen_error = |error| StartError::Listen { address: address.to_owned(), error };
     let listener = match env.net.listen(address).await {
-        Err(error) if !is_chosen => return Ok((None, Some(error))),
-        listener => listener.map_err(refused)?,
+        Err(error) if !is_explicit => return Ok((None, Some(error))),
+        listener => listener.map_err(listen_error)?,
     };
     let listener = match certificates.http_acceptor() {
         Some(tls) => tls.secure(listener),
         None => listener,
     };
-    Ok((Some(Http::start(listener).map_err(refused)?), None))
+    Ok((Some(Http::start(listener).map_err(listen_error)?), None))
 }
 
-impl Starting<'_> {
-    /// Serves gRPC, if that is wanted.
+impl StartContext<'_> {
+    /// Starts the gRPC server, if `grpc` is set.
     #[cfg(feature = "grpc")]
     async fn grpc(
         &self,
@@ -320,14 +320,14 @@ impl Starting<'_> {
         if address.is_empty() {
             return Ok(None);
         }
-        let refused = |error| StartError::Listen { address: address.clone(), error };
-        let listener = env.net.listen(address).await.map_err(refused)?;
+        let listen_error = |error| StartError::Listen { address: address.clone(), error };
+        let listener = env.net.listen(address).await.map_err(listen_error)?;
         let listener = match certificates.http_acceptor() {
             Some(tls) => tls.secure_http2(listener),
             None => listener,
         };
         klamm_grpc::Grpc::start(listener, Arc::clone(broker), Arc::clone(&env.clock))
             .map(Some)
-            .map_err(refused)
+            .map_err(listen_error)
     }
 }

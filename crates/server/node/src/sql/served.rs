@@ -1,4 +1,5 @@
-//! The database of a broker. Its callers reach topics through the broker's own handlers, and its tables obey the broker's access control lists.
+//! The database that a broker serves. Its callers reach topics through the broker's own handlers, and the broker's ACLs apply to its
+//! tables.
 
 use std::{io, ops::Range, sync::Arc, time::Duration};
 
@@ -18,20 +19,20 @@ use tokio::runtime::Handle;
 use crate::{
     Config, StartError,
     certificates::Certificates,
-    stores::{Place, Plan},
+    stores::{StoreLocation, StorePlan},
 };
 
-/// SQL in a running broker.
-pub(crate) struct Served {
+/// The SQL service of a running broker: the database for HTTP, and the optional PostgreSQL listener.
+pub(crate) struct SqlService {
     pub(crate) http: klamm_http::Sql,
     pub(crate) postgres: Option<Postgres>,
 }
 
-impl Served {
-    /// None if SQL is switched off.
+impl SqlService {
+    /// Opens the database and starts the PostgreSQL listener, if one is configured. Returns `None` if SQL is disabled.
     pub(crate) async fn start(
         config: &Config,
-        plan: &Plan,
+        plan: &StorePlan,
         env: &Env,
         broker: &Arc<Broker>,
         certificates: &Certificates,
@@ -39,11 +40,11 @@ impl Served {
         if !config.sql_enable {
             return Ok(None);
         }
-        let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let non_empty = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let settings = Settings {
-            store: given(&config.sql_store).or_else(|| default_store(plan)),
-            open: super::opener(),
-            files: FileAccess::Below(config.sql_files.split(',').filter_map(given).collect()),
+            store: non_empty(&config.sql_store).or_else(|| default_store(plan)),
+            open: super::store_opener(),
+            files: FileAccess::Below(config.sql_files.split(',').filter_map(non_empty).collect()),
             runs_views: true,
             limits: Limits {
                 memory_bytes: config.sql_memory_bytes,
@@ -52,38 +53,38 @@ impl Served {
                 gives_way: config.sql_priority == "idle",
             },
         };
-        // Its connections run on SQL's threads, which give way to all others, so REST has a client of its own.
+        // SQL needs its own registry client. Its connections run on SQL's low-priority threads, so REST must not share them.
         let registry = config.external_registry(env).await?;
-        let host = InBroker { broker: Arc::clone(broker), threads: Handle::current(), registry };
+        let host = BrokerHost { broker: Arc::clone(broker), runtime: Handle::current(), registry };
         let database = Arc::new(
             Database::open(env.clone(), host, settings).map_err(|error| StartError::Sql(error.message))?,
         );
         let mut postgres = None;
-        if let Some(address) = given(&config.postgres) {
-            let refused = |error| StartError::Listen { address: address.clone(), error };
-            let listener = env.net.listen(&address).await.map_err(refused)?;
+        if let Some(address) = non_empty(&config.postgres) {
+            let listen_error = |error| StartError::Listen { address: address.clone(), error };
+            let listener = env.net.listen(&address).await.map_err(listen_error)?;
             let tls = certificates.http_acceptor();
             postgres = Some(
                 Postgres::start(listener, Arc::clone(broker), Arc::clone(&database), tls, env.clone())
-                    .map_err(refused)?,
+                    .map_err(listen_error)?,
             );
         }
         Ok(Some(Self {
-            http: klamm_http::Sql { database, web: given(&config.sql_web).map(Into::into) },
+            http: klamm_http::Sql { database, web: non_empty(&config.sql_web).map(Into::into) },
             postgres,
         }))
     }
 
-    /// The store of the tables, as backups reach it.
+    /// Returns the store of the tables, for backups.
     pub(crate) fn table_store(&self) -> Option<Arc<dyn TableStore>> {
-        Some(Arc::new(Tables(self.http.database.store_files()?)))
+        Some(Arc::new(SqlTableStore(self.http.database.store_files()?)))
     }
 }
 
-struct Tables(StoreFiles);
+struct SqlTableStore(StoreFiles);
 
 #[async_trait]
-impl TableStore for Tables {
+impl TableStore for SqlTableStore {
     async fn list(&self, folder: &str) -> Result<Vec<(String, u64, i64)>, TableStoreError> {
         Ok(self.0.list(folder).await?)
     }
@@ -97,23 +98,23 @@ impl TableStore for Tables {
     }
 }
 
-/// Tables lie beside the cluster's metadata, if that is in a place for files which all brokers reach.
-fn default_store(plan: &Plan) -> Option<String> {
+/// Returns the default store for tables: next to the cluster's metadata, if that is in memory, in a directory or in an object store.
+fn default_store(plan: &StorePlan) -> Option<String> {
     match &plan.meta {
-        Place::Memory => Some("memory:".to_owned()),
-        Place::Folder(folder) => Some(folder.join("sql").display().to_string()),
-        Place::Remote(StorageClass::Object, url) => {
-            let (place, parameters) = url.split_at(url.find('?').unwrap_or(url.len()));
-            Some(format!("{}/sql{parameters}", place.trim_end_matches('/')))
+        StoreLocation::Memory => Some("memory:".to_owned()),
+        StoreLocation::Folder(folder) => Some(folder.join("sql").display().to_string()),
+        StoreLocation::Remote(StorageClass::Object, url) => {
+            let (base_url, parameters) = url.split_at(url.find('?').unwrap_or(url.len()));
+            Some(format!("{}/sql{parameters}", base_url.trim_end_matches('/')))
         }
-        Place::Remote(..) => None,
+        StoreLocation::Remote(..) => None,
     }
 }
 
-struct InBroker {
+struct BrokerHost {
     broker: Arc<Broker>,
-    threads: Handle,
-    /// That of `registry.url`, which all callers reach with the broker's login.
+    runtime: Handle,
+    /// The client of `registry.url`, which uses the broker's credentials for all callers.
     registry: Option<RegistryClient>,
 }
 
@@ -121,10 +122,10 @@ fn principal(caller: &Caller) -> Principal {
     caller.principal.as_deref().map_or_else(Principal::program, Principal::from_text)
 }
 
-impl Host for InBroker {
+impl Host for BrokerHost {
     fn client(&self, caller: &Caller) -> Option<Client> {
         let mut env = self.broker.in_process_env(principal(caller), caller.from);
-        env.net = Arc::new(OnThreads { net: env.net, threads: self.threads.clone() });
+        env.net = Arc::new(BrokerRuntimeNet { net: env.net, runtime: self.runtime.clone() });
         Some(Client::new(
             env,
             Options {
@@ -165,20 +166,21 @@ impl Host for InBroker {
     }
 }
 
-/// Keeps the broker's end of each connection on the broker's threads. On those of SQL, a handler would hold its locks at a low priority.
-struct OnThreads {
+/// A network that runs the broker's side of each connection on the broker's runtime. On SQL's threads, a handler would hold its locks at a
+/// low priority.
+struct BrokerRuntimeNet {
     net: Arc<dyn Net>,
-    threads: Handle,
+    runtime: Handle,
 }
 
 #[async_trait]
-impl Net for OnThreads {
+impl Net for BrokerRuntimeNet {
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
         self.net.listen(address).await
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
         let (net, address) = (Arc::clone(&self.net), address.to_owned());
-        self.threads.spawn(async move { net.connect(&address).await }).await?
+        self.runtime.spawn(async move { net.connect(&address).await }).await?
     }
 }

@@ -1,5 +1,5 @@
-//! Measures what records cost in an object store: runs a broker under a prefix of its own, writes at a given rate, reads all of
-//! it back, and counts the requests.
+//! Measures what records cost in an object store: runs a broker under a temporary prefix, writes at a given rate, reads everything back,
+//! and counts the requests.
 //!
 //! Invariant: whatever happens, the prefix is removed at the end, unless the process is killed.
 
@@ -23,149 +23,149 @@ use tokio::{task::JoinSet, time::sleep};
 
 use crate::{
     Config, Klamm, StartError, StoreError,
-    stores::{self, Place},
+    stores::{self, StoreLocation},
 };
 
-/// More is not written: the requests for each GiB are known by then.
+/// The maximum number of bytes to write. That is enough to determine the requests per GiB.
 pub const BYTES_MAX: u64 = 512 << 20;
 const TOPIC: &str = "cost";
 const PARTITIONS: i32 = 8;
-/// One producer waits for each answer: more of them make a higher rate.
+/// The write rate of one producer. Each producer waits for its responses, so a higher rate needs more producers.
 const PRODUCER_BYTES_PER_S: u64 = 1_000_000;
 const PRODUCERS_MAX: u64 = 100;
-/// Producers send what gathered in this time.
+/// How long producers collect records before they send a batch.
 const LINGER: Duration = Duration::from_millis(20);
-/// When the store was asked for nothing for so long, the last segment is written.
-const QUIET: Duration = Duration::from_secs(3);
+/// The last segment counts as written once the store has received no request for this long.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
 
-/// The requests of each kind, in the order of [`Request::ALL`].
+/// The request counts for each kind of request, in the order of [`Request::ALL`].
 pub type Counts = [Count; Request::ALL.len()];
 
-/// What is to be measured.
+/// The workload to measure.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// The store; None for one that is simulated in memory.
+    /// The store's URL, or `None` for a simulated store in memory.
     pub store: Option<String>,
-    /// How much is written in a second.
+    /// The write rate, in bytes per second.
     pub bytes_per_s: u64,
-    /// For how long; less if [`BYTES_MAX`] are written before.
+    /// How long to write. Writing stops earlier once [`BYTES_MAX`] bytes are written.
     pub time: Duration,
     /// The size of a record's value.
     pub record_bytes: usize,
 }
 
-/// How far a measurement is.
+/// The progress of a measurement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Everything is kept here for the time of the measurement.
+    /// The measurement has started, and stores its data at this location.
     Begun(String),
-    /// So many bytes are written.
+    /// Writing, with the number of bytes written so far.
     Writing(u64),
-    /// The last records wait for their segment, for so long at most.
+    /// Waiting, for at most this long, until the last records are sealed into a segment.
     Sealing(Duration),
-    /// So many bytes are read.
+    /// Reading, with the number of bytes read so far.
     Reading(u64),
-    /// What was written is removed.
+    /// Removing the data that was written.
     Removing,
 }
 
-/// Bytes of records, and the requests that they took.
+/// The result of one phase: the bytes of records, and the store requests that they caused.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Part {
     /// The bytes of the records' values.
     pub bytes: u64,
-    /// How long it took.
+    /// The duration of the phase.
     pub time: Duration,
-    /// The requests.
+    /// The requests to the store during the phase.
     pub counts: Counts,
 }
 
-/// What was measured.
+/// The results of a measurement.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Costs {
-    /// Writing, and making segments of what was written.
+    /// The write phase, including sealing the records into segments.
     pub written: Part,
-    /// Reading all of it once from the store.
+    /// The read phase, which reads all records once from the store.
     pub read: Part,
 }
 
-/// Why nothing was measured.
+/// The reason why a measurement failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CostError {
-    /// The store can't be had.
+    /// The store can't be opened or used.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The broker did not start.
     #[error(transparent)]
     Start(#[from] StartError),
-    /// The broker did not do what it was asked.
+    /// A request to the broker failed.
     #[error(transparent)]
     Client(#[from] klamm_client::Error),
-    /// Records were not written.
+    /// This many records could not be written.
     #[error("{0} records were not written; the log says why")]
     Lost(u64),
-    /// `stop` was over before the measurement.
+    /// The `stop` future completed before the measurement did.
     #[error("stopped before the end; nothing is left in the store")]
     Stopped,
 }
 
-/// Measures. When `stop` is over, it ends early, and cleans up all the same.
+/// Runs a measurement, and reports each step to `on_progress`. If `stop` completes first, it stops early and still cleans up.
 ///
 /// # Errors
-/// If the store can't be used, or the broker over it fails.
+/// If the store can't be used, or the broker on top of it fails.
 pub async fn measure(
     load: &Load,
     env: &Env,
-    tell: impl Fn(Step),
+    on_progress: impl Fn(Step),
     stop: impl Future<Output = ()>,
 ) -> Result<Costs, CostError> {
-    let place = Stores::open(load.store.as_deref(), env).await?;
-    tell(Step::Begun(place.shown.clone()));
+    let stores = MeasuredStores::open(load.store.as_deref(), env).await?;
+    on_progress(Step::Begun(stores.description.clone()));
     let mut running = None;
     let measured = tokio::select! { biased;
         () = stop => Err(CostError::Stopped),
-        measured = place.measure(load, env, &tell, &mut running) => measured,
+        measured = stores.measure(load, env, &on_progress, &mut running) => measured,
     };
-    tell(Step::Removing);
+    on_progress(Step::Removing);
     if let Some(klamm) = running {
         klamm.stop().await;
     }
-    place.remove().await?;
+    stores.remove().await?;
     measured
 }
 
-/// The stores of the broker: the metadata has one of its own, whose requests don't count.
-struct Stores {
-    /// Where everything is, for people.
-    shown: String,
-    /// The URL of all; None for what is simulated.
+/// The stores of the measured broker. The metadata has a separate store, whose requests are not counted.
+struct MeasuredStores {
+    /// A human-readable description of the store's location.
+    description: String,
+    /// The URL of the temporary prefix, or `None` for a simulated store.
     url: Option<String>,
     config: Config,
-    known: BTreeMap<String, Arc<dyn Backend>>,
+    backends: BTreeMap<String, Arc<dyn Backend>>,
     usage: Arc<Usage>,
 }
 
-/// A URL's folder, with the URL's options.
-fn beneath(url: &str, folder: &str) -> String {
-    let (place, options) = url.split_once('?').map_or((url, None), |(place, options)| (place, Some(options)));
+/// Appends `folder` to the path of a URL, and keeps the URL's options.
+fn join_url(url: &str, folder: &str) -> String {
+    let (base_url, options) = url.split_once('?').map_or((url, None), |(base_url, options)| (base_url, Some(options)));
     let options = options.map(|options| format!("?{options}")).unwrap_or_default();
-    format!("{}/{folder}{options}", place.trim_end_matches('/'))
+    format!("{}/{folder}{options}", base_url.trim_end_matches('/'))
 }
 
-impl Stores {
+impl MeasuredStores {
     async fn open(store: Option<&str>, env: &Env) -> Result<Self, StoreError> {
-        let url = store.map(|store| beneath(store, &format!("klamm-cost-{:016x}", env.entropy.u64())));
+        let url = store.map(|store| join_url(store, &format!("klamm-cost-{:016x}", env.entropy.u64())));
         let root = url.as_deref().unwrap_or("s3://simulated");
-        let [meta, log] = ["meta", "log"].map(|folder| beneath(root, folder));
-        let mut known = BTreeMap::new();
+        let [meta, log] = ["meta", "log"].map(|folder| join_url(root, folder));
+        let mut backends = BTreeMap::new();
         for url in [&meta, &log] {
             let backend = match store {
                 Some(_) => stores::open(url).await?,
                 None => stores::simulated(),
             };
-            known.insert(url.clone(), backend);
+            backends.insert(url.clone(), backend);
         }
-        let usage = known[&log].usage().ok_or_else(|| {
+        let usage = backends[&log].usage().ok_or_else(|| {
             StoreError::Refused("only object stores bill requests: name s3://, gs:// or az://".to_owned())
         })?;
         let config = Config {
@@ -175,17 +175,17 @@ impl Stores {
             store_log: log,
             ..Config::default()
         };
-        let shown = match &url {
-            Some(url) => Place::parse(url)?.to_string(),
+        let description = match &url {
+            Some(url) => StoreLocation::parse(url)?.to_string(),
             None => "a store in memory with the latency of S3".to_owned(),
         };
-        Ok(Self { shown, url, config, known, usage })
+        Ok(Self { description, url, config, backends, usage })
     }
 
     async fn remove(&self) -> Result<(), StoreError> {
         match &self.url {
-            Some(url) => stores::remove(url).await.map_err(|why| {
-                StoreError::Refused(format!("{} was not removed; remove it manually: {why}", self.shown))
+            Some(url) => stores::remove(url).await.map_err(|error| {
+                StoreError::Refused(format!("{} was not removed; remove it manually: {error}", self.description))
             }),
             None => Ok(()),
         }
@@ -195,7 +195,7 @@ impl Stores {
         Request::ALL.map(|request| self.usage.count(request))
     }
 
-    /// What was asked of the store since `before`.
+    /// Returns the requests that the store received since the snapshot `before`.
     fn since(&self, before: &Counts) -> Counts {
         let now = self.counts();
         std::array::from_fn(|at| Count {
@@ -205,8 +205,8 @@ impl Stores {
     }
 
     async fn start(&self, env: &Env, running: &mut Option<Klamm>) -> Result<Client, StartError> {
-        let known = |url: &str| Ok(Arc::clone(&self.known[url]));
-        let klamm = Klamm::start_on_stores(self.config.clone(), env.clone(), &known).await?;
+        let backends = |url: &str| Ok(Arc::clone(&self.backends[url]));
+        let klamm = Klamm::start_on_stores(self.config.clone(), env.clone(), &backends).await?;
         let bootstrap = vec![running.insert(klamm).address().to_string()];
         Ok(Client::new(env.clone(), Options { bootstrap, ..Options::default() }))
     }
@@ -215,37 +215,37 @@ impl Stores {
         &self,
         load: &Load,
         env: &Env,
-        tell: &impl Fn(Step),
+        on_progress: &impl Fn(Step),
         running: &mut Option<Klamm>,
     ) -> Result<Costs, CostError> {
         let client = self.start(env, running).await?;
         let (name, partitions) = (TOPIC.to_owned(), Some(PARTITIONS));
         client.create_topic(&NewTopic { name, partitions, replicas: None, configs: Vec::new() }).await?;
-        let (began, before) = (env.clock.monotonic(), self.counts());
-        let bytes = write(&client, load, env, tell).await?;
-        let time = env.clock.monotonic() - began;
-        self.sealed(tell).await;
+        let (started_at, before) = (env.clock.monotonic(), self.counts());
+        let bytes = write(&client, load, env, on_progress).await?;
+        let time = env.clock.monotonic() - started_at;
+        self.wait_until_sealed(on_progress).await;
         let written = Part { bytes, time, counts: self.since(&before) };
 
-        // A broker that has just started has nothing in memory.
+        // Restart the broker, so that reads come from the store and not from memory.
         if let Some(klamm) = running.take() {
             klamm.stop().await;
         }
         let client = self.start(env, running).await?;
-        let (began, before) = (env.clock.monotonic(), self.counts());
-        let bytes = read(client, tell).await?;
-        let read = Part { bytes, time: env.clock.monotonic() - began, counts: self.since(&before) };
+        let (started_at, before) = (env.clock.monotonic(), self.counts());
+        let bytes = read(client, on_progress).await?;
+        let read = Part { bytes, time: env.clock.monotonic() - started_at, counts: self.since(&before) };
         Ok(Costs { written, read })
     }
 
-    /// Waits until the newest records are in a segment: that is a part of what they cost.
-    async fn sealed(&self, tell: &impl Fn(Step)) {
-        let age_max = self.known[&self.config.store_log].pace().file_age_max.unwrap_or_default();
-        tell(Step::Sealing(age_max));
+    /// Waits until the newest records are sealed into a segment, which is part of their cost.
+    async fn wait_until_sealed(&self, on_progress: &impl Fn(Step)) {
+        let age_max = self.backends[&self.config.store_log].pace().file_age_max.unwrap_or_default();
+        on_progress(Step::Sealing(age_max));
         sleep(age_max).await;
         let mut before = self.counts();
         loop {
-            sleep(QUIET).await;
+            sleep(QUIET_PERIOD).await;
             let now = self.counts();
             if now == before {
                 return;
@@ -255,8 +255,8 @@ impl Stores {
     }
 }
 
-/// Writes records at the rate that is asked for, if the broker takes them so fast.
-async fn write(client: &Client, load: &Load, env: &Env, tell: &impl Fn(Step)) -> Result<u64, CostError> {
+/// Writes records at the requested rate, or as fast as the broker accepts them. Returns the number of bytes written.
+async fn write(client: &Client, load: &Load, env: &Env, on_progress: &impl Fn(Step)) -> Result<u64, CostError> {
     let producers = (load.bytes_per_s / PRODUCER_BYTES_PER_S).clamp(1, PRODUCERS_MAX);
     let written = Arc::<AtomicU64>::default();
     let mut all = JoinSet::new();
@@ -270,16 +270,16 @@ async fn write(client: &Client, load: &Load, env: &Env, tell: &impl Fn(Step)) ->
     loop {
         tokio::select! { biased;
             done = all.join_next() => match done {
-                Some(done) => lost += done.expect("nobody ends it")?,
+                Some(done) => lost += done.expect("producer tasks are never aborted")?,
                 None => break,
             },
-            () = sleep(LINGER) => tell(Step::Writing(written.load(Relaxed))),
+            () = sleep(LINGER) => on_progress(Step::Writing(written.load(Relaxed))),
         }
     }
     if lost > 0 { Err(CostError::Lost(lost)) } else { Ok(written.load(Relaxed)) }
 }
 
-/// One producer's part. Gives how many records were not written.
+/// Runs one producer. Returns the number of records that could not be written.
 async fn produce(
     client: Client,
     load: &Load,
@@ -291,36 +291,36 @@ async fn produce(
     let record = Record { value, timestamp_ms: env.clock.wall_ms(), ..Record::default() };
     let options = ProducerOptions { linger: Some(LINGER), ..ProducerOptions::default() };
     let mut producer = Producer::start(client, options, |_| {}).await?;
-    let (began, mut bytes) = (env.clock.monotonic(), 0);
+    let (started_at, mut bytes) = (env.clock.monotonic(), 0);
     loop {
-        let passed = env.clock.monotonic() - began;
-        let due = (load.bytes_per_s as f64 * passed.min(load.time).as_secs_f64()) as u64;
+        let elapsed = env.clock.monotonic() - started_at;
+        let due = (load.bytes_per_s as f64 * elapsed.min(load.time).as_secs_f64()) as u64;
         while bytes < due.min(bytes_max) {
             producer.send(TOPIC, None, &record, Origin::default()).await?;
             bytes += load.record_bytes as u64;
             written.fetch_add(load.record_bytes as u64, Relaxed);
         }
-        if passed >= load.time || bytes >= bytes_max {
+        if elapsed >= load.time || bytes >= bytes_max {
             return Ok(producer.finish().await?.failed);
         }
         sleep(LINGER).await;
     }
 }
 
-/// Reads all partitions to their ends.
-async fn read(client: Client, tell: &impl Fn(Step)) -> Result<u64, CostError> {
-    let mut rest = client.partitions(TOPIC, None).await?;
-    let positions = rest.iter().map(|partition| (partition.clone(), 0)).collect();
+/// Reads all partitions to their ends, and returns the number of value bytes.
+async fn read(client: Client, on_progress: &impl Fn(Step)) -> Result<u64, CostError> {
+    let mut remaining = client.partitions(TOPIC, None).await?;
+    let positions = remaining.iter().map(|partition| (partition.clone(), 0)).collect();
     let (mut fetcher, mut bytes) = (Fetcher::new(client, Isolation::default(), positions), 0);
-    while !rest.is_empty() {
+    while !remaining.is_empty() {
         for fetched in fetcher.poll().await? {
             let values = fetched.records.iter().filter_map(|record| record.value.as_ref());
             bytes += values.map(|value| value.len() as u64).sum::<u64>();
             if fetched.at_end() {
-                rest.retain(|partition| *partition != fetched.of);
+                remaining.retain(|partition| *partition != fetched.of);
             }
         }
-        tell(Step::Reading(bytes));
+        on_progress(Step::Reading(bytes));
     }
     Ok(bytes)
 }
@@ -330,13 +330,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_of_urls() {
+    fn join_url_keeps_options() {
         for (url, expected) in [
             ("s3://b", "s3://b/x"),
             ("s3://b/p/", "s3://b/p/x"),
             ("s3://b/p?region=r&endpoint=http://h/", "s3://b/p/x?region=r&endpoint=http://h/"),
         ] {
-            assert_eq!(beneath(url, "x"), expected);
+            assert_eq!(join_url(url, "x"), expected);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What object stores charge, as one table. Prices change: each row says when it was read, and where.
+//! A table of object store prices. Prices change, so each row records its source and date.
 
 use klamm_store::Request;
 
@@ -9,19 +9,19 @@ use super::cost::Counts;
 pub struct Prices {
     /// The store, its storage class and its region.
     pub store: &'static str,
-    /// Where the prices are from.
+    /// The URL of the price list.
     pub source: &'static str,
-    /// When they were read.
+    /// The date on which the prices were read.
     pub date: &'static str,
-    /// For a million requests that write, copy or list.
+    /// The price of a million requests that write, copy or list.
     pub writes: f64,
-    /// For a million requests that read.
+    /// The price of a million read requests.
     pub reads: f64,
-    /// For a GiB that is kept for a month.
+    /// The price of storing one GiB for a month.
     pub month: f64,
 }
 
-/// The stores that Klamm knows.
+/// The price lists of the supported cloud object stores.
 pub const PRICES: [Prices; 3] = [
     Prices {
         store: "S3 Standard, us-east-1",
@@ -50,7 +50,7 @@ pub const PRICES: [Prices; 3] = [
 ];
 
 impl Prices {
-    /// What these requests cost.
+    /// Returns the cost of these requests, in US dollars.
     pub fn of(&self, counts: &Counts) -> f64 {
         let price = |request| match request {
             Request::Put | Request::Copy | Request::List => self.writes,

@@ -1,8 +1,8 @@
-//! Refuses data folders that belong to another program, or that have lost a part.
+//! Refuses data directories that belong to another program, or that have lost a part.
 //!
 //! A part counts as lost only if something that is written after it exists, so an interrupted first start can be repeated. The order is:
 //! `format`, shard 0, the other shards, their epochs in the metadata, `sql/`. In a cluster: `format`, then in `replicas/` the log's
-//! folder, `identity`, the log's first file, `values/`. Until shard 0 exists, its folder has the empty file [`FIRST_START`].
+//! directory, `identity`, the log's first file, `values/`. Until shard 0 exists, its data directory has the empty file [`FIRST_START_MARKER`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,10 +15,10 @@ use klamm_env::{Disk, OpenMode};
 use klamm_model::{Epoch, ShardId, StorageClass};
 use klamm_store_file::{DataFolder, FolderError};
 
-use super::{Place, Plan, REPLICAS, StoreError, shard_folders::ShardFolders};
+use super::{StoreLocation, StorePlan, REPLICAS_DIRECTORY, StoreError, shard_folders::ShardFolders};
 
-/// Names by which the data folders of other programs are recognised.
-const SIGNATURES: &[(&str, &[&str])] = &[
+/// File names that identify the data directories of other programs.
+const FOREIGN_SIGNATURES: &[(&str, &[&str])] = &[
     (
         "Apache Kafka",
         &[
@@ -43,11 +43,11 @@ const SIGNATURES: &[(&str, &[&str])] = &[
     ("MinIO", &[".minio.sys"]),
 ];
 
-/// Tells an interrupted first start from a folder whose shards were all deleted.
-const FIRST_START: &str = "first-start";
+/// The marker file that distinguishes an interrupted first start from a directory whose shards were all deleted.
+const FIRST_START_MARKER: &str = "first-start";
 
-const RESTORE: &str = "put it back, or restore all stores from a backup; to go on without it, run `klamm storage salvage`; to start over, use empty directories";
-const REPLACE: &str =
+const RESTORE_REMEDY: &str = "put it back, or restore all stores from a backup; to go on without it, run `klamm storage salvage`; to start over, use empty directories";
+const REPLACE_DISK_REMEDY: &str =
     "put it back, or start with an empty data directory and run `klamm cluster replace-disk`";
 
 #[derive(Debug, thiserror::Error)]
@@ -80,7 +80,7 @@ enum LayoutError {
          name its directory, or restore all stores from a backup; to go on without it, run `klamm storage salvage`",
         shard.0
     )]
-    Nowhere { shard: ShardId, folders: String },
+    ShardNotFound { shard: ShardId, folders: String },
     #[error(
         "{} and {} are the same shard; move the outdated one away, or leave out the directory of another broker",
         first.display(),
@@ -103,15 +103,15 @@ impl From<LayoutError> for StoreError {
     }
 }
 
-/// The directories of this machine that a broker stores data in.
-fn data_directories(plan: &Plan) -> BTreeSet<&Path> {
+/// Returns the local directories in which a broker stores data.
+fn data_directories(plan: &StorePlan) -> BTreeSet<&Path> {
     let replicated = plan.cluster.as_ref().map(|cluster| cluster.folder.as_path());
-    let places = plan.logs.iter().chain([&plan.meta, &plan.index]);
-    places.filter_map(folder_of).chain(replicated).collect()
+    let locations = plan.logs.iter().chain([&plan.meta, &plan.index]);
+    locations.filter_map(folder_of).chain(replicated).collect()
 }
 
-/// Creates the missing data directories, and closes them and the empty ones to other accounts.
-pub(super) async fn create_private(disk: &dyn Disk, plan: &Plan) {
+/// Creates the missing data directories, and makes the new and empty ones inaccessible to other accounts.
+pub(super) async fn create_private(disk: &dyn Disk, plan: &StorePlan) {
     for folder in data_directories(plan) {
         // Opening the directory reports why it can't be created or listed.
         let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
@@ -126,39 +126,39 @@ pub(super) async fn create_private(disk: &dyn Disk, plan: &Plan) {
     }
 }
 
-/// Checks what can be known without the metadata. Call it before anything is created.
-pub(super) async fn check_folders(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
-    check_order(disk, plan).await?;
+/// Runs the checks that need no metadata. Call it before anything is created.
+pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(), StoreError> {
+    check_metadata_directory(disk, plan).await?;
     for folder in data_directories(plan) {
-        // Opening the folder creates it, or reports why it can't be listed.
+        // Opening the directory later creates it, or reports why it can't be listed.
         let Ok(names) = disk.list(folder).await else { continue };
         if let Some(command) = klamm_recovery::unfinished(&names) {
             return Err(LayoutError::Unfinished { folder: folder.to_owned(), command }.into());
         }
-        check_owner(folder, &names)?;
+        check_not_foreign(folder, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if has("format") {
             DataFolder::refuse_newer(disk, folder).await?;
         }
-        if has(REPLICAS) {
-            check_replicas(disk, &folder.join(REPLICAS)).await?;
+        if has(REPLICAS_DIRECTORY) {
+            check_replicas(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
         }
         let later = names
             .iter()
             .find(|name| *name == "sql" || shard_of(name).is_some_and(|id| id != ShardId::CLUSTER));
         if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
             let evidence = format!("{} exists", folder.join(later).display());
-            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE).await?;
+            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY).await?;
         }
-        if Some(folder) == folder_of(&plan.meta) && has("format") && !has(FIRST_START) && !has_data(&names) {
+        if Some(folder) == folder_of(&plan.meta) && has("format") && !has(FIRST_START_MARKER) && !has_data(&names) {
             return Err(LayoutError::Emptied(folder.to_owned()).into());
         }
     }
     Ok(())
 }
 
-/// Refuses several folders of which another than the expected one has the metadata. It would otherwise be reported as lost.
-async fn check_order(disk: &dyn Disk, plan: &Plan) -> Result<(), LayoutError> {
+/// With several data directories, fails if the metadata is in another one than expected. It would otherwise be reported as lost.
+async fn check_metadata_directory(disk: &dyn Disk, plan: &StorePlan) -> Result<(), LayoutError> {
     let Some(meta) = folder_of(&plan.meta) else { return Ok(()) };
     let folders = plan.log_folders();
     if folders.len() < 2 || has_metadata(disk, meta).await {
@@ -172,23 +172,23 @@ async fn check_order(disk: &dyn Disk, plan: &Plan) -> Result<(), LayoutError> {
     Ok(())
 }
 
-/// Whether a folder has shard 0. Opening the folder reports why it can't be listed.
+/// Whether a directory contains shard 0. A listing error is ignored here, because opening the directory reports it.
 async fn has_metadata(disk: &dyn Disk, folder: &Path) -> bool {
     let names = disk.list(folder).await.unwrap_or_default();
     names.iter().any(|name| shard_of(name) == Some(ShardId::CLUSTER))
 }
 
-/// Marks a new folder of the metadata. Call it before the folder is opened.
-pub(super) async fn begin_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+/// Creates the first-start marker in a new metadata directory. Call it before the directory is opened.
+pub(super) async fn begin_first_start(disk: &dyn Disk, plan: &StorePlan) -> Result<(), StoreError> {
     let Some(folder) = folder_of(&plan.meta) else { return Ok(()) };
-    // Opening the folder reports why it can't be created or listed.
+    // Opening the directory reports why it can't be created or listed.
     let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
         return Ok(());
     };
     if names.iter().any(|name| name == "format") {
         return Ok(());
     }
-    match disk.open(&folder.join(FIRST_START), OpenMode::Create).await {
+    match disk.open(&folder.join(FIRST_START_MARKER), OpenMode::Create).await {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => {
             Err(FolderError::Io { what: "write into the data folder", path: folder.to_owned(), error }.into())
         }
@@ -196,13 +196,13 @@ pub(super) async fn begin_first_start(disk: &dyn Disk, plan: &Plan) -> Result<()
     }
 }
 
-/// Removes the mark. Call it once shard 0 exists.
-pub(super) async fn end_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), StoreError> {
+/// Removes the first-start marker. Call it once shard 0 exists.
+pub(super) async fn end_first_start(disk: &dyn Disk, plan: &StorePlan) -> Result<(), StoreError> {
     let Some(folder) = folder_of(&plan.meta) else { return Ok(()) };
-    if !list(disk, folder).await?.iter().any(|name| name == FIRST_START) {
+    if !list(disk, folder).await?.iter().any(|name| name == FIRST_START_MARKER) {
         return Ok(());
     }
-    let path = folder.join(FIRST_START);
+    let path = folder.join(FIRST_START_MARKER);
     Ok(disk.remove(&path).await.map_err(|error| FolderError::Io {
         what: "remove",
         path: path.clone(),
@@ -210,10 +210,10 @@ pub(super) async fn end_first_start(disk: &dyn Disk, plan: &Plan) -> Result<(), 
     })?)
 }
 
-/// Finds the shards with partitions in the folders of records.
+/// Finds the partition shards in the data directories for records.
 pub(super) async fn find_shards(
     disk: &dyn Disk,
-    plan: &Plan,
+    plan: &StorePlan,
     cluster: &Cluster,
 ) -> Result<ShardFolders, StoreError> {
     let (folders, mut shards) = (plan.log_folders(), BTreeMap::<ShardId, usize>::new());
@@ -226,25 +226,25 @@ pub(super) async fn find_shards(
             }
         }
     }
-    shards.retain(|id, _| cluster.class_of(*id) == Some(StorageClass::Disk) || is_unknown(cluster, *id));
+    shards.retain(|id, _| cluster.class_of(*id) == Some(StorageClass::Disk) || is_unknown_shard(cluster, *id));
     Ok(ShardFolders::new(folders, shards))
 }
 
-/// A salvage may leave an empty shard that the metadata does not know. It is used again when a shard gets its number.
-fn is_unknown(cluster: &Cluster, shard: ShardId) -> bool {
+/// Whether the metadata does not know a shard. A salvage may leave such an empty shard, which is reused when a new shard gets its id.
+fn is_unknown_shard(cluster: &Cluster, shard: ShardId) -> bool {
     shard != ShardId::CLUSTER && cluster.shard(shard).is_none()
 }
 
-/// Checks that the folders have every shard that was served from them, and no shards of lost metadata.
+/// Checks that the data directories have every shard that was served from them, and no shards whose metadata was lost.
 pub(super) async fn check_shards(
     disk: &dyn Disk,
-    plan: &Plan,
+    plan: &StorePlan,
     cluster: &Cluster,
     found: &ShardFolders,
 ) -> Result<(), StoreError> {
     let folders = plan.log_folders();
     let shards: Vec<_> = cluster.shards().collect();
-    // An interrupted start resets the epochs. Partitions prove that an earlier start was complete.
+    // An interrupted start resets the epochs, so also treat existing partitions as proof that an earlier start completed.
     let has_partitions = shards.iter().any(|(_, shard)| shard.partitions > 0);
     for (id, shard) in &shards {
         let was_served = shard.epoch > Epoch(0);
@@ -254,23 +254,23 @@ pub(super) async fn check_shards(
                 let is_needed = shard.partitions > 0 || was_served;
                 if is_needed && found.get(*id).is_none() {
                     let names: Vec<_> = folders.iter().map(|folder| folder.display().to_string()).collect();
-                    return Err(LayoutError::Nowhere { shard: *id, folders: names.join(" and ") }.into());
+                    return Err(LayoutError::ShardNotFound { shard: *id, folders: names.join(" and ") }.into());
                 }
                 (found.get(*id), is_needed, "partitions")
             }
             ShardRole::Partitions(class) => {
-                // A separate folder of records may be exchanged once it has no partitions.
-                let place = plan.log(class);
+                // A separate directory for records may be replaced once it has no partitions.
+                let location = plan.log(class);
                 (
-                    place.and_then(folder_of),
-                    shard.partitions > 0 || was_served && place == Some(&plan.meta),
+                    location.and_then(folder_of),
+                    shard.partitions > 0 || was_served && location == Some(&plan.meta),
                     "partitions",
                 )
             }
         };
         if let (true, Some(folder)) = (is_needed, folder) {
             let evidence = format!("the metadata says that it holds {holds}");
-            require_journal(disk, &DataFolder::shard_in(folder, *id), evidence, RESTORE).await?;
+            require_journal(disk, &DataFolder::shard_in(folder, *id), evidence, RESTORE_REMEDY).await?;
         }
     }
     if shards.is_empty()
@@ -282,15 +282,15 @@ pub(super) async fn check_shards(
     Ok(())
 }
 
-/// Refuses another program's folder, unless Klamm has data in it already.
-fn check_owner(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
+/// Refuses another program's directory, unless Klamm already has data in it.
+fn check_not_foreign(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
     for name in names {
         let Some(id) = stray_of(name) else { continue };
         if names.iter().any(|name| name == "format") && !names.iter().any(|name| shard_of(name) == Some(id)) {
             return Err(LayoutError::Stray(folder.join(name)));
         }
     }
-    let foreign = SIGNATURES.iter().find_map(|(program, signatures)| {
+    let foreign = FOREIGN_SIGNATURES.iter().find_map(|(program, signatures)| {
         names.iter().find(|name| signatures.contains(&name.as_str())).map(|name| (*program, name.clone()))
     });
     let Some((program, name)) = foreign else { return Ok(()) };
@@ -305,7 +305,8 @@ fn check_owner(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
     Ok(())
 }
 
-/// A replica that kept its identity and lost its log would vote without its promises.
+/// Checks that no part of the replicas' directory is missing. A replica that kept its identity but lost its log would vote without
+/// remembering its earlier votes and entries.
 async fn check_replicas(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreError> {
     let names = list(disk, replicas).await?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
@@ -313,11 +314,11 @@ async fn check_replicas(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreErr
     for (earlier, later) in [("log", "identity"), ("identity", "values")] {
         if has(later) && !has(earlier) {
             let part = replicas.join(earlier);
-            return Err(LayoutError::Missing { part, evidence: exists(later), remedy: REPLACE }.into());
+            return Err(LayoutError::Missing { part, evidence: exists(later), remedy: REPLACE_DISK_REMEDY }.into());
         }
     }
     if has("values") {
-        require_journal(disk, &replicas.join("log"), exists("values"), REPLACE).await?;
+        require_journal(disk, &replicas.join("log"), exists("values"), REPLACE_DISK_REMEDY).await?;
     }
     Ok(())
 }
@@ -335,7 +336,7 @@ async fn require_journal(
     Err(LayoutError::Missing { part, evidence, remedy }.into())
 }
 
-/// The names in a folder; none if it does not exist.
+/// Lists the names in a directory. Returns none if it does not exist.
 async fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, FolderError> {
     match disk.list(folder).await {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -343,23 +344,23 @@ async fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, FolderError
     }
 }
 
-fn folder_of(place: &Place) -> Option<&Path> {
-    match place {
-        Place::Folder(folder) => Some(folder),
-        Place::Memory | Place::Remote(..) => None,
+fn folder_of(location: &StoreLocation) -> Option<&Path> {
+    match location {
+        StoreLocation::Folder(folder) => Some(folder),
+        StoreLocation::Memory | StoreLocation::Remote(..) => None,
     }
 }
 
 fn has_data(names: &[String]) -> bool {
-    names.iter().any(|name| name == REPLICAS || shard_of(name).is_some())
+    names.iter().any(|name| name == REPLICAS_DIRECTORY || shard_of(name).is_some())
 }
 
-/// The shard of `shard-0007`. `shard-7` is a partition of a Kafka topic.
+/// Parses the shard id from a name such as `shard-0007`. `shard-7` does not match, because it is a partition of a Kafka topic.
 fn shard_of(name: &str) -> Option<ShardId> {
     name.strip_prefix("shard-").filter(|number| number.len() >= 4)?.parse().ok().map(ShardId)
 }
 
-/// The shard of `shard-7.ID-stray`, which is how Kafka renames what it takes for an unknown partition.
+/// Parses the shard id from `shard-7.ID-stray`, the name that Kafka gives to a directory that it takes for an unknown partition.
 fn stray_of(name: &str) -> Option<ShardId> {
     name.strip_prefix("shard-")?.strip_suffix("-stray")?.split('.').next()?.parse().ok().map(ShardId)
 }

@@ -1,8 +1,7 @@
-//! Decides from the configuration which store keeps what. Pure.
+//! Decides from the configuration which store holds which data. This module does no I/O.
 //!
-//! *meta* keeps the cluster's topics and the consumer groups. *log* keeps records: there is one store for each
-//! storage class, or several folders, and topics that do not choose a class use the first one. *index* keeps snapshots and the indexes of
-//! segments.
+//! *meta* holds the cluster's topics and the consumer groups. *log* holds records: there is one store for each storage class, or several
+//! directories, and topics that do not choose a class use the first one. *index* holds snapshots and the indexes of segments.
 
 use std::{
     collections::BTreeSet,
@@ -12,44 +11,44 @@ use std::{
 
 use klamm_model::{FormatLevel, StorageClass};
 
-use super::replication::Replication;
+use super::replication::RaftCluster;
 use crate::Config;
 
-/// A store that a URL names.
+/// The location of a store, parsed from its URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum StoreLocation {
     /// This process's memory.
     Memory,
-    /// A folder on this machine.
+    /// A directory on this machine.
     Folder(PathBuf),
-    /// An object store or a database.
+    /// An object store, a database or the brokers' replicated disks, with its storage class and URL.
     Remote(StorageClass, String),
 }
 
-/// The stores of a broker.
+/// The stores that a broker uses for metadata, records and indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Plan {
-    pub(crate) meta: Place,
-    /// Not empty; each of another class, except for folders.
-    pub(crate) logs: Vec<Place>,
-    pub(crate) index: Place,
-    /// The brokers that keep something on their own disks.
-    pub(crate) cluster: Option<Replication>,
+pub(crate) struct StorePlan {
+    pub(crate) meta: StoreLocation,
+    /// The stores for records. There is at least one, and only directories may share a storage class.
+    pub(crate) logs: Vec<StoreLocation>,
+    pub(crate) index: StoreLocation,
+    /// The Raft cluster, if any data is stored on the brokers' own disks.
+    pub(crate) cluster: Option<RaftCluster>,
 }
 
-/// Why the stores of a configuration make no sense. The text says what to write instead.
+/// The reason why the configured stores are invalid. The text says how to fix them.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PlanError(pub(super) String);
 
-/// What stands before the URL of an object store in which SlateDB keeps indexes.
-const SLATEDB: &str = "slatedb+";
+/// The URL prefix of an object store in which SlateDB stores indexes.
+const SLATEDB_PREFIX: &str = "slatedb+";
 
-/// What stands before the URL of the object store behind the brokers' own disks.
-const TIERED: &str = "tiered+";
+/// The URL prefix of an object store that is the remote tier behind the brokers' own disks.
+const TIERED_PREFIX: &str = "tiered+";
 
-/// What stands before the folder of a broker of [`Config::cluster_brokers`].
-pub(super) const REPLICATED: &str = "replicated:";
+/// The URL prefix of a broker's data directory in a cluster on the brokers' own disks, such as that of [`Config::cluster_brokers`].
+pub(super) const REPLICATED_PREFIX: &str = "replicated:";
 
 const SCHEMES: [(&str, StorageClass); 12] = [
     ("s3", StorageClass::Object),
@@ -66,37 +65,37 @@ const SCHEMES: [(&str, StorageClass); 12] = [
     ("slatedb+az", StorageClass::Object),
 ];
 
-const SEVERAL_HOSTS: [&str; 3] = ["tikv://", "postgres://", "postgresql://"];
+const MULTI_HOST_SCHEMES: [&str; 3] = ["tikv://", "postgres://", "postgresql://"];
 
-/// Whether a URL names an object store behind the brokers' disks.
+/// Whether a URL names the remote tier of the storage class `tiered`.
 pub(super) fn is_tiered(url: &str) -> bool {
-    url.starts_with(TIERED)
+    url.starts_with(TIERED_PREFIX)
 }
 
-/// The URL of the object store behind the disks, for a place of the storage class `tiered`.
-pub(super) fn behind(url: &str) -> Result<String, PlanError> {
-    let far = url.strip_prefix(TIERED).unwrap_or_default();
-    match Place::parse(far) {
-        Ok(Place::Folder(folder)) => Ok(folder_url(&folder)),
-        Ok(Place::Remote(StorageClass::Object, _)) if !is_slatedb(far) => Ok(far.to_owned()),
+/// Returns the URL of the object store in a `tiered+` URL.
+pub(super) fn tiered_object_url(url: &str) -> Result<String, PlanError> {
+    let object_url = url.strip_prefix(TIERED_PREFIX).unwrap_or_default();
+    match StoreLocation::parse(object_url) {
+        Ok(StoreLocation::Folder(folder)) => Ok(folder_url(&folder)),
+        Ok(StoreLocation::Remote(StorageClass::Object, _)) if !is_slatedb(object_url) => Ok(object_url.to_owned()),
         _ => Err(PlanError(format!(
-            "{TIERED} must be followed by an object store, such as {TIERED}s3://BUCKET/PREFIX"
+            "{TIERED_PREFIX} must be followed by an object store, such as {TIERED_PREFIX}s3://BUCKET/PREFIX"
         ))),
     }
 }
 
-/// An object store's URL needs the whole path.
+/// Converts a directory to a `file://` URL with an absolute path, which the object store backend needs.
 pub(super) fn folder_url(path: &Path) -> String {
     format!("file://{}", std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).display())
 }
 
 /// Whether a URL names SlateDB.
 pub(super) fn is_slatedb(url: &str) -> bool {
-    url.starts_with(SLATEDB)
+    url.starts_with(SLATEDB_PREFIX)
 }
 
-impl Place {
-    /// Reads a URL.
+impl StoreLocation {
+    /// Parses a store URL.
     pub(crate) fn parse(url: &str) -> Result<Self, PlanError> {
         let url = url.trim();
         if let "memory" | "memory:" | "memory://" = url {
@@ -109,9 +108,9 @@ impl Place {
             }
         }
         if is_tiered(url) {
-            return behind(url).map(|_| Self::Remote(StorageClass::Tiered, url.to_owned()));
+            return tiered_object_url(url).map(|_| Self::Remote(StorageClass::Tiered, url.to_owned()));
         }
-        if url.starts_with(REPLICATED) {
+        if url.starts_with(REPLICATED_PREFIX) {
             return Ok(Self::Remote(StorageClass::Replicated, url.to_owned()));
         }
         if url.strip_prefix("slatedb+file:").is_some_and(|folder| !folder.is_empty()) {
@@ -128,17 +127,17 @@ impl Place {
         }
     }
 
-    /// The disks of a cluster's brokers; `folder` is this broker's.
+    /// Returns the location for the replicated disks of a cluster's brokers. `folder` is this broker's data directory.
     pub(super) fn replicated(folder: &Path) -> Self {
-        Self::Remote(StorageClass::Replicated, format!("{REPLICATED}{}", folder.display()))
+        Self::Remote(StorageClass::Replicated, format!("{REPLICATED_PREFIX}{}", folder.display()))
     }
 
-    /// Whether brokers on other machines reach it.
+    /// Whether brokers on other machines can reach this store.
     fn is_shared(&self) -> bool {
         matches!(self, Self::Remote(_, url) if !url.starts_with("slatedb+file:"))
     }
 
-    /// The storage class of topics in this store.
+    /// Returns the storage class of topics in this store.
     pub(crate) fn class(&self) -> StorageClass {
         match self {
             Self::Memory => StorageClass::Memory,
@@ -148,7 +147,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for StoreLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory => f.write_str("memory:"),
@@ -158,14 +157,14 @@ impl fmt::Display for Place {
     }
 }
 
-/// The URLs of a list. Those of some stores have commas of their own, between hosts.
-fn urls(text: &str) -> Vec<String> {
+/// Splits a comma-separated list of URLs. The URLs of some stores contain commas themselves, between hosts.
+fn split_urls(text: &str) -> Vec<String> {
     let mut urls = Vec::<String>::new();
     for url in text.split(',').map(str::trim).filter(|url| !url.is_empty()) {
         let is_address =
             !url.contains("://") && !url.starts_with("file:") && !matches!(url, "memory" | "memory:");
         match urls.last_mut() {
-            Some(last) if is_address && SEVERAL_HOSTS.iter().any(|scheme| last.starts_with(scheme)) => {
+            Some(last) if is_address && MULTI_HOST_SCHEMES.iter().any(|scheme| last.starts_with(scheme)) => {
                 last.push(',');
                 last.push_str(url);
             }
@@ -175,7 +174,7 @@ fn urls(text: &str) -> Vec<String> {
     urls
 }
 
-/// A URL without its password and without its options, which may be secret.
+/// Returns a URL without its password and without its options, which may be secret.
 pub(crate) fn without_secrets(url: &str) -> String {
     let plain = url.split(['?', '#']).next().unwrap_or_default();
     match plain.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?))) {
@@ -187,28 +186,29 @@ pub(crate) fn without_secrets(url: &str) -> String {
     }
 }
 
-impl Plan {
-    /// The stores that a configuration names.
+impl StorePlan {
+    /// Derives and validates the plan for a configuration.
     pub(crate) fn of(config: &Config) -> Result<Self, PlanError> {
-        let read = |text: &str| -> Result<Vec<Place>, PlanError> {
-            urls(text).iter().map(|url| Place::parse(url)).collect()
+        let read = |text: &str| -> Result<Vec<StoreLocation>, PlanError> {
+            split_urls(text).iter().map(|url| StoreLocation::parse(url)).collect()
         };
         let one = |key: &str, text: &str| match read(text)?.as_slice() {
             [] => Ok(None),
-            [place] => Ok(Some(place.clone())),
+            [location] => Ok(Some(location.clone())),
             _ => Err(PlanError(format!("{key} takes one store"))),
         };
         let (meta, index) =
             (one("store.meta", &config.store_meta)?, one("store.index", &config.store_index)?);
         let (mut all, logs) = (read(&config.store)?, read(&config.store_log)?);
-        let cluster = Replication::of(config)?;
+        let cluster = RaftCluster::of(config)?;
         cluster.iter().try_for_each(|cluster| cluster.check_secret(config))?;
         if all.is_empty() {
-            // Whoever names one store and no other means it for everything. The brokers of a cluster keep the rest.
+            // Without `store`, a configured `store.meta` or `store.log` is the default for everything. In a cluster, the brokers' disks are
+            // the default.
             let named = meta.clone().or_else(|| logs.first().cloned()).filter(|_| cluster.is_none());
             all.push(match cluster {
-                Some(_) => Place::Remote(StorageClass::Replicated, REPLICATED.to_owned()),
-                None => named.unwrap_or_else(|| Place::Folder(config.data.clone())),
+                Some(_) => StoreLocation::Remote(StorageClass::Replicated, REPLICATED_PREFIX.to_owned()),
+                None => named.unwrap_or_else(|| StoreLocation::Folder(config.data.clone())),
             });
         }
         let mut plan = Self {
@@ -217,29 +217,29 @@ impl Plan {
             logs: if logs.is_empty() { all } else { logs },
             cluster,
         };
-        for place in [&mut plan.meta, &mut plan.index] {
-            // The object store gets records only.
-            if place.class() == StorageClass::Tiered {
-                *place = Place::replicated(&config.data);
+        for location in [&mut plan.meta, &mut plan.index] {
+            // The object store of the class `tiered` holds only records.
+            if location.class() == StorageClass::Tiered {
+                *location = StoreLocation::replicated(&config.data);
             }
         }
         let mut is_replicated = plan.logs.iter().any(|log| log.class() == StorageClass::Tiered);
         if is_replicated && plan.cluster.is_none() {
             return Err(PlanError(format!(
-                "{TIERED} keeps the newest records on the disks of a cluster's brokers; add --seeds with their addresses, \
+                "{TIERED_PREFIX} keeps the newest records on the disks of a cluster's brokers; add --seeds with their addresses, \
                  or --bootstrap-expect 1 for a cluster of one broker"
             )));
         }
-        let is_folder = |log: &Place| log.to_string().starts_with(&format!("{TIERED}file:"));
+        let is_folder = |log: &StoreLocation| log.to_string().starts_with(&format!("{TIERED_PREFIX}file:"));
         if plan.logs.iter().any(is_folder) && config.cluster_bootstrap_expect != 1 {
             return Err(PlanError(format!(
-                "{TIERED}file: is a directory on one machine, so the cluster has one broker (--bootstrap-expect 1); for \
-                 several, write {TIERED}s3://BUCKET/PREFIX"
+                "{TIERED_PREFIX}file: is a directory on one machine, so the cluster has one broker (--bootstrap-expect 1); for \
+                 several, write {TIERED_PREFIX}s3://BUCKET/PREFIX"
             )));
         }
-        for place in plan.logs.iter_mut().chain([&mut plan.meta, &mut plan.index]) {
-            if place.class() == StorageClass::Replicated {
-                *place = Place::replicated(&config.data);
+        for location in plan.logs.iter_mut().chain([&mut plan.meta, &mut plan.index]) {
+            if location.class() == StorageClass::Replicated {
+                *location = StoreLocation::replicated(&config.data);
                 is_replicated = true;
             }
         }
@@ -250,16 +250,16 @@ impl Plan {
                 ));
             }
             (Some(_), false) => {
-                let why = "cluster.brokers is for brokers that keep something on their own disks, and the stores are all \
+                let reason = "cluster.brokers is for brokers that keep something on their own disks, and the stores are all \
                            elsewhere; leave it out, or write replicated: for one of them";
-                return Err(PlanError(why.to_owned()));
+                return Err(PlanError(reason.to_owned()));
             }
             _ => {}
         }
         plan.check().map(|()| plan)
     }
 
-    /// Refuses what a release of this format level could not open.
+    /// Rejects a plan that a release with this format level could not open.
     pub(super) fn check_level(&self, level: FormatLevel) -> Result<(), PlanError> {
         if self.log_folders().len() < 2 {
             return Ok(());
@@ -269,11 +269,11 @@ impl Plan {
     }
 
     fn check(&self) -> Result<(), PlanError> {
-        let refuse = |why: String| Err(PlanError(why));
-        for place in self.logs.iter().chain([&self.meta]) {
-            if let Some(objects) = place.to_string().strip_prefix(SLATEDB) {
+        let refuse = |reason: String| Err(PlanError(reason));
+        for location in self.logs.iter().chain([&self.meta]) {
+            if let Some(objects) = location.to_string().strip_prefix(SLATEDB_PREFIX) {
                 return refuse(format!(
-                    "{place} keeps only indexes and snapshots; write {objects} there, and {place} for store.index"
+                    "{location} keeps only indexes and snapshots; write {objects} there, and {location} for store.index"
                 ));
             }
         }
@@ -282,18 +282,18 @@ impl Plan {
             return refuse(format!("store.log names {} twice; keep one of them", twice.display()));
         }
         let mut classes = BTreeSet::new();
-        let is_twice = |log: &&Place| log.class() != StorageClass::Disk && !classes.insert(log.class());
+        let is_twice = |log: &&StoreLocation| log.class() != StorageClass::Disk && !classes.insert(log.class());
         if let Some(twice) = self.logs.iter().find(is_twice) {
             let class = twice.class().name();
             return refuse(format!("store.log names two stores for storage class {class}; keep one of them"));
         }
         let durable = self.logs.iter().find(|log| log.class().is_durable());
         match (&self.meta, &self.index, durable) {
-            (Place::Memory, _, Some(log)) => refuse(format!(
+            (StoreLocation::Memory, _, Some(log)) => refuse(format!(
                 "store.meta is in memory, so the topics in {log} could not be found after a restart; name a durable \
                  store for store.meta, or memory: for store.log"
             )),
-            (meta, Place::Memory, _) if *meta != Place::Memory => refuse(format!(
+            (meta, StoreLocation::Memory, _) if *meta != StoreLocation::Memory => refuse(format!(
                 "store.index is in memory, and {meta} can't be read without it after a restart; name a durable store \
                  for store.index"
             )),
@@ -301,73 +301,74 @@ impl Plan {
         }
     }
 
-    /// The storage classes that topics can have; the first is that of topics that do not choose.
+    /// Returns the storage classes that topics can have. The first is the default.
     pub(crate) fn classes(&self) -> Vec<StorageClass> {
         let mut seen = BTreeSet::new();
         let mut classes: Vec<_> =
-            self.logs.iter().map(Place::class).filter(|class| seen.insert(*class)).collect();
-        // Memory is always there.
+            self.logs.iter().map(StoreLocation::class).filter(|class| seen.insert(*class)).collect();
+        // The class `memory` is always available.
         if !classes.contains(&StorageClass::Memory) {
             classes.push(StorageClass::Memory);
         }
         classes
     }
 
-    /// Whether all that outlives the process is in remote stores, which other brokers can reach.
+    /// Whether all durable data is in remote stores, which other brokers can reach.
     pub(crate) fn is_shared(&self) -> bool {
-        let logs = self.logs.iter().filter(|log| **log != Place::Memory);
-        logs.chain([&self.meta, &self.index]).all(Place::is_shared)
+        let logs = self.logs.iter().filter(|log| **log != StoreLocation::Memory);
+        logs.chain([&self.meta, &self.index]).all(StoreLocation::is_shared)
     }
 
-    /// Whether another broker can read a shard and leave its owner alone. Whoever opens a SlateDB database becomes its only writer.
+    /// Whether another broker can read a shard without disturbing its owner. That is impossible with SlateDB, where opening a database
+    /// makes a process its only writer.
     pub(crate) fn allows_read_replicas(&self) -> bool {
-        !matches!(&self.index, Place::Remote(_, url) if is_slatedb(url))
+        !matches!(&self.index, StoreLocation::Remote(_, url) if is_slatedb(url))
     }
 
-    /// The stores that are not on this machine.
+    /// Returns the URLs of the stores that are not on the brokers' own disks or in memory.
     pub(crate) fn remote_urls(&self) -> BTreeSet<String> {
-        let places = self.logs.iter().chain([&self.meta, &self.index]);
-        let url = |place: &Place| match place {
-            Place::Remote(StorageClass::Replicated, _) | Place::Folder(_) | Place::Memory => None,
-            Place::Remote(StorageClass::Tiered, url) => behind(url).ok(),
-            Place::Remote(_, url) => Some(url.clone()),
+        let locations = self.logs.iter().chain([&self.meta, &self.index]);
+        let url = |location: &StoreLocation| match location {
+            StoreLocation::Remote(StorageClass::Replicated, _) | StoreLocation::Folder(_) | StoreLocation::Memory => None,
+            StoreLocation::Remote(StorageClass::Tiered, url) => tiered_object_url(url).ok(),
+            StoreLocation::Remote(_, url) => Some(url.clone()),
         };
-        places.filter_map(url).collect()
+        locations.filter_map(url).collect()
     }
 
-    /// The stores of each storage class, for people.
+    /// Returns each store for records with its storage class, as a human-readable name.
     pub(crate) fn log_dirs(&self) -> Vec<(StorageClass, String)> {
-        let memory = (!self.logs.contains(&Place::Memory)).then_some(&Place::Memory);
+        let memory = (!self.logs.contains(&StoreLocation::Memory)).then_some(&StoreLocation::Memory);
         self.logs.iter().chain(memory).map(|log| (log.class(), log.to_string())).collect()
     }
 
-    /// The folders of the storage class `disk`.
+    /// Returns the directories of the storage class `disk`.
     pub(crate) fn log_folders(&self) -> Vec<PathBuf> {
-        let folder = |log: &Place| match log {
-            Place::Folder(folder) => Some(folder.clone()),
-            Place::Remote(..) | Place::Memory => None,
+        let folder = |log: &StoreLocation| match log {
+            StoreLocation::Folder(folder) => Some(folder.clone()),
+            StoreLocation::Remote(..) | StoreLocation::Memory => None,
         };
         self.logs.iter().filter_map(folder).collect()
     }
 
-    /// A folder on this machine, if one keeps something.
+    /// Returns a local directory that holds data, if there is one.
     pub(crate) fn folder(&self) -> Option<PathBuf> {
-        let named = self.logs.iter().chain([&self.meta, &self.index]).find_map(|place| match place {
-            Place::Folder(folder) => Some(folder.clone()),
-            Place::Remote(..) | Place::Memory => None,
+        let named = self.logs.iter().chain([&self.meta, &self.index]).find_map(|location| match location {
+            StoreLocation::Folder(folder) => Some(folder.clone()),
+            StoreLocation::Remote(..) | StoreLocation::Memory => None,
         });
         self.cluster.as_ref().map(|cluster| cluster.folder.clone()).or(named)
     }
 
-    /// The store of a storage class; of several folders, the first.
-    pub(crate) fn log(&self, class: StorageClass) -> Option<&Place> {
-        let memory = (class == StorageClass::Memory).then_some(&Place::Memory);
+    /// Returns the store of a storage class. Of several directories, it returns the first.
+    pub(crate) fn log(&self, class: StorageClass) -> Option<&StoreLocation> {
+        let memory = (class == StorageClass::Memory).then_some(&StoreLocation::Memory);
         self.logs.iter().find(|log| log.class() == class).or(memory)
     }
 }
 
-impl fmt::Display for Plan {
-    /// The stores in a few words, for the line that says that the broker is ready.
+impl fmt::Display for StorePlan {
+    /// Formats a short description of the stores, for the line that announces that the broker is ready.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.logs == [self.meta.clone()] && self.index == self.meta {
             return write!(f, "{}", self.meta);
@@ -390,7 +391,7 @@ mod tests {
             store_index: index.into(),
             ..Config::default()
         };
-        match Plan::of(&config) {
+        match StorePlan::of(&config) {
             Ok(plan) => plan.to_string(),
             Err(error) => {
                 format!("refused: {}", error.to_string().split([',', ';']).next().unwrap_or_default())
@@ -399,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn combinations() {
+    fn store_combinations_are_planned_or_refused() {
         for (given, expected) in [
             (("", "", "", ""), "data"),
             (("file:/x", "", "", ""), "/x"),
@@ -445,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_store_behind_the_disks_gets_records_only() {
+    fn tiered_object_store_holds_only_records() {
         let config = |store: &str, log: &str| Config {
             data: "d".into(),
             store: store.into(),
@@ -462,7 +463,7 @@ mod tests {
             ),
             ("s3://a", "tiered+s3://b", "meta s3://a, log tiered+s3://b, index s3://a"),
         ] {
-            let plan = Plan::of(&config(store, log)).expect(expected);
+            let plan = StorePlan::of(&config(store, log)).expect(expected);
             assert_eq!((plan.to_string().as_str(), plan.folder()), (expected, Some("d".into())));
         }
     }
@@ -471,7 +472,7 @@ mod tests {
     fn an_index_in_slatedb_rules_out_read_replicas() {
         for (index, expected) in [("", true), ("redis://r", true), ("slatedb+s3://b/i", false)] {
             let config = Config { store: "s3://b".into(), store_index: index.into(), ..Config::default() };
-            assert_eq!(Plan::of(&config).expect(index).allows_read_replicas(), expected, "{index}");
+            assert_eq!(StorePlan::of(&config).expect(index).allows_read_replicas(), expected, "{index}");
         }
     }
 

@@ -7,50 +7,50 @@ use klamm_broker::ReplicaStores;
 use klamm_model::{ShardId, StorageClass};
 use klamm_store::{Backend, Driver, DriverError, Listing, Name, PutError, ShardStore, Small, Value, Written};
 
-use super::{Place, Stores};
+use super::{StoreLocation, Stores};
 
 const READ_ONLY: &str = "a read replica does not change the journal";
 
-/// The stores of a broker, which this does not keep open.
+/// Read-only access to a broker's stores. The weak reference does not keep them open.
 pub(crate) struct ReadOnlyStores(pub(crate) Weak<Stores>);
 
 impl ReplicaStores for ReadOnlyStores {
     fn open(&self, shard: ShardId, class: StorageClass) -> Option<ShardStore> {
         let stores = self.0.upgrade()?;
-        let Place::Remote(_, url) = stores.plan.log(class)? else { return None };
-        let named = stores.backends.get(url)?;
+        let StoreLocation::Remote(_, url) = stores.plan.log(class)? else { return None };
+        let configured = stores.backends.get(url)?;
         let (backend, source) = match class {
             StorageClass::Replicated | StorageClass::Tiered => {
-                let own: Arc<dyn Backend> = stores.replicas.clone()?;
-                (Arc::clone(&own), Source::Raft(own, shard))
+                let replicas: Arc<dyn Backend> = stores.replicas.clone()?;
+                (Arc::clone(&replicas), JournalSource::Raft(replicas, shard))
             }
-            _ => (Arc::clone(named), Source::Shared(named.driver(shard))),
+            _ => (Arc::clone(configured), JournalSource::Shared(configured.driver(shard))),
         };
         let (driver, log, pace) = (Arc::new(ReadOnlyDriver(source)), backend.blobs(), backend.pace());
-        let (index, cache) = (stores.index().unwrap_or_else(|| backend.blobs()), Arc::clone(&stores.cache));
+        let (index, cache) = (stores.index_blobs().unwrap_or_else(|| backend.blobs()), Arc::clone(&stores.cache));
         Some(match class {
             StorageClass::Tiered => {
-                klamm_store_blobs::open_tiered(shard, driver, log, named.blobs(), index, cache, pace)
+                klamm_store_blobs::open_tiered(shard, driver, log, configured.blobs(), index, cache, pace)
             }
             _ => klamm_store_blobs::open(shard, driver, log, index, cache, pace),
         })
     }
 }
 
-/// Where a journal is read.
-enum Source {
+/// The backend from which a journal is read.
+enum JournalSource {
     Shared(Arc<dyn Driver>),
     Raft(Arc<dyn Backend>, ShardId),
 }
 
-struct ReadOnlyDriver(Source);
+struct ReadOnlyDriver(JournalSource);
 
 impl ReadOnlyDriver {
     fn inner(&self) -> Arc<dyn Driver> {
         match &self.0 {
-            Source::Shared(driver) => Arc::clone(driver),
-            // Raft's driver keeps each entry that it has read until it deletes it, so it lives for one call.
-            Source::Raft(backend, shard) => backend.driver(*shard),
+            JournalSource::Shared(driver) => Arc::clone(driver),
+            // Raft's driver caches each entry that it reads until it deletes the entry, so use a new driver for each call.
+            JournalSource::Raft(backend, shard) => backend.driver(*shard),
         }
     }
 }
@@ -63,8 +63,8 @@ impl Driver for ReadOnlyDriver {
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
         let driver = self.inner();
-        // An entry that the local replica has applied is committed. Unlike `get`, this does not ask Raft's leader for it.
-        if matches!((&self.0, name), (Source::Raft(..), Name::Entry(_)))
+        // An entry that the local replica has applied is committed. Unlike `get`, this needs no request to the Raft leader.
+        if matches!((&self.0, name), (JournalSource::Raft(..), Name::Entry(_)))
             && let Small::Value(value) = driver.get_small(name, usize::MAX).await?
         {
             return Ok(value);

@@ -1,4 +1,4 @@
-//! The brokers of a cluster that keeps everything on its own disks. Pure.
+//! Derives this broker's settings for a Raft cluster on the brokers' own disks. This module does no I/O.
 
 use std::{net::IpAddr, path::PathBuf};
 
@@ -10,40 +10,41 @@ use crate::{
     config::{SECRET_BYTES_MIN, is_loopback},
 };
 
-/// The port where brokers listen for each other if nobody says another one.
-const PORT: u16 = 9093;
+/// The default port on which brokers listen for their peers.
+const DEFAULT_PEER_PORT: u16 = 9093;
 
-/// What the configuration says of such a cluster.
+/// This broker's settings for a cluster on the brokers' own disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Replication {
-    /// Where this broker keeps its part.
+pub(crate) struct RaftCluster {
+    /// The data directory that holds this broker's replicas.
     pub(crate) folder: PathBuf,
-    /// Where the other brokers reach this one.
+    /// The address advertised to the other brokers.
     pub(crate) address: String,
-    /// Where it listens for them.
+    /// The address that the peer listener binds.
     pub(crate) listen: String,
-    /// Where some of the others are.
+    /// The peer addresses of some brokers of the cluster.
     pub(crate) seeds: Vec<String>,
-    /// With how many brokers the cluster begins; 0 if this one may not begin it.
-    pub(crate) expects: usize,
-    /// This broker's id, if it is known already.
-    pub(crate) number: Option<BrokerId>,
+    /// The number of brokers that bootstrap the cluster; 0 if this broker may only join.
+    pub(crate) expected_brokers: usize,
+    /// This broker's id, if the configuration determines it.
+    pub(crate) broker_id: Option<BrokerId>,
 }
 
-impl Replication {
-    /// The host by which the other brokers reach this one.
+impl RaftCluster {
+    /// Returns the host at which the other brokers reach this one.
     pub(crate) fn host(&self) -> Option<String> {
         host(&self.address)
     }
 
-    /// Whoever reaches a broker without a secret, or guesses it, can be one.
+    /// Requires a long enough `cluster.secret` if other machines can reach the peer port. Without one, anyone who reaches the port or
+    /// guesses the secret can join as a broker.
     pub(crate) fn check_secret(&self, config: &Config) -> Result<(), PlanError> {
         if is_loopback(&self.listen) || config.cluster_secret.len() >= SECRET_BYTES_MIN {
             return Ok(());
         }
-        // Logins would protect nothing: another broker has all records.
+        // `insecure` does not suffice if clients authenticate, because an attacker could join as a broker and read all records.
         let has_logins =
-            config.listeners().is_ok_and(|doors| doors.iter().any(|door| config.authenticates_clients(door)));
+            config.listeners().is_ok_and(|listeners| listeners.iter().any(|listener| config.authenticates_clients(listener)));
         if config.insecure && !has_logins {
             return Ok(());
         }
@@ -55,24 +56,24 @@ impl Replication {
         )))
     }
 
-    /// None if there is no such cluster.
+    /// Returns the cluster's settings, or `None` if the configuration defines no such cluster.
     pub(crate) fn of(config: &Config) -> Result<Option<Self>, PlanError> {
         let brokers = addresses("cluster.brokers", &config.cluster_brokers)?;
         let seeds = addresses("cluster.seeds", &config.cluster_seeds)?;
         match (brokers.is_empty(), seeds.is_empty() && config.cluster_bootstrap_expect == 0) {
             (true, true) => Ok(None),
-            (true, false) => Ok(Some(Self::among(config, seeds))),
-            (false, true) => Self::in_list(config, brokers).map(Some),
+            (true, false) => Ok(Some(Self::from_seeds(config, seeds))),
+            (false, true) => Self::from_broker_list(config, brokers).map(Some),
             (false, false) => Err(PlanError(
                 "cluster.brokers names all brokers of a cluster, cluster.seeds some of them; keep one of the two".to_owned(),
             )),
         }
     }
 
-    /// The brokers find each other: one address is enough.
-    fn among(config: &Config, seeds: Vec<String>) -> Self {
+    /// Builds the settings from `cluster.seeds`. The brokers discover each other, so one address is enough.
+    fn from_seeds(config: &Config, seeds: Vec<String>) -> Self {
         let listen = match config.peer_listen.as_str() {
-            "" => format!("{}:{PORT}", host(config.first_address()).unwrap_or_default()),
+            "" => format!("{}:{DEFAULT_PEER_PORT}", host(config.first_address()).unwrap_or_default()),
             given => given.to_owned(),
         };
         let advertised = config.first_advertised().and_then(host);
@@ -85,52 +86,52 @@ impl Replication {
             address: format!("{own}:{port}"),
             listen,
             seeds,
-            expects: config.cluster_bootstrap_expect,
-            number: config.node_id.and_then(|id| BrokerId::try_from(id).ok()),
+            expected_brokers: config.cluster_bootstrap_expect,
+            broker_id: config.node_id.and_then(|id| BrokerId::try_from(id).ok()),
         }
     }
 
-    /// All brokers have the same list. The place there is the id.
-    fn in_list(config: &Config, brokers: Vec<String>) -> Result<Self, PlanError> {
+    /// Builds the settings from `cluster.brokers`. All brokers have the same list, and a broker's id is its position in it, starting at 1.
+    fn from_broker_list(config: &Config, brokers: Vec<String>) -> Result<Self, PlanError> {
         let all = || brokers.iter().enumerate().map(|(at, broker)| (at as BrokerId + 1, broker));
         if let Some((_, twice)) =
-            all().find(|(number, one)| all().any(|(other, two)| other > *number && two == *one))
+            all().find(|(broker_id, one)| all().any(|(other, two)| other > *broker_id && two == *one))
         {
             return Err(PlanError(format!("cluster.brokers names {twice} twice")));
         }
         let own = [config.first_advertised().unwrap_or_default(), config.first_address()].map(host);
         let is_own = |broker: &str| own.contains(&host(broker));
-        let number = match config.node_id {
-            Some(id) => all().find(|(number, _)| i64::from(*number) == id).map(|(number, _)| number),
+        let broker_id = match config.node_id {
+            Some(id) => all().find(|(broker_id, _)| i64::from(*broker_id) == id).map(|(broker_id, _)| broker_id),
             None => match all().filter(|(_, broker)| is_own(broker)).collect::<Vec<_>>()[..] {
-                [(number, _)] => Some(number),
+                [(broker_id, _)] => Some(broker_id),
                 _ => None,
             },
         };
-        let Some(number) = number else {
+        let Some(broker_id) = broker_id else {
             let choices: Vec<_> =
-                all().map(|(number, broker)| format!("-c node.id={number} for {broker}")).collect();
+                all().map(|(broker_id, broker)| format!("-c node.id={broker_id} for {broker}")).collect();
             return Err(PlanError(format!(
                 "specify which broker of the cluster this is: {}",
                 choices.join(", ")
             )));
         };
-        let address = brokers[number as usize - 1].clone();
+        let address = brokers[broker_id as usize - 1].clone();
         let listen = Some(config.peer_listen.clone()).filter(|listen| !listen.is_empty());
-        let (listen, expects) = (listen.unwrap_or_else(|| address.clone()), brokers.len());
+        let (listen, expected_brokers) = (listen.unwrap_or_else(|| address.clone()), brokers.len());
         let folder = config.data.clone();
-        Ok(Self { folder, address, listen, seeds: brokers, expects, number: Some(number) })
+        Ok(Self { folder, address, listen, seeds: brokers, expected_brokers, broker_id: Some(broker_id) })
     }
 }
 
-/// Where a process listens that is only a seed.
+/// Returns the listen address of a seed-only process.
 pub(crate) fn seed_address(config: &Config) -> Result<String, PlanError> {
-    let seed = Replication::among(config, Vec::new());
+    let seed = RaftCluster::from_seeds(config, Vec::new());
     seed.check_secret(config).map(|()| seed.listen)
 }
 
 impl Config {
-    /// The host by which other brokers reach this one, if it is not the one that clients use.
+    /// Returns the host at which other brokers reach this one, if it differs from the one that clients use.
     pub(crate) fn own_peer_host(&self) -> Option<String> {
         if !self.peer_host.is_empty() {
             return Some(self.peer_host.clone());
@@ -145,7 +146,7 @@ impl Config {
     }
 }
 
-/// The host of an address that others can reach.
+/// Returns the host of a `host:port` address, or `None` if the host is empty or the port is invalid or 0.
 fn host(address: &str) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     port.parse::<u16>().ok().filter(|port| *port > 0 && !host.is_empty()).map(|_| host.to_owned())
@@ -164,15 +165,15 @@ fn addresses(key: &str, text: &str) -> Result<Vec<String>, PlanError> {
 mod tests {
     use super::*;
 
-    fn number(brokers: &str, listen: &str, node_id: Option<i64>) -> Result<Option<BrokerId>, String> {
+    fn broker_id(brokers: &str, listen: &str, node_id: Option<i64>) -> Result<Option<BrokerId>, String> {
         let config =
             Config { cluster_brokers: brokers.into(), listen: listen.into(), node_id, ..Config::default() };
-        let found = Replication::of(&config).map(|found| found.and_then(|found| found.number));
+        let found = RaftCluster::of(&config).map(|found| found.and_then(|found| found.broker_id));
         found.map_err(|error| error.to_string())
     }
 
     #[test]
-    fn peers_are_told_the_network_on_which_a_broker_listens_for_them() {
+    fn advertised_peer_address_follows_the_peer_listener() {
         for (peer_listen, peer_host, address) in [
             ("", "", "public:9093"),
             ("0.0.0.0:7", "", "public:7"),
@@ -187,24 +188,24 @@ mod tests {
                 peer_host: peer_host.into(),
                 ..Config::default()
             };
-            assert_eq!(Replication::among(&config, Vec::new()).address, address);
+            assert_eq!(RaftCluster::from_seeds(&config, Vec::new()).address, address);
         }
     }
 
     #[test]
     fn a_broker_finds_itself_in_the_list() {
-        assert_eq!(number("", "a:1", None), Ok(None));
-        assert_eq!(number("a:9093, b:9093,c:9093", "b:9092", None), Ok(Some(2)));
-        assert_eq!(number("a:9093,b:9093", "x:9092", Some(2)), Ok(Some(2)));
-        for (brokers, listen, id, told) in [
+        assert_eq!(broker_id("", "a:1", None), Ok(None));
+        assert_eq!(broker_id("a:9093, b:9093,c:9093", "b:9092", None), Ok(Some(2)));
+        assert_eq!(broker_id("a:9093,b:9093", "x:9092", Some(2)), Ok(Some(2)));
+        for (brokers, listen, id, expected) in [
             ("h:1,h:2", "h:9092", None, "-c node.id=1 for h:1, -c node.id=2 for h:2"),
             ("a:1,b:1", "a:9092", Some(3), "specify which broker"),
             ("a:1,b", "a:9092", None, "\"b\", which is not HOST:PORT"),
             ("a:1,b:0", "a:9092", None, "b:0"),
             ("a:1,a:1", "a:9092", None, "a:1 twice"),
         ] {
-            let error = number(brokers, listen, id).expect_err(brokers);
-            assert!(error.contains(told), "{error}");
+            let error = broker_id(brokers, listen, id).expect_err(brokers);
+            assert!(error.contains(expected), "{error}");
         }
     }
 }

@@ -1,34 +1,36 @@
-//! How many shards a broker wants for the partitions of a storage class (`docs/adr/0034`). Pure: the cores come from the configuration.
+//! The target number of shards for the partitions of a storage class (`docs/adr/0034`). This module does no I/O: the core count comes from
+//! the configuration.
 
 use klamm_model::StorageClass;
 
-use super::Plan;
+use super::StorePlan;
 use crate::Config;
 
-/// A shard's task only sequences. Parsing, checksums and writes run in other tasks, which need the other cores.
+/// A shard's task only orders writes. Parsing, checksums and I/O run in other tasks, which need the other cores.
 const CORES_PER_SHARD: i64 = 4;
-/// Shards on one disk share its syncs, so more would only make smaller writes.
-const DEFAULT_MAX: i64 = 8;
-/// The default of `klamm.shards.min` over shared stores. A cluster on its own disks begins with all its brokers, and so with their shards.
-const SHARED_MIN: usize = 3;
+/// The upper limit of the default. Shards on one disk share its syncs, so more shards would only make the writes smaller.
+const DEFAULT_SHARDS_PER_BROKER_MAX: i64 = 8;
+/// The default of `klamm.shards.min` with shared stores. A cluster on its own disks needs none, because it starts with all its brokers and
+/// their shards.
+const SHARED_STORE_SHARDS_MIN: usize = 3;
 
-/// The shards for each live broker. A program may have put any numbers into its [`Config`].
+/// Returns the number of shards for each live broker. Values are clamped, because a program may have put any numbers into its [`Config`].
 pub(crate) fn per_broker(config: &Config, class: StorageClass) -> usize {
-    // Elsewhere, each busy shard costs requests.
+    // In remote stores, each busy shard causes additional requests, so the default does not grow with the cores.
     let follows_cores = matches!(class, StorageClass::Disk | StorageClass::Replicated);
     let count = match (config.klamm_shards_per_broker, config.klamm_cores) {
         (Some(count), _) => count.clamp(1, 64),
-        (None, Some(cores)) if follows_cores => (cores / CORES_PER_SHARD).clamp(1, DEFAULT_MAX),
+        (None, Some(cores)) if follows_cores => (cores / CORES_PER_SHARD).clamp(1, DEFAULT_SHARDS_PER_BROKER_MAX),
         (None, _) => 1,
     };
     count as usize
 }
 
-/// The fewest shards in the cluster.
-pub(crate) fn min(config: &Config, plan: &Plan) -> usize {
+/// Returns the minimum number of shards in the cluster.
+pub(crate) fn min(config: &Config, plan: &StorePlan) -> usize {
     match config.klamm_shards_min {
         Some(count) => count.clamp(1, 1000) as usize,
-        None if plan.cluster.is_none() && plan.is_shared() => SHARED_MIN,
+        None if plan.cluster.is_none() && plan.is_shared() => SHARED_STORE_SHARDS_MIN,
         None => 1,
     }
 }

@@ -1,16 +1,17 @@
-//! Verifies a blob of a remote shard by the checksums in it, and a segment by its index. Pure. `klamm-store-blobs` gives the names.
+//! Verifies a blob of a remote shard against its embedded checksums, and a segment against its index. `klamm-store-blobs` defines the
+//! blobs' names. This module does no I/O.
 
 use bytes::Bytes;
 use klamm_shard::{are_batches_intact, is_chunk_intact};
 use klamm_store::index::{are_blocks_intact, base_offsets};
 
-/// The name of a segment's index. A part of a multipart segment has none.
+/// Returns the name of a segment's index blob. A part of a multipart segment has none.
 pub(super) fn index_name(name: &str) -> Option<String> {
     let (shard, segment) = name.split_once("/segments/")?;
     Some(format!("{shard}/indexes/{segment}"))
 }
 
-/// Whether a blob is as it was written. A damaged `index` is disregarded.
+/// Whether a blob is intact. A damaged `index` is ignored.
 pub(super) fn is_blob_intact(name: &str, blob: &Bytes, index: Option<&Bytes>) -> bool {
     match name.split('/').nth(1) {
         Some("segments") => {

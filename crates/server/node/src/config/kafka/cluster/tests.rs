@@ -6,7 +6,7 @@ use crate::{
         Inputs,
         kafka::{Container, translate},
     },
-    stores::Plan,
+    stores::StorePlan,
 };
 
 const COMBINED: &str = "KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
@@ -29,8 +29,8 @@ fn load(parts: &[&str]) -> Result<Config, String> {
 
 /// Returns the node's peer listen address, its advertised peer address, its seeds and the number of brokers it waits for, or "alone".
 fn cluster(parts: &[&str]) -> String {
-    match Plan::of(&load(parts).unwrap()).unwrap().cluster {
-        Some(it) => format!("{} {} {} {}", it.listen, it.address, it.seeds.join(","), it.expects),
+    match StorePlan::of(&load(parts).unwrap()).unwrap().cluster {
+        Some(it) => format!("{} {} {} {}", it.listen, it.address, it.seeds.join(","), it.expected_brokers),
         None => "alone".to_owned(),
     }
 }
@@ -56,9 +56,9 @@ fn a_translated_file_has_the_same_cluster() {
     let translated: String = translate(kafka_settings).iter().map(|one| format!("{one}\n")).collect();
     let config =
         Config::load(&Inputs { file: Some(("klamm.toml".into(), translated)), ..Inputs::default() }).unwrap();
-    let cluster = Plan::of(&config).unwrap().cluster.unwrap();
+    let cluster = StorePlan::of(&config).unwrap().cluster.unwrap();
     assert_eq!(
-        (&*cluster.address, cluster.seeds.len(), cluster.expects, cluster.number),
+        (&*cluster.address, cluster.seeds.len(), cluster.expected_brokers, cluster.broker_id),
         ("b:9093", 3, 3, Some(2))
     );
 }
@@ -200,7 +200,7 @@ fn zookeeper_with_several_brokers_is_refused() {
 
 #[test]
 fn no_entry_of_log_dirs_is_silently_dropped() {
-    let folders = |parts: &[&str]| Plan::of(&load(parts).unwrap()).unwrap().log_folders();
+    let folders = |parts: &[&str]| StorePlan::of(&load(parts).unwrap()).unwrap().log_folders();
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b,"]), ["/a", "/b"].map(std::path::PathBuf::from));
     assert_eq!(folders(&["KAFKA_LOG_DIRS=/a,/b KLAMM_DATA=/c"]), [std::path::PathBuf::from("/c")]);
     assert_refused(&[COMBINED, VOTERS, "KAFKA_LOG_DIRS=/a,/b"], "one directory");
