@@ -90,10 +90,10 @@ impl Cleaner {
         }
         let segments = Arc::clone(&self.segments);
         if !self.to_delete.is_empty() {
-            let doomed = self.to_delete.clone();
+            let to_delete = self.to_delete.clone();
             let delete = async move {
                 let mut result = Ok(());
-                for id in doomed {
+                for id in to_delete {
                     result = result.and(segments.delete(id).await);
                 }
                 result
@@ -143,8 +143,8 @@ impl Cleaner {
 
     /// Waits for the running job to finish. Stays pending if no job is running.
     pub(crate) async fn wait_for_job(&mut self) -> CleanerOutcome {
-        let Some(work) = &mut self.job else { return pending().await };
-        let outcome = work.await;
+        let Some(job) = &mut self.job else { return pending().await };
+        let outcome = job.await;
         self.job = None;
         outcome
     }

@@ -124,9 +124,9 @@ impl Transaction {
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(new_producer_id) => {
                     let (next, timeout_ms) = (Producer { id: new_producer_id, epoch: 0 }, self.timeout_ms);
-                    let record_ =
+                    let initialized =
                         TransactionRecord::ProducerInitialized { id, producer: next, previous_producer: Some(producer), timeout_ms };
-                    Decision::record(record_, Reply::Producer(next))
+                    Decision::record(initialized, Reply::Producer(next))
                 }
             };
         }

@@ -192,8 +192,8 @@ impl Partitions {
         end_of: impl Fn(SegmentId) -> Option<Slot>,
         is_shared: impl Fn(PartitionId) -> bool,
     ) -> Option<CompactionStep> {
-        let mut walk = self.compaction_pass.lock();
-        let current = walk.as_mut()?;
+        let mut pass = self.compaction_pass.lock();
+        let current = pass.as_mut()?;
         let at = current.at;
         // Finds the next segment in which a partition has an extent to rewrite.
         let next_of = |id: PartitionId, plan: &CompactionPlan| {
@@ -217,8 +217,8 @@ impl Partitions {
             }
         }
         let Some((segment, end)) = next else {
-            let CompactionPass { partitions, at, done } = walk.take().expect("it is there");
-            drop(walk);
+            let CompactionPass { partitions, at, done } = pass.take().expect("a pass is in progress");
+            drop(pass);
             let _ = done.send(
                 partitions
                     .iter()

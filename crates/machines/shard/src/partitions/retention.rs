@@ -60,12 +60,12 @@ impl DeletablePrefix {
 
     /// Adds the next run to the prefix. Returns false, and adds nothing, if the run must be retained.
     fn try_extend(&mut self, run: &BatchRun) -> bool {
-        let verdict = self.evaluate(run);
-        if verdict == RetentionDecision::Retain {
+        let decision = self.evaluate(run);
+        if decision == RetentionDecision::Retain {
             return false;
         }
         self.remaining_bytes = self.remaining_bytes.saturating_sub(run.bytes);
-        if verdict == RetentionDecision::Delete {
+        if decision == RetentionDecision::Delete {
             self.start = run.last_offset + 1;
         }
         true
@@ -161,14 +161,14 @@ impl Partitions {
         let (log_start, (id, extent)) = {
             let state = view.state.lock();
             let log_start = state.log_start;
-            if let Some(edge) = state.cached_first_batch() {
-                return Ok(Some(edge));
+            if let Some(first_batch) = state.cached_first_batch() {
+                return Ok(Some(first_batch));
             }
             let Some(front) = state.extents.first() else {
                 let first = state.open.get(state.unsealed_index_at(log_start));
-                let edge =
+                let first_batch =
                     |first: &BatchAt| FirstBatch { log_start, segment: None, first: *first, below_bytes: 0 };
-                return Ok(first.map(edge));
+                return Ok(first.map(first_batch));
             };
             (log_start, front)
         };
@@ -176,9 +176,9 @@ impl Partitions {
         let below = batches.partition_point(|batch| batch.last_offset < log_start);
         let Some(first) = batches.get(below) else { return Ok(None) };
         let below_bytes = batches[..below].iter().map(|batch| u64::from(batch.bytes)).sum();
-        let edge = FirstBatch { log_start, segment: Some(id), first: *first, below_bytes };
-        view.state.lock().first_batch = Some(edge);
-        Ok(Some(edge))
+        let first_batch = FirstBatch { log_start, segment: Some(id), first: *first, below_bytes };
+        view.state.lock().first_batch = Some(first_batch);
+        Ok(Some(first_batch))
     }
 
     /// Reads an extent's batch positions. Returns None if the segment was deleted meanwhile; the next check then finds its replacement.

@@ -383,12 +383,12 @@ impl PartitionState {
     /// Returns the cached first live batch, if the cache is still valid.
     pub(super) fn cached_first_batch(&self) -> Option<FirstBatch> {
         self.first_batch
-            .filter(|edge| (edge.log_start, edge.segment) == (self.log_start, self.first_segment()))
+            .filter(|cached| (cached.log_start, cached.segment) == (self.log_start, self.first_segment()))
     }
 
     /// Returns the bytes of the first segment that lie before the log start offset, or 0 if its index has not been read.
     pub(super) fn below_bytes(&self) -> u64 {
-        self.cached_first_batch().map_or(0, |edge| edge.below_bytes)
+        self.cached_first_batch().map_or(0, |cached| cached.below_bytes)
     }
 
     /// Returns the index of the first unsealed batch that ends at or after `offset`.
