@@ -63,7 +63,7 @@ fn check_manifest_size(location: &str, bytes: u64) -> Result<()> {
         "the manifest would have more than {MANIFEST_BYTES_MAX} bytes; back up to a new location, which needs fewer parts, \
          or delete unused topics and groups"
     );
-    Err(Error::Archive { location: location.to_owned(), why: reason })
+    Err(Error::Archive { location: location.to_owned(), reason })
 }
 
 impl Archive {
@@ -75,7 +75,7 @@ impl Archive {
     pub async fn open(env: &Env, location: &str) -> Result<Self> {
         // An error about a URL already names the URL, without its parameters and credentials, so the raw location is not shown.
         let shown = if is_url(location) { "the archive" } else { location };
-        let failed = |reason: &dyn Display| Error::Archive { location: shown.to_owned(), why: reason.to_string() };
+        let failed = |reason: &dyn Display| Error::Archive { location: shown.to_owned(), reason: reason.to_string() };
         let mut url = location.to_owned();
         if !is_url(location) {
             let folder = std::path::absolute(location).map_err(|error| failed(&error))?;
@@ -106,7 +106,7 @@ impl Archive {
         if !is_url(location) {
             let created = env.disk.create_folder(std::path::Path::new(location)).await;
             created
-                .map_err(|error| Error::Archive { location: location.to_owned(), why: error.to_string() })?;
+                .map_err(|error| Error::Archive { location: location.to_owned(), reason: error.to_string() })?;
         }
         let archive = Self::open(env, location).await?;
         if let Some(url) = &archive.folder_url {
@@ -144,7 +144,7 @@ impl Archive {
     }
 
     pub(crate) fn error(&self, reason: impl Display) -> Error {
-        Error::Archive { location: self.location.clone(), why: reason.to_string() }
+        Error::Archive { location: self.location.clone(), reason: reason.to_string() }
     }
 
     fn damaged_error(&self, name: &str, fault: &str) -> Error {
@@ -252,7 +252,7 @@ impl Archive {
         let listed = self.blobs.list(folder).await.map_err(|error| self.error(error))?;
         let overhead = self.key().map_or(0, |_| OVERHEAD_BYTES);
         let parts = listed.into_iter().filter_map(|blob| {
-            Part::named(blob.name.rsplit('/').next()?)
+            Part::from_name(blob.name.rsplit('/').next()?)
                 .filter(|part| blob.bytes.checked_sub(overhead) == Some(part.bytes))
         });
         Ok(parts.collect())
@@ -272,18 +272,18 @@ impl Archive {
         &self,
         folder: &str,
         part: &Part,
-        of: &str,
+        label: &str,
     ) -> Result<(Bytes, Vec<AbortedTransaction>)> {
         let name = format!("{folder}/{}", part.name());
         let contents =
-            self.get(&name, part.bytes.saturating_add(OVERHEAD_BYTES), &format!(" ({of})")).await?;
+            self.get(&name, part.bytes.saturating_add(OVERHEAD_BYTES), &format!(" ({label})")).await?;
         let contents = match self.key() {
             Some(key) => key.decrypt(&name, contents),
             None => Some(contents),
         };
         contents
             .and_then(|contents| part.open(&contents, self.key()))
-            .ok_or_else(|| self.damaged_error(&name, &format!("does not match its checksum ({of})")))
+            .ok_or_else(|| self.damaged_error(&name, &format!("does not match its checksum ({label})")))
     }
 }
 

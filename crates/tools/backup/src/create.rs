@@ -61,7 +61,7 @@ pub async fn create(
     archive: &Archive,
     progress: &Progress,
 ) -> Result<Summary> {
-    progress.begin("copying", None);
+    progress.start_phase("copying", None);
     let cluster = Cluster::connect(env, options, token).await?;
     let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
     let run = BackupRun { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
@@ -159,7 +159,7 @@ impl BackupRun<'_> {
         }
         // `copies` and `cut.ends` now have the same keys, so their values line up.
         let work = copies.values_mut().zip(cut.ends.values());
-        let work = work.map(|(copy, offsets)| copy.reach(self, name_of(offsets), offsets));
+        let work = work.map(|(copy, offsets)| copy.copy_to_cut(self, name_of(offsets), offsets));
         let lost = concurrently(work).await?.into_iter().flatten().next();
         if let Some(reason) = lost {
             return Err(Error::Changed(reason));

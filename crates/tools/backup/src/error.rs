@@ -43,12 +43,12 @@ pub enum Error {
     #[error("the cluster is not empty: it has groups; stop its clients, and restore into a new cluster")]
     HasGroups,
     /// The archive's store failed, or the archive lacks the requested backup or topic.
-    #[error("{location}: {why}")]
+    #[error("{location}: {reason}")]
     Archive {
         /// The archive's location.
         location: String,
         /// A description of the failure.
-        why: String,
+        reason: String,
     },
     /// The encryption key does not match the backup.
     #[error("{location}: backup {id} {mismatch}")]

@@ -47,7 +47,7 @@ pub(crate) struct Manifest {
     pub(crate) logs: Vec<PartitionBackup>,
     /// The entries of the SQL catalog.
     #[prost(message, repeated, tag = "6")]
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<SqlCatalogEntry>,
     /// The files of the SQL tables.
     #[prost(message, repeated, tag = "7")]
     pub(crate) files: Vec<TableFile>,
@@ -86,7 +86,7 @@ pub(crate) struct PartitionBackup {
 
 /// An entry of the SQL catalog: the JSON definition of a table or view.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Entry {
+pub(crate) struct SqlCatalogEntry {
     #[prost(string, tag = "1")]
     pub(crate) path: String,
     #[prost(bytes = "vec", tag = "2")]

@@ -107,7 +107,7 @@ impl Part {
     }
 
     /// Parses a file name that [`Self::name`] produced.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         let (numbers, suffix) = name.split_once('.')?;
         let numbers: Vec<&str> = numbers.split('-').collect();
         let [from, end, parent, last_batch, bytes, checksum] = numbers[..] else { return None };
@@ -139,8 +139,8 @@ mod tests {
         );
         let contents = Bytes::from(pieces.concat());
         assert_eq!(part.open(&contents, None), Some((Bytes::from_static(b"batches"), aborted)));
-        assert_eq!(Part::named(&part.name()), Some(part));
-        assert_eq!(Part::named(&format!("{}#1", part.name())), None);
+        assert_eq!(Part::from_name(&part.name()), Some(part));
+        assert_eq!(Part::from_name(&format!("{}#1", part.name())), None);
         assert_eq!(Part { parent: 98, ..part }.open(&contents, None), None);
         for at in 0..contents.len() {
             let mut changed = contents.to_vec();

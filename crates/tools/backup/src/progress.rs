@@ -26,7 +26,7 @@ impl Progress {
         self.0.lock().notes.iter().skip(skip).cloned().collect()
     }
 
-    pub(crate) fn begin(&self, phase: &'static str, total_bytes: Option<u64>) {
+    pub(crate) fn start_phase(&self, phase: &'static str, total_bytes: Option<u64>) {
         let mut state = self.0.lock();
         (state.phase, state.done_bytes, state.total_bytes) = (phase, 0, total_bytes);
     }

@@ -21,7 +21,7 @@ use crate::{
     Archive, Error, Progress, Result, Summary,
     cluster::Cluster,
     concurrently,
-    manifest::{Entry, Manifest, TableFile, registry_folder, table_folder, topic_names},
+    manifest::{SqlCatalogEntry, Manifest, TableFile, registry_folder, table_folder, topic_names},
     verify::check_parts,
 };
 
@@ -101,7 +101,7 @@ pub async fn restore(
     }
 
     let summary = manifest.summary();
-    progress.begin("restoring", Some(summary.bytes));
+    progress.start_phase("restoring", Some(summary.bytes));
     begin.validate_only = false;
     progress.note(cluster.call_controller(&begin, Bytes::new()).await?.0.notes);
     Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
@@ -214,7 +214,7 @@ impl RestoreRun<'_> {
         Ok(())
     }
 
-    async fn import_catalog_entry(&self, entry: &Entry) -> Result<()> {
+    async fn import_catalog_entry(&self, entry: &SqlCatalogEntry) -> Result<()> {
         self.write_chunk(&entry.path, 0, 1, Bytes::from(entry.json.clone())).await
     }
 

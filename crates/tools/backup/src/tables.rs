@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_backup_api::{File, ListFiles, PAYLOAD_BYTES_MAX, ReadFile};
 use serde_json::Value;
 
-use crate::{Error, Result, cluster::Cluster, concurrently, manifest::Entry};
+use crate::{Error, Result, cluster::Cluster, concurrently, manifest::SqlCatalogEntry};
 
 const CATALOG_FOLDER: &str = "_catalog";
 const LOG_FOLDER: &str = "_delta_log";
@@ -41,7 +41,7 @@ pub(crate) async fn read(cluster: &Cluster, file: &File, position: u64) -> Resul
 }
 
 /// Reads the entries of the SQL catalog, sorted by path.
-pub(crate) async fn entries(cluster: &Cluster) -> Result<Vec<Entry>> {
+pub(crate) async fn entries(cluster: &Cluster) -> Result<Vec<SqlCatalogEntry>> {
     let files = list(cluster, CATALOG_FOLDER).await?;
     let files = files.iter().filter(|file| file.path.ends_with(".json"));
     let mut entries = concurrently(files.map(|file| entry(cluster, file))).await?;
@@ -49,16 +49,16 @@ pub(crate) async fn entries(cluster: &Cluster) -> Result<Vec<Entry>> {
     Ok(entries)
 }
 
-async fn entry(cluster: &Cluster, file: &File) -> Result<Entry> {
+async fn entry(cluster: &Cluster, file: &File) -> Result<SqlCatalogEntry> {
     if file.bytes > PAYLOAD_BYTES_MAX as u64 {
         return Err(Error::Malformed(format!("{} is too large for an entry of SQL's catalog", file.path)));
     }
-    Ok(Entry { path: file.path.clone(), json: read(cluster, file, 0).await?.to_vec() })
+    Ok(SqlCatalogEntry { path: file.path.clone(), json: read(cluster, file, 0).await?.to_vec() })
 }
 
 /// Returns the Delta tables that the catalog entries refer to.
-pub(crate) fn from_entries(entries: &[Entry]) -> Vec<Table> {
-    let table = |entry: &Entry| {
+pub(crate) fn from_entries(entries: &[SqlCatalogEntry]) -> Vec<Table> {
+    let table = |entry: &SqlCatalogEntry| {
         let json: Value = serde_json::from_slice(&entry.json).ok()?;
         let folder = json["id"].as_str()?.to_owned();
         Some(Table { folder, is_view: json["kind"] == "materialized", version: None })

@@ -20,7 +20,7 @@ pub async fn verify(archive: &Archive, id: Option<&str>, progress: &Progress) ->
 }
 
 pub(crate) async fn check_parts(archive: &Archive, manifest: &Manifest, progress: &Progress) -> Result<()> {
-    progress.begin("verifying", Some(manifest.summary().bytes));
+    progress.start_phase("verifying", Some(manifest.summary().bytes));
     let (cluster, names) = (&manifest.catalog.cluster_id, topic_names(&manifest.catalog));
     let mut owners: Vec<(String, String, &[Part])> = Vec::new();
     for log in &manifest.logs {

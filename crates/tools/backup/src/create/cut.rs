@@ -19,7 +19,7 @@ use crate::{
     Error, Result,
     cluster::Cluster,
     concurrently,
-    manifest::Entry,
+    manifest::SqlCatalogEntry,
     tables::{self, Table},
 };
 
@@ -33,7 +33,7 @@ pub(super) struct Cut {
     pub(super) groups: Vec<Group>,
     /// The offsets of each partition in `catalog`, and of no others.
     pub(super) ends: BTreeMap<PartitionKey, LogEnd>,
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<SqlCatalogEntry>,
     pub(super) tables: Vec<Table>,
     pub(super) notes: Vec<String>,
 }

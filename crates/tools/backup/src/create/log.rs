@@ -115,7 +115,7 @@ impl LogCopy {
     }
 
     /// Copies the remaining records up to the cut. If the chain then differs from the log as it was at the cut, returns the reason.
-    pub(super) async fn reach(
+    pub(super) async fn copy_to_cut(
         &mut self,
         run: &BackupRun<'_>,
         topic: &str,

@@ -32,7 +32,7 @@ fn clamp_topic(
     ends: &BTreeMap<PartitionKey, LogEnd>,
 ) -> Vec<String> {
     let mut by_index: BTreeMap<i32, SharePartition> =
-        std::mem::take(&mut share_topic.partitions).into_iter().map(|one| (one.index, one)).collect();
+        std::mem::take(&mut share_topic.partitions).into_iter().map(|partition| (partition.index, partition)).collect();
     let mut notes = Vec::new();
     for index in 0..topic.partitions {
         let Some(log) = ends.get(&PartitionKey { topic_id: topic.id.clone(), index }) else { continue };

@@ -32,13 +32,13 @@ struct Importer<'a> {
     offsets: &'a LogEnd,
     folder: String,
     /// The partition as `topic[index]`, for error messages.
-    of: String,
+    label: String,
 }
 
 pub(super) async fn import(run: &RestoreRun<'_>, log: &PartitionBackup, target: TargetTopic<'_>) -> Result<()> {
     let (offsets, key, topic) = (&log.offsets, &log.offsets.partition, target.topic);
-    let (folder, of) = (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
-    let importer = Importer { run, target, offsets, folder, of };
+    let (folder, label) = (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
+    let importer = Importer { run, target, offsets, folder, label };
     let position = importer.send(0, Bytes::new(), None).await?;
     if position.is_sealed {
         run.progress.add(log.parts.iter().map(|part| part.bytes).sum());
@@ -70,7 +70,7 @@ pub(super) async fn import(run: &RestoreRun<'_>, log: &PartitionBackup, target: 
 impl Importer<'_> {
     async fn read(&self, part: Option<&Part>) -> Result<Option<(Part, Bytes, Vec<AbortedTransaction>)>> {
         let Some(part) = part else { return Ok(None) };
-        let (body, aborted) = self.run.archive.read_part(&self.folder, part, &self.of).await?;
+        let (body, aborted) = self.run.archive.read_part(&self.folder, part, &self.label).await?;
         Ok(Some((*part, body, aborted)))
     }
 
@@ -94,7 +94,7 @@ impl Importer<'_> {
     }
 
     fn records_lost_error(&self) -> Error {
-        Error::Changed(format!("{} lost imported records, as a topic in memory does at a restart", self.of))
+        Error::Changed(format!("{} lost imported records, as a topic in memory does at a restart", self.label))
     }
 }
 

@@ -87,7 +87,7 @@ pub async fn restore_topics(
         None => Box::pin(check_parts(archive, &manifest, progress)).await?,
     }
     let summary = manifest.summary();
-    progress.begin("restoring", Some(summary.bytes));
+    progress.start_phase("restoring", Some(summary.bytes));
     Box::pin(import(&RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }, topic_options)).await?;
     progress.note([
         "only records and the topics' configurations are restored; committed offsets and ACLs are not"
@@ -172,7 +172,7 @@ async fn truncate_at_time(
     until_ms: i64,
     progress: &Progress,
 ) -> Result<()> {
-    progress.begin("searching", None);
+    progress.start_phase("searching", None);
     let (cluster, names) = (&manifest.catalog.cluster_id, topic_names(&manifest.catalog));
     let work = manifest.logs.iter_mut().map(async |log| {
         let key = &log.offsets.partition;
