@@ -68,7 +68,7 @@ async fn wait_for_markers(client: &Client) {
 }
 
 /// Polls until the member is assigned `count` partitions.
-async fn has(member: &mut GroupConsumer, count: usize) {
+async fn wait_for_assignment(member: &mut GroupConsumer, count: usize) {
     while !matches!(member.poll().await.unwrap(), GroupEvent::Assigned(partitions) if partitions.len() == count)
     {
     }
@@ -78,8 +78,8 @@ async fn has(member: &mut GroupConsumer, count: usize) {
 async fn members_of_one_client_split_the_partitions() {
     let (_broker, client) = start().await;
     let (mut one, mut other) = (member(&client), member(&client));
-    has(&mut one, 2).await;
-    let both = async { tokio::join!(has(&mut one, 1), has(&mut other, 1)) };
+    wait_for_assignment(&mut one, 2).await;
+    let both = async { tokio::join!(wait_for_assignment(&mut one, 1), wait_for_assignment(&mut other, 1)) };
     timeout(Duration::from_secs(20), both).await.expect("neither holds up the other");
 }
 
@@ -88,7 +88,7 @@ async fn transactional_offsets_survive_leaving_the_group() {
     let (_broker, client) = start().await;
     let mut producer = Producer::start(client.clone(), transactional(), |_| {}).await.unwrap();
     let mut reader = member(&client);
-    has(&mut reader, 2).await;
+    wait_for_assignment(&mut reader, 2).await;
     producer.send(TOPIC, Some(0), &Record::new("a"), Origin::default()).await.unwrap();
     let read = BTreeMap::from([(TopicPartition::new(TOPIC, 1), 7)]);
     producer.send_offsets(reader.metadata(), read.clone()).await.unwrap();

@@ -71,7 +71,7 @@ impl Broker {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         let frame = encode_request_frame(version, 1, Some(client), request).unwrap().concat();
         stream.write_all(&frame).unwrap();
-        stream.read_exact(&mut [0; 4]).expect("an answer");
+        stream.read_exact(&mut [0; 4]).expect("a response");
     }
 
     fn log(&self) -> String {

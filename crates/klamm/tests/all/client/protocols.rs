@@ -8,7 +8,7 @@ use klamm::client::{
 };
 use tokio::time::timeout;
 
-use super::{LIMIT, TOPIC, has, member, start};
+use super::{LIMIT, TOPIC, wait_for_assignment, member, start};
 
 const GROUP: &str = "billing";
 
@@ -44,7 +44,7 @@ async fn a_partition_is_committed_before_it_moves() {
     let steps = Box::pin(async {
         produce(&client).await;
         assert_eq!(read(&mut one, 2).await, [(0, 0), (1, 0)].into());
-        tokio::join!(has(&mut one, 1), has(&mut other, 1));
+        tokio::join!(wait_for_assignment(&mut one, 1), wait_for_assignment(&mut other, 1));
         produce(&client).await;
         let mut seen = read(&mut one, 1).await;
         seen.extend(read(&mut other, 1).await);
@@ -53,7 +53,7 @@ async fn a_partition_is_committed_before_it_moves() {
         let details = client.group_details(GROUP).await.unwrap().unwrap();
         assert_eq!((details.group_type, details.members.len()), (GroupType::Consumer, 2));
         other.leave().await.unwrap();
-        has(&mut one, 2).await;
+        wait_for_assignment(&mut one, 2).await;
         one.leave().await.unwrap();
     });
     timeout(LIMIT, steps).await.expect("the partitions move");
@@ -68,7 +68,7 @@ async fn a_static_member_stays_in_the_group_after_leaving() {
         let mut ids = BTreeSet::new();
         for _ in 0..2 {
             let mut incarnation = member(&client).with_protocol(protocol).with_instance_id("host-1");
-            timeout(LIMIT, Box::pin(has(&mut incarnation, 2))).await.expect("it gets its partitions");
+            timeout(LIMIT, Box::pin(wait_for_assignment(&mut incarnation, 2))).await.expect("it gets its partitions");
             ids.insert(incarnation.metadata().member);
             incarnation.leave().await.unwrap();
             let members = client.group_details(GROUP).await.unwrap().unwrap().members;
