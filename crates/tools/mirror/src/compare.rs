@@ -1,4 +1,4 @@
-//! Whether two logs are the same, although each side compacts by itself. Pure.
+//! Compares a partition's log at the source with its copy, allowing for each side to compact independently. This module does no I/O.
 
 use std::{
     collections::HashMap,
@@ -8,11 +8,11 @@ use std::{
 use klamm_model::Offset;
 use klamm_records::{BatchError, DecompressCap, RecordIter, ValidBatch, decompress, field};
 
-use crate::fetch::Decided;
+use crate::fetch::FetchedBatch;
 
-/// The most keys of a partition whose last records are compared; each takes about 50 bytes.
+/// The maximum number of keys per partition whose latest values are compared. Each key takes about 50 bytes of memory.
 pub(crate) const KEYS_MAX: usize = 2_000_000;
-/// In place of an offset: the key has no value.
+/// The sentinel offset of a key that has no value: it is absent, or its last record is a tombstone.
 const DELETED: Offset = -1;
 
 /// The first difference between the two logs of a partition.
@@ -32,16 +32,16 @@ pub(crate) enum Mismatch {
     LastValues { keys: usize, offset: Offset },
 }
 
-/// A record, by hashes.
+/// A record's offset, with hashes of its key and its contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Digest {
+struct RecordDigest {
     offset: Offset,
     key: Option<u64>,
     is_tombstone: bool,
     contents: u64,
 }
 
-fn digests(batch: &ValidBatch, hasher: &RandomState) -> Result<Vec<Digest>, BatchError> {
+fn digests(batch: &ValidBatch, hasher: &RandomState) -> Result<Vec<RecordDigest>, BatchError> {
     let (header, plain) =
         (batch.header(), decompress(batch.codec(), &batch.payload(), DecompressCap::default())?);
     let digest = |record: Result<klamm_records::Record<'_>, _>| {
@@ -49,7 +49,7 @@ fn digests(batch: &ValidBatch, hasher: &RandomState) -> Result<Vec<Digest>, Batc
         let (offset, time) = (record.offset(header), record.timestamp(header));
         let (key, value, headers) = (record.key, record.value, Vec::from_iter(record.headers));
         let contents = hasher.hash_one((time, key, value, headers));
-        Ok(Digest {
+        Ok(RecordDigest {
             offset,
             key: key.map(|key| hasher.hash_one(key)),
             is_tombstone: value.is_none(),
@@ -59,20 +59,21 @@ fn digests(batch: &ValidBatch, hasher: &RandomState) -> Result<Vec<Digest>, Batc
     RecordIter::new(&plain, header.record_count).map(digest).collect()
 }
 
-/// Whether a batch says no more than that its offsets were compacted. Klamm's Fetch sends a marker of no producer for that.
-fn is_void(batch: &ValidBatch) -> bool {
+/// Returns true if a batch only stands in for offsets that were compacted away: it has no records, or it is the control batch without a
+/// producer that Klamm's Fetch sends for them.
+fn is_placeholder(batch: &ValidBatch) -> bool {
     let header = batch.header();
     header.record_count == 0 || (header.attributes.is_control() && !header.has_producer_id())
 }
 
-fn is_identical(one: &ValidBatch, other: &ValidBatch) -> bool {
-    one.header().base_offset == other.header().base_offset
-        && one.bytes()[field::CRC..] == other.bytes()[field::CRC..]
+fn is_identical(left: &ValidBatch, right: &ValidBatch) -> bool {
+    left.header().base_offset == right.header().base_offset
+        && left.bytes()[field::CRC..] == right.bytes()[field::CRC..]
 }
 
-/// Whether two batches that share an offset can be what compaction left of the same one.
-pub(crate) fn is_same(one: &ValidBatch, other: &ValidBatch) -> bool {
-    if is_identical(one, other) || is_void(one) || is_void(other) {
+/// Returns true if two batches with overlapping offsets could both be the result of compacting the same original batch.
+pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -> bool {
+    if is_identical(left, right) || is_placeholder(left) || is_placeholder(right) {
         return true;
     }
     let frame = |batch: &ValidBatch| {
@@ -80,20 +81,20 @@ pub(crate) fn is_same(one: &ValidBatch, other: &ValidBatch) -> bool {
         (header.base_offset, header.last_offset_delta, header.producer_id, header.attributes.is_control())
     };
     let hasher = RandomState::new();
-    let (Ok(ones), Ok(others)) = (digests(one, &hasher), digests(other, &hasher)) else { return false };
-    let agrees = |one: &Digest| {
-        let other = others.binary_search_by_key(&one.offset, |other| other.offset);
-        other.is_err() || other.is_ok_and(|at| others[at] == *one)
+    let (Ok(left_records), Ok(right_records)) = (digests(left, &hasher), digests(right, &hasher)) else { return false };
+    let agrees = |left: &RecordDigest| {
+        let right = right_records.binary_search_by_key(&left.offset, |right| right.offset);
+        right.is_err() || right.is_ok_and(|at| right_records[at] == *left)
     };
-    frame(one) == frame(other) && ones.iter().all(agrees)
+    frame(left) == frame(right) && left_records.iter().all(agrees)
 }
 
-/// The comparison of a partition. It is given the batches of both sides in the order of their offsets.
+/// The running comparison of one partition. The caller adds the batches of both sides in offset order.
 pub(crate) struct Comparison {
-    /// The offset of each key's value at the source and here. None if the topic is not compacted.
+    /// For each key's hash, the offset of its latest value at the source and in this cluster. None if the topic is not compacted.
     keys: Option<HashMap<u64, [Offset; 2]>>,
     hasher: RandomState,
-    /// Whether keys were left out.
+    /// True if some keys were not compared, because the partition has more than `KEYS_MAX`.
     pub(crate) is_partial: bool,
 }
 
@@ -102,31 +103,31 @@ impl Comparison {
         Self { keys: is_compacted.then(HashMap::new), hasher: RandomState::new(), is_partial: false }
     }
 
-    /// Takes two batches that share an offset, or one that the other side lacks. The error is the difference.
-    pub(crate) fn add(&mut self, source: Option<&Decided>, here: Option<&Decided>) -> Result<(), Mismatch> {
+    /// Compares two batches with overlapping offsets, or one batch that the other side lacks. Returns a difference as the error.
+    pub(crate) fn add(&mut self, source: Option<&FetchedBatch>, here: Option<&FetchedBatch>) -> Result<(), Mismatch> {
         let Some(first) = source.or(here) else { return Ok(()) };
         let offset = first.batch.header().base_offset;
         let is_compacted = self.keys.is_some();
         match (source, here) {
-            (Some(source), Some(here)) if is_void(&source.batch) && is_void(&here.batch) => {}
-            (Some(Decided { batch: one, .. }), Some(Decided { batch: other, .. }))
-                if !(is_identical(one, other) || (is_compacted && is_same(one, other))) =>
+            (Some(source), Some(here)) if is_placeholder(&source.batch) && is_placeholder(&here.batch) => {}
+            (Some(FetchedBatch { batch: source_batch, .. }), Some(FetchedBatch { batch: local_batch, .. }))
+                if !(is_identical(source_batch, local_batch) || (is_compacted && is_same_modulo_compaction(source_batch, local_batch))) =>
             {
                 return Err(Mismatch::Differs { offset });
             }
             (Some(source), Some(here)) => {
-                if source.is_aborted != here.is_aborted && !is_void(&source.batch) && !is_void(&here.batch) {
+                if source.is_aborted != here.is_aborted && !is_placeholder(&source.batch) && !is_placeholder(&here.batch) {
                     return Err(Mismatch::AbortedOnOneSide { offset });
                 }
             }
-            _ if is_compacted || is_void(&first.batch) => {}
+            _ if is_compacted || is_placeholder(&first.batch) => {}
             (Some(_), None) => return Err(Mismatch::MissingHere { offset }),
             (None, _) => return Err(Mismatch::MissingAtSource { offset }),
         }
         let Some(keys) = &mut self.keys else { return Ok(()) };
-        for (side, decided) in [source, here].into_iter().enumerate() {
-            let counts = |one: &&Decided| !one.is_aborted && !one.batch.header().attributes.is_control();
-            let Some(Decided { batch, .. }) = decided.filter(counts) else { continue };
+        for (side, fetched_batch) in [source, here].into_iter().enumerate() {
+            let counts = |source_batch: &&FetchedBatch| !source_batch.is_aborted && !source_batch.batch.header().attributes.is_control();
+            let Some(FetchedBatch { batch, .. }) = fetched_batch.filter(counts) else { continue };
             let unreadable = |error| Mismatch::Unreadable { offset, error };
             for record in digests(batch, &self.hasher).map_err(unreadable)? {
                 let Some(key) = record.key else { continue };
@@ -141,8 +142,9 @@ impl Comparison {
         Ok(())
     }
 
-    /// How the keys' last values differ, if they do. It counts only if neither side has later records.
-    pub(crate) fn difference_of_keys(&self) -> Option<Mismatch> {
+    /// Returns a mismatch if any key's latest value differs between the sides. The result is meaningful only if neither side has records
+    /// beyond those that were compared.
+    pub(crate) fn latest_value_mismatch(&self) -> Option<Mismatch> {
         let differing = || self.keys.iter().flat_map(HashMap::values).filter(|[source, here]| source != here);
         let first = differing().map(|[source, here]| source.max(here)).min()?;
         Some(Mismatch::LastValues { keys: differing().count(), offset: *first })
@@ -154,29 +156,29 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::fixtures::{batch, decided, one};
+    use crate::fixtures::{batch, fetched_batch, single_record};
 
     fn compare(is_compacted: bool, pairs: &[(Option<Bytes>, Option<Bytes>)]) -> Option<String> {
         let mut comparison = Comparison::new(is_compacted);
         for (source, here) in pairs.iter().cloned() {
-            if let Err(difference) = comparison.add(source.map(decided).as_ref(), here.map(decided).as_ref())
+            if let Err(difference) = comparison.add(source.map(fetched_batch).as_ref(), here.map(fetched_batch).as_ref())
             {
                 return Some(difference.to_string());
             }
         }
-        comparison.difference_of_keys().map(|difference| difference.to_string())
+        comparison.latest_value_mismatch().map(|difference| difference.to_string())
     }
 
     #[test]
-    fn other_bytes_and_missing_batches_differ() {
-        let (a, b) = (Some(one(0, "k", "a")), Some(one(0, "k", "b")));
+    fn detects_changed_missing_and_aborted_batches() {
+        let (a, b) = (Some(single_record(0, "k", "a")), Some(single_record(0, "k", "b")));
         assert_eq!(compare(false, &[(a.clone(), a.clone())]), None);
         for is_compacted in [false, true] {
             assert!(compare(is_compacted, &[(a.clone(), b.clone())]).unwrap().contains("differs"));
             assert!(compare(is_compacted, &[(a.clone(), None)]).is_some());
             assert!(compare(is_compacted, &[(None, a.clone())]).is_some());
         }
-        let (mut aborted, committed) = (decided(one(0, "k", "a")), decided(one(0, "k", "a")));
+        let (mut aborted, committed) = (fetched_batch(single_record(0, "k", "a")), fetched_batch(single_record(0, "k", "a")));
         aborted.is_aborted = true;
         assert!(
             Comparison::new(false)
@@ -188,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn compaction_on_one_side_is_no_difference() {
-        let whole = Some(batch(0, 2, None, &[(0, "k", "old"), (1, "j", "v")]));
-        let thinned = Some(batch(0, 2, None, &[(1, "j", "v")]));
-        let new = Some(one(2, "k", "new"));
-        assert_eq!(compare(true, &[(thinned.clone(), whole.clone()), (new.clone(), new)]), None);
-        // The source has forgotten the key and its tombstone.
-        assert_eq!(compare(true, &[(thinned.clone(), whole.clone()), (None, Some(one(2, "k", "-")))]), None);
-        // The tombstone never came here.
-        assert!(compare(true, &[(thinned, whole)]).unwrap().contains("1 keys"));
+    fn ignores_compaction_on_one_side() {
+        let complete = Some(batch(0, 2, None, &[(0, "k", "old"), (1, "j", "v")]));
+        let compacted = Some(batch(0, 2, None, &[(1, "j", "v")]));
+        let new = Some(single_record(2, "k", "new"));
+        assert_eq!(compare(true, &[(compacted.clone(), complete.clone()), (new.clone(), new)]), None);
+        // The source has compacted away both the key and its tombstone.
+        assert_eq!(compare(true, &[(compacted.clone(), complete.clone()), (None, Some(single_record(2, "k", "-")))]), None);
+        // The key's tombstone was never copied to this cluster.
+        assert!(compare(true, &[(compacted, complete)]).unwrap().contains("1 keys"));
     }
 }

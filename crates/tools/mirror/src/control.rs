@@ -1,8 +1,9 @@
-//! The controller's part of a mirror: it starts and stops it, and repeats the rounds of `sync`.
+//! The controller's role in a mirror: starts and stops the mirror, and runs the rounds of `sync` periodically.
 //!
-//! Invariant: one change of a mirror at a time has the turn. A call cancels a round that has it.
+//! Invariant: changes to a mirror are serialized by `MirrorControl::sync_state`. An API call that needs this lock cancels the periodic
+//! round that holds it.
 //!
-//! Code map: `status` polls the brokers, `promote` ends the mirroring, and `verify` compares both sides.
+//! Code map: `status` polls the brokers, `promote` ends the mirroring and makes topics writable, and `verify` compares the two clusters.
 
 mod promote;
 mod status;
@@ -23,47 +24,48 @@ use tokio::{
     time::sleep,
 };
 
-use self::status::Observed;
+use self::status::ObservedStatus;
 use crate::{
     error::SyncError,
     peer::Peers,
     source,
-    stored::Stored,
-    sync::{Memory, Outcome, Purpose, Round},
-    task::Task,
+    stored::StoredMirror,
+    sync::{Memory, Outcome, RoundPurpose, SyncRound},
+    task::ScopedTask,
 };
 
-/// Every so many rounds compare the schemas.
-const SCHEMAS_EVERY: u64 = 6;
-/// The longest delay after a round that failed or was cancelled.
+/// The schema registry is synchronized once in this many rounds.
+const ROUNDS_PER_SCHEMA_SYNC: u64 = 6;
+/// The maximum backoff after a round that failed or was cancelled.
 const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
-/// While groups are ahead of the copy, rounds come after this time, and take a fifth of the time at most.
-const CATCH_UP_AFTER: Duration = Duration::from_millis(250);
-/// What no mirror copies.
-const NEVER_COPIED: &str = "transactional ids, delegation tokens, and the configurations of groups and brokers are never copied; \
+/// The base delay between rounds while committed offsets at the source are ahead of the copied records. Four times the last round's
+/// duration is added, so that rounds take at most a fifth of the time.
+const CATCH_UP_DELAY: Duration = Duration::from_millis(250);
+/// The warning, added to every plan, that lists the state that no mirror copies.
+const NEVER_COPIED_WARNING: &str = "transactional ids, delegation tokens, and the configurations of groups and brokers are never copied; \
                             clients must be restarted when they move";
 
-/// One mirror, at the controller. It need not exist yet.
+/// The controller's state for one mirror. It is also created for a mirror that is not started yet.
 pub(crate) struct Control {
     name: String,
     host: Host,
     env: Env,
-    /// A client of this cluster that may do everything.
+    /// A client of this cluster with all permissions.
     target: Client,
     peers: Peers,
-    turn: tokio::sync::Mutex<Memory>,
-    /// Has a receiver for each call that waits for the turn.
+    sync_state: tokio::sync::Mutex<Memory>,
+    /// Its receiver count is the number of API calls that are waiting to lock `sync_state`.
     callers: watch::Sender<()>,
-    /// A call wants the turn.
+    /// Notified when an API call needs `sync_state`, to cancel the round that holds the lock.
     cancel: Notify,
-    /// The settings have changed.
-    restarted: Notify,
-    observed: Mutex<Observed>,
-    verification: Mutex<Option<(Arc<Mutex<Verification>>, Task)>>,
+    /// Notified when the mirror's settings change, so that the next round starts at once.
+    settings_changed: Notify,
+    observed: Mutex<ObservedStatus>,
+    verification: Mutex<Option<(Arc<Mutex<Verification>>, ScopedTask)>>,
 }
 
-fn unavailable(why: impl ToString) -> Failure {
-    FailureKind::Unavailable.because(why)
+fn unavailable(reason: impl ToString) -> Failure {
+    FailureKind::Unavailable.because(reason)
 }
 
 impl Control {
@@ -74,105 +76,105 @@ impl Control {
             env,
             target: target.apart(),
             peers: Peers::new(target),
-            turn: Default::default(),
+            sync_state: Default::default(),
             callers: watch::Sender::new(()),
             cancel: Notify::new(),
-            restarted: Notify::new(),
+            settings_changed: Notify::new(),
             observed: Mutex::default(),
             verification: Mutex::default(),
         }
     }
 
-    /// Follows the source, and watches the brokers.
+    /// Runs the periodic sync rounds and polls the brokers, until the task is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.follow(), self.watch());
+        tokio::join!(self.run_sync_rounds(), self.watch());
     }
 
-    /// The turn, for a call.
-    async fn take_turn(&self) -> MutexGuard<'_, Memory> {
+    /// Locks `sync_state` for an API call, cancelling any periodic round that holds the lock.
+    async fn lock_for_call(&self) -> MutexGuard<'_, Memory> {
         let _waiting = self.callers.subscribe();
         self.cancel.notify_waiters();
-        self.turn.lock().await
+        self.sync_state.lock().await
     }
 
-    fn round<'a>(&'a self, stored: &'a Stored, source: &'a Client, purpose: Purpose) -> Round<'a> {
-        Round { name: &self.name, stored, host: &self.host, source, target: &self.target, purpose }
+    fn round<'a>(&'a self, stored: &'a StoredMirror, source: &'a Client, purpose: RoundPurpose) -> SyncRound<'a> {
+        SyncRound { name: &self.name, stored, host: &self.host, source, target: &self.target, purpose }
     }
 
-    fn source(&self, stored: &Stored) -> Result<Client, Failure> {
-        source::client(&self.env, &stored.settings.source).map_err(|why| FailureKind::Invalid.because(why))
+    fn source(&self, stored: &StoredMirror) -> Result<Client, Failure> {
+        source::client(&self.env, &stored.settings.source).map_err(|reason| FailureKind::Invalid.because(reason))
     }
 
     async fn follow(&self) {
         let mut connected = None;
         for number in 0.. {
-            let mut memory = self.turn.lock().await;
+            let mut sync_state = self.sync_state.lock().await;
             let cancelled = self.cancel.notified();
-            let purpose = Purpose::Follow { with_schemas: number % SCHEMAS_EVERY == 0 };
-            let pause = match self.callers.receiver_count() {
+            let purpose = RoundPurpose::Follow { with_schemas: number % ROUNDS_PER_SCHEMA_SYNC == 0 };
+            let delay = match self.callers.receiver_count() {
                 0 => tokio::select! { biased;
                     () = cancelled => ROUND_BACKOFF.initial(),
-                    pause = Box::pin(self.follow_once(&mut connected, &mut memory, purpose)) => pause,
+                    delay = Box::pin(self.sync_once(&mut connected, &mut sync_state, purpose)) => delay,
                 },
                 _ => ROUND_BACKOFF.initial(),
             };
-            drop(memory);
+            drop(sync_state);
             tokio::select! { biased;
-                () = self.restarted.notified() => {}
-                () = sleep(pause) => {}
+                () = self.settings_changed.notified() => {}
+                () = sleep(delay) => {}
             }
         }
     }
 
-    /// Returns the time until the next round. `connected` keeps the source's client while its settings are the same.
-    async fn follow_once(
+    /// Runs one sync round, and returns the delay until the next. `connected` caches the source's client while its settings are unchanged.
+    async fn sync_once(
         &self,
         connected: &mut Option<(klamm_mirror_api::Source, Client)>,
-        memory: &mut Memory,
-        purpose: Purpose,
+        sync_state: &mut Memory,
+        purpose: RoundPurpose,
     ) -> Duration {
-        // A promotion that an earlier controller began.
-        let unsealed = self.finish_promotion(memory).await.err().map(|error| error.to_string());
-        let stored = Stored::find(&self.host.image(), &self.name).map(|(_, stored)| stored);
+        // First finish any promotion that an earlier controller started.
+        let promotion_error = self.finish_promotion(sync_state).await.err().map(|error| error.to_string());
+        let stored = StoredMirror::find(&self.host.image(), &self.name).map(|(_, stored)| stored);
         let Some(stored) = stored.ok().filter(|stored| stored.state == MirrorState::Running) else {
             *connected = None;
-            self.observed.lock().error = unsealed;
+            self.observed.lock().error = promotion_error;
             return ROUND_BACKOFF.initial();
         };
         let settings = &stored.settings.source;
         let known = connected.take().filter(|(known, _)| known == settings).map(|(_, source)| source);
-        let began_ms = self.env.clock.wall_ms();
+        let started_ms = self.env.clock.wall_ms();
         let result = match known.map_or_else(|| source::client(&self.env, settings), Ok) {
             Ok(source) => {
                 *connected = Some((settings.clone(), source.clone()));
-                self.round(&stored, &source, purpose).run(memory).await
+                self.round(&stored, &source, purpose).run(sync_state).await
             }
             Err(error) => Err(SyncError::InvalidSource(error)),
         };
-        match self.note_round(began_ms, &result) {
-            true if result.is_ok_and(|outcome| outcome.has_cut_offsets) => {
-                let took = Duration::from_millis((self.env.clock.wall_ms() - began_ms).max(0).unsigned_abs());
-                stored.sync_interval().min(CATCH_UP_AFTER + 4 * took)
+        match self.record_round(started_ms, &result) {
+            true if result.is_ok_and(|outcome| outcome.has_clamped_offsets) => {
+                let elapsed = Duration::from_millis((self.env.clock.wall_ms() - started_ms).max(0).unsigned_abs());
+                stored.sync_interval().min(CATCH_UP_DELAY + 4 * elapsed)
             }
             true => stored.sync_interval(),
             false => stored.sync_interval().min(ROUND_BACKOFF.initial()),
         }
     }
 
-    /// Whether the round was complete.
-    fn note_round(&self, began_ms: i64, result: &Result<Outcome, SyncError>) -> bool {
+    /// Records a round's warnings and error for the mirror's status. Returns true if the round had no errors.
+    fn record_round(&self, started_ms: i64, result: &Result<Outcome, SyncError>) -> bool {
         let mut observed = self.observed.lock();
         let error = match result {
             Ok(outcome) => {
                 observed.warnings.clone_from(&outcome.plan.warnings);
-                (!outcome.errors.is_empty()).then(|| crate::sync::some_of(&outcome.errors))
+                (!outcome.errors.is_empty()).then(|| crate::sync::summarize_names(&outcome.errors))
             }
             Err(error) => Some(error.to_string()),
         };
         match &error {
-            None => observed.synced_at_ms = Some(began_ms),
+            None => observed.synced_at_ms = Some(started_ms),
             Some(error) if observed.error.is_none() => {
-                tracing::warn!(mirror = self.name, error, "a mirror can't follow its source; trying again");
+                tracing::warn!(mirror = self.name, error, "a mirror can't sync with its source; retrying");
             }
             Some(_) => {}
         }
@@ -181,34 +183,34 @@ impl Control {
     }
 
     pub(crate) async fn start(&self, settings: Settings, dry_run: bool) -> Result<Plan, Failure> {
-        let conflict = |why: String| FailureKind::Conflict.because(why);
-        let mut stored = Stored::new(settings).map_err(|why| FailureKind::Invalid.because(why))?;
+        let conflict = |reason: String| FailureKind::Conflict.because(reason);
+        let mut stored = StoredMirror::new(settings).map_err(|reason| FailureKind::Invalid.because(reason))?;
         if let Some(registry) = &stored.settings.registry {
             klamm_registry_client::check_url(&registry.url.0)
-                .map_err(|why| FailureKind::Invalid.because(why))?;
+                .map_err(|reason| FailureKind::Invalid.because(reason))?;
         }
         let (source, image) = (self.source(&stored)?, self.host.image());
         image
             .format_level()
             .require(FormatLevel::MIRRORS, "a mirror")
             .map_err(|error| conflict(error.to_string()))?;
-        let known = source
+        let metadata = source
             .refresh(Some(&[]), false)
             .await
             .map_err(|error| FailureKind::Source.because(source::describe(&error)))?;
-        stored.cluster_id = known.cluster_id.clone().unwrap_or_default();
+        stored.cluster_id = metadata.cluster_id.clone().unwrap_or_default();
         if image.id().is_some_and(|id| Uuid(id).to_string() == stored.cluster_id) {
             return Err(conflict(
                 "the source is this very cluster; -b names the cluster to copy to".to_owned(),
             ));
         }
-        let planned = self.round(&stored, &source, Purpose::Plan).run(&mut Memory::default()).await;
-        let Outcome { mut plan, errors, .. } = planned.map_err(|why| FailureKind::Source.because(why))?;
+        let planned = self.round(&stored, &source, RoundPurpose::Plan).run(&mut Memory::default()).await;
+        let Outcome { mut plan, errors, .. } = planned.map_err(|reason| FailureKind::Source.because(reason))?;
         plan.warnings.extend(errors);
 
-        let turn = if dry_run { None } else { Some(self.take_turn().await) };
+        let guard = if dry_run { None } else { Some(self.lock_for_call().await) };
         let (image, mut changes) = (self.host.image(), vec![stored.change()]);
-        if let Ok((mirror, old)) = Stored::find(&image, &self.name) {
+        if let Ok((mirror, old)) = StoredMirror::find(&image, &self.name) {
             if old.cluster_id != stored.cluster_id {
                 return Err(conflict(format!(
                     "mirror {} copies cluster {}, and this source is {}; give it another name, or remove the mirror first",
@@ -218,7 +220,7 @@ impl Control {
             for (name, topic) in &mirror.topics {
                 let id = match (&topic.phase, image.topic(topic.id)) {
                     (MirrorPhase::Failed(_), _) => topic.id,
-                    // No topic has this id, so the next round creates one.
+                    // The promoted topic was deleted. No topic has this random id, so the next round creates the topic again.
                     (MirrorPhase::Promoting | MirrorPhase::Promoted, None) => {
                         TopicId(self.env.entropy.bytes16())
                     }
@@ -230,42 +232,42 @@ impl Control {
                 ));
             }
         }
-        if turn.is_some() {
+        if guard.is_some() {
             self.host.change(&self.name, changes).await.map_err(unavailable)?;
-            *self.observed.lock() = Observed::of_plan(&plan);
-            self.restarted.notify_one();
+            *self.observed.lock() = ObservedStatus::from_plan(&plan);
+            self.settings_changed.notify_one();
         }
-        plan.warnings.push(NEVER_COPIED.to_owned());
+        plan.warnings.push(NEVER_COPIED_WARNING.to_owned());
         Ok(plan)
     }
 
-    /// Returns the topics that stay read-only.
+    /// Stops the mirror, and removes it if it has no unpromoted topics. Returns the unpromoted topics, which stay read-only.
     pub(crate) async fn stop(&self) -> Result<Vec<String>, Failure> {
-        let mut memory = self.take_turn().await;
-        self.finish_promotion(&mut memory).await.map_err(unavailable)?;
+        let mut sync_state = self.lock_for_call().await;
+        self.finish_promotion(&mut sync_state).await.map_err(unavailable)?;
         let image = self.host.image();
-        let (mirror, stored) = Stored::find(&image, &self.name)?;
-        let is_held =
+        let (mirror, stored) = StoredMirror::find(&image, &self.name)?;
+        let is_read_only =
             |topic: &MirroredTopic| topic.phase != MirrorPhase::Promoted && image.topic(topic.id).is_some();
-        let held: Vec<_> =
-            mirror.topics.iter().filter(|(_, topic)| is_held(topic)).map(|(name, _)| name.clone()).collect();
-        let change = if held.is_empty() { MirrorChange::Remove } else { stored.stopped().change() };
+        let read_only: Vec<_> =
+            mirror.topics.iter().filter(|(_, topic)| is_read_only(topic)).map(|(name, _)| name.clone()).collect();
+        let change = if read_only.is_empty() { MirrorChange::Remove } else { stored.stopped().change() };
         self.host.change(&self.name, vec![change]).await.map_err(unavailable)?;
         self.verification
             .lock()
-            .take_if(|(verification, _)| verification.lock().is_running || held.is_empty());
-        self.restarted.notify_one();
+            .take_if(|(verification, _)| verification.lock().is_running || read_only.is_empty());
+        self.settings_changed.notify_one();
         self.host.erase_old_settings(&self.name).await;
-        Ok(held)
+        Ok(read_only)
     }
 
-    /// The mirror's topics that exist and match the patterns. Each pattern must match one.
-    fn chosen(&self, patterns: &[String]) -> Result<Vec<(String, MirroredTopic)>, Failure> {
+    /// Returns the mirror's existing topics that match `patterns`. Fails if a pattern matches no topic.
+    fn matching_topics(&self, patterns: &[String]) -> Result<Vec<(String, MirroredTopic)>, Failure> {
         let image = self.host.image();
-        let (mirror, _) = Stored::find(&image, &self.name)?;
+        let (mirror, _) = StoredMirror::find(&image, &self.name)?;
         let all = || mirror.topics.iter().filter(|(_, topic)| image.topic(topic.id).is_some());
         for pattern in patterns {
-            crate::patterns::check(pattern).map_err(|why| FailureKind::Invalid.because(why))?;
+            crate::patterns::check(pattern).map_err(|reason| FailureKind::Invalid.because(reason))?;
             if !all().any(|(name, _)| crate::patterns::matches(pattern, name)) {
                 return Err(FailureKind::NotFound
                     .because(format!("no topic of mirror {} matches {pattern}", self.name)));

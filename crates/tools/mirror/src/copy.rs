@@ -1,4 +1,5 @@
-//! Copies the partitions of a mirror that this broker leads. One task finds their leaders at the source, and each leader has a `worker`.
+//! Copies the mirrored partitions that this broker leads. One task finds their leaders at the source, and runs a `worker` for each of those
+//! leaders.
 
 mod cursor;
 mod progress;
@@ -20,35 +21,37 @@ use self::{
     progress::{Progress, Throttle},
     worker::{Assignment, Worker},
 };
-use crate::{fetch::Wanted, source, stored::Stored, task::Task};
+use crate::{fetch::PartitionRequest, source, stored::StoredMirror, task::ScopedTask};
 
-/// How often the partitions are checked without a notification of a change.
+/// The interval at which the set of partitions is checked when no change is notified.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The least time between two checks.
+/// The minimum time between two checks of the set of partitions.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The size of a response, and of the responses of all leaders. A worker holds two at a time.
+/// The maximum size of one fetch response, and (below) of the responses from all source leaders together. A worker holds two responses at a
+/// time.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
-const RESPONSES_BYTES_MAX: usize = 32 << 20;
+const ALL_RESPONSES_BYTES_MAX: usize = 32 << 20;
 
-/// What the tasks share.
+/// The state that this broker's copy tasks for one mirror share.
 pub(crate) struct Copier {
     name: String,
     host: Host,
     source: Client,
-    /// The source's.
+    /// The source cluster's id.
     cluster_id: String,
     pub(crate) progress: Progress,
     pub(crate) throttle: Throttle,
-    /// A worker found the source's metadata out of date.
+    /// Notified when a worker finds that the source's cached metadata is out of date.
     stale: Notify,
 }
 
-/// The partitions to copy: their topics' names, and ids at the source.
-type Led = BTreeMap<PartitionId, (String, [u8; 16])>;
+/// The mirrored partitions that this broker leads, each with its topic's name and its topic's id at the source.
+type LedPartitions = BTreeMap<PartitionId, (String, [u8; 16])>;
 
 impl Copier {
-    /// Starts to copy. Until the controller gives it its share of the throttle, each live broker has the same.
-    pub(crate) fn start(name: &str, host: Host, source: Client, stored: &Stored) -> (Arc<Self>, Task) {
+    /// Starts the copy task. Until the controller assigns this broker its share of the throttle, the rate is divided equally among the live
+    /// brokers.
+    pub(crate) fn start(name: &str, host: Host, source: Client, stored: &StoredMirror) -> (Arc<Self>, ScopedTask) {
         let brokers = host.image().brokers().filter(|broker| broker.is_live()).count().max(1);
         let throttle = Throttle::new(stored.settings.throttle.map(|rate| rate / brokers as u64));
         let (name, progress, stale) = (name.to_owned(), Progress::default(), Notify::new());
@@ -61,26 +64,26 @@ impl Copier {
             throttle,
             stale,
         });
-        (Arc::clone(&copier), Task::spawn(copier.run()))
+        (Arc::clone(&copier), ScopedTask::spawn(copier.run()))
     }
 
     async fn run(self: Arc<Self>) {
-        let mut workers = BTreeMap::<i32, (watch::Sender<Assignment>, Task)>::new();
-        let (mut changes, mut known, mut is_stale) = (self.host.changes(), Led::new(), false);
+        let mut workers = BTreeMap::<i32, (watch::Sender<Assignment>, ScopedTask)>::new();
+        let (mut changes, mut assigned, mut is_stale) = (self.host.changes(), LedPartitions::new(), false);
         loop {
-            let led = self.led();
+            let led = self.led_partitions();
             self.progress.set_partitions(led.keys().copied());
-            if is_stale || led != known {
+            if is_stale || led != assigned {
                 let (assignments, is_complete) = self.assign(&led).await;
                 workers.retain(|leader, _| assignments.contains_key(leader));
                 for (leader, assignment) in assignments {
                     let (sender, _) = workers.entry(leader).or_insert_with(|| {
                         let (sender, receiver) = watch::channel(Assignment::default());
-                        (sender, Task::spawn(Worker::new(Arc::clone(&self), leader).run(receiver)))
+                        (sender, ScopedTask::spawn(Worker::new(Arc::clone(&self), leader).run(receiver)))
                     });
                     sender.send_replace(assignment);
                 }
-                (known, is_stale) = (led, !is_complete);
+                (assigned, is_stale) = (led, !is_complete);
             }
             sleep(POLL_INTERVAL_MIN).await;
             tokio::select! { biased;
@@ -91,8 +94,8 @@ impl Copier {
         }
     }
 
-    fn led(&self) -> Led {
-        let (image, mut led) = (self.host.image(), Led::new());
+    fn led_partitions(&self) -> LedPartitions {
+        let (image, mut led) = (self.host.image(), LedPartitions::new());
         let topics = image.mirrors().get(&self.name).into_iter().flat_map(|mirror| &mirror.topics);
         for (name, entry) in topics.filter(|(_, entry)| entry.phase == MirrorPhase::Mirroring) {
             for (index, _) in (0..).zip(image.topic(entry.id).iter().flat_map(|topic| &topic.partitions)) {
@@ -105,39 +108,39 @@ impl Copier {
         led
     }
 
-    /// The partitions of each leader at the source, and whether all have one.
-    async fn assign(&self, led: &Led) -> (BTreeMap<i32, Assignment>, bool) {
+    /// Groups the partitions by their leader at the source. Also returns whether every partition has a leader; if not, the caller retries.
+    async fn assign(&self, led: &LedPartitions) -> (BTreeMap<i32, Assignment>, bool) {
         let mut names: Vec<String> = led.values().map(|(name, _)| name.clone()).collect();
         names.dedup();
         let refreshed = match names.is_empty() {
             true => Ok(self.source.known()),
             false => self.source.refresh(Some(&names), false).await,
         };
-        let known = self.source.known();
+        let metadata = self.source.known();
         let (mut assignments, mut is_complete) = (BTreeMap::<i32, Assignment>::new(), refreshed.is_ok());
-        if !known.brokers.is_empty()
-            && let Err(why) = source::check_cluster(&known, &self.cluster_id)
+        if !metadata.brokers.is_empty()
+            && let Err(reason) = source::check_cluster(&metadata, &self.cluster_id)
         {
-            led.keys().for_each(|id| self.progress.update(*id, |seen| seen.error = Some(why.to_string())));
+            led.keys().for_each(|id| self.progress.update(*id, |progress| progress.error = Some(reason.to_string())));
             return (assignments, false);
         }
         for (id, (name, source_id)) in led {
-            if known.topics.get(name).is_some_and(|topic| source::is_recreated(*source_id, topic.id.0)) {
-                self.progress.update(*id, |seen| seen.failure = Some(source::RECREATED.to_owned()));
+            if metadata.topics.get(name).is_some_and(|topic| source::is_recreated(*source_id, topic.id.0)) {
+                self.progress.update(*id, |progress| progress.failure = Some(source::RECREATED.to_owned()));
                 continue;
             }
-            match find(&known, name, id.index) {
-                Ok((leader, wanted)) => {
-                    drop(assignments.entry(leader).or_default().partitions.insert(*id, wanted))
+            match find_leader(&metadata, name, id.index) {
+                Ok((leader, request)) => {
+                    drop(assignments.entry(leader).or_default().partitions.insert(*id, request))
                 }
-                Err(why) => {
+                Err(reason) => {
                     is_complete = false;
-                    let error = refreshed.as_ref().err().map_or_else(|| why.to_string(), source::describe);
-                    self.progress.update(*id, |seen| seen.error = Some(error));
+                    let error = refreshed.as_ref().err().map_or_else(|| reason.to_string(), source::describe);
+                    self.progress.update(*id, |progress| progress.error = Some(error));
                 }
             }
         }
-        let bytes_max = (RESPONSES_BYTES_MAX / assignments.len().max(1)).min(RESPONSE_BYTES_MAX);
+        let bytes_max = (ALL_RESPONSES_BYTES_MAX / assignments.len().max(1)).min(RESPONSE_BYTES_MAX);
         assignments.values_mut().for_each(|assignment| assignment.bytes_max = bytes_max);
         (assignments, is_complete)
     }
@@ -156,9 +159,9 @@ enum LeaderError {
     Offline,
 }
 
-/// A partition's leader at the source.
-fn find(known: &Metadata, name: &str, index: i32) -> Result<(i32, Wanted), LeaderError> {
-    let topic = known.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+/// Returns a partition's leader at the source, and the parameters to fetch the partition from it.
+fn find_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, PartitionRequest), LeaderError> {
+    let topic = metadata.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     let topic = topic.ok_or(LeaderError::TopicDeleted)?;
     if topic.error.is_err() {
         return Err(LeaderError::Refused(topic.error));
@@ -169,5 +172,5 @@ fn find(known: &Metadata, name: &str, index: i32) -> Result<(i32, Wanted), Leade
         return Err(LeaderError::Offline);
     }
     let (topic_id, leader_epoch) = (topic.id, partition.leader_epoch);
-    Ok((partition.leader, Wanted { topic: name.to_owned(), topic_id, index, leader_epoch, offset: 0 }))
+    Ok((partition.leader, PartitionRequest { topic: name.to_owned(), topic_id, index, leader_epoch, offset: 0 }))
 }

@@ -1,4 +1,4 @@
-//! The errors of a synchronization round, which the controller's tasks and calls share.
+//! The errors of a sync round, which both the controller's periodic task and its API calls use.
 
 use klamm_broker::mirror::ChangeError;
 

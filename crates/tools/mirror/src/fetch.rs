@@ -1,4 +1,4 @@
-//! Fetches whole batches, of decided transactions only, and says which of them were aborted.
+//! Fetches complete batches with `read_committed` isolation, and marks those that belong to aborted transactions.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -11,28 +11,29 @@ use klamm_protocol::{
 };
 use klamm_records::{BatchError, EndTxnMarker, Limits, RecordIter, ValidBatch, batches_lenient, validate};
 
-/// The last version of Fetch that names topics by name.
-const BY_NAME: i16 = 12;
+/// The last version of Fetch that identifies topics by name rather than by id.
+const LAST_VERSION_WITH_NAMES: i16 = 12;
 const READ_COMMITTED: i8 = 1;
-/// Each partition may have so much of a response at least. A broker cuts the last batch of each, which is then fetched twice.
+/// The minimum for each partition's size limit in a fetch. Brokers truncate each partition's last batch, which is then fetched again, so
+/// small limits waste bandwidth.
 const PARTITION_BYTES_MIN: usize = 2 << 20;
 
-/// A partition to fetch.
+/// One partition of a fetch request.
 #[derive(Debug, Clone)]
-pub(crate) struct Wanted {
+pub(crate) struct PartitionRequest {
     pub(crate) topic: String,
     pub(crate) topic_id: Uuid,
     pub(crate) index: i32,
-    /// The broker refuses the fetch if its epoch is another.
+    /// The broker rejects the fetch if its leader epoch differs from this one. -1 disables the check.
     pub(crate) leader_epoch: i32,
     pub(crate) offset: Offset,
 }
 
-/// What came of a partition.
+/// One partition of a fetch response.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Read {
     pub(crate) error: ErrorCode,
-    /// The log start; -1 from old brokers.
+    /// The log start offset; -1 from brokers that are too old to report it.
     pub(crate) start: Offset,
     /// The high watermark.
     pub(crate) end: Offset,
@@ -41,35 +42,35 @@ pub(crate) struct Read {
     pub(crate) records: Bytes,
 }
 
-/// A batch, and its outcome.
+/// A fetched batch, with the outcome of its transaction.
 #[derive(Debug, Clone)]
-pub(crate) struct Decided {
+pub(crate) struct FetchedBatch {
     pub(crate) batch: ValidBatch,
-    /// Whether it has records of an aborted transaction.
+    /// True if the batch has records of an aborted transaction.
     pub(crate) is_aborted: bool,
-    /// How it ends a transaction, if it does.
+    /// The commit or abort marker, if the batch ends a transaction.
     pub(crate) marker: Option<EndTxnMarker>,
 }
 
-/// Fetches from one broker. Returns what came for each of the wanted, and the response's bytes.
+/// Fetches from one broker. Returns the response for each entry of `requests`, in the same order, and the size of the response's frame.
 pub(crate) async fn fetch(
     client: &Client,
     broker: i32,
-    wanted: &[Wanted],
+    requests: &[PartitionRequest],
     wait_ms: i32,
     bytes_max: usize,
 ) -> Result<(Vec<Option<Read>>, usize), Error> {
-    let number = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
+    let to_i32 = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
     let partition_max_bytes =
-        number((bytes_max / wanted.len().max(1)).max(PARTITION_BYTES_MIN).min(bytes_max));
-    let partition = |one: &Wanted| FetchPartition {
-        partition: one.index,
-        current_leader_epoch: one.leader_epoch,
-        fetch_offset: one.offset,
+        to_i32((bytes_max / requests.len().max(1)).max(PARTITION_BYTES_MIN).min(bytes_max));
+    let partition = |item: &PartitionRequest| FetchPartition {
+        partition: item.index,
+        current_leader_epoch: item.leader_epoch,
+        fetch_offset: item.offset,
         partition_max_bytes,
         ..Default::default()
     };
-    let topics = wanted.chunk_by(|one, next| one.topic == next.topic).map(|of_topic| FetchTopic {
+    let topics = requests.chunk_by(|item, next| item.topic == next.topic).map(|of_topic| FetchTopic {
         topic: of_topic[0].topic.as_str().into(),
         topic_id: of_topic[0].topic_id,
         partitions: of_topic.iter().map(partition).collect(),
@@ -77,55 +78,56 @@ pub(crate) async fn fetch(
     let request = FetchRequest {
         max_wait_ms: wait_ms,
         min_bytes: 1,
-        max_bytes: number(bytes_max),
+        max_bytes: to_i32(bytes_max),
         isolation_level: READ_COMMITTED,
         topics: topics.collect(),
         ..Default::default()
     };
-    let cap = if wanted.iter().any(|one| one.topic_id == Uuid::ZERO) { BY_NAME } else { i16::MAX };
-    let answer = client.call(Some(broker), &request, cap).await?;
-    let response = answer.get()?;
+    let version_max = if requests.iter().any(|item| item.topic_id == Uuid::ZERO) { LAST_VERSION_WITH_NAMES } else { i16::MAX };
+    let raw_response = client.call(Some(broker), &request, version_max).await?;
+    let response = raw_response.get()?;
     if response.error_code.is_err() {
         return Err(Error::Refused { what: "fetching".to_owned(), code: response.error_code, message: None });
     }
-    // A response names a topic in one of the two ways.
-    let keys = wanted.iter().enumerate().flat_map(|(place, one)| {
-        [((one.topic.as_str(), [0; 16], one.index), place), (("", one.topic_id.0, one.index), place)]
+    // A response identifies a topic either by name or by id, so index the requests under both keys.
+    let keys = requests.iter().enumerate().flat_map(|(position, item)| {
+        [((item.topic.as_str(), [0; 16], item.index), position), (("", item.topic_id.0, item.index), position)]
     });
-    let places: HashMap<_, _> = keys.collect();
-    let mut reads = vec![None; wanted.len()];
+    let positions: HashMap<_, _> = keys.collect();
+    let mut results = vec![None; requests.len()];
     for topic in &response.responses {
         for data in &topic.partitions {
-            let Some(place) = places.get(&(&*topic.topic, topic.topic_id.0, data.partition_index)) else {
+            let Some(position) = positions.get(&(&*topic.topic, topic.topic_id.0, data.partition_index)) else {
                 continue;
             };
             let aborted = data.aborted_transactions.iter().flatten();
-            reads[*place] = Some(Read {
+            results[*position] = Some(Read {
                 error: data.error_code,
                 start: data.log_start_offset,
                 end: data.high_watermark,
-                aborted: aborted.map(|one| (one.first_offset, one.producer_id)).collect(),
+                aborted: aborted.map(|item| (item.first_offset, item.producer_id)).collect(),
                 records: data
                     .records
                     .as_ref()
-                    .map(|records| records.in_frame(answer.frame()))
+                    .map(|records| records.in_frame(raw_response.frame()))
                     .unwrap_or_default(),
             });
         }
     }
-    Ok((reads, answer.frame().len()))
+    Ok((results, raw_response.frame().len()))
 }
 
 impl Read {
-    /// The whole batches, judged as a consumer of committed records does (KIP-98). Their checksums are verified.
-    pub(crate) fn batches(&self) -> Result<Vec<Decided>, BatchError> {
-        let mut later = self.aborted.clone();
-        later.sort_unstable_by(|one, other| other.cmp(one));
+    /// Returns the complete batches, after verifying their checksums. Aborted ones are identified as a `read_committed` consumer does it
+    /// (KIP-98).
+    pub(crate) fn batches(&self) -> Result<Vec<FetchedBatch>, BatchError> {
+        let mut upcoming = self.aborted.clone();
+        upcoming.sort_unstable_by(|one, other| other.cmp(one));
         let mut aborting = BTreeSet::new();
-        let judge = |raw| {
+        let classify = |raw| {
             let batch = validate(raw?, &Limits::broker())?;
             let header = *batch.header();
-            while let Some((_, producer)) = later.pop_if(|(first, _)| *first <= header.last_offset()) {
+            while let Some((_, producer)) = upcoming.pop_if(|(first, _)| *first <= header.last_offset()) {
                 aborting.insert(producer);
             }
             let is_control = header.attributes.is_control();
@@ -136,9 +138,9 @@ impl Read {
             let has_records = !is_control && header.record_count > 0;
             let is_aborted =
                 has_records && header.attributes.is_transactional() && aborting.contains(&header.producer_id);
-            Ok(Decided { batch, is_aborted, marker })
+            Ok(FetchedBatch { batch, is_aborted, marker })
         };
-        batches_lenient(&self.records).map(judge).collect()
+        batches_lenient(&self.records).map(classify).collect()
     }
 }
 

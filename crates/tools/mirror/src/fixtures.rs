@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
-use crate::fetch::{Decided, Read};
+use crate::fetch::{FetchedBatch, Read};
 
-/// A batch of these offsets. Each record is its offset's distance from the first, its key, and its value; `-` is a tombstone.
+/// Builds a batch that spans `count` offsets from `base`. Each record is `(offset delta, key, value)`, and the value `-` is a tombstone.
 pub(crate) fn batch(base: i64, count: i32, producer: Option<i64>, records: &[(i32, &str, &str)]) -> Bytes {
     let mut batch = BatchBuilder::new(Compression::default()).base_offset(base).last_offset_delta(count - 1);
     if let Some(id) = producer {
@@ -23,13 +23,13 @@ pub(crate) fn batch(base: i64, count: i32, producer: Option<i64>, records: &[(i3
     batch.build().unwrap()
 }
 
-/// A batch of one record.
-pub(crate) fn one(offset: i64, key: &str, value: &str) -> Bytes {
+/// Builds a batch with one record.
+pub(crate) fn single_record(offset: i64, key: &str, value: &str) -> Bytes {
     batch(offset, 1, None, &[(0, key, value)])
 }
 
-/// A batch of one record in a transaction.
-pub(crate) fn of(producer: i64, offset: i64) -> Bytes {
+/// Builds a transactional batch with one record.
+pub(crate) fn transactional(producer: i64, offset: i64) -> Bytes {
     batch(offset, 1, Some(producer), &[(0, "k", "v")])
 }
 
@@ -39,11 +39,11 @@ pub(crate) fn marker(producer: i64, offset: i64, commit: bool) -> Bytes {
     head.join(&rest)
 }
 
-/// A response of a log with these offsets.
+/// Builds a fetch response from a log with these start and end offsets.
 pub(crate) fn read(start: i64, end: i64, batches: &[Bytes]) -> Read {
     Read { start, end, records: batches.concat().into(), ..Read::default() }
 }
 
-pub(crate) fn decided(batch: Bytes) -> Decided {
+pub(crate) fn fetched_batch(batch: Bytes) -> FetchedBatch {
     read(0, 0, &[batch]).batches().unwrap().remove(0)
 }

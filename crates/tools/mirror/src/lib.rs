@@ -1,11 +1,11 @@
-//! Copies another cluster into this one, at the same offsets (`docs/adr/0045`). The source may be Apache Kafka or a Klamm.
+//! Copies another cluster into this one, at the same offsets (`docs/adr/0045`). The source may be Apache Kafka or Klamm.
 //!
-//! Contract: all that lasts is in the cluster's metadata and in the partitions, so any broker may be killed at any time. Nothing that was
-//! copied is ever replaced.
+//! Contract: all durable state is in the cluster's metadata and in the partitions, so any broker may be killed at any time. A copied record
+//! is never replaced.
 //!
-//! Code map: `service` responds to calls, and runs the tasks. Each broker runs `copy` for the partitions that it leads. The controller
-//! also runs `control`: it repeats `sync` for all that is no record, polls the brokers, verifies and promotes. `copy::cursor`, `compare`,
-//! `patterns` and `sync::configs` are pure.
+//! Code map: `service` handles API calls and runs the tasks. Each broker runs `copy` for the partitions that it leads. The controller also
+//! runs `control`, which copies the source's metadata periodically with `sync`, polls the brokers, verifies the copy and promotes topics.
+//! `copy::cursor`, `compare`, `patterns` and `sync::configs` do no I/O.
 
 #![allow(clippy::needless_update, reason = "the protocol's messages gain fields with new versions")]
 

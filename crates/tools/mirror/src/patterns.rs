@@ -1,8 +1,8 @@
-//! Which topics are meant: names in which `*` stands for any characters. Pure.
+//! Matches topic names against patterns, in which `*` stands for any sequence of characters.
 
 use klamm_mirror_api::Settings;
 
-/// Whether a name fits a pattern.
+/// Returns true if `name` matches `pattern`.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     let mut parts = pattern.split('*');
     let Some(mut rest) = parts.next().and_then(|first| name.strip_prefix(first)) else { return false };
@@ -14,12 +14,12 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
     rest.ends_with(last)
 }
 
-/// Whether a name fits one of the patterns, or there are none.
+/// Returns true if `name` matches one of the patterns, or there are no patterns.
 pub(crate) fn includes(patterns: &[String], name: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, name))
 }
 
-/// Whether a mirror is to copy a topic.
+/// Returns true if the mirror's include and exclude patterns select the topic `name`.
 pub(crate) fn selects(settings: &Settings, name: &str) -> bool {
     includes(&settings.topics, name) && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
 }
@@ -33,7 +33,7 @@ pub(crate) struct InvalidPattern {
     pattern: String,
 }
 
-/// Refuses a pattern that no topic can fit, such as a regular expression.
+/// Rejects a pattern that no topic name can match, such as a regular expression.
 pub(crate) fn check(pattern: &str) -> Result<(), InvalidPattern> {
     let is_plain = pattern.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
     match is_plain && (1..=255).contains(&pattern.len()) {
@@ -44,7 +44,7 @@ pub(crate) fn check(pattern: &str) -> Result<(), InvalidPattern> {
 
 #[cfg(test)]
 #[test]
-fn stars_stand_for_anything() {
+fn a_star_matches_any_characters() {
     for (pattern, name) in
         [("a", "a"), ("*", "a.b"), ("a*", "a"), ("*b", "ab"), ("a*b*c", "a-b-b-c"), ("a**", "ab")]
     {

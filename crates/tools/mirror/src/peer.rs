@@ -1,4 +1,5 @@
-//! What the controller asks the brokers. It travels as [`Request::Peer`]; fields are only ever added, with a default.
+//! The controller's calls to the brokers about a mirror, which are sent as [`Request::Peer`]. For compatibility between versions, fields
+//! are only ever added, each with a default.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,49 +9,49 @@ use klamm_mirror_api::{Mirrors, Request};
 use klamm_model::Offset;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// A call.
+/// A call from the controller to a broker.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PeerCall {
-    /// Gives a [`Report`]. A broker may copy `share` bytes per second from now on.
+    /// Requests a [`BrokerReport`]. If `share` is set, it is the bytes per second that the broker may copy from now on.
     Poll { mirror: String, share: Option<u64> },
-    /// Gives the source's [`Ends`] of the partitions that the broker copies, as last heard of.
+    /// Requests the source's last known [`EndOffsets`] for the partitions that the broker copies.
     SourceEnds { mirror: String },
-    /// Seals the broker's partitions of all topics that are being promoted, and gives their [`Ends`].
+    /// Seals the broker's partitions of all topics that are being promoted, and returns their [`EndOffsets`].
     Seal { mirror: String },
 }
 
-/// Offsets by topic and partition.
-pub(crate) type Ends = BTreeMap<String, BTreeMap<i32, Offset>>;
+/// End offsets, by topic name and partition index.
+pub(crate) type EndOffsets = BTreeMap<String, BTreeMap<i32, Offset>>;
 
-/// What a broker copies for a mirror.
+/// One broker's progress in copying a mirror.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Report {
-    /// Since it began to.
+pub(crate) struct BrokerReport {
+    /// The bytes copied since the broker's copy task started.
     pub(crate) copied_bytes: u64,
     pub(crate) topics: BTreeMap<String, TopicReport>,
 }
 
-/// A broker's partitions of a topic.
+/// One broker's progress in copying its partitions of a topic.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TopicReport {
-    /// The topic's id here.
+    /// The topic's id in this cluster.
     pub(crate) id: [u8; 16],
-    /// How many of them have a known lag.
+    /// The number of partitions whose lag is known.
     pub(crate) partitions: usize,
-    /// How many have been compared with the source since their last error.
+    /// The number of partitions that have been checked against the source's log since their last error.
     pub(crate) confirmed: usize,
     pub(crate) lag: u64,
     pub(crate) copied_bytes: u64,
-    /// Whether the source has deleted records of one before they were copied.
+    /// True if the source deleted records of a partition before they were copied.
     pub(crate) has_lost: bool,
-    /// What holds one of them up.
+    /// A transient error that currently stalls one of the partitions.
     pub(crate) error: Option<String>,
-    /// Why one of them can't go on.
+    /// A permanent error that stopped one of the partitions.
     pub(crate) failure: Option<String>,
 }
 
-/// The brokers of this cluster.
+/// A client that sends mirror calls to all brokers of this cluster.
 #[derive(Clone)]
 pub(crate) struct Peers {
     client: Client,
@@ -62,18 +63,18 @@ impl Peers {
         Self { client: client.apart(), calls: Mirrors::of(client) }
     }
 
-    /// Asks all live brokers. Those that do not respond in time are left out.
-    pub(crate) async fn ask<T: DeserializeOwned>(
+    /// Sends `call` to all live brokers, and returns the responses by broker id. Brokers that fail or time out are omitted.
+    pub(crate) async fn call_all<T: DeserializeOwned>(
         &self,
         call: &PeerCall,
-        within: Duration,
+        timeout: Duration,
     ) -> BTreeMap<i32, T> {
         let request = Request::Peer(serde_json::to_value(call).expect("calls are JSON"));
-        let known = self.client.refresh(Some(&[]), false).await.unwrap_or_else(|_| self.client.known());
-        let ask = |broker: i32| {
-            let response = tokio::time::timeout(within * 2, self.calls.call_broker(broker, &request, within));
+        let metadata = self.client.refresh(Some(&[]), false).await.unwrap_or_else(|_| self.client.known());
+        let call_one = |broker: i32| {
+            let response = tokio::time::timeout(timeout * 2, self.calls.call_broker(broker, &request, timeout));
             async move { Some((broker, response.await.ok()?.ok()?)) }
         };
-        join_all(known.brokers.keys().copied().map(ask)).await.into_iter().flatten().collect()
+        join_all(metadata.brokers.keys().copied().map(call_one)).await.into_iter().flatten().collect()
     }
 }

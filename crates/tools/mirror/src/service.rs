@@ -1,4 +1,4 @@
-//! Responds to the calls of the private API, and runs this broker's tasks for the mirrors that the cluster has.
+//! Handles the calls of the private mirror API, and runs this broker's tasks for the cluster's mirrors.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -21,26 +21,27 @@ use serde_json::Value;
 use crate::{
     control::Control,
     copy::Copier,
-    peer::{Ends, PeerCall},
+    peer::{EndOffsets, PeerCall},
     source,
-    stored::Stored,
-    sync::some_of,
-    task::Task,
+    stored::StoredMirror,
+    sync::summarize_names,
+    task::ScopedTask,
 };
 
-/// How often the tasks are looked at, while there are mirrors: a broker becomes the controller after the cluster's state says so.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// After this time a call to this cluster gives up.
+/// The interval at which tasks are reconciled while mirrors exist. Change notifications are not enough, because a broker becomes the
+/// controller only some time after the metadata changes.
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout of a request to this cluster.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The mirrors of a broker. Dropping this ends their tasks.
+/// The handle of a broker's mirror service. Dropping it stops all mirror tasks.
 pub struct Mirroring {
     service: Arc<Service>,
-    _task: Task,
+    _task: ScopedTask,
 }
 
 impl Mirroring {
-    /// Starts to run the mirrors that the broker's cluster has, now or later.
+    /// Starts the service, which runs the cluster's current and future mirrors on this broker.
     pub fn start(broker: Arc<Broker>, env: Env) -> Self {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
@@ -58,7 +59,7 @@ impl Mirroring {
             controls: Mutex::default(),
         });
         service.host.register(Arc::<Service>::downgrade(&service));
-        Self { _task: Task::spawn(Arc::clone(&service).run()), service }
+        Self { _task: ScopedTask::spawn(Arc::clone(&service).run()), service }
     }
 }
 
@@ -69,19 +70,19 @@ impl Drop for Mirroring {
     }
 }
 
-/// This broker's part of a mirror with these settings; None unless it runs.
-type Copying = (MirrorSettings, Option<(Arc<Copier>, Task)>);
-/// The controller's part of a mirror, with a task if the mirror exists.
-type Controlling = (Arc<Control>, Option<Task>);
+/// A mirror's settings, and this broker's copy task for them. The task is None unless the mirror is running.
+type CopierEntry = (MirrorSettings, Option<(Arc<Copier>, ScopedTask)>);
+/// The controller's state for a mirror, and its background task if the mirror exists.
+type ControlEntry = (Arc<Control>, Option<ScopedTask>);
 
 struct Service {
     host: Host,
     env: Env,
-    /// A client of this cluster that may do everything.
+    /// A client of this cluster with all permissions.
     target: Client,
-    copiers: Mutex<BTreeMap<String, Copying>>,
-    /// Only the controller has any.
-    controls: Mutex<BTreeMap<String, Controlling>>,
+    copiers: Mutex<BTreeMap<String, CopierEntry>>,
+    /// Empty unless this broker is the controller.
+    controls: Mutex<BTreeMap<String, ControlEntry>>,
 }
 
 fn json(value: impl Serialize) -> Value {
@@ -95,12 +96,12 @@ impl Service {
             let has_mirrors = self.reconcile();
             tokio::select! { biased;
                 changed = changes.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(LOOK_EVERY), if has_mirrors => {}
+                () = tokio::time::sleep(RECONCILE_INTERVAL), if has_mirrors => {}
             }
         }
     }
 
-    /// Starts and ends tasks. Returns whether there are mirrors.
+    /// Starts and stops tasks to match the mirrors in the cluster's metadata. Returns whether there are any mirrors.
     fn reconcile(&self) -> bool {
         let image = self.host.image();
         let mirrors = image.mirrors();
@@ -124,32 +125,32 @@ impl Service {
         let is_controller = self.host.is_controller();
         self.controls.lock().retain(|name, (control, task)| {
             task.take_if(|_| !mirrors.contains_key(name));
-            // A call may be about to start it.
+            // Keep an entry without a task while an API call holds it: that call may be about to start the mirror.
             is_controller && (task.is_some() || Arc::strong_count(control) > 1)
         });
         for name in mirrors.keys().filter(|_| is_controller) {
-            let control = self.control_of(name);
+            let control = self.get_or_create_control(name);
             if let Some((_, task @ None)) = self.controls.lock().get_mut(name) {
-                *task = Some(Task::spawn(control.run()));
+                *task = Some(ScopedTask::spawn(control.run()));
             }
         }
         !mirrors.is_empty()
     }
 
-    fn copier(&self, name: &str) -> Result<Option<(Arc<Copier>, Task)>, Failure> {
-        let (_, stored) = Stored::find(&self.host.image(), name)?;
+    fn copier(&self, name: &str) -> Result<Option<(Arc<Copier>, ScopedTask)>, Failure> {
+        let (_, stored) = StoredMirror::find(&self.host.image(), name)?;
         if stored.state != MirrorState::Running {
             return Ok(None);
         }
         let source = source::client(&self.env, &stored.settings.source)
-            .map_err(|why| FailureKind::Invalid.because(why))?;
+            .map_err(|reason| FailureKind::Invalid.because(reason))?;
         Ok(Some(Copier::start(name, self.host.clone(), source, &stored)))
     }
 
-    fn control_of(&self, name: &str) -> Arc<Control> {
+    fn get_or_create_control(&self, name: &str) -> Arc<Control> {
         let new = || (Arc::new(Control::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
         let mut controls = self.controls.lock();
-        // Those of calls that named no mirror.
+        // Evict the entries left by finished calls that named a mirror that does not exist.
         controls.retain(|_, (control, task)| task.is_some() || Arc::strong_count(control) > 1);
         Arc::clone(&controls.entry(name.to_owned()).or_insert_with(new).0)
     }
@@ -162,17 +163,17 @@ impl Service {
     }
 
     fn control(&self, name: &str) -> Result<Arc<Control>, Failure> {
-        check_name(name).map_err(|why| FailureKind::Invalid.because(why))?;
-        self.require_controller().map(|()| self.control_of(name))
+        check_name(name).map_err(|reason| FailureKind::Invalid.because(reason))?;
+        self.require_controller().map(|()| self.get_or_create_control(name))
     }
 
     async fn call(&self, caller: &Caller, request: &[u8]) -> Result<Value, Failure> {
-        // The parser's error could quote a secret.
+        // Discard the parser's error, because it could quote a secret.
         let malformed =
             |_| FailureKind::Invalid.because("this broker does not know the call about mirrors; upgrade it");
         let request: Request = serde_json::from_slice(request).map_err(malformed)?;
         if !request.is_read_only() && !caller.may_change {
-            return Err(FailureKind::Denied.because("the call said that it only reads"));
+            return Err(FailureKind::Denied.because("the call was declared read-only, but would change a mirror"));
         }
         let audit = |change, name: &str, detail: &str| self.host.audit(caller, change, name, detail);
         Ok(match request {
@@ -187,7 +188,7 @@ impl Service {
             Request::List => {
                 self.require_controller()?;
                 let controls: Vec<_> =
-                    self.host.image().mirrors().keys().map(|name| self.control_of(name)).collect();
+                    self.host.image().mirrors().keys().map(|name| self.get_or_create_control(name)).collect();
                 let mut all = join_all(controls.iter().map(|control| control.status())).await;
                 all.retain(|status| {
                     !status.as_ref().is_err_and(|failure| failure.kind == FailureKind::NotFound)
@@ -203,26 +204,26 @@ impl Service {
                     audit(
                         if force { "promoted by force" } else { "promoted" },
                         &name,
-                        &some_of(&promotion.promoted),
+                        &summarize_names(&promotion.promoted),
                     );
                 }
                 json(promotion)
             }
             Request::Stop { name } => {
-                let held = Box::pin(self.control(&name)?.stop()).await?;
-                audit(if held.is_empty() { "removed" } else { "stopped" }, &name, "");
-                json(held)
+                let read_only = Box::pin(self.control(&name)?.stop()).await?;
+                audit(if read_only.is_empty() { "removed" } else { "stopped" }, &name, "");
+                json(read_only)
             }
-            Request::Peer(call) => self.answer_peer(serde_json::from_value(call).map_err(malformed)?).await,
+            Request::Peer(call) => self.handle_peer_call(serde_json::from_value(call).map_err(malformed)?).await,
         })
     }
 
-    async fn answer_peer(&self, call: PeerCall) -> Value {
+    async fn handle_peer_call(&self, call: PeerCall) -> Value {
         let copier = |name: &str| Some(Arc::clone(&self.copiers.lock().get(name)?.1.as_ref()?.0));
         match call {
             PeerCall::Poll { mirror, share } => {
                 let copier = copier(&mirror);
-                copier.iter().zip(share).for_each(|(copier, share)| copier.throttle.set(share));
+                copier.iter().zip(share).for_each(|(copier, share)| copier.throttle.set_rate(share));
                 json(copier.map(|copier| copier.progress.report(&self.host)).unwrap_or_default())
             }
             PeerCall::SourceEnds { mirror } => json(
@@ -232,8 +233,9 @@ impl Service {
         }
     }
 
-    /// Seals the partitions that this broker leads, of the topics that it knows to be promoting. Those that fail are left out.
-    async fn seal(&self, mirror: &str) -> Ends {
+    /// Seals the partitions that this broker leads, for the topics that its metadata marks as being promoted. Partitions that fail to seal
+    /// are omitted from the result.
+    async fn seal(&self, mirror: &str) -> EndOffsets {
         let (image, mut partitions) = (self.host.image(), Vec::new());
         for (name, topic) in image.mirrors().get(mirror).into_iter().flat_map(|mirror| &mirror.topics) {
             let count = image
@@ -242,10 +244,10 @@ impl Service {
                 .map_or(0, |topic| topic.partitions.len());
             partitions.extend((0..count as i32).map(|index| (name, PartitionId { topic: topic.id, index })));
         }
-        let mut ends = Ends::new();
-        for some in partitions.chunks(256) {
+        let mut ends = EndOffsets::new();
+        for chunk in partitions.chunks(256) {
             for ((name, id), end) in
-                some.iter().zip(join_all(some.iter().map(|(_, id)| self.host.seal(*id))).await)
+                chunk.iter().zip(join_all(chunk.iter().map(|(_, id)| self.host.seal(*id))).await)
             {
                 ends.entry(String::clone(name)).or_default().extend(end.ok().map(|end| (id.index, end)));
             }

@@ -1,4 +1,4 @@
-//! The client of a mirror's source, and its errors in a mirror's words.
+//! Creates the client of a mirror's source cluster, and words its errors for the mirror's status.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use klamm_env::Env;
 use klamm_mirror_api::{Sasl, Source, Tls};
 use klamm_security::Mechanism;
 
-/// The `client.id` at the source, for its quotas and logs.
+/// The `client.id` that the source sees, for its quotas and logs.
 const CLIENT_ID: &str = "klamm-mirror";
-/// After this time a call gives up.
+/// The timeout of a request to the source.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A wrong setting of the source.
+/// An invalid setting for the connection to the source.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidSource {
     #[error("the source has no address")]
@@ -46,7 +46,7 @@ pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource
     if source.bootstrap.is_empty() {
         return Err(InvalidSource::NoAddress);
     }
-    // A wrong one is not quoted: it may be a URL with a password.
+    // The error does not quote an invalid address, because it may be a URL with a password.
     let is_address = |address: &String| {
         let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', ' ', ',']);
         address.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok())
@@ -90,7 +90,7 @@ fn connector(tls: &Tls) -> Result<Connector, InvalidSource> {
     Connector::new(trust, identity).map_err(InvalidSource::Tls)
 }
 
-/// An error of the source's client, without the advice for the command line.
+/// Formats an error of the source's client, without the advice that applies only to the command line.
 pub(crate) fn describe(error: &Error) -> String {
     match error {
         Error::Connect { address, why, told_by: None } => {
@@ -109,18 +109,18 @@ pub(crate) fn describe(error: &Error) -> String {
     }
 }
 
-/// Refuses another cluster than the one that a mirror began with.
-pub(crate) fn check_cluster(known: &Metadata, expected: &str) -> Result<(), WrongCluster> {
-    match known.cluster_id.as_deref().unwrap_or_default() {
+/// Fails if the source's cluster id differs from the one that the mirror started with.
+pub(crate) fn check_cluster(metadata: &Metadata, expected: &str) -> Result<(), WrongCluster> {
+    match metadata.cluster_id.as_deref().unwrap_or_default() {
         id if id == expected => Ok(()),
         id => Err(WrongCluster { found: id.to_owned(), expected: expected.to_owned() }),
     }
 }
 
-/// Why a topic fails whose id at the source has changed.
+/// The failure message for a topic whose id at the source has changed.
 pub(crate) const RECREATED: &str = "the source's topic was deleted and created anew";
 
-/// Whether a topic is another one than was mirrored. Kafka has no ids before 2.8.
-pub(crate) fn is_recreated(mirrored: [u8; 16], now: [u8; 16]) -> bool {
-    mirrored != now && mirrored != [0; 16] && now != [0; 16]
+/// Returns true if the source's topic id differs from the mirrored one. An id of zero is unknown, as Kafka before 2.8 has no topic ids.
+pub(crate) fn is_recreated(mirrored_id: [u8; 16], current_id: [u8; 16]) -> bool {
+    mirrored_id != current_id && mirrored_id != [0; 16] && current_id != [0; 16]
 }

@@ -1,4 +1,4 @@
-//! A mirror's settings as the cluster's metadata keeps them: JSON, whose fields are only ever added.
+//! A mirror's settings as they are stored in the cluster's metadata. The format is JSON, and fields are only ever added.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::patterns::{self, InvalidPattern};
 
-const SYNC_INTERVAL_MS: u64 = 5000;
-/// The most bytes of all settings, with certificates and patterns.
-const BYTES_MAX: usize = 512 << 10;
+const DEFAULT_SYNC_INTERVAL_MS: u64 = 5000;
+/// The maximum size of the encoded settings, including certificates and patterns.
+const SETTINGS_BYTES_MAX: usize = 512 << 10;
 
 /// Why a mirror can't start with these settings.
 #[derive(Debug, thiserror::Error)]
@@ -23,23 +23,23 @@ pub(crate) enum InvalidSettings {
     SyncIntervalOutOfRange,
     #[error("a registry is named, but schemas are to be skipped")]
     UnusedRegistry,
-    #[error("a mirror's settings may take {} KiB in all", BYTES_MAX >> 10)]
+    #[error("a mirror's settings may take {} KiB in all", SETTINGS_BYTES_MAX >> 10)]
     TooLarge,
 }
 
-/// A mirror's settings and state.
+/// A mirror's settings and state, as stored in the cluster's metadata.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Stored {
+pub(crate) struct StoredMirror {
     pub(crate) state: MirrorState,
-    /// The source's.
+    /// The source cluster's id.
     pub(crate) cluster_id: String,
-    /// Kept apart, because a stopped mirror has no login.
+    /// Stored separately, because it can't be derived from `settings` once a stopped mirror's TLS and SASL settings are erased.
     pub(crate) security_protocol: String,
     pub(crate) settings: Settings,
 }
 
-impl Stored {
-    /// A mirror that is about to start. Its source's id is not known yet.
+impl StoredMirror {
+    /// Validates the settings of a mirror that is about to start. The source's cluster id is still empty.
     pub(crate) fn new(settings: Settings) -> Result<Self, InvalidSettings> {
         settings
             .topics
@@ -63,32 +63,32 @@ impl Stored {
         };
         let (state, security_protocol) = (MirrorState::Running, security_protocol.to_owned());
         let stored = Self { state, cluster_id: String::new(), security_protocol, settings };
-        match stored.encode().len() <= BYTES_MAX {
+        match stored.encode().len() <= SETTINGS_BYTES_MAX {
             true => Ok(stored),
             false => Err(InvalidSettings::TooLarge),
         }
     }
 
-    /// A mirror of the cluster, and its settings.
+    /// Looks up a mirror in the cluster's metadata, and decodes its settings.
     pub(crate) fn find<'a>(image: &'a Cluster, name: &str) -> Result<(&'a Mirror, Self), Failure> {
         let unknown = || format!("there is no mirror {name:.64}; `klamm mirror status` lists the mirrors");
         let mirror = image.mirrors().get(name).ok_or_else(|| FailureKind::NotFound.because(unknown()))?;
-        // The parser's error could quote a secret.
+        // Discard the parser's error, because it could quote a secret.
         let newer = |_| format!("the settings of mirror {name} were {}", klamm_model::NEWER);
         let stored = serde_json::from_slice(&mirror.settings.0).map_err(newer);
-        Ok((mirror, stored.map_err(|why| FailureKind::Conflict.because(why))?))
+        Ok((mirror, stored.map_err(|reason| FailureKind::Conflict.because(reason))?))
     }
 
     fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("settings are JSON")
     }
 
-    /// The change that stores them.
+    /// Returns the metadata change that stores these settings.
     pub(crate) fn change(&self) -> MirrorChange {
         MirrorChange::Set(MirrorSettings(self.encode().into()))
     }
 
-    /// The same, stopped and without secrets.
+    /// Returns the mirror in the stopped state, with its secrets erased.
     pub(crate) fn stopped(mut self) -> Self {
         (self.settings.source.tls, self.settings.source.sasl, self.settings.registry) = (None, None, None);
         Self { state: MirrorState::Stopped, ..self }
@@ -99,6 +99,6 @@ impl Stored {
     }
 
     pub(crate) fn sync_interval(&self) -> Duration {
-        Duration::from_millis(self.settings.sync_interval_ms.unwrap_or(SYNC_INTERVAL_MS))
+        Duration::from_millis(self.settings.sync_interval_ms.unwrap_or(DEFAULT_SYNC_INTERVAL_MS))
     }
 }

@@ -1,6 +1,7 @@
-//! One round of the controller: it makes all that is no record as the source has it. A dry round changes nothing, and only plans.
+//! One sync round of the controller, which copies the source's metadata: topics, configurations, committed offsets, ACLs, quotas and
+//! schemas. A dry run changes nothing, and only produces the plan.
 //!
-//! Contract: a round may be cancelled at any point. Each step depends only on what the two clusters have.
+//! Contract: a round may be cancelled at any point, because each step depends only on the current state of the two clusters.
 
 mod configs;
 mod groups;
@@ -15,98 +16,98 @@ use klamm_client::{Client, TopicPartition};
 use klamm_mirror_api::{Part, Plan};
 use klamm_model::Offset;
 
-use crate::{error::SyncError, source, stored::Stored};
+use crate::{error::SyncError, source, stored::StoredMirror};
 
-/// Topics or groups that are worked on at once.
-const AT_ONCE: usize = 16;
-/// A plan has so many warnings at most.
+/// The number of topics or groups that are synchronized concurrently.
+const SYNC_CONCURRENCY: usize = 16;
+/// The maximum number of messages in a list of warnings or errors.
 const WARNINGS_MAX: usize = 200;
 
-/// What the rounds of a mirror remember, while this broker is the controller.
+/// The state that is carried between a mirror's sync rounds. It is in memory only, and is lost when the controller changes.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// The source's ends, as last heard of.
+    /// The source's last known end offsets.
     pub(crate) ends: BTreeMap<TopicPartition, Offset>,
-    /// Where the source's offsets end in the partitions that this controller has sealed.
+    /// The offset at which the copied records end, for each partition that this controller has sealed.
     pub(crate) sealed: BTreeMap<TopicPartition, Offset>,
-    /// By group, the offsets here that were the mirror's in the last round.
+    /// By group, the local committed offsets that the mirror last wrote, or found equal to the source's.
     written: BTreeMap<String, BTreeMap<TopicPartition, Offset>>,
-    /// The number of schemas, and the warnings about them.
+    /// The number of schemas and the warnings from the last schema sync.
     schemas: Option<(u64, Vec<String>)>,
 }
 
-/// What a round is for.
+/// The purpose of a sync round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// To say what would be done.
+pub(crate) enum RoundPurpose {
+    /// A dry run, which only reports what would be done.
     Plan,
-    /// To follow the source. Reading a whole registry costs more than the rest, so not every round does.
+    /// A periodic round. Reading a whole schema registry costs more than all other steps, so only rounds with `with_schemas` do it.
     Follow { with_schemas: bool },
-    /// To promote: it waits for offsets that transactions are about to commit.
-    Last,
+    /// The final round before a promotion. It requires stable offsets, so it detects offsets that open transactions are about to commit.
+    BeforePromotion,
 }
 
-/// A round.
-pub(crate) struct Round<'a> {
+/// The context of one sync round.
+pub(crate) struct SyncRound<'a> {
     pub(crate) name: &'a str,
-    pub(crate) stored: &'a Stored,
+    pub(crate) stored: &'a StoredMirror,
     pub(crate) host: &'a Host,
     pub(crate) source: &'a Client,
-    /// A client of this cluster that may do everything.
+    /// A client of this cluster with all permissions.
     pub(crate) target: &'a Client,
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: RoundPurpose,
 }
 
-/// What came of a round.
+/// The result of a sync round.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) plan: Plan,
-    /// What did not work this time.
+    /// The errors of the steps that failed in this round.
     pub(crate) errors: Vec<String>,
-    /// Whether an offset of a group lies beyond what was copied, and was cut to that.
-    pub(crate) has_cut_offsets: bool,
-    /// The groups that have members at the source, each with its mirrored topics.
+    /// True if a group's committed offset was beyond the copied records, and was clamped to their end.
+    pub(crate) has_clamped_offsets: bool,
+    /// The groups that have members at the source, each with its mirrored topics. Only the final round before a promotion fills this.
     pub(crate) active_groups: BTreeMap<String, Vec<String>>,
 }
 
-impl Round<'_> {
-    /// The error says why the source is of no use at all.
-    pub(crate) async fn run(&self, memory: &mut Memory) -> Result<Outcome, SyncError> {
-        let known = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
-        source::check_cluster(&known, &self.stored.cluster_id)?;
+impl SyncRound<'_> {
+    /// Runs the round. Fails only if the source can't be used at all; the errors of single steps are in the outcome.
+    pub(crate) async fn run(&self, sync_state: &mut Memory) -> Result<Outcome, SyncError> {
+        let metadata = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
+        source::check_cluster(&metadata, &self.stored.cluster_id)?;
         let mut outcome = Outcome::default();
         outcome.plan.source_cluster_id.clone_from(&self.stored.cluster_id);
-        // Before the records that need them, and the clients that they restrict.
+        // Copy schemas before the records that need them, and ACLs and quotas before the topics that they protect.
         if self.stored.copies(Part::Schemas) {
-            Box::pin(self.schemas(&known, memory, &mut outcome)).await;
+            Box::pin(self.sync_schemas(&metadata, sync_state, &mut outcome)).await;
         }
-        Box::pin(self.security(&mut outcome)).await;
-        let partitions = Box::pin(self.topics(&known, memory, &mut outcome)).await;
+        Box::pin(self.sync_security(&mut outcome)).await;
+        let partitions = Box::pin(self.sync_topics(&metadata, sync_state, &mut outcome)).await;
         if self.stored.copies(Part::Groups)
-            && let Err(error) = Box::pin(self.groups(&partitions, memory, &mut outcome)).await
+            && let Err(error) = Box::pin(self.sync_groups(&partitions, sync_state, &mut outcome)).await
         {
             outcome.errors.push(error.to_string());
         }
-        shorten(&mut outcome.plan.warnings);
-        shorten(&mut outcome.errors);
+        truncate_messages(&mut outcome.plan.warnings);
+        truncate_messages(&mut outcome.errors);
         Ok(outcome)
     }
 
-    fn is_dry(&self) -> bool {
-        self.purpose == Purpose::Plan
+    fn is_dry_run(&self) -> bool {
+        self.purpose == RoundPurpose::Plan
     }
 }
 
-/// Bounds a list of texts, and says how many were left out.
-pub(crate) fn shorten(texts: &mut Vec<String>) {
-    if texts.len() > WARNINGS_MAX {
-        let more = texts.split_off(WARNINGS_MAX - 1).len();
-        texts.push(format!("and {more} more"));
+/// Truncates a list of messages to `WARNINGS_MAX`, ending it with the number that were omitted.
+pub(crate) fn truncate_messages(messages: &mut Vec<String>) {
+    if messages.len() > WARNINGS_MAX {
+        let more = messages.split_off(WARNINGS_MAX - 1).len();
+        messages.push(format!("and {more} more"));
     }
 }
 
-/// Names the first few, and counts the others.
-pub(crate) fn some_of<T: AsRef<str>>(names: &[T]) -> String {
+/// Joins the first few names with commas, and appends the number of the remaining ones.
+pub(crate) fn summarize_names<T: AsRef<str>>(names: &[T]) -> String {
     const NAMED_MAX: usize = 5;
     let named: Vec<&str> = names.iter().take(NAMED_MAX).map(AsRef::as_ref).collect();
     match names.len() - named.len() {

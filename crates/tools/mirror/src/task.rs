@@ -1,17 +1,17 @@
-//! A task that ends with its owner.
+//! A handle that aborts its Tokio task when it is dropped.
 
 use tokio::task::JoinHandle;
 
-/// Dropping it ends the task.
-pub(crate) struct Task(JoinHandle<()>);
+/// A spawned Tokio task that is aborted when this handle is dropped.
+pub(crate) struct ScopedTask(JoinHandle<()>);
 
-impl Task {
+impl ScopedTask {
     pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(tokio::spawn(work))
     }
 }
 
-impl Drop for Task {
+impl Drop for ScopedTask {
     fn drop(&mut self) {
         self.0.abort();
     }

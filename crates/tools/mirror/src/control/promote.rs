@@ -1,7 +1,8 @@
-//! Promotes topics: checks that nothing is left behind, copies the offsets a last time, seals the partitions, and makes them writable.
+//! Promotes mirrored topics: checks that all records are copied, copies the committed offsets one last time, seals the partitions, and
+//! makes the topics writable.
 //!
-//! Invariant: a topic is writable only once all its partitions are sealed. What the cluster has recorded as being promoted, any controller
-//! finishes.
+//! Invariant: a topic becomes writable only once all its partitions are sealed. Once the cluster's metadata marks a topic as being
+//! promoted, any controller can finish the promotion.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,21 +17,21 @@ use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
 use klamm_model::Offset;
 use tokio::time::{sleep, timeout};
 
-use super::{Control, status::POLL_MAX, unavailable};
+use super::{Control, status::POLL_TIMEOUT, unavailable};
 use crate::{
     error::SyncError,
-    peer::{Ends, PeerCall},
-    stored::Stored,
-    sync::{Memory, Purpose, shorten, some_of},
+    peer::{EndOffsets, PeerCall},
+    stored::StoredMirror,
+    sync::{Memory, RoundPurpose, truncate_messages, summarize_names},
 };
 
-/// The source is quiet if its ends stand still for so long.
-const QUIET: Duration = Duration::from_secs(2);
-/// How long a forced promotion tries to hear from the source.
-const FORCED_SYNC_MAX: Duration = Duration::from_secs(10);
-/// How long brokers may take to seal.
-const SEAL_MAX: Duration = Duration::from_secs(5);
-/// The delay before the brokers are asked again to seal the remaining partitions.
+/// The source counts as idle if its end offsets do not change for this long.
+const SOURCE_IDLE_TIME: Duration = Duration::from_secs(2);
+/// The timeout of the last sync round before a forced promotion.
+const FORCED_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout for a broker to seal its partitions.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The backoff before the request to seal the remaining partitions is retried.
 const SEAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
 type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -46,24 +47,24 @@ pub(super) enum PromoteError {
     /// A request to this cluster failed.
     #[error(transparent)]
     Target(klamm_client::Error),
-    /// The mirror's settings or the call's patterns are refused.
+    /// The mirror's settings or the call's topic patterns were rejected.
     #[error(transparent)]
     Refused(#[from] Failure),
-    #[error("the promotion goes on once these partitions have a leader here: {}", some_of(.partitions))]
+    #[error("the promotion goes on once these partitions have a leader here: {}", summarize_names(.partitions))]
     Unsealed { partitions: Vec<String> },
     /// This cluster's metadata can't be changed.
     #[error(transparent)]
     Host(#[from] ChangeError),
 }
 
-/// The partitions in which two sets of offsets differ in this way.
-fn differing(ones: &Offsets, others: &Offsets, differs: impl Fn(Offset, Offset) -> bool) -> Option<String> {
-    let found = ones.iter().filter(|(of, one)| others.get(*of).is_none_or(|other| differs(**one, *other)));
-    let found: Vec<_> = found.map(|(of, _)| of.to_string()).collect();
-    (!found.is_empty()).then(|| some_of(&found))
+/// Lists the partitions of `left` that `right` lacks, or whose two offsets satisfy `differs`. Returns None if there are none.
+fn differing_partitions(left: &Offsets, right: &Offsets, differs: impl Fn(Offset, Offset) -> bool) -> Option<String> {
+    let found = left.iter().filter(|(topic_partition, left_offset)| right.get(*topic_partition).is_none_or(|right_offset| differs(**left_offset, *right_offset)));
+    let found: Vec<_> = found.map(|(topic_partition, _)| topic_partition.to_string()).collect();
+    (!found.is_empty()).then(|| summarize_names(&found))
 }
 
-fn flatten(ends: BTreeMap<i32, Ends>) -> impl Iterator<Item = (TopicPartition, Offset)> {
+fn flatten(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = (TopicPartition, Offset)> {
     let of_topic = |(topic, ends): (String, BTreeMap<i32, Offset>)| {
         ends.into_iter().map(move |(index, end)| (TopicPartition::new(&topic, index), end))
     };
@@ -72,36 +73,37 @@ fn flatten(ends: BTreeMap<i32, Ends>) -> impl Iterator<Item = (TopicPartition, O
 
 impl Control {
     pub(crate) async fn promote(&self, patterns: &[String], force: bool) -> Result<Promotion, Failure> {
-        let mut memory = self.take_turn().await;
-        // A call that is repeated finds its own work.
-        self.finish_promotion(&mut memory).await.map_err(unavailable)?;
-        let (_, stored) = Stored::find(&self.host.image(), &self.name)?;
+        let mut sync_state = self.lock_for_call().await;
+        // Finish an interrupted promotion first, so that a retried call sees its topics as promoted.
+        self.finish_promotion(&mut sync_state).await.map_err(unavailable)?;
+        let (_, stored) = StoredMirror::find(&self.host.image(), &self.name)?;
         let is_done = stored.state == MirrorState::Promoted
-            || (!patterns.is_empty() && self.pending(patterns)?.is_empty());
+            || (!patterns.is_empty() && self.unpromoted_topics(patterns)?.is_empty());
         let mut promotion = Promotion::default();
         if !is_done {
             if force {
-                self.salvage(&stored, &mut memory, &mut promotion).await;
-            } else if let Err(why) =
-                Box::pin(self.check(patterns, &stored, &mut memory, &mut promotion)).await
+                self.sync_best_effort(&stored, &mut sync_state, &mut promotion).await;
+            } else if let Err(reason) =
+                Box::pin(self.find_obstacles(patterns, &stored, &mut sync_state, &mut promotion)).await
             {
-                promotion.obstacles.push(why.to_string());
+                promotion.obstacles.push(reason.to_string());
             }
             if !promotion.obstacles.is_empty() {
-                shorten(&mut promotion.obstacles);
+                truncate_messages(&mut promotion.obstacles);
                 return Ok(promotion);
             }
-            self.carry_out(patterns, stored, &mut memory, &mut promotion).await?;
+            self.execute_promotion(patterns, stored, &mut sync_state, &mut promotion).await?;
         }
-        let (topics, mut is_unknown) = (self.chosen(patterns)?, false);
-        for of in self.partitions(&topics) {
-            let source_end = memory.ends.get(&of).copied();
-            match memory.sealed.get(&of) {
-                // An earlier controller has checked the source, unless the promotion is forced.
+        let (topics, mut is_unknown) = (self.matching_topics(patterns)?, false);
+        for topic_partition in self.partitions(&topics) {
+            let source_end = sync_state.ends.get(&topic_partition).copied();
+            match sync_state.sealed.get(&topic_partition) {
+                // Report a gap if the source ends beyond the sealed offset. If the source's end is unknown, report one only for a forced
+                // promotion: otherwise an earlier controller checked the source.
                 Some(&from) if source_end.map_or(force, |end| end > from) => {
                     promotion.missing.push(Gap {
-                        topic: of.topic,
-                        partition: of.partition,
+                        topic: topic_partition.topic,
+                        partition: topic_partition.partition,
                         from,
                         source_end,
                     });
@@ -120,10 +122,10 @@ impl Control {
         Ok(promotion)
     }
 
-    /// The chosen topics that are not promoted yet.
-    fn pending(&self, patterns: &[String]) -> Result<Topics, Failure> {
+    /// Returns the topics that match `patterns` and are not promoted yet.
+    fn unpromoted_topics(&self, patterns: &[String]) -> Result<Topics, Failure> {
         Ok(self
-            .chosen(patterns)?
+            .matching_topics(patterns)?
             .into_iter()
             .filter(|(_, topic)| topic.phase != MirrorPhase::Promoted)
             .collect())
@@ -139,32 +141,33 @@ impl Control {
             .collect()
     }
 
-    /// Finds the obstacles. The error is one, too.
-    async fn check(
+    /// Checks that the topics can be promoted without loss, and adds each problem to `promotion.obstacles`. The caller treats an error as
+    /// an obstacle too.
+    async fn find_obstacles(
         &self,
         patterns: &[String],
-        stored: &Stored,
-        memory: &mut Memory,
+        stored: &StoredMirror,
+        sync_state: &mut Memory,
         promotion: &mut Promotion,
     ) -> Result<(), PromoteError> {
         if stored.state == MirrorState::Stopped {
             return Err(PromoteError::Stopped);
         }
         let source = self.source(stored)?;
-        let lost = PromoteError::SourceUnavailable;
-        // For topics and partitions that are new.
-        self.round(stored, &source, Purpose::Follow { with_schemas: false })
-            .run(memory)
+        let source_unavailable = PromoteError::SourceUnavailable;
+        // Run a round first, to pick up topics and partitions that are new at the source.
+        self.round(stored, &source, RoundPurpose::Follow { with_schemas: false })
+            .run(sync_state)
             .await
-            .map_err(lost)?;
-        let topics = self.pending(patterns)?;
-        let (obstacles, known) = (&mut promotion.obstacles, source.known());
+            .map_err(source_unavailable)?;
+        let topics = self.unpromoted_topics(patterns)?;
+        let (obstacles, metadata) = (&mut promotion.obstacles, source.known());
         for (name, topic) in &topics {
             match &topic.phase {
-                MirrorPhase::Failed(why) => {
-                    obstacles.push(format!("topic {name} has failed: {why}; delete it, or use --force"))
+                MirrorPhase::Failed(reason) => {
+                    obstacles.push(format!("topic {name} has failed: {reason}; delete it, or use --force"))
                 }
-                _ if !known.topics.contains_key(name) => {
+                _ if !metadata.topics.contains_key(name) => {
                     obstacles.push(format!(
                         "the source no longer has topic {name}; delete it, or promote it with --force"
                     ));
@@ -179,30 +182,31 @@ impl Control {
         let ends =
             async |client: &Client, committed| client.offsets(&partitions, At::Latest, committed).await;
         let source_ends =
-            async |committed| ends(&source, committed).await.map_err(|error| lost(SyncError::Source(error)));
+            async |committed| ends(&source, committed).await.map_err(|error| source_unavailable(SyncError::Source(error)));
         let before = source_ends(false).await?;
-        sleep(QUIET).await;
+        sleep(SOURCE_IDLE_TIME).await;
         let stable = source_ends(true).await?;
         self.target.refresh(None, false).await.map_err(PromoteError::Target)?;
         let here = ends(&self.target, false).await.map_err(PromoteError::Target)?;
-        // After the ends here, so that no offset is cut short; before the source's last ends, so that none is beyond them.
-        let began_ms = self.env.clock.wall_ms();
-        let last = self.round(stored, &source, Purpose::Last).run(memory).await;
-        self.note_round(began_ms, &last);
-        let (last, after) = (last.map_err(lost)?, source_ends(false).await?);
+        // The final round runs after the local end offsets are read, so that no committed offset is clamped too low. It runs before the
+        // source's final end offsets are read, so that no committed offset exceeds them.
+        let started_ms = self.env.clock.wall_ms();
+        let last = self.round(stored, &source, RoundPurpose::BeforePromotion).run(sync_state).await;
+        self.record_round(started_ms, &last);
+        let (last, after) = (last.map_err(source_unavailable)?, source_ends(false).await?);
 
-        if let Some(some) = differing(&before, &after, |before, after| before != after) {
+        if let Some(some) = differing_partitions(&before, &after, |before, after| before != after) {
             obstacles.push(format!("the source is still written to; stop its producers: {some}"));
-        } else if let Some(some) = differing(&after, &stable, |end, stable| stable < end) {
+        } else if let Some(some) = differing_partitions(&after, &stable, |end, stable| stable < end) {
             obstacles.push(format!("the source has an open transaction; let it end, or abort it: {some}"));
-        } else if let Some(some) = differing(&after, &here, |end, here| end != here) {
+        } else if let Some(some) = differing_partitions(&after, &here, |end, here| end != here) {
             obstacles.push(format!("the lag is not zero yet: {some}"));
         }
-        if self.partitions(&self.pending(patterns)?) != partitions {
+        if self.partitions(&self.unpromoted_topics(patterns)?) != partitions {
             obstacles.push("the source has got new topics or partitions just now; try again".to_owned());
         }
-        // A log that was replaced may have the same end.
-        obstacles.extend(self.unconfirmed(&topics).await);
+        // Equal end offsets are not enough: the source's log may have been replaced by another of the same length.
+        obstacles.extend(self.unconfirmed_topics(&topics).await);
         let names: BTreeSet<&String> = topics.iter().map(|(name, _)| name).collect();
         let active =
             last.active_groups.iter().filter(|(_, topics)| topics.iter().any(|topic| names.contains(topic)));
@@ -210,32 +214,33 @@ impl Control {
         if !active.is_empty() {
             obstacles.push(format!(
                 "groups have members at the source; stop them, and let their sessions end: {}",
-                some_of(&active)
+                summarize_names(&active)
             ));
         }
         obstacles.extend(last.errors);
         promotion.warnings = last.plan.warnings;
-        memory.ends.extend(after);
+        sync_state.ends.extend(after);
         Ok(())
     }
 
-    /// Gets what can still be had of the source, and says what can't.
-    async fn salvage(&self, stored: &Stored, memory: &mut Memory, promotion: &mut Promotion) {
-        let heard = self.peers.ask(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_MAX).await;
-        for (of, end) in flatten(heard) {
-            memory.ends.entry(of).and_modify(|known| *known = end.max(*known)).or_insert(end);
+    /// Prepares a forced promotion: runs a last sync round if the source is still reachable, and adds warnings about data that could not be
+    /// copied.
+    async fn sync_best_effort(&self, stored: &StoredMirror, sync_state: &mut Memory, promotion: &mut Promotion) {
+        let reported = self.peers.call_all(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_TIMEOUT).await;
+        for (topic_partition, end) in flatten(reported) {
+            sync_state.ends.entry(topic_partition).and_modify(|known| *known = end.max(*known)).or_insert(end);
         }
         let result = match (stored.state, self.source(stored)) {
             (MirrorState::Running, Ok(source)) => {
-                let round = self.round(stored, &source, Purpose::Follow { with_schemas: true });
-                let late = |_| Err(SyncError::TimedOut);
-                timeout(FORCED_SYNC_MAX, round.run(memory)).await.unwrap_or_else(late)
+                let round = self.round(stored, &source, RoundPurpose::Follow { with_schemas: true });
+                let timed_out = |_| Err(SyncError::TimedOut);
+                timeout(FORCED_SYNC_TIMEOUT, round.run(sync_state)).await.unwrap_or_else(timed_out)
             }
             _ => Err(SyncError::Stopped),
         };
         match result {
             Ok(outcome) => promotion.warnings = [outcome.errors, outcome.plan.warnings].concat(),
-            Err(why) => {
+            Err(reason) => {
                 let age = self
                     .observed
                     .lock()
@@ -243,24 +248,24 @@ impl Control {
                     .map(|at_ms| (self.env.clock.wall_ms() - at_ms).max(0) / 1000);
                 let when = age.map_or("at an unknown time".to_owned(), |seconds| format!("{seconds} s ago"));
                 promotion.warnings.push(format!(
-                    "{why}; topics, offsets of groups, ACLs and schemas were last copied {when}, and the source may have later records \
-                     than were heard of"
+                    "{reason}; topics, offsets of groups, ACLs and schemas were last copied {when}, and the source may have newer records \
+                     than this cluster has seen"
                 ));
             }
         }
     }
 
-    async fn carry_out(
+    async fn execute_promotion(
         &self,
         patterns: &[String],
-        stored: Stored,
-        memory: &mut Memory,
+        stored: StoredMirror,
+        sync_state: &mut Memory,
         promotion: &mut Promotion,
     ) -> Result<(), Failure> {
-        let (topics, mut changes) = (self.pending(patterns)?, Vec::new());
+        let (topics, mut changes) = (self.unpromoted_topics(patterns)?, Vec::new());
         for (name, topic) in &topics {
-            if let MirrorPhase::Failed(why) = &topic.phase {
-                promotion.warnings.push(format!("topic {name} had failed: {why}"));
+            if let MirrorPhase::Failed(reason) = &topic.phase {
+                promotion.warnings.push(format!("topic {name} had failed: {reason}"));
             }
             changes.push(MirrorChange::Topic(
                 name.clone(),
@@ -268,24 +273,24 @@ impl Control {
             ));
         }
         if patterns.is_empty() && stored.state == MirrorState::Running {
-            changes.push(Stored { state: MirrorState::Promoted, ..stored }.change());
+            changes.push(StoredMirror { state: MirrorState::Promoted, ..stored }.change());
         }
         self.host.change(&self.name, changes).await.map_err(unavailable)?;
-        self.finish_promotion(memory).await.map_err(unavailable)
+        self.finish_promotion(sync_state).await.map_err(unavailable)
     }
 
-    /// Finishes the promotions that the cluster has recorded.
-    pub(super) async fn finish_promotion(&self, memory: &mut Memory) -> Result<(), PromoteError> {
-        let mut topics = self.chosen(&[]).unwrap_or_default();
+    /// Finishes the promotion of each topic that the cluster's metadata marks as being promoted.
+    pub(super) async fn finish_promotion(&self, sync_state: &mut Memory) -> Result<(), PromoteError> {
+        let mut topics = self.matching_topics(&[]).unwrap_or_default();
         topics.retain(|(_, topic)| topic.phase == MirrorPhase::Promoting);
         if topics.is_empty() {
             return Ok(());
         }
-        for (of, from) in self.seal(&topics).await? {
-            if let Some(source_end) = memory.ends.get(&of).filter(|end| **end > from) {
-                tracing::warn!(mirror = self.name, partition = %of, from, source_end, "a promoted partition lacks records of the source");
+        for (topic_partition, from) in self.seal(&topics).await? {
+            if let Some(source_end) = sync_state.ends.get(&topic_partition).filter(|end| **end > from) {
+                tracing::warn!(mirror = self.name, partition = %topic_partition, from, source_end, "a promoted partition lacks records of the source");
             }
-            memory.sealed.insert(of, from);
+            sync_state.sealed.insert(topic_partition, from);
         }
         let promoted = |(name, topic)| {
             MirrorChange::Topic(name, MirroredTopic { phase: MirrorPhase::Promoted, ..topic })
@@ -293,23 +298,24 @@ impl Control {
         Ok(self.host.change(&self.name, topics.into_iter().map(promoted).collect()).await?)
     }
 
-    /// Returns where the source's offsets end in each partition. It tries again for as long as a failover takes.
+    /// Seals all partitions of `topics`, and returns the offset at which the copied records end in each. Retries for long enough to cover a
+    /// failover.
     async fn seal(&self, topics: &Topics) -> Result<Offsets, PromoteError> {
         let (partitions, mut sealed) = (self.partitions(topics), Offsets::new());
-        let deadline = self.env.clock.monotonic() + 2 * SEAL_MAX;
+        let deadline = self.env.clock.monotonic() + 2 * SEAL_TIMEOUT;
         loop {
-            for (of, end) in
-                flatten(self.peers.ask(&PeerCall::Seal { mirror: self.name.clone() }, SEAL_MAX).await)
+            for (topic_partition, end) in
+                flatten(self.peers.call_all(&PeerCall::Seal { mirror: self.name.clone() }, SEAL_TIMEOUT).await)
             {
-                sealed.entry(of).or_insert(end);
+                sealed.entry(topic_partition).or_insert(end);
             }
-            let open: Vec<_> =
-                partitions.iter().filter(|of| !sealed.contains_key(*of)).map(ToString::to_string).collect();
-            if open.is_empty() {
+            let unsealed: Vec<_> =
+                partitions.iter().filter(|topic_partition| !sealed.contains_key(*topic_partition)).map(ToString::to_string).collect();
+            if unsealed.is_empty() {
                 return Ok(sealed);
             }
             if self.env.clock.monotonic() >= deadline || !self.host.is_controller() {
-                return Err(PromoteError::Unsealed { partitions: open });
+                return Err(PromoteError::Unsealed { partitions: unsealed });
             }
             sleep(SEAL_BACKOFF.initial()).await;
         }

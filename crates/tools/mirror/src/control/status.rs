@@ -1,4 +1,4 @@
-//! Polls the brokers: for the lag, for topics that failed, and to share the throttle among those that have something to copy.
+//! Polls the brokers for their lag and their failed topics, and divides the throttle among the brokers that have records to copy.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -11,51 +11,51 @@ use tokio::time::sleep;
 
 use super::Control;
 use crate::{
-    peer::{PeerCall, Report, TopicReport},
-    stored::Stored,
-    sync::some_of,
+    peer::{PeerCall, BrokerReport, TopicReport},
+    stored::StoredMirror,
+    sync::summarize_names,
 };
 
-const POLL_EVERY: Duration = Duration::from_millis(500);
-/// How long a broker may take to report.
-pub(super) const POLL_MAX: Duration = Duration::from_secs(2);
-/// Rates are taken over this time.
-const WINDOW: Duration = Duration::from_secs(10);
-/// What to do about a topic that failed.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The timeout for a broker's response to a poll.
+pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time window over which rates are averaged.
+const RATE_WINDOW: Duration = Duration::from_secs(10);
+/// The advice that is appended to the error of a failed topic.
 const REMEDY: &str = "delete the topic here to copy it again, or promote it by force to keep what it has";
 
-/// What the controller has seen of a mirror.
+/// The controller's in-memory status of a mirror: the result of the last sync round, and the copy rate.
 #[derive(Default)]
-pub(super) struct Observed {
+pub(super) struct ObservedStatus {
     pub(super) synced_at_ms: Option<i64>,
     pub(super) error: Option<String>,
     pub(super) warnings: Vec<String>,
-    meter: Meter,
+    meter: RateMeter,
 }
 
-impl Observed {
-    pub(super) fn of_plan(plan: &Plan) -> Self {
+impl ObservedStatus {
+    pub(super) fn from_plan(plan: &Plan) -> Self {
         Self { warnings: plan.warnings.clone(), ..Self::default() }
     }
 }
 
-/// Rates of the last [`WINDOW`].
+/// Measures the copy rate and the change in lag over the last [`RATE_WINDOW`].
 #[derive(Default)]
-struct Meter {
-    /// Each broker's last count.
+struct RateMeter {
+    /// The count of copied bytes that each broker last reported.
     counts: BTreeMap<i32, u64>,
     bytes: u64,
-    /// A time, the bytes until then, and the lag.
+    /// Samples of the time, the total bytes copied by then, and the lag.
     samples: VecDeque<(Duration, u64, Option<u64>)>,
 }
 
-impl Meter {
+impl RateMeter {
     fn add(&mut self, now: Duration, counts: impl Iterator<Item = (i32, u64)>, lag: Option<u64>) {
         for (broker, count) in counts {
-            // A broker that starts anew counts from zero.
+            // A restarted broker counts from zero again, so the difference saturates.
             self.bytes += self.counts.insert(broker, count).map_or(0, |before| count.saturating_sub(before));
         }
-        self.samples.retain(|(at, ..)| *at + WINDOW >= now);
+        self.samples.retain(|(at, ..)| *at + RATE_WINDOW >= now);
         self.samples.push_back((now, self.bytes, lag));
     }
 
@@ -79,7 +79,7 @@ impl Meter {
     }
 }
 
-type Reports = BTreeMap<i32, Report>;
+type Reports = BTreeMap<i32, BrokerReport>;
 
 fn reports_of<'a>(
     reports: &'a Reports,
@@ -105,14 +105,14 @@ fn topics(image: &Cluster, mirror: &Mirror, reports: &Reports) -> Vec<TopicStatu
             MirrorPhase::Mirroring => {
                 let all = || reports_of(reports, name, topic).map(|(_, report)| report);
                 let is_known = all().map(|report| report.partitions).sum::<usize>() >= partitions;
-                // Its end is the end of another log.
+                // After a failure, the source's end offset may belong to a different log, so the lag is unknown.
                 let has_failed = all().any(|report| report.failure.is_some());
                 status.lag = (is_known && !has_failed).then(|| all().map(|report| report.lag).sum());
                 status.brokers = reports_of(reports, name, topic).map(|(broker, _)| broker).collect();
                 status.error = all().find_map(|report| report.failure.clone().or(report.error.clone()));
             }
-            MirrorPhase::Failed(why) => {
-                (status.state, status.error) = (TopicState::Failed, Some(format!("{why}; {REMEDY}")))
+            MirrorPhase::Failed(reason) => {
+                (status.state, status.error) = (TopicState::Failed, Some(format!("{reason}; {REMEDY}")))
             }
             MirrorPhase::Promoting => status.state = TopicState::Promoting,
             MirrorPhase::Promoted => status.state = TopicState::Promoted,
@@ -128,24 +128,24 @@ fn lag(topics: &[TopicStatus]) -> Option<u64> {
 
 impl Control {
     async fn poll(&self, share: Option<u64>) -> Reports {
-        self.peers.ask(&PeerCall::Poll { mirror: self.name.clone(), share }, POLL_MAX).await
+        self.peers.call_all(&PeerCall::Poll { mirror: self.name.clone(), share }, POLL_TIMEOUT).await
     }
 
     pub(super) async fn watch(&self) {
-        let mut busy = None;
+        let mut active_brokers = None;
         loop {
-            sleep(POLL_EVERY).await;
+            sleep(POLL_INTERVAL).await;
             let image = self.host.image();
-            let Ok((mirror, stored @ Stored { state: MirrorState::Running, .. })) =
-                Stored::find(&image, &self.name)
+            let Ok((mirror, stored @ StoredMirror { state: MirrorState::Running, .. })) =
+                StoredMirror::find(&image, &self.name)
             else {
-                self.observed.lock().meter = Meter::default();
+                self.observed.lock().meter = RateMeter::default();
                 continue;
             };
-            let reports = self.poll(stored.settings.throttle.zip(busy).map(|(rate, busy)| rate / busy)).await;
+            let reports = self.poll(stored.settings.throttle.zip(active_brokers).map(|(rate, active_brokers)| rate / active_brokers)).await;
             let lagging =
                 reports.values().filter(|report| report.topics.values().any(|topic| topic.lag > 0)).count();
-            busy = Some(if lagging > 0 { lagging } else { reports.len().max(1) } as u64);
+            active_brokers = Some(if lagging > 0 { lagging } else { reports.len().max(1) } as u64);
             let (counts, lag) = (
                 reports.iter().map(|(id, report)| (*id, report.copied_bytes)),
                 lag(&topics(&image, mirror, &reports)),
@@ -155,27 +155,28 @@ impl Control {
         }
     }
 
-    /// Stops the topics of which a partition can't go on. The cluster refuses that for one whose promotion has begun.
+    /// Marks each topic as failed for which a broker reports a failed partition. The cluster rejects this change if the topic's promotion
+    /// has started.
     async fn record_failures(&self, mirror: &Mirror, reports: &Reports) {
         for (name, topic) in mirror.topics.iter().filter(|(_, topic)| topic.phase == MirrorPhase::Mirroring) {
-            let Some(why) = reports_of(reports, name, topic).find_map(|(_, report)| report.failure.clone())
+            let Some(reason) = reports_of(reports, name, topic).find_map(|(_, report)| report.failure.clone())
             else {
                 continue;
             };
-            let failed = MirroredTopic { phase: MirrorPhase::Failed(why.clone()), ..topic.clone() };
+            let failed = MirroredTopic { phase: MirrorPhase::Failed(reason.clone()), ..topic.clone() };
             if self.host.change(&self.name, vec![MirrorChange::Topic(name.clone(), failed)]).await.is_ok() {
-                tracing::error!(mirror = self.name, topic = name, why, "a mirrored topic has failed");
+                tracing::error!(mirror = self.name, topic = name, why = reason, "a mirrored topic has failed");
             }
         }
     }
 
-    /// The topics of which a partition is held up, or has not been compared with the source; each with the reason.
-    pub(super) async fn unconfirmed(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
+    /// Returns a message for each topic with a partition that is stalled, or has not been checked against the source's log yet.
+    pub(super) async fn unconfirmed_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
         let (reports, image) = (self.poll(None).await, self.host.image());
         let problem = |(name, topic): &(String, MirroredTopic)| {
             let all = || reports_of(&reports, name, topic).map(|(_, report)| report);
-            if let Some(why) = all().find_map(|report| report.failure.as_ref().or(report.error.as_ref())) {
-                return Some(format!("topic {name} is not being copied: {why}"));
+            if let Some(reason) = all().find_map(|report| report.failure.as_ref().or(report.error.as_ref())) {
+                return Some(format!("topic {name} is not being copied: {reason}"));
             }
             let is_confirmed = all().map(|report| report.confirmed).sum::<usize>()
                 >= image.topic(topic.id)?.partitions.len();
@@ -185,13 +186,13 @@ impl Control {
     }
 
     pub(crate) async fn status(&self) -> Result<MirrorStatus, Failure> {
-        // Before the topics are looked at, so that they have all that this round has created.
+        // Read the sync time before the topics, so that the topics include all that the round at that time created.
         let synced_at_ms = self.observed.lock().synced_at_ms;
-        let is_running = Stored::find(&self.host.image(), &self.name)?.1.state == MirrorState::Running;
+        let is_running = StoredMirror::find(&self.host.image(), &self.name)?.1.state == MirrorState::Running;
         let reports = if is_running { self.poll(None).await } else { Reports::new() };
         let image = self.host.image();
-        let (mirror, Stored { state, cluster_id, security_protocol, settings }) =
-            Stored::find(&image, &self.name)?;
+        let (mirror, StoredMirror { state, cluster_id, security_protocol, settings }) =
+            StoredMirror::find(&image, &self.name)?;
         let topics = topics(&image, mirror, &reports);
         let is_promoting = topics.iter().any(|topic| topic.state == TopicState::Promoting);
         let (lag, observed) = (
@@ -204,7 +205,7 @@ impl Control {
         if !lost.is_empty() {
             warnings.push(format!(
                 "the source has deleted records before they were copied, of topics {}",
-                some_of(&lost)
+                summarize_names(&lost)
             ));
         }
         Ok(MirrorStatus {
@@ -230,8 +231,8 @@ impl Control {
 
 #[cfg(test)]
 #[test]
-fn time_left_goes_by_how_fast_the_lag_shrinks() {
-    let mut meter = Meter::default();
+fn estimates_time_left_from_the_rate_at_which_lag_shrinks() {
+    let mut meter = RateMeter::default();
     for (second, count, lag) in
         [(0, 500, None), (1, 1500, Some(900)), (2, 0, Some(800)), (4, 3000, Some(600))]
     {

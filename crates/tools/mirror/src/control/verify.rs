@@ -1,4 +1,5 @@
-//! Reads both sides of a mirror as a consumer of committed records does, and compares them. It runs on the controller, in the background.
+//! Verifies a mirror: reads both clusters as a `read_committed` consumer does, and compares their records. The verification runs as a
+//! background task on the controller.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
@@ -13,11 +14,11 @@ use parking_lot::Mutex;
 use super::Control;
 use crate::{
     compare::{Comparison, KEYS_MAX, Mismatch},
-    fetch::{Decided, Wanted, fetch},
+    fetch::{FetchedBatch, PartitionRequest, fetch},
     source,
-    stored::Stored,
-    sync::shorten,
-    task::Task,
+    stored::StoredMirror,
+    sync::truncate_messages,
+    task::ScopedTask,
 };
 
 const RESPONSE_BYTES: usize = 4 << 20;
@@ -41,54 +42,54 @@ enum VerifyError {
     Target(Error),
 }
 
-/// A partition to compare.
-struct Job {
-    of: TopicPartition,
+/// A partition to verify.
+struct VerifyJob {
+    topic_partition: TopicPartition,
     is_compacted: bool,
-    /// Then it may have records of its own.
+    /// True if the topic is promoted, so this cluster may have records that the source lacks.
     is_promoted: bool,
 }
 
 impl Control {
     pub(crate) fn verify(&self, patterns: &[String]) -> Result<Verification, Failure> {
         let image = self.host.image();
-        let (_, stored) = Stored::find(&image, &self.name)?;
+        let (_, stored) = StoredMirror::find(&image, &self.name)?;
         if stored.state == MirrorState::Stopped {
             return Err(FailureKind::Conflict
                 .because("the mirror is stopped, and can't reach its source; start it again"));
         }
         let (defaults, mut jobs) = (self.host.default_configs(), Vec::new());
-        for (name, entry) in self.chosen(patterns)? {
+        for (name, entry) in self.matching_topics(patterns)? {
             let Some(topic) = image.topic(entry.id) else { continue };
             let policy = topic.configs.get("cleanup.policy").or(defaults.get("cleanup.policy"));
             let (is_compacted, is_promoted) = (
                 policy.is_some_and(|policy| policy.contains("compact")),
                 entry.phase == MirrorPhase::Promoted,
             );
-            let job = |index| Job { of: TopicPartition::new(&name, index), is_compacted, is_promoted };
+            let job = |index| VerifyJob { topic_partition: TopicPartition::new(&name, index), is_compacted, is_promoted };
             jobs.extend((0..topic.partitions.len() as i32).map(job));
         }
-        let begun = Verification {
+        let initial = Verification {
             is_running: true,
             started_at_ms: self.env.clock.wall_ms(),
             partitions: jobs.len() as u64,
             ..Verification::default()
         };
-        let result = Arc::new(Mutex::new(begun.clone()));
+        let result = Arc::new(Mutex::new(initial.clone()));
         let verifier = Verifier {
             source: self.source(&stored)?,
             target: self.target.apart(),
             result: Arc::clone(&result),
         };
-        *self.verification.lock() = Some((result, Task::spawn(verifier.run(jobs))));
-        Ok(begun)
+        *self.verification.lock() = Some((result, ScopedTask::spawn(verifier.run(jobs))));
+        Ok(initial)
     }
 
     pub(crate) fn verification(&self) -> Result<Verification, Failure> {
-        Stored::find(&self.host.image(), &self.name)?;
+        StoredMirror::find(&self.host.image(), &self.name)?;
         let found = self.verification.lock().as_ref().map(|(result, _)| result.lock().clone());
-        let why = "the mirror has no verification: none was begun, or the controller has changed since";
-        found.ok_or_else(|| FailureKind::NotFound.because(why))
+        let last_error = "the mirror has no verification: none was begun, or the controller has changed since";
+        found.ok_or_else(|| FailureKind::NotFound.because(last_error))
     }
 }
 
@@ -99,8 +100,8 @@ struct Verifier {
 }
 
 impl Verifier {
-    async fn run(self, jobs: Vec<Job>) {
-        // Once it is clear that the source is gone, the other partitions do not wait for it.
+    async fn run(self, jobs: Vec<VerifyJob>) {
+        // Once the source is found to be unreachable, the remaining partitions fail at once instead of each waiting for a timeout.
         let mut unreachable = None;
         for job in jobs {
             let compared = match &unreachable {
@@ -110,22 +111,22 @@ impl Verifier {
             if compared.is_err() && unreachable.is_none() {
                 unreachable = self.source.refresh(Some(&[]), false).await.err();
             }
-            let (TopicPartition { topic, partition }, mut result) = (job.of, self.result.lock());
+            let (TopicPartition { topic, partition }, mut result) = (job.topic_partition, self.result.lock());
             result.compared_partitions += 1;
             let reason = compared.err().map(|error| error.to_string());
             result.differences.extend(reason.map(|reason| Difference { topic, partition, reason }));
         }
         let mut result = self.result.lock();
-        shorten(&mut result.warnings);
+        truncate_messages(&mut result.warnings);
         result.is_running = false;
     }
 
-    /// The error is the first difference, or why the partition can't be read.
-    async fn compare(&self, job: &Job) -> Result<(), VerifyError> {
-        let of = &job.of;
-        // Here first: the source may only be further.
-        let mut here = Side::open(&self.target, of, VerifyError::Target).await?;
-        let mut source = Side::open(&self.source, of, VerifyError::Source).await?;
+    /// Compares one partition on both clusters. Fails with the first difference, or with the error that prevents reading it.
+    async fn compare(&self, job: &VerifyJob) -> Result<(), VerifyError> {
+        let of = &job.topic_partition;
+        // Read the local offsets first: the source can only advance in the meantime, so it must not appear to be behind.
+        let mut here = LogReader::open(&self.target, of, VerifyError::Target).await?;
+        let mut source = LogReader::open(&self.source, of, VerifyError::Source).await?;
         if here.end > source.end && !job.is_promoted {
             return Err(VerifyError::SourceBehind { source_end: source.end, copied: here.end });
         }
@@ -139,14 +140,14 @@ impl Verifier {
         self.result.lock().lag += (source.end - until.max(source.next)).max(0).unsigned_abs();
         let mut comparison = Comparison::new(job.is_compacted);
         for side in [&mut here, &mut source] {
-            (side.next, side.floor, side.stable) = (from, from, until);
+            (side.next, side.log_start, side.stable) = (from, from, until);
         }
         loop {
             try_join(source.fill(), here.fill()).await?;
             if source.batches.is_empty() && here.batches.is_empty() {
                 break;
             }
-            let (records, bytes) = busy(|| merge(&mut comparison, &mut source, &mut here))?;
+            let (records, bytes) = busy(|| compare_buffered(&mut comparison, &mut source, &mut here))?;
             let mut result = self.result.lock();
             (result.records, result.bytes) = (result.records + records, result.bytes + bytes);
         }
@@ -156,11 +157,12 @@ impl Verifier {
                 .warnings
                 .push(format!("of {of}, the last values of only {KEYS_MAX} keys were compared"));
         }
-        let Some(difference) = comparison.difference_of_keys() else { return Ok(()) };
-        // Later records, or a later log start, explain it.
+        let Some(difference) = comparison.latest_value_mismatch() else { return Ok(()) };
+        // The keys' latest values may differ harmlessly if either side has newer records or a higher log start offset by now, so read the
+        // offsets again.
         let (source, here) = try_join(
-            Side::open(&self.source, of, source.wrap_error),
-            Side::open(&self.target, of, here.wrap_error),
+            LogReader::open(&self.source, of, source.wrap_error),
+            LogReader::open(&self.target, of, here.wrap_error),
         )
         .await?;
         if (source.end, here.end, source.next.max(here.next)) == (until, until, from) {
@@ -174,29 +176,29 @@ impl Verifier {
     }
 }
 
-/// Compares the batches that both sides have read. Returns their records and bytes at the source.
-fn merge(
+/// Compares the buffered batches of both sides in offset order. Returns the number of the source's records and bytes that were compared.
+fn compare_buffered(
     comparison: &mut Comparison,
-    source: &mut Side<'_>,
-    here: &mut Side<'_>,
+    source: &mut LogReader<'_>,
+    here: &mut LogReader<'_>,
 ) -> Result<(u64, u64), Mismatch> {
-    let (mut records, mut bytes, floor) = (0, 0, source.floor.max(here.floor));
-    let offsets = |one: &Decided| one.batch.header().base_offset..one.batch.header().next_offset();
+    let (mut records, mut bytes, floor) = (0, 0, source.log_start.max(here.log_start));
+    let offsets = |fetched: &FetchedBatch| fetched.batch.header().base_offset..fetched.batch.header().next_offset();
     while source.is_ready() && here.is_ready() {
-        let (theirs, ours) = (source.batches.front().map(offsets), here.batches.front().map(offsets));
-        let theirs = source.batches.pop_front_if(|_| {
-            ours.as_ref().zip(theirs.as_ref()).is_none_or(|(ours, theirs)| theirs.start < ours.end)
+        let (source_next, local_next) = (source.batches.front().map(offsets), here.batches.front().map(offsets));
+        let source_next = source.batches.pop_front_if(|_| {
+            local_next.as_ref().zip(source_next.as_ref()).is_none_or(|(local_next, source_next)| source_next.start < local_next.end)
         });
-        let ours = here.batches.pop_front_if(|ours| {
-            theirs.as_ref().is_none_or(|theirs| offsets(ours).start < offsets(theirs).end)
+        let local_next = here.batches.pop_front_if(|local_next| {
+            source_next.as_ref().is_none_or(|source_next| offsets(local_next).start < offsets(source_next).end)
         });
-        let Some(first) = theirs.as_ref().or(ours.as_ref()) else { break };
-        // One side's log start has passed it meanwhile.
+        let Some(first) = source_next.as_ref().or(local_next.as_ref()) else { break };
+        // Skip a batch that has meanwhile fallen below one side's log start offset.
         if offsets(first).end <= floor {
             continue;
         }
-        comparison.add(theirs.as_ref(), ours.as_ref())?;
-        if let Some(Decided { batch, .. }) = theirs.filter(|one| !one.batch.header().attributes.is_control())
+        comparison.add(source_next.as_ref(), local_next.as_ref())?;
+        if let Some(FetchedBatch { batch, .. }) = source_next.filter(|fetched| !fetched.batch.header().attributes.is_control())
         {
             records += u64::from(batch.header().record_count.unsigned_abs());
             bytes += batch.bytes().len() as u64;
@@ -205,30 +207,30 @@ fn merge(
     Ok((records, bytes))
 }
 
-/// One side of a partition.
-struct Side<'a> {
+/// Reads one partition's batches from one of the two clusters.
+struct LogReader<'a> {
     client: &'a Client,
-    of: &'a TopicPartition,
+    topic_partition: &'a TopicPartition,
     wrap_error: fn(Error) -> VerifyError,
-    /// The offset to fetch, and the one at which reading ends.
+    /// The next offset to fetch. Reading stops at `stable`.
     next: Offset,
     stable: Offset,
-    /// The high watermark when it was opened.
+    /// The high watermark at the time when the reader was opened.
     end: Offset,
-    /// The log start.
-    floor: Offset,
-    batches: VecDeque<Decided>,
+    /// The log start offset.
+    log_start: Offset,
+    batches: VecDeque<FetchedBatch>,
 }
 
-impl<'a> Side<'a> {
+impl<'a> LogReader<'a> {
     async fn open(
         client: &'a Client,
-        of: &'a TopicPartition,
+        topic_partition: &'a TopicPartition,
         wrap_error: fn(Error) -> VerifyError,
     ) -> Result<Self, VerifyError> {
-        let offset = async |at, committed| Ok::<_, Error>(client.offsets([of], at, committed).await?[of]);
+        let offset = async |at, committed| Ok::<_, Error>(client.offsets([topic_partition], at, committed).await?[topic_partition]);
         let offsets = async {
-            client.partitions(&of.topic, Some(of.partition)).await?;
+            client.partitions(&topic_partition.topic, Some(topic_partition.partition)).await?;
             Ok((
                 offset(At::Earliest, false).await?,
                 offset(At::Latest, true).await?,
@@ -239,10 +241,10 @@ impl<'a> Side<'a> {
             Error::NoTopic { address, .. } => VerifyError::TopicDeleted { address },
             error => wrap_error(error),
         })?;
-        Ok(Self { client, of, wrap_error, next, stable, end, floor: next, batches: VecDeque::new() })
+        Ok(Self { client, topic_partition, wrap_error, next, stable, end, log_start: next, batches: VecDeque::new() })
     }
 
-    /// Whether its next batch is known, or that it has none.
+    /// Returns true if the next batch is buffered, or there are no more batches to read.
     fn is_ready(&self) -> bool {
         !self.batches.is_empty() || self.next >= self.stable
     }
@@ -252,41 +254,41 @@ impl<'a> Side<'a> {
         let deadline = clock.monotonic() + self.client.timeout();
         while !self.is_ready() {
             let before = self.next;
-            let why = match Box::pin(self.read()).await {
+            let last_error = match Box::pin(self.read()).await {
                 Ok(()) if self.next > before => continue,
-                Ok(()) => Error::Other(format!("nothing comes at offset {before}")),
+                Ok(()) => Error::Other(format!("the fetch returns no records at offset {before}")),
                 Err(error) => error,
             };
             if clock.monotonic() >= deadline {
-                return Err((self.wrap_error)(why));
+                return Err((self.wrap_error)(last_error));
             }
             tokio::time::sleep(FETCH_BACKOFF.initial()).await;
-            let _ = self.client.refresh(Some(std::slice::from_ref(&self.of.topic)), false).await;
+            let _ = self.client.refresh(Some(std::slice::from_ref(&self.topic_partition.topic)), false).await;
         }
         Ok(())
     }
 
     async fn read(&mut self) -> Result<(), Error> {
-        let (of, known) = (self.of, self.client.known());
+        let (of, metadata) = (self.topic_partition, self.client.known());
         let refused =
             |code| Error::Refused { what: format!("fetching at offset {}", self.next), code, message: None };
-        let topic = known.topics.get(&of.topic);
+        let topic = metadata.topics.get(&of.topic);
         let found = topic.and_then(|topic| {
             Some((topic.id, topic.partitions.iter().find(|one| one.index == of.partition)?))
         });
         let (topic_id, partition) = found.ok_or_else(|| refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
-        let wanted = Wanted {
+        let request = PartitionRequest {
             topic: of.topic.clone(),
             topic_id,
             index: of.partition,
             leader_epoch: -1,
             offset: self.next,
         };
-        let (mut reads, _) = fetch(self.client, partition.leader, &[wanted], 0, RESPONSE_BYTES).await?;
+        let (mut reads, _) = fetch(self.client, partition.leader, &[request], 0, RESPONSE_BYTES).await?;
         let Some(read) = reads.pop().flatten() else { return Ok(()) };
         if read.error == ErrorCode::OFFSET_OUT_OF_RANGE {
-            self.floor = self.client.offsets([of], At::Earliest, false).await?[of];
-            self.next = self.next.max(self.floor);
+            self.log_start = self.client.offsets([of], At::Earliest, false).await?[of];
+            self.next = self.next.max(self.log_start);
             return Ok(());
         }
         if read.error.is_err() {

@@ -1,6 +1,8 @@
-//! Where a partition goes on, and what to append of a response. Pure.
+//! Tracks the offset at which a partition's copy continues, and decides which batches of a fetch response to append. This module does no
+//! I/O.
 //!
-//! Invariant: nothing is appended until the source has shown that it still has the last batch that was copied, or no longer has its offsets.
+//! Invariant: nothing is appended until the source has shown that it still has the last copied batch, or that it no longer has that batch's
+//! offsets.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +12,13 @@ use klamm_partition::MirrorStep;
 use klamm_records::{BatchError, ErrorClass, ValidBatch};
 
 use crate::{
-    compare::is_same,
-    fetch::{Decided, Read},
+    compare::is_same_modulo_compaction,
+    fetch::{FetchedBatch, Read},
 };
 
-/// Why a partition does not go on.
+/// The reason why the copy of a partition can't continue.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum CopyError {
     #[error("the source was truncated: it ends at offset {source_end}, and {end} were copied")]
     Truncated { source_end: Offset, end: Offset },
     #[error(
@@ -31,32 +33,32 @@ pub(crate) enum Fault {
     Batch(Offset, BatchError),
 }
 
-impl Fault {
-    /// Whether it may have been damaged on its way, or on one replica.
-    pub(crate) fn may_pass(&self) -> bool {
+impl CopyError {
+    /// Returns true for a corrupt batch, which may have been damaged only in transit or on one replica, so a retry may succeed.
+    pub(crate) fn is_retriable(&self) -> bool {
         matches!(self, Self::Batch(_, error) if error.class() == ErrorClass::Corrupt)
     }
 }
 
-/// What to do with a partition here.
+/// The steps to apply to a local partition for one fetch response.
 #[derive(Debug, Default)]
 pub(crate) struct Write {
     pub(crate) steps: Vec<MirrorStep>,
 
-    /// The bytes of the batches.
+    /// The total size of the appended batches.
     pub(crate) bytes: usize,
-    /// Whether the source deleted records before they were copied.
+    /// True if the source deleted records before they were copied.
     pub(crate) has_lost: bool,
 }
 
-/// A partition here, once all writes so far are done.
+/// The copy position of a local partition, as it will be once all writes issued so far have completed.
 #[derive(Debug)]
 pub(crate) struct Cursor {
     start: Offset,
     end: Offset,
-    /// The source has nothing before this offset.
-    floor: Offset,
-    /// The last batch, until it was compared with the source's.
+    /// The source's log start offset, as ListOffsets last reported it.
+    source_log_start: Offset,
+    /// The last copied batch, until it has been compared with the source's batch at that offset.
     unconfirmed: Option<ValidBatch>,
     aborting: BTreeSet<ProducerId>,
 }
@@ -67,54 +69,56 @@ impl Cursor {
         Self {
             start: offsets.start,
             end: offsets.end,
-            floor: 0,
+            source_log_start: 0,
             unconfirmed: last,
             aborting: aborting.into_iter().collect(),
         }
     }
 
-    /// The offset to fetch.
+    /// Returns the offset to fetch next. While the last copied batch is unconfirmed, the offset is inside that batch, so that it is fetched
+    /// again.
     pub(crate) fn offset(&self) -> Offset {
-        (self.end - i64::from(self.unconfirmed.is_some())).max(self.floor)
+        (self.end - i64::from(self.unconfirmed.is_some())).max(self.source_log_start)
     }
 
-    /// The offset after the last batch.
+    /// Returns the offset after the last copied batch.
     pub(crate) fn end(&self) -> Offset {
         self.end
     }
 
-    /// Whether the source has shown that it is the log which was copied.
+    /// Returns true once the source has shown that its log is the one that was copied.
     pub(crate) fn is_confirmed(&self) -> bool {
         self.unconfirmed.is_none()
     }
 
-    /// Whether the marker of an aborted transaction has not come, although all of a source with this end has.
+    /// Returns true if an aborted transaction still lacks its marker, although everything up to `source_end` was copied.
     pub(crate) fn lacks_marker(&self, source_end: Offset) -> bool {
         !self.aborting.is_empty() && self.end >= source_end
     }
 
-    /// The memory that it holds until its next response.
+    /// Returns the bytes of memory that the cursor holds until its next fetch response.
     pub(crate) fn held_bytes(&self) -> usize {
         self.unconfirmed.as_ref().map_or(0, |batch| batch.bytes().len())
     }
 
-    /// Takes in the source's offsets, as ListOffsets reports them.
-    pub(crate) fn source_has(&mut self, start: Offset, source_end: Offset) -> Result<(), Fault> {
+    /// Updates the cursor with the source's log start and end offsets from ListOffsets. Fails if the source ends before the copied records
+    /// do.
+    pub(crate) fn update_source_offsets(&mut self, start: Offset, source_end: Offset) -> Result<(), CopyError> {
         if source_end < self.end {
-            return Err(Fault::Truncated { source_end, end: self.end });
+            return Err(CopyError::Truncated { source_end, end: self.end });
         }
-        self.floor = start;
+        self.source_log_start = start;
         self.unconfirmed.take_if(|_| start >= self.end);
         Ok(())
     }
 
-    /// Takes in a response to a fetch at [`Self::offset`].
-    pub(crate) fn advance(&mut self, read: &Read) -> Result<Write, Fault> {
-        let batches = read.batches().map_err(|error| Fault::Batch(self.end, error))?;
-        let (mut write, source_start) = (Write::default(), read.start.max(self.floor));
-        // A log may start within its first batch.
+    /// Processes the response to a fetch at [`Self::offset`], and returns the steps to apply to the local partition.
+    pub(crate) fn advance(&mut self, response: &Read) -> Result<Write, CopyError> {
+        let batches = response.batches().map_err(|error| CopyError::Batch(self.end, error))?;
+        let (mut write, source_start) = (Write::default(), response.start.max(self.source_log_start));
+        // The log start offset may lie inside the first batch, so use whichever is lower.
         let first = batches.first().map(|first| first.batch.header().base_offset.min(source_start));
-        let first = first.or((source_start == read.end).then_some(source_start));
+        let first = first.or((source_start == response.end).then_some(source_start));
         if let Some(to) = first.filter(|to| *to > self.end) {
             write.steps.push(MirrorStep::Skip { after: self.end, to });
             write.has_lost = self.end > 0;
@@ -128,18 +132,18 @@ impl Cursor {
             }
             let last = self.unconfirmed.take();
             if header.base_offset < self.end {
-                if header.next_offset() > self.end || last.is_some_and(|last| !is_same(&last, &decided.batch))
+                if header.next_offset() > self.end || last.is_some_and(|last| !is_same_modulo_compaction(&last, &decided.batch))
                 {
-                    return Err(Fault::Diverged(header.base_offset));
+                    return Err(CopyError::Diverged(header.base_offset));
                 }
                 continue;
             }
-            let is_aborted = self.is_of_aborted(&decided)?;
+            let is_aborted = self.track_aborted(&decided)?;
             write.bytes += decided.batch.bytes().len();
             write.steps.push(MirrorStep::Append { after: self.end, batch: decided.batch, is_aborted });
             self.end = header.next_offset();
         }
-        // An unconfirmed partition may be another log than the source's.
+        // Follow the source's log start offset only once confirmed: until then, the source's log may be a different one.
         let to = source_start.min(self.end);
         if to > self.start && self.is_confirmed() {
             write.steps.push(MirrorStep::Start { after: self.end, to });
@@ -148,8 +152,8 @@ impl Cursor {
         Ok(write)
     }
 
-    /// Whether a batch opens, continues or ends an aborted transaction here.
-    fn is_of_aborted(&mut self, Decided { batch, is_aborted, marker }: &Decided) -> Result<bool, Fault> {
+    /// Returns whether a batch starts, continues or ends an aborted transaction, and tracks the producers that have one open.
+    fn track_aborted(&mut self, FetchedBatch { batch, is_aborted, marker }: &FetchedBatch) -> Result<bool, CopyError> {
         let header = batch.header();
         if *is_aborted {
             self.aborting.insert(header.producer_id);
@@ -158,10 +162,10 @@ impl Cursor {
         if marker.is_some_and(|marker| !marker.commit) {
             return Ok(self.aborting.remove(&header.producer_id));
         }
-        // Readers would take it for a part of the aborted one.
+        // If the producer's aborted transaction has no marker yet, consumers would treat this committed batch as part of it.
         let is_committed = header.attributes.is_transactional() && header.record_count > 0;
         match is_committed && self.aborting.contains(&header.producer_id) {
-            true => Err(Fault::LostMarker(header.base_offset)),
+            true => Err(CopyError::LostMarker(header.base_offset)),
             false => Ok(false),
         }
     }

@@ -1,7 +1,7 @@
-//! Copies the partitions that one broker of the source leads. It fetches the next response while the last one is appended.
+//! Copies the partitions that one broker of the source leads. The worker fetches the next response while it appends the previous one.
 //!
-//! Invariant: after any error, and in each new leader epoch of the source, a partition gets a new cursor, which checks that the source
-//! still has what was copied.
+//! Invariant: after any error, and in each new leader epoch at the source, a partition gets a new cursor, which checks that the source
+//! still has the copied records.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,77 +15,79 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     Copier,
-    cursor::{Cursor, Fault, Write},
+    cursor::{Cursor, CopyError, Write},
 };
 use crate::{
-    fetch::{Read, Wanted, fetch},
+    fetch::{Read, PartitionRequest, fetch},
     source,
 };
 
-/// How long a fetch waits for records, in milliseconds.
-const WAIT_MS: i32 = 500;
+/// The maximum time that the source waits for records before it responds to a fetch, in milliseconds.
+const FETCH_WAIT_MS: i32 = 500;
 /// The delay before a partition is retried after an error.
 const PARTITION_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(300));
-/// No more last batches are read while those that wait for their comparison have so many bytes.
+/// Each new cursor holds its partition's last batch until it is compared with the source. No more cursors are opened while those batches
+/// exceed this size.
 const HELD_BYTES_MAX: usize = 16 << 20;
-/// So many are read at once.
-const OPENED_AT_ONCE: usize = 16;
+/// The number of cursors that are opened concurrently.
+const OPEN_CONCURRENCY: usize = 16;
 
-/// What a worker is to copy.
+/// The partitions that a worker copies, and its fetch size.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Assignment {
-    pub(super) partitions: BTreeMap<PartitionId, Wanted>,
-    /// The size of a response.
+    pub(super) partitions: BTreeMap<PartitionId, PartitionRequest>,
+    /// The maximum size of a fetch response.
     pub(super) bytes_max: usize,
 }
 
-struct Slot {
-    wanted: Wanted,
+struct PartitionState {
+    request: PartitionRequest,
     cursor: Option<Cursor>,
-    /// By the monotonic clock.
+    /// The earliest time, on the monotonic clock, at which a cursor may be opened after an error.
     retry_at: Duration,
 }
 
-/// The writes of one response, and its bytes.
-type Pending = (Vec<(PartitionId, Write)>, usize);
+/// The writes for one fetch response that are still to be applied, and the size of the response's frame.
+type PendingWrites = (Vec<(PartitionId, Write)>, usize);
 
 pub(super) struct Worker {
     copier: Arc<Copier>,
-    /// With a connection of its own, on which nothing waits behind a fetch.
+    /// A client of the source with its own connection, so that no other request waits behind a long-polling fetch.
     source: Client,
     leader: i32,
-    slots: BTreeMap<PartitionId, Slot>,
+    partition_states: BTreeMap<PartitionId, PartitionState>,
     bytes_max: usize,
-    /// The last partition that got records. The next fetch begins behind it, because brokers fill a response in order.
-    served: Option<PartitionId>,
+    /// The last partition that received records. The next fetch lists the partitions after it first, because brokers fill a response in
+    /// request order.
+    last_served: Option<PartitionId>,
 }
 
 impl Worker {
     pub(super) fn new(copier: Arc<Copier>, leader: i32) -> Self {
         let source = copier.source.apart();
-        Self { copier, source, leader, slots: BTreeMap::new(), bytes_max: 0, served: None }
+        Self { copier, source, leader, partition_states: BTreeMap::new(), bytes_max: 0, last_served: None }
     }
 
     pub(super) async fn run(mut self, mut assignments: watch::Receiver<Assignment>) {
-        let mut pending = Pending::default();
+        let mut pending = PendingWrites::default();
         assignments.mark_changed();
         loop {
             if assignments.has_changed().unwrap_or(false) {
                 self.assign(assignments.borrow_and_update().clone());
             }
             self.open_cursors().await;
-            let (ids, wanted) = self.wanted();
-            let (fetched, errors) = join(self.fetch(&wanted), self.write(std::mem::take(&mut pending))).await;
+            let (ids, requests) = self.fetch_requests();
+            let (fetched, errors) = join(self.fetch(&requests), self.write(std::mem::take(&mut pending))).await;
             for (id, error) in errors {
                 match error {
                     WriteError::Stale => self.retry(id, None),
-                    WriteError::Store(why) => self.retry(id, Some(why)),
-                    WriteError::Refused(why) => self.fail(id, why.to_owned()),
+                    WriteError::Store(reason) => self.retry(id, Some(reason)),
+                    WriteError::Refused(reason) => self.fail(id, reason.to_owned()),
                 }
             }
             match fetched {
-                Ok((reads, frame_bytes)) => pending = (self.take(ids, reads).await, frame_bytes),
-                Err(error) => self.lose_source(&error),
+                Ok((responses, frame_bytes)) => pending = (self.process_responses(ids, responses).await, frame_bytes),
+                Err(error) => self.handle_source_error(&error),
             }
         }
     }
@@ -95,177 +97,179 @@ impl Worker {
     }
 
     fn assign(&mut self, Assignment { partitions, bytes_max }: Assignment) {
-        let slot = |(id, wanted): (PartitionId, Wanted)| {
-            let is_same = |old: &Slot| {
-                (old.wanted.topic_id, old.wanted.leader_epoch) == (wanted.topic_id, wanted.leader_epoch)
+        let slot = |(id, request): (PartitionId, PartitionRequest)| {
+            let is_same = |old: &PartitionState| {
+                (old.request.topic_id, old.request.leader_epoch) == (request.topic_id, request.leader_epoch)
             };
-            let old = self.slots.remove(&id).filter(is_same);
-            (id, old.unwrap_or(Slot { wanted, cursor: None, retry_at: Duration::ZERO }))
+            let old = self.partition_states.remove(&id).filter(is_same);
+            (id, old.unwrap_or(PartitionState { request, cursor: None, retry_at: Duration::ZERO }))
         };
-        (self.slots, self.bytes_max) = (partitions.into_iter().map(slot).collect(), bytes_max);
+        (self.partition_states, self.bytes_max) = (partitions.into_iter().map(slot).collect(), bytes_max);
     }
 
-    /// Gives the partitions a cursor that lack one, once the source responds.
+    /// Opens a cursor for each partition that has none and is due for a retry, provided that the source is reachable.
     async fn open_cursors(&mut self) {
         let (now, copier) = (self.now(), Arc::clone(&self.copier));
-        let is_due = |(id, slot): &(&PartitionId, &Slot)| {
+        let is_due = |(id, slot): &(&PartitionId, &PartitionState)| {
             slot.cursor.is_none() && slot.retry_at <= now && !copier.progress.has_failed(**id)
         };
-        let due: Vec<PartitionId> = self.slots.iter().filter(is_due).map(|(id, _)| *id).collect();
+        let due: Vec<PartitionId> = self.partition_states.iter().filter(is_due).map(|(id, _)| *id).collect();
         if due.is_empty() {
             return;
         }
         if let Err(error) = self.source.version_at(Some(self.leader), ApiKey::Fetch, i16::MAX).await {
-            return self.lose_source(&error);
+            return self.handle_source_error(&error);
         }
         let mut held: usize =
-            self.slots.values().filter_map(|slot| slot.cursor.as_ref()).map(Cursor::held_bytes).sum();
-        for ids in due.chunks(OPENED_AT_ONCE) {
+            self.partition_states.values().filter_map(|slot| slot.cursor.as_ref()).map(Cursor::held_bytes).sum();
+        for ids in due.chunks(OPEN_CONCURRENCY) {
             if held > HELD_BYTES_MAX {
                 break;
             }
             for (id, tail) in ids.iter().zip(join_all(ids.iter().map(|id| copier.host.tail(*id))).await) {
-                match (tail.map(Cursor::at), self.slots.get_mut(id)) {
+                match (tail.map(Cursor::at), self.partition_states.get_mut(id)) {
                     (Ok(cursor), Some(slot)) => {
                         held += cursor.held_bytes();
                         slot.cursor = Some(cursor);
                     }
-                    (Err(WriteError::Refused(why)), _) => self.fail(*id, why.to_owned()),
-                    (Err(WriteError::Store(why)), _) => self.retry(*id, Some(why)),
+                    (Err(WriteError::Refused(reason)), _) => self.fail(*id, reason.to_owned()),
+                    (Err(WriteError::Store(reason)), _) => self.retry(*id, Some(reason)),
                     _ => self.retry(*id, None),
                 }
             }
         }
     }
 
-    fn wanted(&self) -> (Vec<PartitionId>, Vec<Wanted>) {
-        let ready = self.slots.iter().filter_map(|(id, slot)| {
-            Some((*id, Wanted { offset: slot.cursor.as_ref()?.offset(), ..slot.wanted.clone() }))
+    fn fetch_requests(&self) -> (Vec<PartitionId>, Vec<PartitionRequest>) {
+        let ready = self.partition_states.iter().filter_map(|(id, slot)| {
+            Some((*id, PartitionRequest { offset: slot.cursor.as_ref()?.offset(), ..slot.request.clone() }))
         });
         let mut ready: Vec<_> = ready.collect();
-        let served = ready.partition_point(|(id, _)| Some(*id) <= self.served);
+        let served = ready.partition_point(|(id, _)| Some(*id) <= self.last_served);
         ready.rotate_left(served);
         ready.into_iter().unzip()
     }
 
-    async fn fetch(&self, wanted: &[Wanted]) -> Result<(Vec<Option<Read>>, usize), Error> {
-        if wanted.is_empty() {
+    async fn fetch(&self, requests: &[PartitionRequest]) -> Result<(Vec<Option<Read>>, usize), Error> {
+        if requests.is_empty() {
             sleep(PARTITION_BACKOFF.initial()).await;
             return Ok(Default::default());
         }
-        let (throttle, began) = (&self.copier.throttle, self.now());
+        let (throttle, started_at) = (&self.copier.throttle, self.now());
         let bytes_max = self.bytes_max.min(throttle.bytes_max());
-        let (reads, frame_bytes) = fetch(&self.source, self.leader, wanted, WAIT_MS, bytes_max).await?;
-        // Before the wait, so that the lag is known meanwhile.
-        for (read, id) in reads.iter().zip(self.wanted().0) {
-            if let Some(read) = read.as_ref().filter(|read| read.error.is_ok()) {
-                self.copier.progress.update(id, |seen| seen.source_end = Some(read.end));
+        let (responses, frame_bytes) = fetch(&self.source, self.leader, requests, FETCH_WAIT_MS, bytes_max).await?;
+        // Record the source's end offsets before waiting for the throttle, so that the lag is known during the wait.
+        for (response, id) in responses.iter().zip(self.fetch_requests().0) {
+            if let Some(response) = response.as_ref().filter(|response| response.error.is_ok()) {
+                self.copier.progress.update(id, |progress| progress.source_end = Some(response.end));
             }
         }
-        let bytes = reads.iter().flatten().map(|read| read.records.len()).sum();
-        throttle.pass(bytes, began, &*self.source.env().clock).await;
-        Ok((reads, frame_bytes))
+        let bytes = responses.iter().flatten().map(|response| response.records.len()).sum();
+        throttle.acquire(bytes, started_at, &*self.source.env().clock).await;
+        Ok((responses, frame_bytes))
     }
 
-    async fn write(&self, (writes, frame_bytes): Pending) -> BTreeMap<PartitionId, WriteError> {
+    async fn write(&self, (writes, frame_bytes): PendingWrites) -> BTreeMap<PartitionId, WriteError> {
         let bytes: Vec<_> = writes.iter().map(|(id, write)| (*id, write.bytes)).collect();
         let writes = writes.into_iter().map(|(id, write)| (id, write.steps)).collect();
         let errors = self.copier.host.write(writes, frame_bytes).await;
         for (id, bytes) in bytes.into_iter().filter(|(id, _)| !errors.contains_key(id)) {
-            self.copier.progress.count(id, bytes);
-            self.copier.progress.update(id, |seen| seen.error = None);
+            self.copier.progress.add_copied_bytes(id, bytes);
+            self.copier.progress.update(id, |progress| progress.error = None);
         }
         errors
     }
 
-    /// Turns a response into writes.
-    async fn take(&mut self, ids: Vec<PartitionId>, reads: Vec<Option<Read>>) -> Vec<(PartitionId, Write)> {
-        let (mut writes, mut doubtful) = (Vec::new(), Vec::new());
-        for (id, read) in ids.into_iter().zip(reads) {
-            let Some((read, Slot { cursor: Some(cursor), wanted, .. })) = read.zip(self.slots.get_mut(&id))
+    /// Turns the partitions' fetch responses into writes, and handles their errors.
+    async fn process_responses(&mut self, ids: Vec<PartitionId>, responses: Vec<Option<Read>>) -> Vec<(PartitionId, Write)> {
+        let (mut writes, mut out_of_range) = (Vec::new(), Vec::new());
+        for (id, response) in ids.into_iter().zip(responses) {
+            let Some((response, PartitionState { cursor: Some(cursor), request, .. })) = response.zip(self.partition_states.get_mut(&id))
             else {
                 continue;
             };
-            // A new leader's high watermark may lag. ListOffsets waits for it (KIP-207).
-            if read.error == ErrorCode::OFFSET_OUT_OF_RANGE || (read.error.is_ok() && read.end < cursor.end())
+            // The offset seems out of range, but a new leader's high watermark may lag. Check with ListOffsets, which waits for it
+            // (KIP-207).
+            if response.error == ErrorCode::OFFSET_OUT_OF_RANGE || (response.error.is_ok() && response.end < cursor.end())
             {
-                doubtful.push((id, TopicPartition::new(&wanted.topic, id.index)));
+                out_of_range.push((id, TopicPartition::new(&request.topic, id.index)));
                 continue;
             }
-            if read.error.is_err() {
-                self.retry(id, Some(format!("the source refuses the fetch: {}", read.error)));
+            if response.error.is_err() {
+                self.retry(id, Some(format!("the source refuses the fetch: {}", response.error)));
                 self.copier.stale.notify_one();
                 continue;
             }
-            let advanced = cursor.advance(&read);
+            let advanced = cursor.advance(&response);
             self.copier
                 .progress
-                .update(id, |seen| seen.is_confirmed = advanced.is_ok() && cursor.is_confirmed());
+                .update(id, |progress| progress.is_confirmed = advanced.is_ok() && cursor.is_confirmed());
             match advanced {
                 Ok(write) if write.steps.is_empty() => {
-                    // It is no failure, because a new leader's high watermark may lag.
+                    // A missing marker is only a transient error here, because a new leader's high watermark may lag.
                     let error =
-                        cursor.lacks_marker(read.end).then(|| Fault::LostMarker(read.end).to_string());
-                    self.copier.progress.update(id, |seen| seen.error = error);
+                        cursor.lacks_marker(response.end).then(|| CopyError::LostMarker(response.end).to_string());
+                    self.copier.progress.update(id, |progress| progress.error = error);
                 }
                 Ok(write) => {
                     if write.has_lost {
-                        self.copier.progress.update(id, |seen| seen.has_lost = true);
-                        let (mirror, topic) = (&self.copier.name, &wanted.topic);
+                        self.copier.progress.update(id, |progress| progress.has_lost = true);
+                        let (mirror, topic) = (&self.copier.name, &request.topic);
                         tracing::warn!(
                             mirror,
                             topic,
                             partition = id.index,
-                            start = read.start,
+                            start = response.start,
                             "the source has deleted records before they were copied; the partition begins anew at its log start"
                         );
                     }
-                    self.served = Some(id);
+                    self.last_served = Some(id);
                     writes.push((id, write));
                 }
-                Err(fault) => self.stop_for(id, &fault),
+                Err(fault) => self.retry_or_fail(id, &fault),
             }
         }
-        self.look_up(doubtful).await;
+        self.resolve_out_of_range(out_of_range).await;
         writes
     }
 
-    /// Asks where partitions begin and end that lack the offset which was fetched.
-    async fn look_up(&mut self, partitions: Vec<(PartitionId, TopicPartition)>) {
-        let asked: Vec<_> = partitions.iter().map(|(_, of)| of.clone()).collect();
+    /// Requests the source's log start and end offsets for partitions whose fetch offset was out of range, and moves, retries or fails each
+    /// cursor.
+    async fn resolve_out_of_range(&mut self, partitions: Vec<(PartitionId, TopicPartition)>) {
+        let requested: Vec<_> = partitions.iter().map(|(_, topic_partition)| topic_partition.clone()).collect();
         let offsets = async {
-            let starts = self.source.offsets(&asked, At::Earliest, false).await?;
-            Ok((starts, self.source.offsets(&asked, At::Latest, false).await?))
+            let starts = self.source.offsets(&requested, At::Earliest, false).await?;
+            Ok((starts, self.source.offsets(&requested, At::Latest, false).await?))
         };
         let (starts, ends) = match offsets.await {
             Ok(offsets) => offsets,
-            Err(error) => return self.lose_source(&error),
+            Err(error) => return self.handle_source_error(&error),
         };
-        for (id, of) in partitions {
-            let Some(cursor) = self.slots.get_mut(&id).and_then(|slot| slot.cursor.as_mut()) else {
+        for (id, topic_partition) in partitions {
+            let Some(cursor) = self.partition_states.get_mut(&id).and_then(|slot| slot.cursor.as_mut()) else {
                 continue;
             };
-            let Some((start, end)) = starts.get(&of).zip(ends.get(&of)) else { continue };
+            let Some((start, end)) = starts.get(&topic_partition).zip(ends.get(&topic_partition)) else { continue };
             let before = cursor.offset();
-            match cursor.source_has(*start, *end) {
+            match cursor.update_source_offsets(*start, *end) {
                 Ok(()) if cursor.offset() > before => {}
-                // The source has the offset again, perhaps with other records.
+                // The source has the offset after all, but perhaps with different records, so confirm it with a new cursor.
                 Ok(()) => self.retry(id, None),
-                Err(fault) => self.stop_for(id, &fault),
+                Err(fault) => self.retry_or_fail(id, &fault),
             }
         }
     }
 
-    fn lose_source(&mut self, error: &Error) {
-        let why = source::describe(error);
-        for id in self.slots.keys().copied().collect::<Vec<_>>() {
-            self.retry(id, Some(why.clone()));
+    fn handle_source_error(&mut self, error: &Error) {
+        let reason = source::describe(error);
+        for id in self.partition_states.keys().copied().collect::<Vec<_>>() {
+            self.retry(id, Some(reason.clone()));
         }
         self.copier.stale.notify_one();
     }
 
-    fn stop_for(&mut self, id: PartitionId, fault: &Fault) {
-        if fault.may_pass() {
+    fn retry_or_fail(&mut self, id: PartitionId, fault: &CopyError) {
+        if fault.is_retriable() {
             self.retry(id, Some(fault.to_string()))
         } else {
             self.fail(id, fault.to_string())
@@ -274,17 +278,17 @@ impl Worker {
 
     fn retry(&mut self, id: PartitionId, error: Option<String>) {
         let retry_at = self.now() + PARTITION_BACKOFF.initial();
-        if let Some(slot) = self.slots.get_mut(&id) {
+        if let Some(slot) = self.partition_states.get_mut(&id) {
             (slot.cursor, slot.retry_at) = (None, retry_at);
         }
         self.copier
             .progress
-            .update(id, |seen| (seen.is_confirmed, seen.error) = (false, error.or(seen.error.take())));
+            .update(id, |progress| (progress.is_confirmed, progress.error) = (false, error.or(progress.error.take())));
     }
 
-    /// The controller stops the whole topic when it hears of this.
-    fn fail(&mut self, id: PartitionId, why: String) {
+    /// Marks a partition as permanently failed. The controller fails the whole topic when its next poll reports this.
+    fn fail(&mut self, id: PartitionId, reason: String) {
         self.retry(id, None);
-        self.copier.progress.update(id, |seen| seen.failure = Some(why));
+        self.copier.progress.update(id, |progress| progress.failure = Some(reason));
     }
 }

@@ -1,12 +1,13 @@
-//! The configuration that a mirrored topic gets. Pure.
+//! Derives a mirrored topic's configuration from the source topic's. This module does no I/O.
 
 use klamm_cluster::{
     ConfigChange,
     topic_config::{self, Configs, REPLICATION_FACTOR, STORAGE_CLASS},
 };
 
-/// They decide which records a topic takes and keeps. So the source's value counts also where it is its brokers' default.
-const DECISIVE: [&str; 11] = [
+/// The keys that decide which records a topic accepts and retains. Their values are copied even if they are only the source brokers'
+/// defaults.
+const ALWAYS_COPIED_KEYS: [&str; 11] = [
     "cleanup.policy",
     "compression.type",
     "delete.retention.ms",
@@ -20,17 +21,17 @@ const DECISIVE: [&str; 11] = [
     "retention.ms",
 ];
 
-/// A key of a topic at the source.
+/// One configuration key of a topic at the source, with its value.
 #[derive(Debug, Clone)]
-pub(super) struct Entry {
+pub(super) struct ConfigEntry {
     pub(super) name: String,
     pub(super) value: String,
-    /// Whether the topic sets it itself.
-    pub(super) is_own: bool,
+    /// True if the value is set on the topic, rather than inherited from the brokers' defaults.
+    pub(super) is_topic_override: bool,
 }
 
-/// Whether a key is about the brokers and stores of its cluster.
-fn is_local(name: &str) -> bool {
+/// Returns true if a key concerns the brokers or the storage of one cluster, and so must not be copied.
+fn is_cluster_specific(name: &str) -> bool {
     [STORAGE_CLASS, REPLICATION_FACTOR].contains(&name)
         || name.ends_with(".replication.throttled.replicas")
         || name.starts_with("remote.")
@@ -48,35 +49,36 @@ enum NotCopied {
     Invalid(topic_config::InvalidValue),
 }
 
-/// What a topic sets here, and the keys that it loses, each with the reason.
-pub(super) fn translate(entries: &[Entry], defaults: &Configs) -> (Configs, Vec<String>) {
-    let (mut configs, mut lost) = (Configs::new(), Vec::new());
-    for Entry { name, value, is_own } in entries {
-        if !is_own && !DECISIVE.contains(&name.as_str()) {
+/// Returns the configuration to set on the local topic, and a message with the reason for each key that is not copied.
+pub(super) fn translate(entries: &[ConfigEntry], defaults: &Configs) -> (Configs, Vec<String>) {
+    let (mut configs, mut skipped) = (Configs::new(), Vec::new());
+    for ConfigEntry { name, value, is_topic_override } in entries {
+        if !is_topic_override && !ALWAYS_COPIED_KEYS.contains(&name.as_str()) {
             continue;
         }
         let canonical = match topic_config::find(name) {
-            Some(_) if is_local(name) => Err(NotCopied::Local),
+            Some(_) if is_cluster_specific(name) => Err(NotCopied::Local),
             Some(config) => config.value_type.canonical(name, value).map_err(NotCopied::Invalid),
             None => Err(NotCopied::UnknownKey),
         };
         match canonical {
-            Ok(value) if *is_own || defaults.get(name) != Some(&value) => {
+            Ok(value) if *is_topic_override || defaults.get(name) != Some(&value) => {
                 drop(configs.insert(name.clone(), value))
             }
             Ok(_) => {}
-            Err(why) => lost.push(format!("{name} is not copied ({why})")),
+            Err(reason) => skipped.push(format!("{name} is not copied ({reason})")),
         }
     }
-    (configs, lost)
+    (configs, skipped)
 }
 
-/// What makes a topic's configuration the wanted one. Klamm's own keys may be set here, and so are never deleted.
-pub(super) fn changes(wanted: &Configs, current: &Configs) -> Vec<(String, ConfigChange)> {
-    let set = wanted.iter().filter(|(name, value)| current.get(*name) != Some(value));
+/// Returns the changes that turn `current` into `desired`. Keys that start with `klamm.` may have been set locally, so they are never
+/// deleted.
+pub(super) fn changes(desired: &Configs, current: &Configs) -> Vec<(String, ConfigChange)> {
+    let set = desired.iter().filter(|(name, value)| current.get(*name) != Some(value));
     let set = set.map(|(name, value)| (name.clone(), ConfigChange::Set(value.clone())));
-    let gone = current.keys().filter(|name| !wanted.contains_key(*name) && !name.starts_with("klamm."));
-    set.chain(gone.map(|name| (name.clone(), ConfigChange::Delete))).collect()
+    let removed = current.keys().filter(|name| !desired.contains_key(*name) && !name.starts_with("klamm."));
+    set.chain(removed.map(|name| (name.clone(), ConfigChange::Delete))).collect()
 }
 
 #[cfg(test)]
@@ -88,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_the_sources_defaults_that_decide_on_records() {
+    fn copies_source_defaults_that_affect_records() {
         let entries = [
             ("retention.ms", "-1", false),
             ("cleanup.policy", "delete", false),
@@ -98,18 +100,18 @@ mod tests {
             ("confluent.placement.constraints", "{}", true),
         ];
         let entries =
-            entries.map(|(name, value, is_own)| Entry { name: name.into(), value: value.into(), is_own });
-        let (wanted, lost) =
+            entries.map(|(name, value, is_topic_override)| ConfigEntry { name: name.into(), value: value.into(), is_topic_override });
+        let (desired, skipped) =
             translate(&entries, &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]));
-        assert_eq!(wanted, configs(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]));
+        assert_eq!(desired, configs(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]));
         assert!(
-            lost[0].starts_with("remote.storage.enable")
-                && lost[1].contains("no such key")
-                && lost.len() == 2
+            skipped[0].starts_with("remote.storage.enable")
+                && skipped[1].contains("no such key")
+                && skipped.len() == 2
         );
 
         let current = configs(&[("retention.ms", "-1"), ("flush.ms", "1"), (STORAGE_CLASS, "disk")]);
         let set = ("segment.bytes".to_owned(), ConfigChange::Set("2000000".to_owned()));
-        assert_eq!(changes(&wanted, &current), [set, ("flush.ms".to_owned(), ConfigChange::Delete)]);
+        assert_eq!(changes(&desired, &current), [set, ("flush.ms".to_owned(), ConfigChange::Delete)]);
     }
 }

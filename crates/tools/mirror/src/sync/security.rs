@@ -1,6 +1,7 @@
-//! Copies ACLs and quotas, and names the users that can't be copied.
+//! Copies ACLs and quotas, and warns about the SCRAM users, which can't be copied.
 //!
-//! Invariant: the mirror changes or removes only what it has added. It records that before it adds, and forgets it after it removes.
+//! Invariant: the mirror changes or removes only the ACLs and quotas that it added. It marks each as imported before adding it, and clears
+//! the mark after removing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +13,15 @@ use klamm_security::{
 };
 use serde_json::json;
 
-use super::{Outcome, Round, some_of};
+use super::{Outcome, SyncRound, summarize_names};
 use crate::{error::SyncError, patterns, source};
 
-/// ACLs in one request.
-const ACLS_AT_ONCE: usize = 500;
+/// The maximum number of ACLs in one request.
+const ACLS_PER_REQUEST: usize = 500;
 
-/// The stored keys are JSON arrays, whose first item says what they are of.
-const ACL_KEYS: &str = r#"["acl""#;
-const QUOTA_KEYS: &str = r#"["quota""#;
+/// The prefix of the keys that mark ACLs as imported. Each key is a JSON array whose first item is the kind, `acl` or `quota`.
+const ACL_KEY_PREFIX: &str = r#"["acl""#;
+const QUOTA_KEY_PREFIX: &str = r#"["quota""#;
 
 fn acl_key(acl: &Acl) -> String {
     let codes = [acl.resource.code(), acl.pattern.code(), acl.operation.code(), acl.permission.code()];
@@ -50,51 +51,52 @@ async fn quotas(client: &Client) -> Result<BTreeMap<String, (QuotaOwner, Quota, 
     Ok(all)
 }
 
-/// What the source has. None if it has no such thing, or does not show it, which is reported.
-fn shown<T>(what: &str, result: Result<T, Error>, outcome: &mut Outcome) -> Option<T> {
+/// Returns the value of a request to the source. On an error it returns None, and adds a warning or an error to `outcome`, unless the
+/// source simply has security disabled.
+fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut Outcome) -> Option<T> {
     match result {
         Ok(found) => return Some(found),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
         Err(error @ (Error::Refused { .. } | Error::NotServed { .. })) if !error.is_retriable() => {
-            outcome.plan.warnings.push(format!("{what} are not copied: {}", source::describe(&error)));
+            outcome.plan.warnings.push(format!("{subject} are not copied: {}", source::describe(&error)));
         }
         Err(error) => outcome.errors.push(source::describe(&error)),
     }
     None
 }
 
-impl Round<'_> {
-    pub(super) async fn security(&self, outcome: &mut Outcome) {
+impl SyncRound<'_> {
+    pub(super) async fn sync_security(&self, outcome: &mut Outcome) {
         if self.stored.copies(Part::Acls)
-            && let Some(theirs) = shown("ACLs", acls(self.source).await, outcome)
-            && let Err(why) = self.acls(theirs, outcome).await
+            && let Some(at_source) = ok_or_report("ACLs", acls(self.source).await, outcome)
+            && let Err(reason) = self.sync_acls(at_source, outcome).await
         {
-            outcome.errors.push(format!("ACLs are not copied: {why}"));
+            outcome.errors.push(format!("ACLs are not copied: {reason}"));
         }
         if self.stored.copies(Part::Quotas)
-            && let Some(theirs) = shown("quotas", quotas(self.source).await, outcome)
-            && let Err(why) = self.quotas(theirs, outcome).await
+            && let Some(at_source) = ok_or_report("quotas", quotas(self.source).await, outcome)
+            && let Err(reason) = self.sync_quotas(at_source, outcome).await
         {
-            outcome.errors.push(format!("quotas are not copied: {why}"));
+            outcome.errors.push(format!("quotas are not copied: {reason}"));
         }
         let users = self.source.users().await;
-        // Listing users and listing all groups take the same right.
+        // Listing users and listing all groups need the same permission, so this denial means that groups are hidden too.
         let is_denied =
             users.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
         if is_denied && self.stored.copies(Part::Groups) {
             let warning = "the mirror lacks Describe on the source's cluster, so groups that it may not describe are hidden, and not copied";
             outcome.plan.warnings.push(warning.to_owned());
         }
-        if let Some(theirs) = shown("SCRAM users", users, outcome)
-            && let Ok(ours) = self.target.users().await
+        if let Some(at_source) = ok_or_report("SCRAM users", users, outcome)
+            && let Ok(at_target) = self.target.users().await
         {
-            let ours: BTreeSet<_> = ours.into_iter().map(|user| user.name).collect();
+            let at_target: BTreeSet<_> = at_target.into_iter().map(|user| user.name).collect();
             let missing: Vec<_> =
-                theirs.into_iter().map(|user| user.name).filter(|name| !ours.contains(name)).collect();
+                at_source.into_iter().map(|user| user.name).filter(|name| !at_target.contains(name)).collect();
             if !missing.is_empty() {
                 outcome.plan.warnings.push(format!(
                     "SCRAM users are not copied, because no API shows their secrets; add them with `klamm user`: {}",
-                    some_of(&missing)
+                    summarize_names(&missing)
                 ));
             }
         }
@@ -106,20 +108,20 @@ impl Round<'_> {
         keys.filter(|key| key.starts_with(kind)).cloned().collect()
     }
 
-    async fn record(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
+    async fn set_imported(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
         let changes = keys.into_iter().map(|key| MirrorChange::Imported(key.clone(), is_imported)).collect();
         Ok(self.host.change(self.name, changes).await?)
     }
 
-    async fn acls(&self, mut theirs: BTreeMap<String, Acl>, outcome: &mut Outcome) -> Result<(), SyncError> {
+    async fn sync_acls(&self, mut at_source: BTreeMap<String, Acl>, outcome: &mut Outcome) -> Result<(), SyncError> {
         let image = self.host.image();
         let is_mirrored = |name: &str| {
             image.mirrors().get(self.name).is_some_and(|mirror| mirror.topics.contains_key(name))
         };
-        theirs.retain(|_, acl| {
+        at_source.retain(|_, acl| {
             let names_a_topic =
                 acl.resource == ResourceType::Topic && acl.pattern == Pattern::Literal && acl.name != "*";
-            // A denial may restrict a prefix that is allowed.
+            // Always copy Deny ACLs, because one may restrict a prefix that another ACL allows.
             let is_denial = acl.permission == Permission::Deny;
             is_denial
                 || !names_a_topic
@@ -128,68 +130,67 @@ impl Round<'_> {
         });
         let local: BTreeSet<_> = image.roles().iter().map(|membership| membership.role).collect();
         let roles =
-            theirs.values().map(|acl| &acl.principal).filter(|principal| principal.starts_with(ROLE_PREFIX));
+            at_source.values().map(|acl| &acl.principal).filter(|principal| principal.starts_with(ROLE_PREFIX));
         let empty: BTreeSet<_> = roles.filter(|role| !local.contains(*role)).cloned().collect();
         if !empty.is_empty() {
             outcome.plan.warnings.push(format!(
                 "the members of roles are not copied, so their ACLs neither allow nor deny here; add them with `klamm role add`: {}",
-                some_of(&Vec::from_iter(empty))
+                summarize_names(&Vec::from_iter(empty))
             ));
         }
         if !self.host.has_acls() {
             let warning = format!(
                 "{} ACLs are not copied: this cluster does not authorize clients (docs/operate/security.md)",
-                theirs.len()
+                at_source.len()
             );
-            outcome.plan.warnings.extend((!theirs.is_empty()).then_some(warning));
+            outcome.plan.warnings.extend((!at_source.is_empty()).then_some(warning));
             return Ok(());
         }
-        outcome.plan.acls = theirs.len() as u64;
-        if self.is_dry() {
+        outcome.plan.acls = at_source.len() as u64;
+        if self.is_dry_run() {
             return Ok(());
         }
-        let (ours, imported) = (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEYS));
-        let new: Vec<_> = theirs.keys().filter(|key| !ours.contains_key(*key)).collect();
-        let gone: Vec<_> = imported.iter().filter(|key| !theirs.contains_key(*key)).collect();
-        self.record(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
-        for keys in new.chunks(ACLS_AT_ONCE) {
-            let acls: Vec<_> = keys.iter().map(|key| theirs[*key].clone()).collect();
+        let (at_target, imported) = (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEY_PREFIX));
+        let new: Vec<_> = at_source.keys().filter(|key| !at_target.contains_key(*key)).collect();
+        let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
+        self.set_imported(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
+        for keys in new.chunks(ACLS_PER_REQUEST) {
+            let acls: Vec<_> = keys.iter().map(|key| at_source[*key].clone()).collect();
             self.target.add_acls(&acls).await.map_err(SyncError::Target)?;
         }
-        for keys in gone.chunks(ACLS_AT_ONCE) {
-            let acls: Vec<_> = keys.iter().filter_map(|key| ours.get(*key).cloned()).collect();
+        for keys in removed.chunks(ACLS_PER_REQUEST) {
+            let acls: Vec<_> = keys.iter().filter_map(|key| at_target.get(*key).cloned()).collect();
             self.target.remove_acls(&acls).await.map_err(SyncError::Target)?;
         }
-        self.record(gone, false).await
+        self.set_imported(removed, false).await
     }
 
-    async fn quotas(
-        &self,
-        theirs: BTreeMap<String, (QuotaOwner, Quota, f64)>,
+    async fn sync_quotas(&self,
+        at_source: BTreeMap<String, (QuotaOwner, Quota, f64)>,
         outcome: &mut Outcome,
     ) -> Result<(), SyncError> {
-        let (ours, imported) =
-            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported(QUOTA_KEYS));
-        let differing = theirs.keys().filter(|key| ours.get(*key) != theirs.get(*key));
+        let (at_target, imported) =
+            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported(QUOTA_KEY_PREFIX));
+        let differing = at_source.keys().filter(|key| at_target.get(*key) != at_source.get(*key));
         let (kept, changed): (Vec<_>, Vec<_>) =
-            differing.partition(|key| ours.contains_key(*key) && !imported.contains(*key));
+            differing.partition(|key| at_target.contains_key(*key) && !imported.contains(*key));
         if !kept.is_empty() {
             outcome.plan.warnings.push(format!(
                 "{} quotas are not copied: this cluster has set other rates for them",
                 kept.len()
             ));
         }
-        outcome.plan.quotas = (theirs.len() - kept.len()) as u64;
-        if self.is_dry() {
+        outcome.plan.quotas = (at_source.len() - kept.len()) as u64;
+        if self.is_dry_run() {
             return Ok(());
         }
-        let gone: Vec<_> = imported.iter().filter(|key| !theirs.contains_key(*key)).collect();
-        self.record(changed.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
-        for key in changed.iter().chain(&gone) {
-            let rate = theirs.get(*key).map(|(.., rate)| *rate);
-            let Some((owner, quota, _)) = theirs.get(*key).or(ours.get(*key)) else { continue };
+        let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
+        self.set_imported(changed.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
+        for key in changed.iter().chain(&removed) {
+            let rate = at_source.get(*key).map(|(.., rate)| *rate);
+            let Some((owner, quota, _)) = at_source.get(*key).or(at_target.get(*key)) else { continue };
             self.target.alter_quotas(owner, &[(*quota, rate)]).await.map_err(SyncError::Target)?;
         }
-        self.record(gone, false).await
+        self.set_imported(removed, false).await
     }
 }

@@ -1,4 +1,4 @@
-//! Creates topics, and has their partitions and configurations follow the source's.
+//! Creates the mirrored topics, and keeps their partition counts and configurations in sync with the source's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,25 +11,25 @@ use klamm_model::PartitionId;
 use klamm_protocol::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
 use super::{
-    AT_ONCE, Memory, Outcome, Round,
-    configs::{self, Entry},
-    some_of,
+    SYNC_CONCURRENCY, Memory, Outcome, SyncRound,
+    configs::{self, ConfigEntry},
+    summarize_names,
 };
 use crate::{
     error::SyncError,
-    fetch::{Read, Wanted, fetch},
+    fetch::{Read, PartitionRequest, fetch},
     patterns, source,
 };
 
-/// Kafka's numbers for a topic as a resource, and as the source of a value.
-const TOPIC: i8 = 2;
-const SET_BY_TOPIC: i8 = 1;
-/// Topics in one DescribeConfigs.
-const DESCRIBED_AT_ONCE: usize = 200;
+/// Kafka's resource type for a topic, and (below) its config source for a value that is set on the topic.
+const RESOURCE_TYPE_TOPIC: i8 = 2;
+const CONFIG_SOURCE_TOPIC: i8 = 1;
+/// The maximum number of topics in one DescribeConfigs request.
+const TOPICS_PER_DESCRIBE: usize = 200;
 
-/// Why a topic does not follow the source's.
+/// The reason why a topic could not be synchronized with the source's.
 #[derive(Debug, thiserror::Error)]
-enum FollowError {
+enum TopicSyncError {
     #[error("it exists here already; delete it to have it copied")]
     Exists,
     #[error("{}", source::RECREATED)]
@@ -51,19 +51,19 @@ enum DescribeError {
     Refused(ErrorCode),
 }
 
-impl Round<'_> {
-    /// Returns the partitions that follow the source, or would.
-    pub(super) async fn topics(
+impl SyncRound<'_> {
+    /// Creates and updates the mirrored topics. Returns the partitions that are mirrored, or in a dry run would be.
+    pub(super) async fn sync_topics(
         &self,
-        known: &Metadata,
-        memory: &mut Memory,
+        metadata: &Metadata,
+        sync_state: &mut Memory,
         outcome: &mut Outcome,
     ) -> BTreeSet<TopicPartition> {
         let (image, defaults) = (self.host.image(), self.host.default_configs());
-        let wanted = self.wanted(&image, known, outcome);
-        let (mut lost, mut copied) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
-        for some in wanted.chunks(DESCRIBED_AT_ONCE) {
-            let described = match self.describe(some).await {
+        let selected = self.topics_to_mirror(&image, metadata, outcome);
+        let (mut skipped_configs, mut copied) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
+        for chunk in selected.chunks(TOPICS_PER_DESCRIBE) {
+            let described = match self.describe(chunk).await {
                 Ok(described) => described,
                 Err(error) => {
                     outcome.errors.push(error.to_string());
@@ -71,41 +71,41 @@ impl Round<'_> {
                 }
             };
             let mut ready = Vec::new();
-            for topic in some {
+            for topic in chunk {
                 match described.get(&topic.name) {
                     Some(Ok(entries)) => {
                         let (configs, keys) = configs::translate(entries, &defaults);
-                        keys.into_iter().for_each(|key| lost.entry(key).or_default().push(&topic.name));
+                        keys.into_iter().for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
                         ready.push((*topic, configs));
                     }
-                    // Without its retention, this cluster might delete its records.
-                    Some(Err(why)) => outcome
+                    // Skip a topic whose configuration is unknown: without its retention settings, this cluster might delete its records.
+                    Some(Err(reason)) => outcome
                         .errors
-                        .push(format!("the source does not describe topic {}: {why}", topic.name)),
+                        .push(format!("the source does not describe topic {}: {reason}", topic.name)),
                     None => outcome.errors.push(format!("the source does not describe topic {}", topic.name)),
                 }
             }
-            for some in ready.chunks(AT_ONCE) {
+            for chunk in ready.chunks(SYNC_CONCURRENCY) {
                 let results =
-                    join_all(some.iter().map(|(topic, configs)| self.follow(&image, topic, configs))).await;
-                for ((topic, _), result) in some.iter().zip(results) {
+                    join_all(chunk.iter().map(|(topic, configs)| self.sync_topic(&image, topic, configs))).await;
+                for ((topic, _), result) in chunk.iter().zip(results) {
                     match result {
                         Ok(()) => copied.push(*topic),
-                        Err(FollowError::Change(why)) => {
-                            outcome.errors.push(format!("topic {}: {why}", topic.name))
+                        Err(TopicSyncError::Change(reason)) => {
+                            outcome.errors.push(format!("topic {}: {reason}", topic.name))
                         }
-                        Err(why) => {
-                            outcome.plan.warnings.push(format!("topic {} is not mirrored: {why}", topic.name))
+                        Err(reason) => {
+                            outcome.plan.warnings.push(format!("topic {} is not mirrored: {reason}", topic.name))
                         }
                     }
                 }
             }
         }
-        let lost = lost
+        let skipped_configs = skipped_configs
             .into_iter()
-            .map(|(key, topics)| format!("the configuration {key}: topics {}", some_of(&topics)));
-        outcome.plan.warnings.extend(lost);
-        if let Err(error) = self.measure(&copied, memory, outcome).await {
+            .map(|(key, topics)| format!("the configuration {key}: topics {}", summarize_names(&topics)));
+        outcome.plan.warnings.extend(skipped_configs);
+        if let Err(error) = self.record_source_offsets(&copied, sync_state, outcome).await {
             outcome.errors.push(error.to_string());
         }
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
@@ -115,10 +115,11 @@ impl Round<'_> {
         image.mirrors().get(self.name)?.topics.get(topic)
     }
 
-    /// The source's topics that are mirrored, or should be. One that is no longer selected goes on until it is deleted or promoted.
-    fn wanted<'a>(&self, image: &Cluster, known: &'a Metadata, outcome: &mut Outcome) -> Vec<&'a Topic> {
+    /// Returns the source's topics that are mirrored, or should be. A topic that the patterns no longer select stays mirrored until it is
+    /// deleted or promoted.
+    fn topics_to_mirror<'a>(&self, image: &Cluster, metadata: &'a Metadata, outcome: &mut Outcome) -> Vec<&'a Topic> {
         let (settings, warnings) = (&self.stored.settings, &mut outcome.plan.warnings);
-        let public = || known.topics.values().filter(|topic| !topic.internal);
+        let public = || metadata.topics.values().filter(|topic| !topic.internal);
         for pattern in &settings.topics {
             if !public().any(|topic| patterns::matches(pattern, &topic.name)) {
                 warnings.push(format!(
@@ -129,16 +130,16 @@ impl Round<'_> {
         let is_wanted = |topic: &&Topic| match self.entry(image, &topic.name) {
             Some(entry @ MirroredTopic { phase: MirrorPhase::Promoting | MirrorPhase::Promoted, .. }) => {
                 let is_missing = image.topic(entry.id).is_none() && patterns::selects(settings, &topic.name);
-                if is_missing && !self.is_dry() {
+                if is_missing && !self.is_dry_run() {
                     warnings.push(format!(
                         "topic {} was promoted and deleted; `klamm mirror start` copies it again",
                         topic.name
                     ));
                 }
-                is_missing && self.is_dry()
+                is_missing && self.is_dry_run()
             }
             Some(entry) if image.topic(entry.id).is_some() => {
-                entry.phase == MirrorPhase::Mirroring || self.is_dry()
+                entry.phase == MirrorPhase::Mirroring || self.is_dry_run()
             }
             _ => patterns::selects(settings, &topic.name),
         };
@@ -148,20 +149,20 @@ impl Round<'_> {
     async fn describe(
         &self,
         topics: &[&Topic],
-    ) -> Result<BTreeMap<String, Result<Vec<Entry>, DescribeError>>, SyncError> {
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, DescribeError>>, SyncError> {
         let resource = |topic: &&Topic| DescribeConfigsResource {
-            resource_type: TOPIC,
+            resource_type: RESOURCE_TYPE_TOPIC,
             resource_name: topic.name.clone().into(),
             configuration_keys: None,
         };
         let request =
             DescribeConfigsRequest { resources: topics.iter().map(resource).collect(), ..Default::default() };
-        let answer = self.source.call(None, &request, i16::MAX).await.map_err(SyncError::Source)?;
+        let raw_response = self.source.call(None, &request, i16::MAX).await.map_err(SyncError::Source)?;
         let mut described = BTreeMap::new();
-        for result in answer.get().map_err(SyncError::Source)?.results {
+        for result in raw_response.get().map_err(SyncError::Source)?.results {
             let entries = result.configs.into_iter().filter_map(|config| {
-                let is_own = config.config_source == SET_BY_TOPIC;
-                Some(Entry { name: config.name.into_owned(), value: config.value?.into_owned(), is_own })
+                let is_topic_override = config.config_source == CONFIG_SOURCE_TOPIC;
+                Some(ConfigEntry { name: config.name.into_owned(), value: config.value?.into_owned(), is_topic_override })
             });
             let entries = match result.error_code {
                 ErrorCode::NONE => Ok(entries.collect()),
@@ -173,26 +174,26 @@ impl Round<'_> {
         Ok(described)
     }
 
-    async fn follow(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Result<(), FollowError> {
+    async fn sync_topic(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Result<(), TopicSyncError> {
         let (name, count) = (topic.name.as_str(), i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
         let Some((entry, here)) =
             self.entry(image, name).and_then(|entry| Some((entry, image.topic(entry.id)?)))
         else {
             if image.topic_named(name).is_some() {
-                return Err(FollowError::Exists);
+                return Err(TopicSyncError::Exists);
             }
-            self.host.check_topic(name, count, configs.clone()).map_err(FollowError::Rejected)?;
-            if self.is_dry() {
+            self.host.check_topic(name, count, configs.clone()).map_err(TopicSyncError::Rejected)?;
+            if self.is_dry_run() {
                 return Ok(());
             }
             return self
                 .host
                 .create_topic(self.name, (name, topic.id.0), count, configs.clone())
                 .await
-                .map_err(FollowError::Change);
+                .map_err(TopicSyncError::Change);
         };
         if source::is_recreated(entry.source_id, topic.id.0) {
-            if !self.is_dry() {
+            if !self.is_dry_run() {
                 let failed = MirroredTopic {
                     phase: MirrorPhase::Failed(source::RECREATED.to_owned()),
                     ..entry.clone()
@@ -200,7 +201,7 @@ impl Round<'_> {
                 self.host
                     .change(self.name, vec![MirrorChange::Topic(name.to_owned(), failed)])
                     .await
-                    .map_err(FollowError::Change)?;
+                    .map_err(TopicSyncError::Change)?;
                 tracing::error!(
                     mirror = self.name,
                     topic = name,
@@ -208,26 +209,27 @@ impl Round<'_> {
                     "a mirrored topic has failed"
                 );
             }
-            return Err(FollowError::Recreated);
+            return Err(TopicSyncError::Recreated);
         }
-        if self.is_dry() {
+        if self.is_dry_run() {
             return Ok(());
         }
         let changes = configs::changes(configs, &here.configs);
         if !changes.is_empty() {
-            self.host.configure_topic(here.id, changes).await.map_err(FollowError::Change)?;
+            self.host.configure_topic(here.id, changes).await.map_err(TopicSyncError::Change)?;
         }
         if topic.partitions.len() > here.partitions.len() {
-            self.host.grow_topic(here.id, count).await.map_err(FollowError::Change)?;
+            self.host.grow_topic(here.id, count).await.map_err(TopicSyncError::Change)?;
         }
         Ok(())
     }
 
-    /// Lists the topics in the plan, remembers their ends, and lets partitions in memory reach those.
-    async fn measure(
+    /// Lists the topics in the plan, stores the source's end offsets, and reserves offsets up to those ends for in-memory partitions. A dry
+    /// run instead adds the topics' sizes to the plan, and checks that they are readable.
+    async fn record_source_offsets(
         &self,
         topics: &[&Topic],
-        memory: &mut Memory,
+        sync_state: &mut Memory,
         outcome: &mut Outcome,
     ) -> Result<(), SyncError> {
         let planned = |topic: &&Topic| PlannedTopic {
@@ -239,51 +241,51 @@ impl Round<'_> {
         let led = topics.iter().filter(|topic| topic.is_led());
         let led: Vec<_> = led.flat_map(|topic| partitions_of(topic)).collect();
         let offsets = async |at| self.source.offsets(&led, at, false).await.map_err(SyncError::Source);
-        if self.is_dry() {
+        if self.is_dry_run() {
             let (starts, ends) = (offsets(At::Earliest).await?, offsets(At::Latest).await?);
             for (planned, topic) in outcome.plan.topics.iter_mut().zip(topics) {
-                let size = |of| Some((ends.get(&of)? - starts.get(&of)?).max(0).unsigned_abs());
+                let size = |topic_partition| Some((ends.get(&topic_partition)? - starts.get(&topic_partition)?).max(0).unsigned_abs());
                 planned.offsets = partitions_of(topic).map(size).sum();
             }
-            let unreadable = self.unreadable(topics, &ends).await?;
-            let warning = format!("the mirror lacks the right Read on topics {}", some_of(&unreadable));
+            let unreadable = self.unreadable_topics(topics, &ends).await?;
+            let warning = format!("the mirror lacks the right Read on topics {}", summarize_names(&unreadable));
             outcome.plan.warnings.extend((!unreadable.is_empty()).then_some(warning));
             return Ok(());
         }
         let (ends, image) = (offsets(At::Latest).await?, self.host.image());
-        let here = |(of, end): (&TopicPartition, &i64)| {
-            Some((PartitionId { topic: self.entry(&image, &of.topic)?.id, index: of.partition }, *end))
+        let here = |(topic_partition, end): (&TopicPartition, &i64)| {
+            Some((PartitionId { topic: self.entry(&image, &topic_partition.topic)?.id, index: topic_partition.partition }, *end))
         };
         let reserved = ends.iter().filter_map(here).collect();
-        memory.ends.extend(ends);
+        sync_state.ends.extend(ends);
         Ok(self.host.reserve_offsets(reserved).await?)
     }
 
-    /// The topics that refuse a fetch at the end of their first partition.
-    async fn unreadable(
+    /// Returns the topics that the mirror lacks permission to read. It tests each with a fetch at the end of its first partition.
+    async fn unreadable_topics(
         &self,
         topics: &[&Topic],
         ends: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Vec<String>, SyncError> {
-        let (mut by_leader, mut refused) = (BTreeMap::<i32, Vec<Wanted>>::new(), Vec::new());
+        let (mut by_leader, mut refused) = (BTreeMap::<i32, Vec<PartitionRequest>>::new(), Vec::new());
         for (topic, first) in topics.iter().filter_map(|topic| Some((topic, topic.partitions.first()?))) {
             let Some(&offset) = ends.get(&TopicPartition::new(&topic.name, first.index)) else { continue };
-            let wanted = Wanted {
+            let request = PartitionRequest {
                 topic: topic.name.clone(),
                 topic_id: topic.id,
                 index: first.index,
                 leader_epoch: -1,
                 offset,
             };
-            by_leader.entry(first.leader).or_default().push(wanted);
+            by_leader.entry(first.leader).or_default().push(request);
         }
-        for (leader, wanted) in by_leader {
-            let (reads, _) = fetch(self.source, leader, &wanted, 0, 1).await.map_err(SyncError::Source)?;
-            let is_refused = |read: &Option<Read>| {
-                read.as_ref().is_some_and(|read| read.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+        for (leader, request) in by_leader {
+            let (responses, _) = fetch(self.source, leader, &request, 0, 1).await.map_err(SyncError::Source)?;
+            let is_refused = |response: &Option<Read>| {
+                response.as_ref().is_some_and(|response| response.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
             };
             refused.extend(
-                wanted.into_iter().zip(reads).filter(|(_, read)| is_refused(read)).map(|(one, _)| one.topic),
+                request.into_iter().zip(responses).filter(|(_, response)| is_refused(response)).map(|(one, _)| one.topic),
             );
         }
         Ok(refused)

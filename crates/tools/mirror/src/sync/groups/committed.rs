@@ -10,17 +10,17 @@ use klamm_protocol::{
     offset_fetch::OffsetFetchRequestGroup,
 };
 
-/// The last version of both APIs that names topics by name.
-const BY_NAME: i16 = 9;
-/// The first versions of OffsetFetch that wait for transactions, and that ask for several groups.
-const STABLE_SINCE: i16 = 7;
-const GROUPS_SINCE: i16 = 8;
+/// The last version of OffsetFetch and OffsetCommit that identifies topics by name rather than by id.
+const LAST_VERSION_WITH_NAMES: i16 = 9;
+/// The first version of OffsetFetch with `require_stable`, and (below) the first that takes a list of groups.
+const FIRST_VERSION_WITH_STABLE: i16 = 7;
+const FIRST_VERSION_WITH_GROUPS: i16 = 8;
 
-/// Offsets, each with its metadata.
+/// Committed offsets by partition, each with its metadata string.
 pub(super) type Offsets = BTreeMap<TopicPartition, (Offset, String)>;
 
-/// A response's offsets, and its first error.
-fn contents(response: &OffsetFetchResponse<'_>) -> (Offsets, ErrorCode) {
+/// Extracts the offsets and the first error code from an OffsetFetch response.
+fn parse_response(response: &OffsetFetchResponse<'_>) -> (Offsets, ErrorCode) {
     let (mut offsets, mut codes) = (Offsets::new(), vec![response.error_code]);
     codes.extend(response.groups.iter().map(|group| group.error_code));
     let mut take = |topic: &str, index, offset: Offset, metadata: Option<&str>, code| {
@@ -31,24 +31,24 @@ fn contents(response: &OffsetFetchResponse<'_>) -> (Offsets, ErrorCode) {
         }
     };
     for topic in &response.topics {
-        for one in &topic.partitions {
+        for partition in &topic.partitions {
             take(
                 &topic.name,
-                one.partition_index,
-                one.committed_offset,
-                one.metadata.as_deref(),
-                one.error_code,
+                partition.partition_index,
+                partition.committed_offset,
+                partition.metadata.as_deref(),
+                partition.error_code,
             );
         }
     }
     for topic in response.groups.iter().flat_map(|group| &group.topics) {
-        for one in &topic.partitions {
+        for partition in &topic.partitions {
             take(
                 &topic.name,
-                one.partition_index,
-                one.committed_offset,
-                one.metadata.as_deref(),
-                one.error_code,
+                partition.partition_index,
+                partition.committed_offset,
+                partition.metadata.as_deref(),
+                partition.error_code,
             );
         }
     }
@@ -59,23 +59,23 @@ fn check(code: ErrorCode, what: &str) -> Result<(), Error> {
     if code.is_ok() { Ok(()) } else { Err(Error::Refused { what: what.to_owned(), code, message: None }) }
 }
 
-/// All offsets of a group. With `is_stable`, it fails while an open transaction has offsets of the group.
-pub(super) async fn read(client: &Client, group: &str, is_stable: bool) -> Result<Offsets, Error> {
-    let version = client.version_at(None, ApiKey::OffsetFetch, BY_NAME).await?;
+/// Fetches all committed offsets of a group. With `require_stable`, it fails while an open transaction has pending offsets of the group.
+pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
+    let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_NAMES).await?;
     let mut request =
-        OffsetFetchRequest { require_stable: is_stable && version >= STABLE_SINCE, ..Default::default() };
-    if version >= GROUPS_SINCE {
+        OffsetFetchRequest { require_stable: require_stable && version >= FIRST_VERSION_WITH_STABLE, ..Default::default() };
+    if version >= FIRST_VERSION_WITH_GROUPS {
         request.groups =
             vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
     } else {
         (request.group_id, request.topics) = (group.into(), None);
     }
-    let retried = |response: &OffsetFetchResponse<'_>| {
-        Some(contents(response).1)
+    let retry_code = |response: &OffsetFetchResponse<'_>| {
+        Some(parse_response(response).1)
             .filter(|code| *code != ErrorCode::UNSTABLE_OFFSET_COMMIT)
             .unwrap_or_default()
     };
-    let (offsets, code) = contents(&client.call_coordinator(group, &request, version, retried).await?.get()?);
+    let (offsets, code) = parse_response(&client.call_coordinator(group, &request, version, retry_code).await?.get()?);
     let what = if code == ErrorCode::UNSTABLE_OFFSET_COMMIT {
         "an open transaction has some"
     } else {
@@ -84,12 +84,12 @@ pub(super) async fn read(client: &Client, group: &str, is_stable: bool) -> Resul
     check(code, what).map(|()| offsets)
 }
 
-/// Commits as an administrator does, which a group with members refuses.
+/// Commits offsets as an admin client does, without a generation. A group that has members rejects this.
 pub(super) async fn write(client: &Client, group: &str, offsets: &Offsets) -> Result<(), Error> {
     let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
-    for (of, (offset, metadata)) in offsets {
-        by_topic.entry(&of.topic).or_default().push(OffsetCommitRequestPartition {
-            partition_index: of.partition,
+    for (topic_partition, (offset, metadata)) in offsets {
+        by_topic.entry(&topic_partition.topic).or_default().push(OffsetCommitRequestPartition {
+            partition_index: topic_partition.partition,
             committed_offset: *offset,
             committed_leader_epoch: -1,
             committed_metadata: Some(metadata.as_str().into()),
@@ -108,10 +108,10 @@ pub(super) async fn write(client: &Client, group: &str, offsets: &Offsets) -> Re
     };
     let code = |response: &OffsetCommitResponse<'_>| {
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.map(|one| one.error_code).find(|code| code.is_err()).unwrap_or_default()
+        partitions.map(|partition| partition.error_code).find(|code| code.is_err()).unwrap_or_default()
     };
     check(
-        code(&client.call_coordinator(group, &request, BY_NAME, code).await?.get()?),
+        code(&client.call_coordinator(group, &request, LAST_VERSION_WITH_NAMES, code).await?.get()?),
         "committing them here",
     )
 }
