@@ -98,7 +98,7 @@ fn position(standing: &MoveState) -> api::ImportProgress {
     }
 }
 
-/// Parses and validates the batches, with their leader epoch set to 0 (see `Standing::restored`). The CRC does not cover that field.
+/// Parses and validates the batches, with their leader epoch set to 0 (see `MoveState::restored`). The CRC does not cover that field.
 fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     let (mut copy, mut at) = (payload.to_vec(), 0);
     for batch in klamm_records::batches(payload) {
