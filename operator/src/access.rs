@@ -1,4 +1,5 @@
-//! What KlammUser and KlammRole share: reads the rights of principals from a cluster, and carries out the planner's steps.
+//! Code shared by KlammUser and KlammRole: reads the ACLs, quotas and members of principals from a cluster, and executes the planner's
+//! steps.
 
 mod plan;
 mod spec;
@@ -10,37 +11,38 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-pub use self::plan::{Credential, Rights, Step, plan};
-use self::plan::{Limits, Rule};
+pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
+use self::plan::{QuotaLimits, AclRule};
 pub use self::spec::{Acl, Quotas};
 use crate::managed::{Claim, Ledger, Problem, Reporter};
 use crate::rest::{Rest, RestError, encode, list};
 
-/// A kind of resource that manages a principal.
+/// A custom resource that manages a principal: KlammUser or KlammRole.
 pub trait AccessResource: Claim {
     /// `user` or `role`, for messages.
     const NOUN: &str;
-    /// The reason of the event after a removal, and what is removed beside ACLs and quotas.
+    /// For the event that reports a principal's removal: the event's reason, and a word for the data removed besides ACLs and quotas.
     const DELETION: (&str, &str);
 
-    /// The ledger's list for this kind.
+    /// Returns the ledger's set of managed names for this resource kind.
     fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String>;
 
-    /// Reads all principals of this kind. `format_level` is the one in the KlammCluster's status.
-    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<Access, Problem>;
+    /// Reads all principals of this kind from the cluster. `format_level` comes from the KlammCluster's status.
+    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<AccessState, Problem>;
 
-    /// Applies the resource, or reports why there is no `target` for it. Returns what keeps it from being ready.
+    /// Applies the resource to the cluster and updates its status. If `target` is an error, only reports that error in the status. Returns
+    /// the problem that keeps the resource from being ready, if any.
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &Access), Problem>,
+        target: Result<(&Rest, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>>;
 
-    /// Removes a principal whose resource is gone.
-    async fn remove(rest: &Rest, access: &Access, name: &str) -> Result<(), Problem>;
+    /// Removes a principal from the cluster after its resource was deleted.
+    async fn remove(rest: &Rest, access: &AccessState, name: &str) -> Result<(), Problem>;
 }
 
-/// A user or a role, by name. It is displayed as in ACLs.
+/// A user or a role, by name. It is displayed in the form that ACLs use, such as `User:alice`.
 #[derive(Clone, Copy)]
 pub enum Principal<'a> {
     User(&'a str),
@@ -48,7 +50,7 @@ pub enum Principal<'a> {
 }
 
 impl Principal<'_> {
-    /// The user name under which its quotas are stored.
+    /// Returns the user name under which the cluster stores this principal's quotas.
     fn quota_user(self) -> String {
         match self {
             Self::User(name) => name.to_owned(),
@@ -56,7 +58,7 @@ impl Principal<'_> {
         }
     }
 
-    /// Its path in the REST API.
+    /// Returns this principal's path in the REST API.
     pub fn path(self) -> String {
         match self {
             Self::User(name) => format!("/api/v1/users/{}", encode(name)),
@@ -74,30 +76,30 @@ impl fmt::Display for Principal<'_> {
     }
 }
 
-/// The state of all users or of all roles, read once in a pass.
+/// The current state of all users or of all roles in a cluster, read once per reconciliation pass.
 #[derive(Default)]
-pub struct Access {
-    /// How many mechanisms each user with a password has.
-    pub mechanisms: BTreeMap<String, usize>,
-    /// Rules and members, by principal.
-    rights: BTreeMap<String, Rights>,
+pub struct AccessState {
+    /// The number of SCRAM mechanisms for which each user has a password, by user name.
+    pub mechanism_counts: BTreeMap<String, usize>,
+    /// ACL rules and role members, by principal.
+    settings: BTreeMap<String, PrincipalSettings>,
     /// Quotas, by [`Principal::quota_user`].
-    limits: BTreeMap<String, Limits>,
+    limits: BTreeMap<String, QuotaLimits>,
 }
 
-impl Access {
-    pub async fn of_users(rest: &Rest) -> Result<Self, RestError> {
+impl AccessState {
+    pub async fn load_users(rest: &Rest) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct User {
             name: String,
             mechanisms: Vec<String>,
         }
         let users = list::<User>(rest, "users").await?;
-        let mechanisms = users.into_iter().map(|user| (user.name, user.mechanisms.len())).collect();
-        Ok(Self { mechanisms, ..Self::load_rules_and_quotas(rest).await? })
+        let mechanism_counts = users.into_iter().map(|user| (user.name, user.mechanisms.len())).collect();
+        Ok(Self { mechanism_counts, ..Self::load_rules_and_quotas(rest).await? })
     }
 
-    pub async fn of_roles(rest: &Rest) -> Result<Self, RestError> {
+    pub async fn load_roles(rest: &Rest) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct Role {
             name: String,
@@ -105,7 +107,7 @@ impl Access {
         }
         let mut access = Self::load_rules_and_quotas(rest).await?;
         for Role { name, members } in list(rest, "roles").await? {
-            access.rights.entry(Principal::Role(&name).to_string()).or_default().members = members;
+            access.settings.entry(Principal::Role(&name).to_string()).or_default().members = members;
         }
         Ok(access)
     }
@@ -116,11 +118,11 @@ impl Access {
             user: Option<String>,
             client: Option<String>,
             #[serde(flatten)]
-            limits: Limits,
+            limits: QuotaLimits,
         }
         let mut access = Self::default();
-        for rule in list::<Rule>(rest, "acls").await? {
-            access.rights.entry(rule.principal.clone()).or_default().rules.insert(rule);
+        for rule in list::<AclRule>(rest, "acls").await? {
+            access.settings.entry(rule.principal.clone()).or_default().rules.insert(rule);
         }
         for quota in list::<Quota>(rest, "quotas").await? {
             if let (Some(name), None) = (quota.user, quota.client) {
@@ -130,25 +132,25 @@ impl Access {
         Ok(access)
     }
 
-    pub fn rights(&self, principal: Principal) -> Rights {
+    pub fn settings_of(&self, principal: Principal) -> PrincipalSettings {
         let limits = self.limits.get(&principal.quota_user()).copied().unwrap_or_default();
-        Rights { limits, ..self.rights.get(&principal.to_string()).cloned().unwrap_or_default() }
+        PrincipalSettings { limits, ..self.settings.get(&principal.to_string()).cloned().unwrap_or_default() }
     }
 }
 
-/// Carries out one step. Only [`Step::SetPassword`] needs `password`.
+/// Executes one step through the REST API. Only [`Step::SetPassword`] needs `password`.
 pub async fn execute(
     rest: &Rest,
     principal: Principal<'_>,
     step: &Step,
     password: Option<&str>,
 ) -> Result<(), RestError> {
-    let own = principal.path();
+    let principal_path = principal.path();
     let (method, path, body) = match step {
-        Step::SetPassword => (Method::PUT, own, Some(json!({ "password": password }))),
-        Step::DeletePassword => (Method::DELETE, own, None),
-        Step::AddMembers(members) => (Method::POST, own + "/members", Some(json!(members))),
-        Step::RemoveMembers(members) => (Method::DELETE, own + "/members", Some(json!(members))),
+        Step::SetPassword => (Method::PUT, principal_path, Some(json!({ "password": password }))),
+        Step::DeletePassword => (Method::DELETE, principal_path, None),
+        Step::AddMembers(members) => (Method::POST, principal_path + "/members", Some(json!(members))),
+        Step::RemoveMembers(members) => (Method::DELETE, principal_path + "/members", Some(json!(members))),
         Step::AddRules(rules) => (Method::POST, "/api/v1/acls".to_owned(), Some(json!(rules))),
         Step::RemoveRules(rules) => (Method::DELETE, "/api/v1/acls".to_owned(), Some(json!(rules))),
         Step::SetQuotas(limits) => {
@@ -161,7 +163,7 @@ pub async fn execute(
 }
 
 #[test]
-fn a_user_and_a_role_of_one_name_are_distinct() {
+fn user_and_role_with_the_same_name_are_distinct() {
     let names = |principal: Principal| [principal.to_string(), principal.quota_user(), principal.path()];
     assert_eq!(names(Principal::User("a")), ["User:a", "a", "/api/v1/users/a"]);
     assert_eq!(names(Principal::Role("a")), ["Role:a", "Role:a", "/api/v1/roles/a"]);

@@ -1,7 +1,8 @@
-//! The controller of KlammTopics, KlammUsers and KlammRoles. It works cluster by cluster, so that one pass sees all resources
-//! that claim a name.
+//! The controller for KlammTopics, KlammUsers and KlammRoles. Each reconciliation pass covers a whole cluster, so that it sees all
+//! resources that claim the same topic, user or role name.
 //!
-//! Invariant: a cluster has at most one pass at a time. No resource gets a finalizer: the ledger remembers what to clean up.
+//! Invariant: at most one pass runs per cluster at a time. Resources get no finalizers: the ledger ConfigMap records the names that need
+//! cleanup.
 
 mod pass;
 mod triggers;
@@ -15,82 +16,82 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::Instant;
 
-use self::pass::Work;
-use self::triggers::{ClusterKey, Triggers};
+use self::pass::PendingWork;
+use self::triggers::{ClusterKey, TriggerTracker};
 use crate::context::Context;
 
-/// Changes that arrive within this time share a pass.
+/// Changes that arrive within this time are handled by the same reconciliation pass.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The wait after a pass with a temporary problem doubles within these bounds.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(8);
+/// The bounds of the exponential backoff after a pass that hit a temporary problem.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
-/// When a cluster's next pass is due, and what it has to look at.
+/// The timing of a cluster's next reconciliation pass, and the work queued for it.
 struct Schedule {
-    work: Work,
+    work: PendingWork,
     is_running: bool,
-    /// A pass before the next resync.
-    wanted_at: Option<Instant>,
+    /// The time for which a change or a retry has requested a pass, independent of the periodic resync.
+    requested_pass_at: Option<Instant>,
     resync_at: Instant,
-    retry: Duration,
+    backoff: Duration,
 }
 
 impl Schedule {
     fn new(now: Instant) -> Self {
-        let (work, resync_at) = (Work::default(), now + DEBOUNCE);
-        Self { work, is_running: false, wanted_at: None, resync_at, retry: RETRY_MIN }
+        let (work, resync_at) = (PendingWork::default(), now + DEBOUNCE);
+        Self { work, is_running: false, requested_pass_at: None, resync_at, backoff: BACKOFF_MIN }
     }
 
-    fn want(&mut self, time: Instant) {
-        self.wanted_at = Some(self.wanted_at.map_or(time, |earlier| earlier.min(time)));
+    fn request_pass(&mut self, time: Instant) {
+        self.requested_pass_at = Some(self.requested_pass_at.map_or(time, |earlier| earlier.min(time)));
     }
 
-    fn due(&self) -> Option<Instant> {
-        (!self.is_running).then(|| self.wanted_at.map_or(self.resync_at, |time| time.min(self.resync_at)))
+    fn due_at(&self) -> Option<Instant> {
+        (!self.is_running).then(|| self.requested_pass_at.map_or(self.resync_at, |time| time.min(self.resync_at)))
     }
 }
 
-/// Runs the controller, which compares all resources with their cluster once in `resync`. It does not end.
+/// Runs the controller and never returns. Once per `resync` interval, it compares all resources with their cluster.
 pub async fn run(context: Arc<Context>, resync: Duration) {
     let mut changes = pin!(triggers::watch(&context));
-    let mut triggers = Triggers::default();
+    let mut triggers = TriggerTracker::default();
     let mut schedules = BTreeMap::<ClusterKey, Schedule>::new();
     let mut passes = FuturesUnordered::new();
     loop {
         let now = Instant::now();
         for (key, schedule) in &mut schedules {
-            if schedule.due().is_some_and(|due| due <= now) {
+            if schedule.due_at().is_some_and(|due| due <= now) {
                 let mut work = std::mem::take(&mut schedule.work);
                 work.is_resync |= schedule.resync_at <= now;
-                (schedule.is_running, schedule.wanted_at) = (true, None);
+                (schedule.is_running, schedule.requested_pass_at) = (true, None);
                 passes.push(pass::run(&context, key.clone(), work));
             }
         }
-        let next = schedules.values().filter_map(Schedule::due).min().unwrap_or(now + resync);
+        let next = schedules.values().filter_map(Schedule::due_at).min().unwrap_or(now + resync);
         tokio::select! {
             Some(change) = changes.next() => {
                 let now = Instant::now();
-                for (key, trigger) in triggers.of(change) {
+                for (key, trigger) in triggers.on_event(change) {
                     let schedule = schedules.entry(key).or_insert_with(|| Schedule::new(now));
                     schedule.work.add(trigger);
-                    schedule.want(now + DEBOUNCE);
+                    schedule.request_pass(now + DEBOUNCE);
                 }
             }
             Some(outcome) = passes.next() => {
                 let now = Instant::now();
                 let schedule = schedules.get_mut(&outcome.key).expect("it stays while its pass runs");
                 schedule.is_running = false;
-                schedule.work.resume(outcome.remaining);
-                if outcome.has_resynced {
+                schedule.work.requeue(outcome.remaining);
+                if outcome.started_resync {
                     schedule.resync_at = now + resync;
                 }
                 if outcome.needs_retry {
-                    schedule.want(now + schedule.retry);
-                    schedule.retry = RETRY_MAX.min(schedule.retry * 2);
+                    schedule.request_pass(now + schedule.backoff);
+                    schedule.backoff = BACKOFF_MAX.min(schedule.backoff * 2);
                 } else {
-                    schedule.retry = RETRY_MIN;
+                    schedule.backoff = BACKOFF_MIN;
                 }
-                if outcome.is_idle && schedule.wanted_at.is_none() {
+                if outcome.is_idle && schedule.requested_pass_at.is_none() {
                     schedules.remove(&outcome.key);
                 }
             }

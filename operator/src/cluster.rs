@@ -1,6 +1,7 @@
-//! The KlammCluster controller: when passes run, and how their results become conditions and events.
+//! The KlammCluster controller: schedules reconciliation passes, and turns their results into conditions and events.
 //!
-//! It sets no finalizer. Kubernetes deletes what a cluster owns, and claims and Secrets stay.
+//! The controller sets no finalizer. Kubernetes garbage-collects the objects that a cluster owns, and PersistentVolumeClaims and Secrets
+//! remain.
 
 mod claims;
 mod config;
@@ -30,63 +31,63 @@ use kube::runtime::events::EventType;
 use kube::runtime::reflector::ObjectRef;
 use kube::runtime::watcher;
 
-use self::error::ProgramError;
+use self::error::CliError;
 use self::plan::Decision;
 use self::spec::ClusterStatus;
 pub use self::spec::{KlammCluster, definition};
 use crate::condition;
 use crate::context::{Context, Namespaced};
 
-/// Brokers' health, Secrets and Services are not watched. These are the times between passes without an event.
-const AFTER_STEP: Duration = Duration::from_millis(100);
-const WHILE_WAITING: Duration = Duration::from_secs(2);
-const WHILE_STALLED: Duration = Duration::from_secs(5);
-const WHILE_READY: Duration = Duration::from_secs(30);
+/// The requeue delays for each result of a pass. Polling is needed because broker health, Secrets and Services are not watched.
+const REQUEUE_AFTER_STEP: Duration = Duration::from_millis(100);
+const REQUEUE_WHILE_WAITING: Duration = Duration::from_secs(2);
+const REQUEUE_WHILE_STALLED: Duration = Duration::from_secs(5);
+const REQUEUE_WHILE_READY: Duration = Duration::from_secs(30);
 
-/// Why a pass ended early. The texts are a condition's reason and its message.
+/// The cause of an aborted reconciliation pass. Each variant holds the reason and the message of a status condition.
 #[derive(Debug)]
-enum Failure {
+enum PassError {
     Waiting(&'static str, String),
     Stalled(&'static str, String),
 }
 
-impl From<kube::Error> for Failure {
+impl From<kube::Error> for PassError {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422) => {
                 Self::Stalled("Refused", status.message)
             }
-            // Such as an eviction that the disruption budget does not allow yet.
+            // For example, an eviction that the PodDisruptionBudget does not allow yet.
             kube::Error::Api(status) => Self::Waiting("Retrying", status.message),
             error => Self::Waiting("Retrying", error.to_string()),
         }
     }
 }
 
-impl From<ProgramError> for Failure {
-    fn from(error: ProgramError) -> Self {
+impl From<CliError> for PassError {
+    fn from(error: CliError) -> Self {
         match error {
-            ProgramError::Unfinished(_) => Self::Waiting("Retrying", error.to_string()),
-            ProgramError::Failed(..) => Self::Stalled("CommandFailed", format!("{error}. It is tried again")),
+            CliError::TimedOut(_) => Self::Waiting("Retrying", error.to_string()),
+            CliError::Failed(..) => Self::Stalled("CommandFailed", format!("{error}. It is tried again")),
         }
     }
 }
 
-/// Runs the controller. It does not end.
+/// Runs the KlammCluster controller and never returns.
 pub async fn run(context: Arc<Context>) {
-    let labelled = || watcher::Config::default().labels(names::CLUSTER_LABEL);
+    let labeled = || watcher::Config::default().labels(names::CLUSTER_LABEL);
     let retry = |cluster: Arc<KlammCluster>, error: &kube::Error, _| {
         tracing::warn!(
             "KlammCluster {}/{}: {error}",
             cluster.namespace().unwrap_or_default(),
             cluster.name_any()
         );
-        Action::requeue(WHILE_STALLED)
+        Action::requeue(REQUEUE_WHILE_STALLED)
     };
     Controller::new(context.watched::<KlammCluster>(), watcher::Config::default())
-        .watches(context.watched::<StatefulSet>(), labelled(), cluster_of)
-        .watches(context.watched::<Pod>(), labelled(), cluster_of)
-        .watches(context.watched::<PersistentVolumeClaim>(), labelled(), cluster_of)
+        .watches(context.watched::<StatefulSet>(), labeled(), cluster_of)
+        .watches(context.watched::<Pod>(), labeled(), cluster_of)
+        .watches(context.watched::<PersistentVolumeClaim>(), labeled(), cluster_of)
         .with_config(controller::Config::default().debounce(Duration::from_millis(200)))
         .run(reconcile, retry, context)
         .for_each(|result| async {
@@ -110,25 +111,25 @@ async fn reconcile(cached: Arc<KlammCluster>, context: Arc<Context>) -> kube::Re
     let mut status = cluster.status.clone().unwrap_or_default();
     let decision = match Box::pin(pass::run(&context, &cluster, &mut status)).await {
         Ok(decision) => decision,
-        Err(Failure::Waiting(reason, message)) => Decision::Wait(reason, message),
-        Err(Failure::Stalled(reason, message)) => Decision::Stall(reason, message),
+        Err(PassError::Waiting(reason, message)) => Decision::Wait(reason, message),
+        Err(PassError::Stalled(reason, message)) => Decision::Stall(reason, message),
     };
-    if let Some((kind, reason, note)) = record(&cluster, &decision, &mut status) {
+    if let Some((kind, reason, note)) = update_conditions(&cluster, &decision, &mut status) {
         context.event(&cluster, kind, reason, &note).await;
     }
     if cluster.status.as_ref() != Some(&status) {
         context.set_status(&cluster, &status).await?;
     }
     Ok(Action::requeue(match decision {
-        Decision::Take(_) => AFTER_STEP,
-        Decision::Wait(..) => WHILE_WAITING,
-        Decision::Stall(..) => WHILE_STALLED,
-        Decision::Done => WHILE_READY,
+        Decision::Take(_) => REQUEUE_AFTER_STEP,
+        Decision::Wait(..) => REQUEUE_WHILE_WAITING,
+        Decision::Stall(..) => REQUEUE_WHILE_STALLED,
+        Decision::Done => REQUEUE_WHILE_READY,
     }))
 }
 
-/// Sets the conditions, and returns the event that is due. Waiting has none.
-fn record(
+/// Updates the status conditions for `decision`, and returns the event to record, if any. Waiting produces no event.
+fn update_conditions(
     cluster: &KlammCluster,
     decision: &Decision,
     status: &mut ClusterStatus,
@@ -147,7 +148,7 @@ fn record(
     let mut set = |kind, value, reason, message: &str| {
         condition::set(&mut status.conditions, kind, value, reason, message, generation)
     };
-    let is_news = set("Ready", is_done, reason, &message);
+    let has_changed = set("Ready", is_done, reason, &message);
     set("Progressing", !is_done && !is_stalled, reason, &message);
     set(
         "Stalled",
@@ -155,7 +156,7 @@ fn record(
         if is_stalled { reason } else { "NotStalled" },
         if is_stalled { &message } else { "" },
     );
-    // A broker is ready only while it reaches the controller, so one that is shows a quorum.
+    // A broker is ready only while it can reach the controller, so one ready broker implies a quorum.
     let available = if ready > 0 { "BrokersReady" } else { "NoBrokerReady" };
     set(
         "Available",
@@ -164,5 +165,5 @@ fn record(
         &format!("{ready} brokers are ready, and the spec has {replicas}"),
     );
     let kind = if is_stalled { EventType::Warning } else { EventType::Normal };
-    (is_news && !matches!(decision, Decision::Wait(..))).then_some((kind, reason, message))
+    (has_changed && !matches!(decision, Decision::Wait(..))).then_some((kind, reason, message))
 }

@@ -9,7 +9,7 @@ use http::Method;
 #[cfg(test)]
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
-use crate::access::{Access, AccessResource, Credential, Principal, Rights, execute, plan};
+use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, execute, plan};
 use crate::managed::{Claim, Ledger, Problem, Reporter};
 use crate::rest::{Rest, RestError};
 
@@ -24,7 +24,7 @@ impl AccessResource for KlammRole {
         &mut ledger.roles
     }
 
-    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<Access, Problem> {
+    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<AccessState, Problem> {
         // While the status has no level yet, the brokers decide: they refuse members below that level.
         if let Some(level) = format_level.filter(|level| *level < FORMAT_LEVEL_MIN) {
             let message = format!(
@@ -32,12 +32,12 @@ impl AccessResource for KlammRole {
             );
             return Err(Problem::new("FormatLevelTooLow", message));
         }
-        Ok(Access::of_roles(rest).await?)
+        Ok(AccessState::load_roles(rest).await?)
     }
 
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &Access), Problem>,
+        target: Result<(&Rest, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>> {
         let resource = reporter.resource;
@@ -57,7 +57,7 @@ impl AccessResource for KlammRole {
         Ok(result.err())
     }
 
-    async fn remove(rest: &Rest, _access: &Access, name: &str) -> Result<(), Problem> {
+    async fn remove(rest: &Rest, _access: &AccessState, name: &str) -> Result<(), Problem> {
         match rest.send(Method::DELETE, &Principal::Role(name).path(), None).await {
             Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -68,7 +68,7 @@ impl AccessResource for KlammRole {
 async fn apply(
     reporter: &Reporter<'_, KlammRole>,
     rest: &Rest,
-    access: &Access,
+    access: &AccessState,
     ledger: &mut Ledger,
 ) -> Result<String, Problem> {
     let resource = reporter.resource;
@@ -76,8 +76,8 @@ async fn apply(
     ledger.roles.insert(name.to_owned());
     ledger.save().await?;
     let role = Principal::Role(name);
-    let wanted = Rights::of(role, &spec.acls, spec.quotas.as_ref(), &spec.members);
-    for step in plan(&wanted, &access.rights(role), Credential::Fine) {
+    let desired = PrincipalSettings::from_spec(role, &spec.acls, spec.quotas.as_ref(), &spec.members);
+    for step in plan(&desired, &access.settings_of(role), PasswordAction::Keep) {
         execute(rest, role, &step, None).await?;
         let (reason, note) = step.describe();
         reporter.changed(reason, &note, resource.is_ready()).await;

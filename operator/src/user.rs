@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
-use crate::access::{Access, AccessResource, Credential, Principal, Rights, Step, execute, plan};
+use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, Step, execute, plan};
 use crate::cluster::connection::ADMIN_USER;
 use crate::managed::{Claim, Ledger, Problem, Reporter};
 use crate::rest::{Login, Rest, RestError};
@@ -25,13 +25,13 @@ impl AccessResource for KlammUser {
         &mut ledger.users
     }
 
-    async fn load(rest: &Rest, _format_level: Option<i32>) -> Result<Access, Problem> {
-        Ok(Access::of_users(rest).await?)
+    async fn load(rest: &Rest, _format_level: Option<i32>) -> Result<AccessState, Problem> {
+        Ok(AccessState::load_users(rest).await?)
     }
 
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &Access), Problem>,
+        target: Result<(&Rest, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>> {
         let resource = reporter.resource;
@@ -48,15 +48,15 @@ impl AccessResource for KlammUser {
         Ok(result.err())
     }
 
-    async fn remove(rest: &Rest, access: &Access, name: &str) -> Result<(), Problem> {
+    async fn remove(rest: &Rest, access: &AccessState, name: &str) -> Result<(), Problem> {
         // The name is from the ledger, which people can edit.
         if name == ADMIN_USER || name == "*" {
             return Ok(());
         }
         let user = Principal::User(name);
-        let credential =
-            if access.mechanisms.contains_key(name) { Credential::Unwanted } else { Credential::Fine };
-        for step in plan(&Rights::default(), &access.rights(user), credential) {
+        let password_action =
+            if access.mechanism_counts.contains_key(name) { PasswordAction::Delete } else { PasswordAction::Keep };
+        for step in plan(&PrincipalSettings::default(), &access.settings_of(user), password_action) {
             execute(rest, user, &step, None).await?;
         }
         Ok(())
@@ -66,7 +66,7 @@ impl AccessResource for KlammUser {
 async fn apply(
     reporter: &Reporter<'_, KlammUser>,
     rest: &Rest,
-    access: &Access,
+    access: &AccessState,
     ledger: &mut Ledger,
     status: &mut UserStatus,
 ) -> Result<String, Problem> {
@@ -85,22 +85,22 @@ async fn apply(
     ledger.save().await?;
     let version = stored.as_ref().map(|stored| stored.version.clone());
     let is_same_secret = version == status.secret_version;
-    let mechanisms = access.mechanisms.get(name).copied().unwrap_or(0);
-    let credential = match &stored {
-        Some(_) if mechanisms < MECHANISMS => Credential::Wrong,
+    let mechanism_count = access.mechanism_counts.get(name).copied().unwrap_or(0);
+    let password_action = match &stored {
+        Some(_) if mechanism_count < MECHANISMS => PasswordAction::Set,
         Some(stored) => match accepts(rest, name, &stored.password).await?.unwrap_or(is_same_secret) {
-            true => Credential::Fine,
-            false => Credential::Wrong,
+            true => PasswordAction::Keep,
+            false => PasswordAction::Set,
         },
         // It has changed to External, and still has the password that the operator set.
-        None if secret_problem.is_none() && status.secret_version.is_some() && mechanisms > 0 => {
-            Credential::Unwanted
+        None if secret_problem.is_none() && status.secret_version.is_some() && mechanism_count > 0 => {
+            PasswordAction::Delete
         }
-        None => Credential::Fine,
+        None => PasswordAction::Keep,
     };
     let user = Principal::User(name);
-    let wanted = Rights::of(user, &resource.spec.acls, resource.spec.quotas.as_ref(), &[]);
-    for step in plan(&wanted, &access.rights(user), credential) {
+    let desired = PrincipalSettings::from_spec(user, &resource.spec.acls, resource.spec.quotas.as_ref(), &[]);
+    for step in plan(&desired, &access.settings_of(user), password_action) {
         execute(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
         let (reason, note) = step.describe();
         let is_drift = resource.is_ready() && (step != Step::SetPassword || is_same_secret);

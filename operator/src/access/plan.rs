@@ -1,7 +1,7 @@
-//! Decides what to change in a user's password, a role's members, and the ACLs and quotas of both. Pure.
+//! Plans the changes to a user's password, a role's members, and the ACLs and quotas of both. Does no I/O.
 //!
-//! Invariant: rules are added before others are removed, so an operation that the old and the new spec both allow is never
-//! refused for lack of a rule, and one that both deny is never allowed.
+//! Invariant: new rules are added before old ones are removed. So an operation that both the old and the new spec allow is never denied for
+//! lack of a rule, and an operation that both deny is never allowed.
 
 #[cfg(test)]
 mod tests;
@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::Principal;
 use super::spec::{Acl, Operation, PatternType, Quotas, ResourceType};
 
-/// A rule, in the form of the REST API.
+/// An ACL rule, as the REST API represents it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-pub struct Rule {
+pub struct AclRule {
     pub principal: String,
     pub permission: String,
     pub operation: String,
@@ -25,50 +25,50 @@ pub struct Rule {
     pub literal: bool,
 }
 
-/// The quotas of a user or a role, in the form of the REST API.
+/// The quotas of a user or a role, as the REST API represents them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
-pub struct Limits {
+pub struct QuotaLimits {
     pub produce: Option<f64>,
     pub fetch: Option<f64>,
     pub requests: Option<f64>,
     pub mutations: Option<f64>,
 }
 
-/// What a user or a role has, or shall have, beside a password.
+/// The actual or desired ACLs, quotas and members of a user or a role. The password is handled separately.
 #[derive(Clone, Debug, Default)]
-pub struct Rights {
-    pub rules: BTreeSet<Rule>,
-    pub limits: Limits,
+pub struct PrincipalSettings {
+    pub rules: BTreeSet<AclRule>,
+    pub limits: QuotaLimits,
     /// The principals of a role's members.
     pub members: BTreeSet<String>,
 }
 
-/// How the cluster's password compares with the wanted one.
+/// The change that a user's password in the cluster needs.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Credential {
-    /// It is right, or not the operator's business.
-    Fine,
-    /// It is missing or different.
-    Wrong,
-    /// The user shall have none.
-    Unwanted,
+pub enum PasswordAction {
+    /// The password is correct, or the operator does not manage it.
+    Keep,
+    /// The password is missing, or differs from the one in the Secret.
+    Set,
+    /// The user has a password and should have none.
+    Delete,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
     SetPassword,
     DeletePassword,
-    AddRules(Vec<Rule>),
-    RemoveRules(Vec<Rule>),
-    SetQuotas(Limits),
+    AddRules(Vec<AclRule>),
+    RemoveRules(Vec<AclRule>),
+    SetQuotas(QuotaLimits),
     AddMembers(Vec<String>),
     RemoveMembers(Vec<String>),
 }
 
-impl Rights {
-    pub fn of(principal: Principal, acls: &[Acl], quotas: Option<&Quotas>, members: &[String]) -> Self {
+impl PrincipalSettings {
+    pub fn from_spec(principal: Principal, acls: &[Acl], quotas: Option<&Quotas>, members: &[String]) -> Self {
         let quotas = quotas.cloned().unwrap_or_default();
-        let limits = Limits {
+        let limits = QuotaLimits {
             produce: quotas.producer_byte_rate.map(|rate| rate as f64),
             fetch: quotas.consumer_byte_rate.map(|rate| rate as f64),
             requests: quotas.request_percentage,
@@ -79,19 +79,19 @@ impl Rights {
     }
 }
 
-fn rules(principal: Principal, acl: &Acl) -> Vec<Rule> {
-    // The REST API's words are the variants' names in lower case.
-    let word = |variant: &dyn std::fmt::Debug| format!("{variant:?}").to_lowercase();
-    let (kind, name) = (word(&acl.resource), acl.name.as_deref().unwrap_or_default());
+fn rules(principal: Principal, acl: &Acl) -> Vec<AclRule> {
+    // The REST API uses the variant names in lower case.
+    let api_name = |variant: &dyn std::fmt::Debug| format!("{variant:?}").to_lowercase();
+    let (kind, name) = (api_name(&acl.resource), acl.name.as_deref().unwrap_or_default());
     let resource = match (acl.resource, acl.pattern_type) {
         (ResourceType::Cluster, _) => kind,
         (_, PatternType::Literal) => format!("{kind}:{name}"),
         (_, PatternType::Prefixed) => format!("{kind}:{name}*"),
     };
-    let rule = |operation: &Operation| Rule {
+    let rule = |operation: &Operation| AclRule {
         principal: principal.to_string(),
-        permission: word(&acl.permission),
-        operation: word(operation),
+        permission: api_name(&acl.permission),
+        operation: api_name(operation),
         resource: resource.clone(),
         host: acl.host.clone(),
         literal: false,
@@ -99,37 +99,40 @@ fn rules(principal: Principal, acl: &Acl) -> Vec<Rule> {
     acl.operations.iter().map(rule).collect()
 }
 
-/// A password is deleted first and set last, so that nobody logs in with it before its limits hold.
-/// Likewise, members leave before the rules change and join afterwards, so that they get only the rules of their own spec.
-pub fn plan(wanted: &Rights, actual: &Rights, credential: Credential) -> Vec<Step> {
-    let mut missing: Vec<_> = wanted.rules.difference(&actual.rules).cloned().collect();
+/// Returns the steps that turn `actual` into `desired`, in the order in which they must run.
+///
+/// A password is deleted first and set last, so that nobody can log in with it before the user's ACLs and quotas apply. Likewise, old
+/// members are removed before the rules change and new ones are added afterwards, so that a member only gets the rules of the spec that
+/// lists it.
+pub fn plan(desired: &PrincipalSettings, actual: &PrincipalSettings, password_action: PasswordAction) -> Vec<Step> {
+    let mut missing: Vec<_> = desired.rules.difference(&actual.rules).cloned().collect();
     missing.sort_by_key(|rule| rule.permission != "deny");
-    // A rule that denies may shield one that allows, so it goes last.
-    let mut extra: Vec<_> = actual.rules.difference(&wanted.rules).cloned().collect();
+    // A deny rule may restrict an allow rule, so deny rules are removed last.
+    let mut extra: Vec<_> = actual.rules.difference(&desired.rules).cloned().collect();
     extra.sort_by_key(|rule| rule.permission == "deny");
-    let joining: Vec<_> = wanted.members.difference(&actual.members).cloned().collect();
-    let leaving: Vec<_> = actual.members.difference(&wanted.members).cloned().collect();
-    let leave = (!leaving.is_empty()).then_some(Step::RemoveMembers(leaving));
-    // If the rules stay, members leave last: a user who is replaced by its group then has the role throughout.
-    let (leave_first, leave_last) = if wanted.rules == actual.rules { (None, leave) } else { (leave, None) };
+    let joining: Vec<_> = desired.members.difference(&actual.members).cloned().collect();
+    let leaving: Vec<_> = actual.members.difference(&desired.members).cloned().collect();
+    let remove_members = (!leaving.is_empty()).then_some(Step::RemoveMembers(leaving));
+    // If the rules do not change, remove members last, so that a user who is replaced by its group never loses the role.
+    let (remove_members_first, remove_members_last) = if desired.rules == actual.rules { (None, remove_members) } else { (remove_members, None) };
     let steps = [
-        (credential == Credential::Unwanted).then_some(Step::DeletePassword),
-        leave_first,
-        (wanted.limits != actual.limits).then_some(Step::SetQuotas(wanted.limits)),
+        (password_action == PasswordAction::Delete).then_some(Step::DeletePassword),
+        remove_members_first,
+        (desired.limits != actual.limits).then_some(Step::SetQuotas(desired.limits)),
         (!missing.is_empty()).then_some(Step::AddRules(missing)),
         (!extra.is_empty()).then_some(Step::RemoveRules(extra)),
         (!joining.is_empty()).then_some(Step::AddMembers(joining)),
-        leave_last,
-        (credential == Credential::Wrong).then_some(Step::SetPassword),
+        remove_members_last,
+        (password_action == PasswordAction::Set).then_some(Step::SetPassword),
     ];
     steps.into_iter().flatten().collect()
 }
 
 impl Step {
-    /// An event's reason and note.
+    /// Returns the reason and the note of the Kubernetes event for this step.
     pub fn describe(&self) -> (&'static str, String) {
-        let list = |rules: &[Rule]| {
-            let text = |rule: &Rule| {
+        let list = |rules: &[AclRule]| {
+            let text = |rule: &AclRule| {
                 let from = if rule.host == "*" { String::new() } else { format!(" from {}", rule.host) };
                 format!("{} {} {}{from}", rule.permission, rule.operation, rule.resource)
             };
@@ -140,7 +143,7 @@ impl Step {
             Self::DeletePassword => ("PasswordDeleted", "deleted the password".to_owned()),
             Self::AddRules(rules) => ("AclsAdded", format!("added {}", list(rules))),
             Self::RemoveRules(rules) => ("AclsRemoved", format!("removed {}", list(rules))),
-            Self::SetQuotas(limits) if *limits == Limits::default() => {
+            Self::SetQuotas(limits) if *limits == QuotaLimits::default() => {
                 ("QuotasSet", "lifted the quotas".to_owned())
             }
             Self::SetQuotas(_) => ("QuotasSet", "set the quotas".to_owned()),

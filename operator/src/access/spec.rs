@@ -1,4 +1,4 @@
-//! The ACLs and quotas in the specs of KlammUser and KlammRole. Doc comments become their descriptions.
+//! The ACLs and quotas in the specs of KlammUser and KlammRole. The doc comments here become descriptions in the CRDs.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

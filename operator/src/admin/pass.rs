@@ -1,6 +1,7 @@
-//! One pass over a cluster's users, roles and topics.
+//! One reconciliation pass over a cluster's users, roles and topics.
 //!
-//! Invariant: resources are listed from the API server and not from a cache, because a name that none claims may be deleted.
+//! Invariant: resources are listed from the API server, not from a cache, because the pass may delete a topic, user or role that no
+//! resource claims.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +13,7 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::triggers::{ClusterKey, Trigger};
-use crate::access::{Access, AccessResource};
+use crate::access::{AccessState, AccessResource};
 use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
@@ -22,55 +23,55 @@ use crate::role::KlammRole;
 use crate::topic::{self, Deletion, DeletionPolicy, Farewell, KlammTopic};
 use crate::user::KlammUser;
 
-/// A list may lack a resource before the watch reports its deletion. After this time, the report is taken to be lost.
+/// A deleted resource can vanish from a list before the watch reports the deletion. After this time, the watch event is assumed lost.
 const WATCH_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// What a pass looks at, beside all resources that are not ready.
+/// The work queued for a pass. A pass also always reconciles every resource that is not ready.
 #[derive(Default)]
-pub struct Work {
+pub struct PendingWork {
     pub is_resync: bool,
-    /// Uids of resources.
-    changed: BTreeSet<String>,
-    /// The last states of deleted KlammTopics, by their topic.
-    deleted: BTreeMap<String, Vec<KlammTopic>>,
-    /// Since when topics in the ledger have had no resource.
+    /// The UIDs of the resources that have changed.
+    changed_uids: BTreeSet<String>,
+    /// The final states of deleted KlammTopics, by topic name.
+    deleted_topics: BTreeMap<String, Vec<KlammTopic>>,
+    /// The time at which each topic in the ledger was first found without a KlammTopic.
     unclaimed_since: BTreeMap<String, Instant>,
 }
 
-impl Work {
+impl PendingWork {
     pub fn add(&mut self, trigger: Trigger) {
         match trigger {
-            Trigger::Changed(uid) => drop(self.changed.insert(uid)),
+            Trigger::Changed(uid) => drop(self.changed_uids.insert(uid)),
             Trigger::TopicDeleted(topic) => {
-                self.deleted.entry(topic.claimed_name().to_owned()).or_default().push(*topic);
+                self.deleted_topics.entry(topic.claimed_name().to_owned()).or_default().push(*topic);
             }
             Trigger::Other => {}
         }
     }
 
-    /// Takes back what a pass did not finish.
-    pub fn resume(&mut self, remaining: Self) {
+    /// Requeues the work that a pass did not finish.
+    pub fn requeue(&mut self, remaining: Self) {
         self.is_resync |= remaining.is_resync;
-        self.changed.extend(remaining.changed);
+        self.changed_uids.extend(remaining.changed_uids);
         self.unclaimed_since = remaining.unclaimed_since;
-        for (name, resources) in remaining.deleted {
-            self.deleted.entry(name).or_default().extend(resources);
+        for (name, resources) in remaining.deleted_topics {
+            self.deleted_topics.entry(name).or_default().extend(resources);
         }
     }
 
-    fn includes(&self, resource: &impl Claim) -> bool {
-        let is_changed = resource.uid().is_some_and(|uid| self.changed.contains(&uid));
+    fn should_reconcile(&self, resource: &impl Claim) -> bool {
+        let is_changed = resource.uid().is_some_and(|uid| self.changed_uids.contains(&uid));
         resource.meta().deletion_timestamp.is_none() && (self.is_resync || is_changed || !resource.is_ready())
     }
 }
 
-pub struct Outcome {
+pub struct PassOutcome {
     pub key: ClusterKey,
-    pub remaining: Work,
-    /// A resync was begun. If it did not end, it is in `remaining`.
-    pub has_resynced: bool,
+    pub remaining: PendingWork,
+    /// True if the pass started a resync. An unfinished resync is still flagged in `remaining`.
+    pub started_resync: bool,
     pub needs_retry: bool,
-    /// Nothing is to do until the next trigger, not even a resync.
+    /// True if the cluster needs no further pass, not even a resync, until the next trigger.
     pub is_idle: bool,
 }
 
@@ -79,34 +80,34 @@ struct Pass<'a> {
     cluster: Option<KlammCluster>,
     rest: Result<Rest, Problem>,
     ledger: Ledger,
-    work: &'a mut Work,
+    work: &'a mut PendingWork,
     needs_retry: bool,
 }
 
-pub async fn run(context: &Context, key: ClusterKey, mut work: Work) -> Outcome {
-    let has_resynced = work.is_resync;
+pub async fn run(context: &Context, key: ClusterKey, mut work: PendingWork) -> PassOutcome {
+    let started_resync = work.is_resync;
     let (needs_retry, is_idle) = reconcile(context, &key, &mut work).await.unwrap_or_else(|error| {
         if !is_namespace_deleted(&error) {
             tracing::warn!("topics, users and roles of {}/{}: {error}", key.namespace, key.name);
         }
         (true, false)
     });
-    Outcome { key, remaining: work, has_resynced, needs_retry, is_idle }
+    PassOutcome { key, remaining: work, started_resync, needs_retry, is_idle }
 }
 
-/// Returns `needs_retry` and `is_idle`.
-async fn reconcile(context: &Context, key: &ClusterKey, work: &mut Work) -> kube::Result<(bool, bool)> {
+/// Reconciles the roles, users and topics of one cluster. Returns `(needs_retry, is_idle)`.
+async fn reconcile(context: &Context, key: &ClusterKey, work: &mut PendingWork) -> kube::Result<(bool, bool)> {
     let cluster = context.api::<KlammCluster>(&key.namespace).get_opt(&key.name).await?;
     let users = list::<KlammUser>(context, key).await?;
     let roles = list::<KlammRole>(context, key).await?;
     let topics = list::<KlammTopic>(context, key).await?;
     let ledger = Ledger::load(context, &key.namespace, &key.name).await?;
     let has_resources = !users.is_empty() || !roles.is_empty() || !topics.is_empty();
-    if !has_resources && ledger.is_empty() && work.deleted.is_empty() {
+    if !has_resources && ledger.is_empty() && work.deleted_topics.is_empty() {
         return Ok((false, true));
     }
     let rest = match cluster {
-        Some(_) => open(context, key).await,
+        Some(_) => connect_and_ping(context, key).await,
         None => Err(Problem::new(
             "ClusterNotFound",
             format!(
@@ -116,12 +117,12 @@ async fn reconcile(context: &Context, key: &ClusterKey, work: &mut Work) -> kube
         )),
     };
     let mut pass = Pass { context, cluster, rest, ledger, work, needs_retry: false };
-    // A role may deny what a new user is allowed, so roles come first.
+    // Reconcile roles first, because a role may deny an operation that a new user's own ACLs allow.
     pass.reconcile_access(&roles).await?;
     pass.reconcile_access(&users).await?;
     pass.reconcile_topics(&topics).await?;
     pass.ledger.save().await?;
-    (pass.work.is_resync, pass.work.changed) = (false, BTreeSet::new());
+    (pass.work.is_resync, pass.work.changed_uids) = (false, BTreeSet::new());
     Ok((pass.needs_retry, !has_resources && pass.cluster.is_none()))
 }
 
@@ -130,7 +131,7 @@ async fn list<K: Claim>(context: &Context, key: &ClusterKey) -> kube::Result<Vec
     Ok(all.into_iter().filter(|resource| resource.cluster() == key.name).collect())
 }
 
-async fn open(context: &Context, key: &ClusterKey) -> Result<Rest, Problem> {
+async fn connect_and_ping(context: &Context, key: &ClusterKey) -> Result<Rest, Problem> {
     let rest = connect(context, &key.namespace, &key.name).await.map_err(Problem::unavailable)?;
     ping(&rest).await?;
     Ok(rest)
@@ -141,7 +142,7 @@ async fn ping(rest: &Rest) -> Result<(), Problem> {
     Ok(())
 }
 
-fn conflict<K: Claim>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), Problem> {
+fn check_conflict<K: Claim>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), Problem> {
     let (name, kind) = (resource.claimed_name(), K::kind(&()));
     let manager = managers[name].name_any();
     if manager == resource.name_any() {
@@ -153,8 +154,9 @@ fn conflict<K: Claim>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(),
 }
 
 impl Pass<'_> {
-    /// After a temporary problem, checks that the cluster is still there: each further call could take a whole timeout.
-    async fn note(&mut self, problem: Option<Problem>) {
+    /// If the problem is temporary, schedules a retry and checks that the cluster is still reachable. Otherwise each remaining request of
+    /// the pass could wait for a full timeout.
+    async fn handle_problem(&mut self, problem: Option<Problem>) {
         if problem.is_some_and(|problem| problem.is_temporary) {
             self.needs_retry = true;
             if let Ok(rest) = &self.rest
@@ -165,14 +167,14 @@ impl Pass<'_> {
         }
     }
 
-    /// Records an event about something whose resource is gone.
-    async fn cluster_event(&self, kind: EventType, reason: &str, note: &str) {
+    /// Records an event on the KlammCluster, for a topic, user or role whose own resource was deleted.
+    async fn record_cluster_event(&self, kind: EventType, reason: &str, note: &str) {
         if let Some(cluster) = &self.cluster {
             self.context.event(cluster, kind, reason, note).await;
         }
     }
 
-    async fn load_access<K: AccessResource>(&self) -> Result<Access, Problem> {
+    async fn load_access<K: AccessResource>(&self) -> Result<AccessState, Problem> {
         if self.cluster.as_ref().is_some_and(|cluster| !cluster.spec.authentication) {
             let message = format!(
                 "the cluster does not ask clients who they are; {}s need a KlammCluster with spec.authentication",
@@ -186,7 +188,7 @@ impl Pass<'_> {
 
     async fn reconcile_access<K: AccessResource>(&mut self, resources: &[K]) -> kube::Result<()> {
         let managers = managers(resources);
-        let due: Vec<_> = resources.iter().filter(|resource| self.work.includes(*resource)).collect();
+        let due: Vec<_> = resources.iter().filter(|resource| self.work.should_reconcile(*resource)).collect();
         let unclaimed =
             K::ledger_names(&mut self.ledger).iter().filter(|name| !managers.contains_key(name.as_str()));
         let unclaimed: Vec<_> = unclaimed.cloned().collect();
@@ -194,7 +196,7 @@ impl Pass<'_> {
             return Ok(());
         }
         let access = self.load_access::<K>().await;
-        self.note(access.as_ref().err().cloned()).await;
+        self.handle_problem(access.as_ref().err().cloned()).await;
         for name in unclaimed {
             let (Ok(rest), Ok(access)) = (&self.rest, &access) else { break };
             let result = K::remove(rest, access, &name).await;
@@ -204,42 +206,42 @@ impl Pass<'_> {
                     let ((reason, removed), kind) = (K::DELETION, K::kind(&()));
                     let note =
                         format!("removed the {removed}, ACLs and quotas of {name}, whose {kind} is gone");
-                    self.cluster_event(EventType::Normal, reason, &note).await;
+                    self.record_cluster_event(EventType::Normal, reason, &note).await;
                 }
                 Err(problem) => {
                     tracing::warn!("can't remove the {} {name} yet: {}", K::NOUN, problem.message)
                 }
             }
-            self.note(result.err()).await;
+            self.handle_problem(result.err()).await;
         }
         for resource in due {
-            let target = conflict(resource, &managers).and_then(|()| {
+            let target = check_conflict(resource, &managers).and_then(|()| {
                 let access = access.as_ref().map_err(Clone::clone)?;
                 Ok((self.rest.as_ref().map_err(Clone::clone)?, access))
             });
             let reporter = Reporter { context: self.context, resource };
             let problem = K::reconcile(&reporter, target, &mut self.ledger).await?;
-            self.note(problem).await;
+            self.handle_problem(problem).await;
         }
         Ok(())
     }
 
     async fn reconcile_topics(&mut self, topics: &[KlammTopic]) -> kube::Result<()> {
         let managers = managers(topics);
-        self.work.deleted.retain(|name, _| !managers.contains_key(name.as_str()));
+        self.work.deleted_topics.retain(|name, _| !managers.contains_key(name.as_str()));
         self.work.unclaimed_since.retain(|name, _| !managers.contains_key(name.as_str()));
         let mut unclaimed: BTreeSet<_> =
-            self.ledger.topics.iter().chain(self.work.deleted.keys()).cloned().collect();
+            self.ledger.topics.iter().chain(self.work.deleted_topics.keys()).cloned().collect();
         unclaimed.retain(|name| !managers.contains_key(name.as_str()));
         for name in unclaimed {
-            match self.release_topic(&name).await {
+            match self.handle_unclaimed_topic(&name).await {
                 Ok(true) => {
                     self.ledger.topics.remove(&name);
-                    self.work.deleted.remove(&name);
+                    self.work.deleted_topics.remove(&name);
                     self.work.unclaimed_since.remove(&name);
                 }
                 Ok(false) => self.needs_retry = true,
-                Err(problem) => self.note(Some(problem)).await,
+                Err(problem) => self.handle_problem(Some(problem)).await,
             }
         }
         for (name, manager) in &managers {
@@ -248,33 +250,33 @@ impl Pass<'_> {
                 DeletionPolicy::Retain => self.ledger.topics.remove(*name),
             };
         }
-        // A failure here must not hold up the topics. The pass saves again at its end.
+        // A failure to save the ledger must not block the topics. The pass saves the ledger again when it finishes.
         drop(self.ledger.save().await);
-        let due: Vec<_> = topics.iter().filter(|topic| self.work.includes(*topic)).collect();
+        let due: Vec<_> = topics.iter().filter(|topic| self.work.should_reconcile(*topic)).collect();
         for resource in due {
-            let rest = conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
+            let rest = check_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
             let problem = topic::reconcile(self.context, resource, rest).await?;
-            self.note(problem).await;
+            self.handle_problem(problem).await;
         }
         Ok(())
     }
 
-    /// Deletes or keeps a topic that no resource claims. False if it is too early to tell.
-    async fn release_topic(&mut self, name: &str) -> Result<bool, Problem> {
-        let last_states = self.work.deleted.get(name).map_or(&[][..], Vec::as_slice);
-        let farewell = topic::farewell(last_states);
+    /// Deletes or retains a topic that no resource claims. Returns false if it is too early to decide.
+    async fn handle_unclaimed_topic(&mut self, name: &str) -> Result<bool, Problem> {
+        let last_states = self.work.deleted_topics.get(name).map_or(&[][..], Vec::as_slice);
+        let decision = topic::farewell(last_states);
         let is_cluster_gone =
             self.cluster.as_ref().is_none_or(|one| one.metadata.deletion_timestamp.is_some());
-        if farewell == Farewell::Retain || is_cluster_gone || self.ledger.is_namespace_terminating().await? {
+        if decision == Farewell::Retain || is_cluster_gone || self.ledger.is_namespace_terminating().await? {
             return Ok(true);
         }
         let since = *self.work.unclaimed_since.entry(name.to_owned()).or_insert_with(Instant::now);
         let rest = self.rest.as_ref().map_err(Clone::clone)?;
-        let why = match farewell {
+        let cause = match decision {
             Farewell::Delete => match topic::delete(rest, name).await? {
                 Deletion::Done => {
                     let note = format!("deleted the topic {name}, as its KlammTopic asked");
-                    self.cluster_event(EventType::Normal, "TopicDeleted", &note).await;
+                    self.record_cluster_event(EventType::Normal, "TopicDeleted", &note).await;
                     return Ok(true);
                 }
                 Deletion::Refused { message } => message,
@@ -284,8 +286,8 @@ impl Pass<'_> {
             Farewell::NeverReady | Farewell::Retain => "its KlammTopic was never ready".to_owned(),
         };
         if topic::exists(rest, name).await? {
-            let note = format!("kept the topic {name}: {why}. To delete it, run: klamm topic delete {name}");
-            self.cluster_event(EventType::Warning, "TopicKept", &note).await;
+            let note = format!("kept the topic {name}: {cause}. To delete it, run: klamm topic delete {name}");
+            self.record_cluster_event(EventType::Warning, "TopicKept", &note).await;
         }
         Ok(true)
     }

@@ -1,4 +1,5 @@
-//! Turns the API server's watch events into work for clusters. Changes of a status alone cause none.
+//! Converts the API server's watch events into triggers for reconciliation passes. A change to only the status of a topic, user or role
+//! triggers nothing.
 
 use std::collections::BTreeMap;
 
@@ -23,15 +24,15 @@ pub struct ClusterKey {
 }
 
 pub enum Trigger {
-    /// The resource with this uid, or its Secret, has changed.
+    /// The resource with this UID, or its Secret, has changed.
     Changed(String),
-    /// The last state of a KlammTopic.
+    /// A KlammTopic was deleted. Holds its final state.
     TopicDeleted(Box<KlammTopic>),
-    /// Only what is not ready, or is gone, needs a look.
+    /// The pass only needs to check resources that are not ready or were deleted.
     Other,
 }
 
-pub enum Change {
+pub enum WatchEvent {
     Topic(Box<Event<KlammTopic>>),
     User(Box<Event<KlammUser>>),
     Role(Box<Event<KlammRole>>),
@@ -39,27 +40,27 @@ pub enum Change {
     Secret(Box<ObjectMeta>),
 }
 
-/// Of Secrets and clusters, only the metadata is watched.
-pub fn watch(context: &Context) -> impl Stream<Item = Change> + use<> {
+/// Returns the merged watch events of topics, users, roles, clusters and Secrets. For clusters and Secrets, only the metadata is watched.
+pub fn watch(context: &Context) -> impl Stream<Item = WatchEvent> + use<> {
     stream::select_all([
-        events(context, |event| Some(Change::Topic(Box::new(event)))),
-        events(context, |event| Some(Change::User(Box::new(event)))),
-        events(context, |event| Some(Change::Role(Box::new(event)))),
-        events::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(Change::Cluster)),
-        events::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(Change::Secret)),
+        events(context, |event| Some(WatchEvent::Topic(Box::new(event)))),
+        events(context, |event| Some(WatchEvent::User(Box::new(event)))),
+        events(context, |event| Some(WatchEvent::Role(Box::new(event)))),
+        events::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(WatchEvent::Cluster)),
+        events::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(WatchEvent::Secret)),
     ])
 }
 
 fn events<K: Namespaced + Send + 'static>(
     context: &Context,
-    change: fn(Event<K>) -> Option<Change>,
-) -> BoxStream<'static, Change> {
+    change: fn(Event<K>) -> Option<WatchEvent>,
+) -> BoxStream<'static, WatchEvent> {
     let results = watcher::watcher(context.watched::<K>(), watcher::Config::default()).default_backoff();
-    let keep = move |result: watcher::Result<Event<K>>| {
+    let to_change = move |result: watcher::Result<Event<K>>| {
         let event = result.inspect_err(|error| tracing::warn!("can't watch {}: {error}", K::plural(&())));
         std::future::ready(event.ok().and_then(change))
     };
-    results.filter_map(keep).boxed()
+    results.filter_map(to_change).boxed()
 }
 
 fn metadata<K>(event: Event<PartialObjectMeta<K>>) -> Option<Box<ObjectMeta>> {
@@ -71,42 +72,42 @@ fn metadata<K>(event: Event<PartialObjectMeta<K>>) -> Option<Box<ObjectMeta>> {
     }
 }
 
-/// What was last seen of a resource.
+/// The last observed values of the fields whose change triggers the reconciliation of a resource.
 #[derive(PartialEq)]
-struct Seen {
+struct TrackedResource {
     cluster: ClusterKey,
     generation: Option<i64>,
-    /// A changed annotation asks for a comparison with the cluster.
+    /// Users can force a reconciliation by changing an annotation.
     annotations: BTreeMap<String, String>,
     secret: Option<String>,
 }
 
-/// Resources by uid.
+/// Tracks resources by UID, to decide which watch events trigger a reconciliation pass.
 #[derive(Default)]
-pub struct Triggers {
-    topics: BTreeMap<String, Seen>,
-    users: BTreeMap<String, Seen>,
-    roles: BTreeMap<String, Seen>,
+pub struct TriggerTracker {
+    topics: BTreeMap<String, TrackedResource>,
+    users: BTreeMap<String, TrackedResource>,
+    roles: BTreeMap<String, TrackedResource>,
 }
 
-impl Triggers {
-    pub fn of(&mut self, change: Change) -> Vec<(ClusterKey, Trigger)> {
+impl TriggerTracker {
+    pub fn on_event(&mut self, change: WatchEvent) -> Vec<(ClusterKey, Trigger)> {
         match change {
-            Change::Topic(event) => {
+            WatchEvent::Topic(event) => {
                 track(&mut self.topics, *event, |_| None, |topic| Trigger::TopicDeleted(Box::new(topic)))
             }
-            Change::User(event) => track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other),
-            Change::Role(event) => track(&mut self.roles, *event, |_| None, |_| Trigger::Other),
-            Change::Cluster(cluster) => {
+            WatchEvent::User(event) => track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other),
+            WatchEvent::Role(event) => track(&mut self.roles, *event, |_| None, |_| Trigger::Other),
+            WatchEvent::Cluster(cluster) => {
                 let (namespace, name) =
                     (cluster.namespace.unwrap_or_default(), cluster.name.unwrap_or_default());
                 vec![(ClusterKey { namespace, name }, Trigger::Other)]
             }
-            Change::Secret(secret) => {
-                let is_its = |seen: &Seen| {
+            WatchEvent::Secret(secret) => {
+                let uses_secret = |seen: &TrackedResource| {
                     seen.secret == secret.name && Some(&seen.cluster.namespace) == secret.namespace.as_ref()
                 };
-                let users = self.users.iter().filter(|(_, seen)| is_its(seen));
+                let users = self.users.iter().filter(|(_, seen)| uses_secret(seen));
                 users.map(|(uid, seen)| (seen.cluster.clone(), Trigger::Changed(uid.clone()))).collect()
             }
         }
@@ -114,37 +115,37 @@ impl Triggers {
 }
 
 fn track<K: Claim>(
-    known: &mut BTreeMap<String, Seen>,
+    tracked: &mut BTreeMap<String, TrackedResource>,
     event: Event<K>,
-    secret: fn(&K) -> Option<String>,
-    deleted: fn(K) -> Trigger,
+    secret_name: fn(&K) -> Option<String>,
+    on_delete: fn(K) -> Trigger,
 ) -> Vec<(ClusterKey, Trigger)> {
     let key = |resource: &K| ClusterKey {
         namespace: resource.namespace().unwrap_or_default(),
         name: resource.cluster().to_owned(),
     };
     match event {
-        // A new list follows, and deletions may have been missed.
+        // The watch is restarting with a full list, and may have missed deletions.
         Event::Init => {
-            std::mem::take(known).into_values().map(|seen| (seen.cluster, Trigger::Other)).collect()
+            std::mem::take(tracked).into_values().map(|seen| (seen.cluster, Trigger::Other)).collect()
         }
         Event::InitDone => Vec::new(),
         Event::Delete(resource) => {
-            known.remove(&resource.uid().unwrap_or_default());
-            vec![(key(&resource), deleted(resource))]
+            tracked.remove(&resource.uid().unwrap_or_default());
+            vec![(key(&resource), on_delete(resource))]
         }
         Event::Apply(resource) | Event::InitApply(resource) => {
             let uid = resource.uid().unwrap_or_default();
-            let seen = Seen {
+            let seen = TrackedResource {
                 cluster: key(&resource),
                 generation: Resource::meta(&resource).generation,
                 annotations: resource.annotations().clone(),
-                secret: secret(&resource),
+                secret: secret_name(&resource),
             };
-            if known.get(&uid) == Some(&seen) {
+            if tracked.get(&uid) == Some(&seen) {
                 return Vec::new();
             }
-            known.insert(uid.clone(), seen);
+            tracked.insert(uid.clone(), seen);
             vec![(key(&resource), Trigger::Changed(uid))]
         }
     }

@@ -1,28 +1,28 @@
-//! A broker's PersistentVolumeClaim. Pure.
+//! Builds and inspects a broker's PersistentVolumeClaim. Does no I/O.
 //!
-//! A claim's annotation says whether its disk belongs to the cluster, so that fact lives exactly as long as the data.
+//! An annotation on the claim records whether its disk is a member of the cluster, so the record lasts exactly as long as the data.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use super::names::{CLUSTER_LABEL, MEMBERSHIP, Names};
+use super::names::{CLUSTER_LABEL, MEMBERSHIP_ANNOTATION, ClusterNames};
 use super::spec::{BrokerId, Storage};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Membership {
-    /// Made before the cluster began, or by somebody else.
+    /// The claim has no membership annotation: it was created before the cluster was bootstrapped, or not by the operator.
     Unknown,
     Member,
-    /// Its removal has begun, and can't be taken back.
+    /// The disk's removal from the cluster has started, and can't be canceled.
     Leaving,
-    /// Other disks have its data, and the cluster would refuse it.
+    /// The disk's data has moved to other disks, and the cluster would not let it rejoin.
     Removed,
 }
 
 impl Membership {
     pub fn of(claim: &PersistentVolumeClaim) -> Self {
-        let text = claim.annotations().get(MEMBERSHIP).map(String::as_str);
+        let text = claim.annotations().get(MEMBERSHIP_ANNOTATION).map(String::as_str);
         let marked = [Self::Member, Self::Leaving, Self::Removed];
         marked.into_iter().find(|one| one.annotation() == text).unwrap_or(Self::Unknown)
     }
@@ -37,9 +37,9 @@ impl Membership {
     }
 }
 
-/// A new claim. It has no owner yet: see [`ownership`].
-pub fn desired(names: &Names, storage: &Storage, id: BrokerId, membership: Membership) -> Value {
-    let annotations = membership.annotation().map(|text| json!({ MEMBERSHIP: text }));
+/// Returns the manifest of a new claim. It has no owner reference yet: see [`ownership_patch`].
+pub fn desired(names: &ClusterNames, storage: &Storage, id: BrokerId, membership: Membership) -> Value {
+    let annotations = membership.annotation().map(|text| json!({ MEMBERSHIP_ANNOTATION: text }));
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": { "name": names.claim(id), "labels": names.selector(Some(id)), "annotations": annotations },
@@ -51,36 +51,38 @@ pub fn desired(names: &Names, storage: &Storage, id: BrokerId, membership: Membe
     })
 }
 
-/// Whether a claim is the cluster's. Its name is no proof: a StatefulSet of the cluster's name, such as a Helm release's, has the same.
-pub fn is_own(names: &Names, claim: &PersistentVolumeClaim) -> bool {
+/// Returns true if the claim has this cluster's label. The name is not enough: a StatefulSet named like the cluster, such as a Helm
+/// release's, has claims with the same names.
+pub fn belongs_to_cluster(names: &ClusterNames, claim: &PersistentVolumeClaim) -> bool {
     claim.labels().get(CLUSTER_LABEL) == Some(&names.cluster)
 }
 
-/// The merge patch that makes the cluster a claim's owner or ends that, if one is due.
-pub fn ownership(names: &Names, storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
+/// Returns the merge patch that adds or removes the cluster as the claim's owner to match `deleteClaims`, if one is needed.
+pub fn ownership_patch(names: &ClusterNames, storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
     let (own, others): (Vec<_>, Vec<_>) =
         claim.owner_references().iter().partition(|owner| owner.uid == names.uid);
     let mut owners: Vec<_> = others.iter().map(|owner| json!(owner)).collect();
-    owners.extend(storage.delete_claims.then(|| names.owner()));
+    owners.extend(storage.delete_claims.then(|| names.owner_reference()));
     (own.is_empty() == storage.delete_claims).then(|| json!({ "metadata": { "ownerReferences": owners } }))
 }
 
-/// The merge patch that grows a claim, if one is due. Kubernetes grows only bound claims, and a volume may be larger than its request.
-pub fn growth(storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
+/// Returns the merge patch that expands a claim, if one is needed. Kubernetes expands only bound claims, and a volume may already be larger
+/// than requested.
+pub fn expansion_patch(storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
     let requested = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?;
     let is_bound = claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-    (is_bound && is_small(storage, claim) && bytes(&requested.0)? < bytes(&storage.size)?)
+    (is_bound && is_undersized(storage, claim) && parse_quantity(&requested.0)? < parse_quantity(&storage.size)?)
         .then(|| json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }))
 }
 
-/// Whether the volume is smaller than the spec says.
-pub fn is_small(storage: &Storage, claim: &PersistentVolumeClaim) -> bool {
-    let capacity = || bytes(&claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0);
-    capacity().is_some_and(|capacity| Some(capacity) < bytes(&storage.size))
+/// Returns true if the volume's capacity is below the size in the spec.
+pub fn is_undersized(storage: &Storage, claim: &PersistentVolumeClaim) -> bool {
+    let capacity = || parse_quantity(&claim.status.as_ref()?.capacity.as_ref()?.get("storage")?.0);
+    capacity().is_some_and(|capacity| Some(capacity) < parse_quantity(&storage.size))
 }
 
-/// The value of a Kubernetes quantity, in whole bytes.
-fn bytes(quantity: &str) -> Option<u64> {
+/// Parses a Kubernetes quantity, such as `1.5Gi`, into whole bytes.
+fn parse_quantity(quantity: &str) -> Option<u64> {
     let number = quantity.trim_end_matches(char::is_alphabetic);
     let factor = match &quantity[number.len()..] {
         "" => 1.0,
@@ -104,15 +106,15 @@ fn only_a_volume_that_is_too_small_grows() {
             "spec": { "resources": { "requests": { "storage": requested } } },
             "status": { "phase": "Bound", "capacity": { "storage": capacity } },
         });
-        let patch = growth(&storage, &serde_json::from_value(claim).unwrap());
+        let patch = expansion_patch(&storage, &serde_json::from_value(claim).unwrap());
         assert_eq!(patch.is_some(), expected, "{requested} {capacity}");
     }
 }
 
 #[cfg(test)]
 #[test]
-fn a_claim_is_known_by_its_label() {
-    let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
+fn own_claim_is_recognized_by_its_label() {
+    let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
     for (labels, expected) in [
         (json!(names.selector(Some(1))), true),
         (json!({ CLUSTER_LABEL: "demo" }), true),
@@ -121,7 +123,7 @@ fn a_claim_is_known_by_its_label() {
         (json!({}), false),
     ] {
         let claim = json!({ "metadata": { "name": names.claim(1), "labels": labels } });
-        assert_eq!(is_own(&names, &serde_json::from_value(claim).unwrap()), expected, "{labels}");
+        assert_eq!(belongs_to_cluster(&names, &serde_json::from_value(claim).unwrap()), expected, "{labels}");
     }
 }
 
@@ -131,7 +133,7 @@ fn quantities_compare_by_value() {
     for (one, other) in
         [("1Gi", "1024Mi"), ("1.5Gi", "1536Mi"), ("1T", "1e12"), ("2k", "2000"), ("1.1Gi", "1181116006400m")]
     {
-        assert_eq!(bytes(one).unwrap(), bytes(other).unwrap(), "{one}");
+        assert_eq!(parse_quantity(one).unwrap(), parse_quantity(other).unwrap(), "{one}");
     }
-    assert_eq!(bytes("large"), None);
+    assert_eq!(parse_quantity("large"), None);
 }

@@ -1,13 +1,13 @@
-//! Turns `spec.config` into environment variables, and refuses what must not be there. Pure.
+//! Converts `spec.config` into environment variables, and rejects reserved keys and inline secrets. Does no I/O.
 //!
-//! No message has a value of the configuration, since that may be a secret.
+//! Error messages never contain a configuration value, because it may be a secret.
 
 use std::collections::BTreeMap;
 
 use super::spec::ClusterSpec;
 
-/// Keys that the operator sets, or on whose defaults it relies, and what to use instead. `*` stands for any end.
-const RESERVED: &[(&str, &str)] = &[
+/// Keys that the operator sets or whose defaults it relies on, each with advice for the user. A trailing `*` matches any suffix.
+const RESERVED_KEYS: &[(&str, &str)] = &[
     (
         "listen advertised.address listener.security.protocol.map listener.name.internal.*",
         "use spec.listeners",
@@ -20,13 +20,14 @@ const RESERVED: &[(&str, &str)] = &[
     ("node.id cluster.* peer.* http config", "the operator sets it"),
 ];
 
-/// Variables of the pod that would hide a key of `spec.envSecret`, so that `$(NAME)` had the wrong value.
-const OWN_VARIABLES: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
+/// Variables that the operator sets on the pod. They would shadow keys of the same name in `spec.envSecret`, so `$(NAME)` would expand to
+/// the wrong value.
+const OPERATOR_VARIABLES: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
 
-/// Keys whose whole value is a secret, also after `listener.name.NAME.`.
-const SECRET: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
+/// Suffixes of the keys whose entire value is a secret. They also match keys with the prefix `listener.name.NAME.`.
+const SECRET_KEY_SUFFIXES: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
 
-/// Why the configuration in a spec is refused.
+/// The reason that a spec's configuration is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     #[error("the Secret of spec.envSecret must not have the key {key}: {advice}")]
@@ -39,7 +40,7 @@ pub enum ConfigError {
     Store(SettingError),
 }
 
-/// Why one key or its value is refused.
+/// The reason that one configuration key or its value is rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingError {
     #[error("keys consist of small letters, digits and dots")]
@@ -58,23 +59,23 @@ pub enum SettingError {
     UnknownReference { name: String },
 }
 
-/// The variable of a configuration key (docs/reference/configuration.md).
-fn variable(key: &str) -> String {
+/// Returns the name of the environment variable for a configuration key (docs/reference/configuration.md).
+fn variable_name(key: &str) -> String {
     format!("KLAMM_{}", key.strip_prefix("klamm.").unwrap_or(key).to_uppercase().replace('.', "_"))
 }
 
-fn reserved(name: &str) -> Option<&'static str> {
-    if OWN_VARIABLES.contains(&name) {
+fn reserved_key_advice(name: &str) -> Option<&'static str> {
+    if OPERATOR_VARIABLES.contains(&name) {
         return Some("the operator sets it; choose another name");
     }
     let is_match = |pattern: &str| match pattern.strip_suffix('*') {
-        Some(prefix) => name.starts_with(&variable(prefix)),
-        None => name == variable(pattern),
+        Some(prefix) => name.starts_with(&variable_name(prefix)),
+        None => name == variable_name(pattern),
     };
-    RESERVED.iter().find(|(patterns, _)| patterns.split(' ').any(is_match)).map(|(_, advice)| *advice)
+    RESERVED_KEYS.iter().find(|(patterns, _)| patterns.split(' ').any(is_match)).map(|(_, advice)| *advice)
 }
 
-/// The names in `$(NAME)`, which the kubelet replaces. `$$` is a dollar sign.
+/// Returns the name in each `$(NAME)` reference that the kubelet will expand. `$$` is an escaped dollar sign.
 fn references(value: &str) -> impl Iterator<Item = &str> {
     let starts = value.split("$$").flat_map(|part| part.split("$(").skip(1));
     starts.filter_map(|rest| Some(rest.split_once(')')?.0))
@@ -84,7 +85,7 @@ fn is_reference(value: &str) -> bool {
     references(value).next().is_some_and(|name| value == format!("$({name})"))
 }
 
-fn has_password(value: &str) -> bool {
+fn has_inline_password(value: &str) -> bool {
     let in_authority = value.split("://").skip(1).filter_map(|rest| {
         let (user_info, _) = rest.split('/').next()?.rsplit_once('@')?;
         Some(user_info.split_once(':')?.1)
@@ -93,9 +94,9 @@ fn has_password(value: &str) -> bool {
     in_authority.chain(in_query).any(|password| !is_reference(password))
 }
 
-/// The variables for `spec.config` and `spec.store`. `secret_keys` are those of `spec.envSecret`.
+/// Returns the environment variables for `spec.config` and `spec.store`. `secret_keys` are the keys of the `spec.envSecret` Secret.
 pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
-    if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved(key)?))) {
+    if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved_key_advice(key)?))) {
         return Err(ConfigError::ReservedSecretKey { key: (*key).to_owned(), advice });
     }
     let mut variables = BTreeMap::new();
@@ -104,28 +105,28 @@ pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<St
         check_key(spec, key, &value)
             .and_then(|()| check_value(&value, secret_keys))
             .map_err(|problem| ConfigError::Setting { key: key.clone(), problem })?;
-        if variables.insert(variable(key), value).is_some() {
+        if variables.insert(variable_name(key), value).is_some() {
             return Err(ConfigError::DuplicateKey { key: key.clone() });
         }
     }
     if let Some(store) = &spec.store {
         check_value(store, secret_keys).map_err(ConfigError::Store)?;
-        variables.insert(variable("store"), store.clone());
+        variables.insert(variable_name("store"), store.clone());
     }
     Ok(variables)
 }
 
 fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), SettingError> {
-    let name = variable(key);
+    let name = variable_name(key);
     if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.')) {
         Err(SettingError::MalformedKey)
-    } else if let Some(advice) = reserved(&name) {
+    } else if let Some(advice) = reserved_key_advice(&name) {
         Err(SettingError::Reserved { advice })
-    } else if SECRET.iter().any(|end| key.ends_with(end)) && !is_reference(value) {
+    } else if SECRET_KEY_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !is_reference(value) {
         Err(SettingError::InlineSecret)
-    } else if name == variable("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
+    } else if name == variable_name("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
         Err(SettingError::ScramDisabled)
-    } else if name == variable("authorization") && value == "acls" && !spec.authentication {
+    } else if name == variable_name("authorization") && value == "acls" && !spec.authentication {
         Err(SettingError::AclsWithoutAuthentication)
     } else {
         Ok(())
@@ -133,7 +134,7 @@ fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), SettingEr
 }
 
 fn check_value(value: &str, secret_keys: &[&str]) -> Result<(), SettingError> {
-    if has_password(value) {
+    if has_inline_password(value) {
         return Err(SettingError::InlineSecret);
     }
     match references(value).find(|name| !secret_keys.contains(name)) {
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_name_the_key_and_never_the_secret() {
+    fn errors_name_the_key_but_not_the_secret() {
         for (key, value, expected) in [
             ("listen", "0.0.0.0:1", "spec.listeners"),
             ("klamm.store", "s3://b", "spec.store"),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_can_not_set_reserved_keys() {
+    fn env_secret_cannot_set_reserved_keys() {
         assert!(convert(json!({}), &["KLAMM_CLUSTER_BOOTSTRAP_EXPECT"]).is_err());
         assert!(convert(json!({}), &["ADMIN_PASSWORD"]).is_err());
         assert!(convert(json!({}), &["KLAMM_REGISTRY_URL", "AWS_ACCESS_KEY_ID"]).is_ok());

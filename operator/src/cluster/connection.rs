@@ -1,4 +1,4 @@
-//! How controllers reach a KlammCluster: its HTTP address, its authority and the operator's login.
+//! Builds a REST client for a KlammCluster from its HTTP address, its CA certificate and the operator's credentials.
 
 use k8s_openapi::api::core::v1::Secret;
 
@@ -6,7 +6,7 @@ use super::spec::KlammCluster;
 use crate::context::Context;
 use crate::rest::{Login, Rest};
 
-/// The super user as which the operator logs in. Its password is in the Secret `CLUSTER-admin`.
+/// The super user that the operator authenticates as. Its password is in the Secret `CLUSTER-admin`.
 pub const ADMIN_USER: &str = "klamm-admin";
 
 #[derive(Debug, thiserror::Error)]
@@ -19,7 +19,7 @@ pub enum ConnectError {
     Kubernetes(#[from] kube::Error),
 }
 
-/// A client for the cluster's Service. Nothing is sent yet: brokers that are down show in its calls.
+/// Creates a REST client for the cluster's Service. It does not contact the brokers, so an outage only shows in later requests.
 pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Result<Rest, ConnectError> {
     let found = context.api::<KlammCluster>(namespace).get_opt(cluster).await?;
     let spec = found.ok_or_else(|| ConnectError::NoCluster(cluster.to_owned()))?.spec;
@@ -40,7 +40,7 @@ pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Resul
     })
 }
 
-/// One key of a Secret.
+/// Reads the value of one key of a Secret.
 pub async fn secret_value(
     context: &Context,
     namespace: &str,

@@ -3,18 +3,18 @@
 use super::connection::ConnectError;
 use crate::rest::RestError;
 
-/// Why a command of the `klamm` program did not succeed.
+/// The failure or timeout of a `klamm cluster` command.
 #[derive(Debug, thiserror::Error)]
-pub enum ProgramError {
+pub enum CliError {
     #[error("`klamm cluster {0}` has not finished")]
-    Unfinished(&'static str),
+    TimedOut(&'static str),
     #[error("`klamm cluster {0}` failed: {1}")]
     Failed(&'static str, String),
 }
 
-/// Why a pass did not get the brokers' overview or format level.
+/// The reason that a reconciliation pass could not read the cluster's overview or format level.
 #[derive(Debug, thiserror::Error)]
-pub enum Unavailable {
+pub enum ObserveError {
     #[error("none is ready")]
     NoBrokerReady,
     #[error("the brokers are changing")]
@@ -24,5 +24,5 @@ pub enum Unavailable {
     #[error(transparent)]
     Rest(#[from] RestError),
     #[error(transparent)]
-    Program(ProgramError),
+    Program(CliError),
 }

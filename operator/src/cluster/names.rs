@@ -1,4 +1,5 @@
-//! The names, labels and addresses of a cluster's objects. Users and stored objects depend on all of them.
+//! The names, labels and addresses of a cluster's Kubernetes objects. They must stay stable, because users and existing objects depend on
+//! them.
 
 use std::collections::BTreeMap;
 
@@ -10,22 +11,22 @@ use crate::context::MANAGER;
 
 pub const CLUSTER_LABEL: &str = "klamm.io/cluster";
 pub const BROKER_LABEL: &str = "klamm.io/broker";
-/// On a StatefulSet and its pod: a hash of the pod's template.
-pub const REVISION: &str = "klamm.io/revision";
-/// On a claim: `member`, `leaving` or `removed`.
-pub const MEMBERSHIP: &str = "klamm.io/membership";
+/// The annotation on a StatefulSet and its pod that holds a hash of the pod template.
+pub const REVISION_ANNOTATION: &str = "klamm.io/revision";
+/// The annotation on a PersistentVolumeClaim that holds its membership: `member`, `leaving` or `removed`.
+pub const MEMBERSHIP_ANNOTATION: &str = "klamm.io/membership";
 
 pub const KAFKA_PORT: i32 = 9092;
 pub const PEER_PORT: i32 = 9093;
 pub const HTTP_PORT: i32 = 8080;
 
-pub struct Names {
+pub struct ClusterNames {
     pub cluster: String,
     pub namespace: String,
     pub uid: String,
 }
 
-impl Names {
+impl ClusterNames {
     pub fn of(cluster: &KlammCluster) -> Self {
         Self {
             cluster: cluster.name_any(),
@@ -50,7 +51,7 @@ impl Names {
         format!("{}-brokers", self.cluster)
     }
 
-    /// A listener's Service for one broker, or that to bootstrap.
+    /// Returns the name of a listener's Service for one broker, or of its bootstrap Service if `broker` is `None`.
     pub fn listener_service(&self, listener: &str, broker: Option<BrokerId>) -> String {
         let suffix = broker.map(|id| format!("-{id}")).unwrap_or_default();
         format!("{}-{listener}{suffix}", self.cluster)
@@ -68,7 +69,7 @@ impl Names {
         format!("{}.{}.{}.svc", self.pod(broker), self.headless_service(), self.namespace)
     }
 
-    pub fn bootstrap(&self) -> String {
+    pub fn bootstrap_address(&self) -> String {
         format!("{}.{}.svc:{KAFKA_PORT}", self.cluster, self.namespace)
     }
 
@@ -76,7 +77,7 @@ impl Names {
         brokers.map(|id| format!("{}:{PEER_PORT}", self.host(id))).collect::<Vec<_>>().join(",")
     }
 
-    /// The labels that select the cluster's objects, or one broker's.
+    /// Returns the labels that select all of the cluster's objects, or only those of `broker`.
     pub fn selector(&self, broker: Option<BrokerId>) -> BTreeMap<String, String> {
         let all = [
             ("app.kubernetes.io/managed-by", Some(MANAGER.to_owned())),
@@ -87,21 +88,21 @@ impl Names {
         all.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect()
     }
 
-    /// Without `blockOwnerDeletion`: nothing holds a deletion up.
-    pub fn owner(&self) -> Value {
+    /// Returns an owner reference to the KlammCluster. It omits `blockOwnerDeletion`, so no dependent delays the cluster's deletion.
+    pub fn owner_reference(&self) -> Value {
         json!({
             "apiVersion": "klamm.io/v1alpha1", "kind": "KlammCluster",
             "name": self.cluster, "uid": self.uid, "controller": true,
         })
     }
 
-    /// The metadata of an object that is deleted with the cluster.
+    /// Returns the metadata for an object that the cluster owns, and that is therefore deleted with it.
     pub fn metadata(&self, name: &str, broker: Option<BrokerId>) -> Value {
-        json!({ "name": name, "labels": self.selector(broker), "ownerReferences": [self.owner()] })
+        json!({ "name": name, "labels": self.selector(broker), "ownerReferences": [self.owner_reference()] })
     }
 }
 
-/// The broker that an object belongs to.
+/// Returns the id of the broker that an object belongs to, from its label.
 pub fn broker_of(object: &impl ResourceExt) -> Option<BrokerId> {
     object.labels().get(BROKER_LABEL)?.parse().ok()
 }

@@ -1,4 +1,4 @@
-//! Reads and writes a cluster's objects. It reads from the API server and not from a cache: a stale pod could look ready.
+//! Reads and writes a cluster's Kubernetes objects. Reads go to the API server, not to a cache, where a stale pod could look ready.
 
 use std::collections::BTreeMap;
 
@@ -8,18 +8,18 @@ use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Precon
 use kube::{Api, ResourceExt};
 use serde_json::{Value, json};
 
-use super::Failure;
-use super::names::{CLUSTER_LABEL, Names, broker_of};
+use super::PassError;
+use super::names::{CLUSTER_LABEL, ClusterNames, broker_of};
 use super::observed::BrokerObjects;
 use super::spec::BrokerId;
 use crate::context::{Context, MANAGER, Namespaced};
 
-pub struct Objects<'a> {
+pub struct ClusterApi<'a> {
     pub context: &'a Context,
-    pub names: &'a Names,
+    pub names: &'a ClusterNames,
 }
 
-impl Objects<'_> {
+impl ClusterApi<'_> {
     pub fn api<K: Namespaced>(&self) -> Api<K> {
         self.context.api(&self.names.namespace)
     }
@@ -29,7 +29,7 @@ impl Objects<'_> {
         Ok(self.api().list(&ListParams::default().labels(&labels)).await?.items)
     }
 
-    /// The objects of brokers 1 to `replicas`, and of all others that have some.
+    /// Returns the Kubernetes objects of brokers 1 to `replicas`, and of any other broker that still has objects.
     pub async fn brokers(
         &self,
         replicas: i32,
@@ -51,7 +51,7 @@ impl Objects<'_> {
             for (id, claim) in by_broker(claims, |id| self.names.claim(id)) {
                 brokers.entry(id).or_default().claim = Some(claim);
             }
-            // A claim without the labels may be a restored one, or somebody else's. It must not count as lost.
+            // Also look up claims by name. A restored or foreign claim may lack the labels, and must not be treated as lost.
             for (id, broker) in brokers.iter_mut().filter(|(_, broker)| broker.claim.is_none()) {
                 broker.claim = self.api().get_opt(&self.names.claim(*id)).await?;
             }
@@ -59,8 +59,8 @@ impl Objects<'_> {
         Ok(brokers)
     }
 
-    /// Creates or updates an object. One of that name that does not belong to the cluster is left alone.
-    pub async fn apply<K: Namespaced>(&self, object: &Value) -> Result<K, Failure> {
+    /// Creates or updates an object by server-side apply. Fails if an object of that name exists and does not belong to the cluster.
+    pub async fn apply<K: Namespaced>(&self, object: &Value) -> Result<K, PassError> {
         let (api, name) = (self.api::<K>(), object["metadata"]["name"].as_str().expect("objects have names"));
         if let Some(found) = api.get_opt(name).await?
             && found.labels().get(CLUSTER_LABEL) != Some(&self.names.cluster)
@@ -69,12 +69,12 @@ impl Objects<'_> {
                 "the {} {name} belongs to something else; delete it, or give the cluster another name",
                 K::kind(&())
             );
-            return Err(Failure::Stalled("NameTaken", message));
+            return Err(PassError::Stalled("NameTaken", message));
         }
         Ok(api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?)
     }
 
-    /// Applies a merge patch to this very object, and not to a later one of its name.
+    /// Applies a merge patch to `object`. The patch includes the UID, so it can't affect a recreated object of the same name.
     pub async fn merge<K: Namespaced>(&self, object: &K, mut patch: Value) -> kube::Result<()> {
         patch["metadata"]["uid"] = json!(object.uid());
         self.api::<K>()
@@ -83,7 +83,7 @@ impl Objects<'_> {
             .map(drop)
     }
 
-    /// Deletes this very object, if there is one.
+    /// Deletes `object`, if any. A UID precondition protects a recreated object of the same name.
     pub async fn delete<K: Namespaced>(&self, object: Option<&K>) -> kube::Result<()> {
         let Some(object) = object else { return Ok(()) };
         let preconditions = Preconditions { uid: object.uid(), resource_version: None };
@@ -93,7 +93,7 @@ impl Objects<'_> {
             .map(drop)
     }
 
-    /// Deletes this very pod, if the disruption budget allows it.
+    /// Evicts `pod`, if the PodDisruptionBudget allows it. A UID precondition protects a recreated pod of the same name.
     pub async fn evict(&self, pod: &Pod) -> kube::Result<()> {
         let eviction = json!({
             "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": pod.name_any() },
@@ -106,11 +106,12 @@ impl Objects<'_> {
     }
 }
 
-/// A copy with the same labels, such as a pod of `kubectl debug` or a cloned claim, has another name.
+/// Pairs each object with its broker id. Skips copies that have a broker's labels but another name, such as a `kubectl debug` pod or a
+/// cloned claim.
 fn by_broker<K: Namespaced>(
-    all: Vec<K>,
+    objects: Vec<K>,
     name: impl Fn(BrokerId) -> String,
 ) -> impl Iterator<Item = (BrokerId, K)> {
-    all.into_iter()
-        .filter_map(move |one| Some((broker_of(&one).filter(|id| name(*id) == one.name_any())?, one)))
+    objects.into_iter()
+        .filter_map(move |object| Some((broker_of(&object).filter(|id| name(*id) == object.name_any())?, object)))
 }

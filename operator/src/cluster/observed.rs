@@ -1,4 +1,4 @@
-//! What the planner knows of a cluster, and how that is read from Kubernetes' objects. Pure.
+//! The observed state of a cluster that the planner works from, and its derivation from Kubernetes objects. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +10,25 @@ use kube::ResourceExt;
 use serde::Deserialize;
 
 use super::claims::{self, Membership};
-use super::error::Unavailable;
-use super::names::REVISION;
+use super::error::ObserveError;
+use super::names::REVISION_ANNOTATION;
 use super::spec::{BrokerId, ClusterSpec};
 
-/// A pod that is not ready for this long needs a person.
+/// A pod that has not started after this many seconds is reported as failing, and needs manual intervention.
 const START_S_MAX: i64 = 600;
-/// A restart, a new volume or a new node usually takes less than this.
+/// A pod that is unready for more seconds than this is overdue. A restart, a new volume or a new node usually takes less.
 const UNREADY_S_MAX: i64 = 180;
-/// Most drivers grow a mounted file system within this time. The others need a new pod.
+/// Most storage drivers expand a mounted file system within this many seconds. The others need a pod restart.
 const RESIZE_S_MAX: i64 = 180;
 
 pub struct Observed {
-    /// Those of the spec, and all others of which something is left.
+    /// The brokers in the spec, and any other broker that still has Kubernetes objects or is still registered.
     pub brokers: BTreeMap<BrokerId, Broker>,
-    /// What the brokers say, or why they say nothing.
-    pub overview: Result<Overview, Unavailable>,
-    /// Asked for only while all pods are ready and current.
-    pub levels: Result<Levels, Unavailable>,
-    /// Whether the status has a cluster id.
+    /// The cluster's state as the brokers report it, or the reason that it is unavailable.
+    pub overview: Result<Overview, ObserveError>,
+    /// The cluster's format levels. They are requested only while all pods are ready and up to date.
+    pub levels: Result<FormatLevels, ObserveError>,
+    /// True if the status has a cluster id, which proves that the cluster was bootstrapped.
     pub has_begun: bool,
 }
 
@@ -37,39 +37,39 @@ pub struct Broker {
     pub claim: Option<Claim>,
     pub set: Option<Set>,
     pub pod: Option<Pod>,
-    /// A Service whose address the broker must advertise, and that has none yet.
+    /// The name of a Service whose address the broker must advertise, but which has no address yet.
     pub pending_service: Option<String>,
 }
 
 pub struct Claim {
     pub membership: Membership,
     pub is_terminating: bool,
-    pub is_small: bool,
+    pub is_undersized: bool,
 }
 
-/// A broker's StatefulSet.
+/// The state of a broker's StatefulSet relative to the desired pod template.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Set {
     Outdated,
-    /// Its controller has not seen the new template, and would make a pod from the old one.
+    /// The StatefulSet controller has not observed the new template yet, and would create a pod from the old one.
     Updating,
     Current,
 }
 
 pub struct Pod {
-    /// False if it needs a restart.
+    /// False if the pod needs a restart, to get the current template or to finish a volume resize.
     pub is_current: bool,
     pub state: PodState,
-    /// Not ready for longer than a restart takes.
+    /// True if the pod has been unready for longer than a restart usually takes.
     pub is_overdue: bool,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum PodState {
-    /// It has no node yet, and why. That is normal while a volume is provisioned or a node is added.
+    /// The pod has no node yet, for the given reason. This is normal while a volume is provisioned or a node is added.
     Unscheduled(String),
     Starting,
-    /// The broker answers `/livez`, so its image and configuration work. It loads, or waits for others.
+    /// The broker responds to `/livez`, so its image and configuration work. It is still loading, or waiting for its peers.
     Alive,
     /// Ready for less than `minReadySeconds`.
     Warming,
@@ -85,21 +85,21 @@ pub struct Overview {
     pub controller: BrokerId,
     pub offline_partitions: u64,
     pub under_replicated_partitions: u64,
-    pub brokers: Vec<Registered>,
+    pub brokers: Vec<BrokerRegistration>,
 }
 
 #[derive(Deserialize)]
-pub struct Registered {
+pub struct BrokerRegistration {
     pub id: BrokerId,
-    /// `ready`, `unready`, `unresponsive`, `gone` or `unknown`.
+    /// The broker's state according to the cluster: `ready`, `unready`, `unresponsive`, `gone` or `unknown`.
     pub state: String,
 }
 
-/// What `klamm cluster upgrade` prints.
+/// The format levels in the JSON output of `klamm cluster upgrade`.
 #[derive(Clone, Copy, Deserialize)]
-pub struct Levels {
+pub struct FormatLevels {
     pub level: i32,
-    /// The newest level that the program or a broker supports.
+    /// The newest format level that the `klamm` binary or any broker supports.
     pub target_level: i32,
 }
 
@@ -112,12 +112,12 @@ impl Broker {
         self.is_ready() || self.state() == Some(&PodState::Alive)
     }
 
-    /// Whether it is unlikely to get ready if it is left alone.
+    /// Returns true if the broker is unlikely to become ready without intervention.
     pub fn is_stuck(&self) -> bool {
         self.pod.as_ref().is_none_or(|pod| pod.is_overdue || matches!(pod.state, PodState::Failing(_)))
     }
 
-    /// Whether it runs the current spec, or will when its pod starts.
+    /// Returns true if the broker runs the current spec, or will once its pod starts.
     pub fn is_current(&self) -> bool {
         self.set.is_some_and(|set| set != Set::Outdated) && self.pod.as_ref().is_none_or(|pod| pod.is_current)
     }
@@ -130,25 +130,26 @@ impl Broker {
         self.claim.as_ref().map(|claim| claim.membership)
     }
 
-    /// `revision` is the desired one; without it, all counts as current. `owner` is the cluster's uid.
-    pub fn read(
+    /// Derives a broker's state from its Kubernetes objects. `revision` is the desired pod template hash; if it is `None`, every revision
+    /// counts as current. `owner_uid` is the KlammCluster's UID.
+    pub fn from_objects(
         objects: &BrokerObjects,
         spec: &ClusterSpec,
-        owner: &str,
+        owner_uid: &str,
         revision: Option<&str>,
         now: Timestamp,
     ) -> Self {
-        let has_revision = |all: &BTreeMap<String, String>| {
-            revision.is_none() || all.get(REVISION).map(String::as_str) == revision
+        let has_revision = |annotations: &BTreeMap<String, String>| {
+            revision.is_none() || annotations.get(REVISION_ANNOTATION).map(String::as_str) == revision
         };
         let claim = objects.claim.as_ref().map(|claim| Claim {
             membership: Membership::of(claim),
             is_terminating: claim.metadata.deletion_timestamp.is_some(),
-            is_small: spec.storage.as_ref().is_some_and(|storage| claims::is_small(storage, claim)),
+            is_undersized: spec.storage.as_ref().is_some_and(|storage| claims::is_undersized(storage, claim)),
         });
         let set = objects.set.as_ref().map(|set| {
             let is_intact = set.spec.as_ref().is_some_and(|spec| spec.replicas == Some(1))
-                && set.owner_references().iter().any(|one| one.uid == owner);
+                && set.owner_references().iter().any(|one| one.uid == owner_uid);
             if !has_revision(set.annotations()) || (!is_intact && revision.is_some()) {
                 Set::Outdated
             } else if set.status.as_ref().and_then(|status| status.observed_generation)
@@ -169,7 +170,7 @@ impl Broker {
     }
 }
 
-/// A broker's objects, as the API server has them.
+/// A broker's Kubernetes objects, as read from the API server.
 #[derive(Default)]
 pub struct BrokerObjects {
     pub claim: Option<PersistentVolumeClaim>,
@@ -193,7 +194,7 @@ fn condition<'a>(pod: &'a core::Pod, kind: &str) -> Option<&'a core::PodConditio
     pod.status.as_ref()?.conditions.iter().flatten().find(|one| one.type_ == kind)
 }
 
-/// Whether a pod is ready, and for how many seconds that has been so.
+/// Returns whether a pod is ready, and the seconds since its readiness last changed.
 fn readiness(pod: &core::Pod, now: Timestamp) -> (bool, i64) {
     let ready = condition(pod, "Ready");
     let since =
@@ -216,13 +217,13 @@ fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
         return if unchanged_s >= min_ready_s { PodState::Ready } else { PodState::Warming };
     }
     if let Some(unscheduled) = condition(pod, "PodScheduled").filter(|one| one.status == "False") {
-        let why = unscheduled.message.as_deref().unwrap_or_default().trim_end_matches('.');
-        let why = format!(
-            "can't be scheduled ({why}). Brokers need a node each, unless spec.pod.shareNodes is set"
+        let reason = unscheduled.message.as_deref().unwrap_or_default().trim_end_matches('.');
+        let reason = format!(
+            "can't be scheduled ({reason}). Brokers need a node each, unless spec.pod.shareNodes is set"
         );
         return match is_overdue(pod, now) {
-            true => PodState::Failing(format!("it {why}")),
-            false => PodState::Unscheduled(why),
+            true => PodState::Failing(format!("it {reason}")),
+            false => PodState::Unscheduled(reason),
         };
     }
     let container = status.container_statuses.iter().flatten().find(|one| one.name == "klamm");
@@ -238,7 +239,7 @@ fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
     }
 }
 
-/// The same text in all phases of a back-off, so that the status does not change with them.
+/// Describes why a container does not run. The text is the same in every phase of a restart backoff, so the status does not flap.
 fn container_problem(container: &core::ContainerStatus) -> Option<String> {
     let state = container.state.as_ref()?;
     let waiting = state.waiting.as_ref();
@@ -253,8 +254,8 @@ fn container_problem(container: &core::ContainerStatus) -> Option<String> {
     let exit =
         state.terminated.as_ref().or(last).filter(|_| container.restart_count > 1 || waiting.is_some())?;
     let line = exit.message.as_deref().and_then(|text| text.trim().lines().next_back());
-    let why: String = line.or(exit.reason.as_deref()).unwrap_or("no message").chars().take(400).collect();
-    Some(format!("it exits with status {} ({why})", exit.exit_code))
+    let reason: String = line.or(exit.reason.as_deref()).unwrap_or("no message").chars().take(400).collect();
+    Some(format!("it exits with status {} ({reason})", exit.exit_code))
 }
 
 #[cfg(test)]
@@ -268,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn pod_states() {
+    fn derives_pod_state_from_status() {
         let ready = |second| json!({ "conditions": [{ "type": "Ready", "status": "True", "lastTransitionTime": Time(at(second)) }] });
         let container = |mut fields: Value| {
             (fields["name"], fields["image"]) = (json!("klamm"), json!("klamm:9"));
@@ -297,15 +298,15 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_may_wait_for_its_volume_or_its_node() {
+    fn unscheduled_pod_fails_only_when_overdue() {
         let unscheduled = json!({ "type": "PodScheduled", "status": "False", "message": "unbound claims." });
         let pod = json!({ "metadata": { "creationTimestamp": Time(at(0)) }, "status": { "conditions": [unscheduled] } });
         let pod = serde_json::from_value(pod).unwrap();
         assert!(
-            matches!(pod_state(&pod, 10, at(30)), PodState::Unscheduled(why) if why.contains("unbound claims"))
+            matches!(pod_state(&pod, 10, at(30)), PodState::Unscheduled(reason) if reason.contains("unbound claims"))
         );
         assert!(
-            matches!(pod_state(&pod, 10, at(200)), PodState::Failing(why) if why.contains("unbound claims"))
+            matches!(pod_state(&pod, 10, at(200)), PodState::Failing(reason) if reason.contains("unbound claims"))
         );
     }
 

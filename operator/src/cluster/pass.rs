@@ -1,4 +1,5 @@
-//! One pass over a cluster: keep up what disturbs no broker, observe, plan, and take one step.
+//! One reconciliation pass over a KlammCluster: applies the changes that disrupt no broker, observes the cluster, plans, and executes one
+//! step.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +10,39 @@ use kube::ResourceExt;
 
 use super::claims::{self, Membership};
 use super::connection::connect;
-use super::error::Unavailable;
-use super::names::{CLUSTER_LABEL, Names};
-use super::objects::Objects;
+use super::error::ObserveError;
+use super::names::{CLUSTER_LABEL, ClusterNames};
+use super::objects::ClusterApi;
 use super::observed::{Broker, BrokerObjects, Observed, Overview};
 use super::plan::{Decision, plan};
 use super::program::Program;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::Executor;
 use super::workload::Workload;
-use super::{Failure, config, secrets, services};
+use super::{PassError, config, secrets, services};
 use crate::context::Context;
 
-type Found = BTreeMap<BrokerId, BrokerObjects>;
+type ObjectsByBroker = BTreeMap<BrokerId, BrokerObjects>;
 
-/// Fills in the facts of `status` as far as it gets. A step in the result has been taken.
+/// Runs one pass. Fills in the observed fields of `status` as it goes, even if it fails later. A step in the returned decision has already
+/// been executed.
 pub async fn run(
     context: &Context,
     cluster: &KlammCluster,
     status: &mut ClusterStatus,
-) -> Result<Decision, Failure> {
-    let (names, spec, now) = (&Names::of(cluster), &cluster.spec, Timestamp::now());
-    let objects = &Objects { context, names };
+) -> Result<Decision, PassError> {
+    let (names, spec, now) = (&ClusterNames::of(cluster), &cluster.spec, Timestamp::now());
+    let objects = &ClusterApi { context, names };
     let mut found = objects.brokers(spec.replicas, spec.storage.is_some()).await?;
-    let is_ready = |one: &&BrokerObjects| Broker::read(one, spec, &names.uid, None, now).is_ready();
+    let is_ready = |one: &&BrokerObjects| Broker::from_objects(one, spec, &names.uid, None, now).is_ready();
     status.ready_replicas = found.values().filter(is_ready).count() as i32;
-    status.bootstrap = Some(names.bootstrap());
+    status.bootstrap = Some(names.bootstrap_address());
     if spec.paused {
-        return Err(Failure::Stalled("Paused", "spec.paused is set; remove it to go on".to_owned()));
+        return Err(PassError::Stalled("Paused", "spec.paused is set; remove it to go on".to_owned()));
     }
-    // Before anything that can fail: brokers with full disks need this most.
-    let refusal = keep_claims(objects, spec, &found).await?;
-    refuse_foreign_claims(names, &found)?;
+    // Expand the claims before anything else can fail, because brokers with full disks depend on it.
+    let expansion_error = reconcile_claims(objects, spec, &found).await?;
+    reject_foreign_claims(names, &found)?;
 
     let has_data = |one: &BrokerObjects| {
         matches!(one.claim.as_ref().map(Membership::of), Some(Membership::Member | Membership::Leaving))
@@ -50,14 +52,14 @@ pub async fn run(
         &secrets::load(&objects.api(), names, spec, is_running, found.values().any(has_data)).await?;
     let env_keys: Vec<_> = secrets.env_keys.iter().map(String::as_str).collect();
     let variables = config::variables(spec, &env_keys)
-        .map_err(|error| Failure::Stalled("InvalidSpec", error.to_string()))?;
+        .map_err(|error| PassError::Stalled("InvalidSpec", error.to_string()))?;
     let workload = Workload { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
 
     let ids = found
         .iter()
         .filter(|(id, one)| **id <= spec.replicas || one.set.is_some() || one.pod.is_some() || has_data(one));
     let ids: Vec<_> = ids.map(|(id, _)| *id).collect();
-    let services = keep_services(objects, spec, &ids).await?;
+    let services = reconcile_services(objects, spec, &ids).await?;
     let address = |listener: &super::spec::Listener, broker| {
         let name = names.listener_service(&listener.name, broker);
         services.get(&name).and_then(|service| services::address(listener, broker, service)).ok_or(name)
@@ -66,8 +68,8 @@ pub async fn run(
         spec.listeners.iter().filter_map(|one| Some((one.name.clone(), address(one, None).ok()?))).collect();
 
     let overview = match status.ready_replicas {
-        0 => Err(Unavailable::NoBrokerReady),
-        _ => overview(context, names).await,
+        0 => Err(ObserveError::NoBrokerReady),
+        _ => fetch_overview(context, names).await,
     };
     if let Ok(overview) = &overview {
         status.cluster_id = overview.cluster_id.clone().or(status.cluster_id.take());
@@ -85,7 +87,7 @@ pub async fn run(
             id,
             Broker {
                 pending_service: advertised.err(),
-                ..Broker::read(one, spec, &names.uid, revision, now)
+                ..Broker::from_objects(one, spec, &names.uid, revision, now)
             },
         );
     }
@@ -97,53 +99,54 @@ pub async fn run(
     let is_settled =
         overview.is_ok() && [status.ready_replicas, status.updated_replicas] == [spec.replicas; 2];
     let levels = match is_settled {
-        true => program.levels().await.map_err(Unavailable::Program),
-        false => Err(Unavailable::BrokersChanging),
+        true => program.levels().await.map_err(ObserveError::Program),
+        false => Err(ObserveError::BrokersChanging),
     };
     status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
 
     let decision =
         plan(names, spec, &Observed { brokers, overview, levels, has_begun: status.cluster_id.is_some() });
-    match (&decision, refusal) {
+    match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
             Executor { objects, program, spec, found: &found, desired: &desired }.take(step).await?
         }
-        (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(refusal)) => return Err(refusal),
+        (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(expansion_error)) => return Err(expansion_error),
         _ => {}
     }
     Ok(decision)
 }
 
-async fn overview(context: &Context, names: &Names) -> Result<Overview, Unavailable> {
+async fn fetch_overview(context: &Context, names: &ClusterNames) -> Result<Overview, ObserveError> {
     let rest = connect(context, &names.namespace, &names.cluster).await?;
     Ok(rest.get("/api/v1/overview").await?)
 }
 
-fn refuse_foreign_claims(names: &Names, found: &Found) -> Result<(), Failure> {
+fn reject_foreign_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Result<(), PassError> {
     let mut all = found.values().filter_map(|one| one.claim.as_ref());
-    let Some(claim) = all.find(|claim| !claims::is_own(names, claim)) else { return Ok(()) };
+    let Some(claim) = all.find(|claim| !claims::belongs_to_cluster(names, claim)) else { return Ok(()) };
     let (name, cluster) = (claim.name_any(), &names.cluster);
     let message = format!(
         "the claim {name} is not labelled as this cluster's, and is left alone; give the cluster another name. If you restored it for this cluster, run: kubectl label pvc {name} {CLUSTER_LABEL}={cluster}"
     );
-    Err(Failure::Stalled("NameTaken", message))
+    Err(PassError::Stalled("NameTaken", message))
 }
 
-/// Grows the cluster's claims and sets their owner. Returns a refusal to grow, which holds nothing else up.
-async fn keep_claims(
-    objects: &Objects<'_>,
+/// Expands the cluster's claims and updates their owner references. If Kubernetes rejects an expansion, returns that as `Ok(Some(_))`, so
+/// that the rest of the pass still runs.
+async fn reconcile_claims(
+    objects: &ClusterApi<'_>,
     spec: &ClusterSpec,
-    found: &Found,
-) -> kube::Result<Option<Failure>> {
+    found: &ObjectsByBroker,
+) -> kube::Result<Option<PassError>> {
     let Some(storage) = &spec.storage else { return Ok(None) };
-    let mut refusal = None;
+    let mut expansion_error = None;
     let all = found.values().filter_map(|one| one.claim.as_ref());
-    for claim in all.filter(|claim| claims::is_own(objects.names, claim)) {
-        if let Some(patch) = claims::ownership(objects.names, storage, claim) {
+    for claim in all.filter(|claim| claims::belongs_to_cluster(objects.names, claim)) {
+        if let Some(patch) = claims::ownership_patch(objects.names, storage, claim) {
             objects.merge(claim, patch).await?;
         }
         let Some(patch) =
-            claims::growth(storage, claim).filter(|_| Membership::of(claim) != Membership::Removed)
+            claims::expansion_patch(storage, claim).filter(|_| Membership::of(claim) != Membership::Removed)
         else {
             continue;
         };
@@ -155,20 +158,20 @@ async fn keep_claims(
                     storage.size,
                     status.message
                 );
-                refusal.get_or_insert(Failure::Stalled("VolumeNotExpandable", message));
+                expansion_error.get_or_insert(PassError::Stalled("VolumeNotExpandable", message));
             }
             result => result?,
         }
     }
-    Ok(refusal)
+    Ok(expansion_error)
 }
 
-/// Applies the disruption budget and the Services, deletes those that are not needed, and returns the others by name.
-async fn keep_services(
-    objects: &Objects<'_>,
+/// Applies the PodDisruptionBudget and the desired Services, deletes obsolete Services, and returns the applied Services by name.
+async fn reconcile_services(
+    objects: &ClusterApi<'_>,
     spec: &ClusterSpec,
     brokers: &[BrokerId],
-) -> Result<BTreeMap<String, Service>, Failure> {
+) -> Result<BTreeMap<String, Service>, PassError> {
     let mut applied = BTreeMap::new();
     for service in services::desired(objects.names, spec, brokers) {
         let service: Service = objects.apply(&service).await?;

@@ -8,7 +8,7 @@
 //! - A claim is deleted only after the cluster has let its disk go.
 
 use super::claims::Membership;
-use super::names::Names;
+use super::names::ClusterNames;
 use super::observed::{Broker, Observed, PodState, Set};
 use super::spec::{BrokerId, ClusterSpec};
 
@@ -54,7 +54,7 @@ pub enum Decision {
 
 use Decision::{Done, Stall, Take, Wait};
 
-pub fn plan(names: &Names, spec: &ClusterSpec, observed: &Observed) -> Decision {
+pub fn plan(names: &ClusterNames, spec: &ClusterSpec, observed: &Observed) -> Decision {
     let planner = Planner { names, spec, observed };
     let phases = [
         Planner::tidy,
@@ -73,7 +73,7 @@ pub fn plan(names: &Names, spec: &ClusterSpec, observed: &Observed) -> Decision 
 }
 
 struct Planner<'a> {
-    names: &'a Names,
+    names: &'a ClusterNames,
     spec: &'a ClusterSpec,
     observed: &'a Observed,
 }
@@ -384,7 +384,7 @@ impl Planner<'_> {
 
     fn await_volumes(&self) -> Option<Decision> {
         let id = self.first(|id, broker| {
-            self.is_wanted(id) && broker.claim.as_ref().is_some_and(|claim| claim.is_small)
+            self.is_wanted(id) && broker.claim.as_ref().is_some_and(|claim| claim.is_undersized)
         })?;
         let claim = self.names.claim(id);
         Some(Wait(

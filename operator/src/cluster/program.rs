@@ -12,9 +12,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::connection::ADMIN_USER;
-use super::error::ProgramError;
-use super::names::Names;
-use super::observed::Levels;
+use super::error::CliError;
+use super::names::ClusterNames;
+use super::observed::FormatLevels;
 use super::secrets::Secrets;
 use super::spec::BrokerId;
 
@@ -22,7 +22,7 @@ use super::spec::BrokerId;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Program<'a> {
-    pub names: &'a Names,
+    pub names: &'a ClusterNames,
     pub secrets: &'a Secrets,
     /// The brokers to ask.
     pub seeds: Vec<BrokerId>,
@@ -30,33 +30,33 @@ pub struct Program<'a> {
 
 impl Program<'_> {
     /// Begins a cluster once so many brokers answer, unless one of them belongs to a cluster.
-    pub async fn init(&self, brokers: i32) -> Result<(), ProgramError> {
+    pub async fn init(&self, brokers: i32) -> Result<(), CliError> {
         self.on_peers("init", &["--expect", &brokers.to_string(), "--if-not-exists"]).await
     }
 
     /// Returns when other brokers have all replicas of this one.
-    pub async fn remove(&self, id: BrokerId) -> Result<(), ProgramError> {
+    pub async fn remove(&self, id: BrokerId) -> Result<(), CliError> {
         self.on_peers("remove", &[&id.to_string(), "--if-exists"]).await
     }
 
     /// Declares a broker's disk lost, if the cluster knows one. The cluster refuses while that disk answers.
-    pub async fn retire_disk(&self, id: BrokerId) -> Result<(), ProgramError> {
+    pub async fn retire_disk(&self, id: BrokerId) -> Result<(), CliError> {
         self.on_peers("replace-disk", &[&id.to_string(), "--no-wait", "--if-exists"]).await
     }
 
-    pub async fn levels(&self) -> Result<Levels, ProgramError> {
+    pub async fn levels(&self) -> Result<FormatLevels, CliError> {
         // A raise that would be refused is an error to the command, which still prints the levels.
         let output = self.run("upgrade", self.as_client(&["--dry-run", "-o", "json"])).await?;
         serde_json::from_slice(&output.stdout).map_err(|_| failure("upgrade", &output))
     }
 
-    pub async fn upgrade(&self, level: i32, unregister: &[BrokerId]) -> Result<(), ProgramError> {
+    pub async fn upgrade(&self, level: i32, unregister: &[BrokerId]) -> Result<(), CliError> {
         let mut command = self.as_client(&["--level", &level.to_string()]);
         command.args(unregister.iter().map(|id| format!("--unregister={id}")));
         self.succeed("upgrade", command).await
     }
 
-    async fn on_peers(&self, name: &'static str, arguments: &[&str]) -> Result<(), ProgramError> {
+    async fn on_peers(&self, name: &'static str, arguments: &[&str]) -> Result<(), CliError> {
         let mut command = command(name, arguments);
         command.args(["--seeds", &self.names.seeds(self.seeds.iter().copied())]);
         command.env("KLAMM_CLUSTER_SECRET", &self.secrets.cluster);
@@ -71,7 +71,7 @@ impl Program<'_> {
 
     fn as_client(&self, arguments: &[&str]) -> Command {
         let mut command = command("upgrade", arguments);
-        command.env("KLAMM_BOOTSTRAP", self.names.bootstrap());
+        command.env("KLAMM_BOOTSTRAP", self.names.bootstrap_address());
         if let Some(password) = &self.secrets.admin_password {
             command.env("KLAMM_USER", format!("{ADMIN_USER}:{password}"));
         }
@@ -81,7 +81,7 @@ impl Program<'_> {
         command
     }
 
-    async fn succeed(&self, name: &'static str, command: Command) -> Result<(), ProgramError> {
+    async fn succeed(&self, name: &'static str, command: Command) -> Result<(), CliError> {
         let output = self.run(name, command).await?;
         if output.status.success() { Ok(()) } else { Err(failure(name, &output)) }
     }
@@ -91,7 +91,7 @@ impl Program<'_> {
         &self,
         name: &'static str,
         mut command: Command,
-    ) -> Result<std::process::Output, ProgramError> {
+    ) -> Result<std::process::Output, CliError> {
         let run = async {
             let mut child = command.spawn()?;
             if let (Some(mut input), Some(tls)) = (child.stdin.take(), &self.secrets.tls) {
@@ -101,9 +101,9 @@ impl Program<'_> {
             child.wait_with_output().await
         };
         let output =
-            tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| ProgramError::Unfinished(name))?;
+            tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| CliError::TimedOut(name))?;
         output.map_err(|error| {
-            ProgramError::Failed(name, format!("can't run the program of KLAMM_BIN: {error}"))
+            CliError::Failed(name, format!("can't run the program of KLAMM_BIN: {error}"))
         })
     }
 }
@@ -121,8 +121,8 @@ fn command(name: &str, arguments: &[&str]) -> Command {
     command
 }
 
-fn failure(name: &'static str, output: &std::process::Output) -> ProgramError {
+fn failure(name: &'static str, output: &std::process::Output) -> CliError {
     let text = String::from_utf8_lossy(&output.stderr);
     let line = text.trim().lines().next_back().map(|line| line.trim_start_matches("klamm: ").to_owned());
-    ProgramError::Failed(name, line.unwrap_or_else(|| output.status.to_string()))
+    CliError::Failed(name, line.unwrap_or_else(|| output.status.to_string()))
 }

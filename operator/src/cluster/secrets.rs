@@ -7,9 +7,9 @@ use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::Failure;
+use super::PassError;
 use super::connection::ADMIN_USER;
-use super::names::Names;
+use super::names::ClusterNames;
 use super::spec::ClusterSpec;
 use super::workload::hash;
 
@@ -41,9 +41,9 @@ impl Found {
         Self { name: name.to_owned(), values }
     }
 
-    fn value(&self, key: &str) -> Result<String, Failure> {
+    fn value(&self, key: &str) -> Result<String, PassError> {
         let missing =
-            || Failure::Stalled("SecretMissing", format!("the Secret {} needs the key {key}", self.name));
+            || PassError::Stalled("SecretMissing", format!("the Secret {} needs the key {key}", self.name));
         self.values.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(missing)
     }
 }
@@ -51,11 +51,11 @@ impl Found {
 /// `is_running`: some broker has a StatefulSet. `has_data`: some claim belongs to a cluster.
 pub async fn load(
     api: &Api<Secret>,
-    names: &Names,
+    names: &ClusterNames,
     spec: &ClusterSpec,
     is_running: bool,
     has_data: bool,
-) -> Result<Secrets, Failure> {
+) -> Result<Secrets, PassError> {
     let cluster = generated(api, names, &names.cluster_secret(), "secret", is_running).await?;
     let mut secrets =
         Secrets { cluster, admin_password: None, tls: None, env_keys: Vec::new(), env_hash: None };
@@ -78,20 +78,20 @@ pub async fn load(
     Ok(secrets)
 }
 
-async fn named(api: &Api<Secret>, name: &str, field: &str) -> Result<Found, Failure> {
+async fn named(api: &Api<Secret>, name: &str, field: &str) -> Result<Found, PassError> {
     let missing =
-        || Failure::Stalled("SecretMissing", format!("create the Secret {name}, which {field} names"));
+        || PassError::Stalled("SecretMissing", format!("create the Secret {name}, which {field} names"));
     Ok(Found::new(name, api.get_opt(name).await?.ok_or_else(missing)?))
 }
 
 /// A value that is generated once. A second one would lock out whoever has the first.
 async fn generated(
     api: &Api<Secret>,
-    names: &Names,
+    names: &ClusterNames,
     name: &str,
     key: &str,
     is_in_use: bool,
-) -> Result<String, Failure> {
+) -> Result<String, PassError> {
     if let Some(secret) = api.get_opt(name).await? {
         return Found::new(name, secret).value(key);
     }
@@ -99,7 +99,7 @@ async fn generated(
         let message = format!(
             "the Secret {name} is gone, and the cluster still uses its {key}; create it again with that value"
         );
-        return Err(Failure::Stalled("SecretMissing", message));
+        return Err(PassError::Stalled("SecretMissing", message));
     }
     let mut random = [0; 20];
     SystemRandom::new().fill(&mut random).expect("the system has random bytes");

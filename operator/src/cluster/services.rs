@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
-use super::names::{HTTP_PORT, KAFKA_PORT, Names, PEER_PORT};
+use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT};
 use super::spec::{BrokerId, ClusterSpec, Listener, ServiceType};
 
 /// All Services of a cluster with these brokers.
-pub fn desired(names: &Names, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
+pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
     let service = |name: &str, broker, mut spec: Value| {
         spec["selector"] = json!(names.selector(broker));
         json!({ "apiVersion": "v1", "kind": "Service", "metadata": names.metadata(name, broker), "spec": spec })
@@ -40,7 +40,7 @@ pub fn desired(names: &Names, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<V
 }
 
 /// `maxUnavailable` would not count a broker whose StatefulSet has no pod at the moment.
-pub fn disruption_budget(names: &Names, brokers: usize) -> Value {
+pub fn disruption_budget(names: &ClusterNames, brokers: usize) -> Value {
     json!({
         "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": names.metadata(&names.cluster, None),
         "spec": {

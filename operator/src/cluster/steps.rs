@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::PostParams;
 use serde_json::json;
 
-use super::Failure;
+use super::PassError;
 use super::claims::{self, Membership};
-use super::error::ProgramError;
-use super::names::MEMBERSHIP;
-use super::objects::Objects;
+use super::error::CliError;
+use super::names::MEMBERSHIP_ANNOTATION;
+use super::objects::ClusterApi;
 use super::observed::BrokerObjects;
 use super::plan::Step;
 use super::program::Program;
@@ -19,7 +19,7 @@ use super::spec::{BrokerId, ClusterSpec};
 use super::workload::Desired;
 
 pub struct Executor<'a> {
-    pub objects: &'a Objects<'a>,
+    pub objects: &'a ClusterApi<'a>,
     pub program: &'a Program<'a>,
     pub spec: &'a ClusterSpec,
     pub found: &'a BTreeMap<BrokerId, BrokerObjects>,
@@ -28,7 +28,7 @@ pub struct Executor<'a> {
 }
 
 impl Executor<'_> {
-    pub async fn take(&self, step: &Step) -> Result<(), Failure> {
+    pub async fn take(&self, step: &Step) -> Result<(), PassError> {
         let (objects, program, found) = (self.objects, self.program, self.found);
         match *step {
             Step::CreateClaim(id) => self.create_claim(id, Membership::Unknown).await?,
@@ -73,14 +73,14 @@ impl Executor<'_> {
     async fn mark(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
         let claim = self.found[&id].claim.as_ref().expect("only claims that exist are marked");
         let labels = self.objects.names.selector(Some(id));
-        let patch = json!({ "metadata": { "labels": labels, "annotations": { MEMBERSHIP: membership.annotation() } } });
+        let patch = json!({ "metadata": { "labels": labels, "annotations": { MEMBERSHIP_ANNOTATION: membership.annotation() } } });
         self.objects.merge(claim, patch).await
     }
 }
 
-fn draining(id: BrokerId, error: ProgramError) -> Failure {
+fn draining(id: BrokerId, error: CliError) -> PassError {
     match error {
-        ProgramError::Unfinished(_) => Failure::Waiting(
+        CliError::TimedOut(_) => PassError::Waiting(
             "Draining",
             format!(
                 "the replicas of broker {id} are being copied to the others, which must all run for that"

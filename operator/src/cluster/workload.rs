@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::connection::ADMIN_USER;
-use super::names::{HTTP_PORT, KAFKA_PORT, Names, PEER_PORT, REVISION};
+use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT, REVISION_ANNOTATION};
 use super::spec::{BrokerId, ClusterSpec};
 
 const TLS_FOLDER: &str = "/etc/klamm/tls";
@@ -19,7 +19,7 @@ const SEEDS: BrokerId = 3;
 
 /// What the pods of all brokers are made from.
 pub struct Workload<'a> {
-    pub names: &'a Names,
+    pub names: &'a ClusterNames,
     pub spec: &'a ClusterSpec,
     /// From `spec.config` and `spec.store`.
     pub variables: BTreeMap<String, String>,
@@ -46,9 +46,9 @@ impl Workload<'_> {
         drop_nulls(&mut template);
         template.sort_all_objects();
         let revision = hash(template.to_string().as_bytes());
-        template["metadata"]["annotations"][REVISION] = json!(revision);
+        template["metadata"]["annotations"][REVISION_ANNOTATION] = json!(revision);
         let mut metadata = self.names.metadata(&self.names.stateful_set(id), Some(id));
-        metadata["annotations"] = json!({ REVISION: revision });
+        metadata["annotations"] = json!({ REVISION_ANNOTATION: revision });
         let stateful_set = json!({
             "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": metadata,
             "spec": {
@@ -236,7 +236,7 @@ mod tests {
     fn revision(changes: Value) -> String {
         let mut spec = json!({ "image": "klamm:1", "storage": { "size": "1Gi" }, "zones": ["a", "b"] });
         spec.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
-        let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
+        let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
         let spec = serde_json::from_value(spec).unwrap();
         let workload =
             Workload { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };

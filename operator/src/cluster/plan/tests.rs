@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::cluster::error::Unavailable;
-use crate::cluster::observed::{Claim, Levels, Overview, Pod, Registered};
+use crate::cluster::error::ObserveError;
+use crate::cluster::observed::{Claim, FormatLevels, Overview, Pod, BrokerRegistration};
 
 /// Plans for a cluster that is written as `FACTS: BROKER, BROKER, …`, each a list of words.
 ///
@@ -20,7 +20,7 @@ fn decide(cluster: &str) -> Decision {
     let mut registered = Vec::new();
     let brokers = (1..).zip(brokers.split(',')).map(|(id, words)| {
         let (broker, state) = broker(words, fact("shared"));
-        registered.extend(state.map(|state| Registered { id, state: state.to_owned() }));
+        registered.extend(state.map(|state| BrokerRegistration { id, state: state.to_owned() }));
         (id, broker)
     });
     let brokers = brokers.collect();
@@ -33,20 +33,20 @@ fn decide(cluster: &str) -> Decision {
     };
     let observed = Observed {
         brokers,
-        overview: if fact("silent") { Err(Unavailable::NoBrokerReady) } else { Ok(overview) },
-        levels: Ok(Levels {
+        overview: if fact("silent") { Err(ObserveError::NoBrokerReady) } else { Ok(overview) },
+        levels: Ok(FormatLevels {
             level: number("level=").unwrap_or(2),
             target_level: number("target=").unwrap_or(2),
         }),
         has_begun: fact("begun"),
     };
-    let names = Names { cluster: "demo".into(), namespace: "prod".into(), uid: String::new() };
+    let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: String::new() };
     plan(&names, &serde_json::from_value(spec).unwrap(), &observed)
 }
 
 /// A broker, and the state of its registration.
 fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
-    let claim = Claim { membership: Membership::Member, is_terminating: false, is_small: false };
+    let claim = Claim { membership: Membership::Member, is_terminating: false, is_undersized: false };
     let mut broker = Broker {
         claim: (!is_shared).then_some(claim),
         set: Some(Set::Current),
@@ -79,7 +79,7 @@ fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
             "leaving" => claim.unwrap().membership = Membership::Leaving,
             "removed" => claim.unwrap().membership = Membership::Removed,
             "doomed" => claim.unwrap().is_terminating = true,
-            "small" => claim.unwrap().is_small = true,
+            "small" => claim.unwrap().is_undersized = true,
             "gone" => registration = Some(Some("gone")),
             "unregistered" => registration = Some(None),
             _ => panic!("unknown word {word}"),
