@@ -38,7 +38,7 @@ const PUBLIC_PATHS: [&str; 8] = [
 /// Middleware that authenticates the caller, and cancels the handler if the login expires. The handler's time is charged to the caller's
 /// request quota.
 pub(crate) async fn admit(
-    State(watched): State<AppState>,
+    State(app): State<AppState>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
@@ -46,61 +46,61 @@ pub(crate) async fn admit(
         return Ok(next.run(request).await);
     }
     let (mut head, body) = request.into_parts();
-    let identity = log_in(&watched, &head).await?;
+    let identity = log_in(&app, &head).await?;
     head.extensions.insert(identity.clone());
-    head.extensions.insert(watched.console.guard(&head.headers));
+    head.extensions.insert(app.console.guard(&head.headers));
     let handler = Box::pin(next.run(Request::from_parts(head, body)));
     tokio::select! { biased;
         expired = identity.expired() => Err(expired.into()),
-        response = watched.broker.within_request_quota(&identity.principal, CLIENT_ID, handler) => Ok(response),
+        response = app.broker.within_request_quota(&identity.principal, CLIENT_ID, handler) => Ok(response),
     }
 }
 
 /// Authenticates a request. Refuses it if it may come from another site's page, or if it is a change from a read-only console.
-pub(crate) async fn log_in(watched: &AppState, head: &Parts) -> Result<Identity, Problem> {
-    check_origin(watched, head)?;
-    let identity = identify(watched, head).await?;
+pub(crate) async fn log_in(app: &AppState, head: &Parts) -> Result<Identity, Problem> {
+    check_origin(app, head)?;
+    let identity = identify(app, head).await?;
     if !identity.is_authenticated() {
-        check_host(watched, head)?;
+        check_host(app, head)?;
     }
-    watched.console.guard(&head.headers).check_route(&head.method, head.uri.path())?;
+    app.console.guard(&head.headers).check_route(&head.method, head.uri.path())?;
     Ok(identity)
 }
 
 /// Authenticates a request by the console's cookie, or else by the `Authorization` header. The cookie comes first, because a browser may
 /// send that header for a proxy.
-pub(crate) async fn identify(watched: &AppState, head: &Parts) -> Result<Identity, LoginError> {
-    let (broker, address) = (&watched.broker, client_address(watched, head));
-    let sessions = watched.console.cookie.read(&head.headers);
+pub(crate) async fn identify(app: &AppState, head: &Parts) -> Result<Identity, LoginError> {
+    let (broker, address) = (&app.broker, client_address(app, head));
+    let sessions = app.console.cookie.read(&head.headers);
     if let Some(identity) = sessions.iter().find_map(|session| broker.resume_session(session, address)) {
         return Ok(identity);
     }
     let authorization = head.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    peer(head).log_in(broker, authorization, address, watched.env.clock.monotonic()).await
+    peer(head).log_in(broker, authorization, address, app.env.clock.monotonic()).await
 }
 
 /// Returns the client address for ACLs and audit events: the connection's peer address, or the one that a trusted proxy forwards.
-pub(crate) fn client_address(watched: &AppState, head: &Parts) -> SocketAddr {
-    watched.trusted_proxies.client_address(peer(head).address, &head.headers)
+pub(crate) fn client_address(app: &AppState, head: &Parts) -> SocketAddr {
+    app.trusted_proxies.client_address(peer(head).address, &head.headers)
 }
 
-pub(crate) fn check_origin(watched: &AppState, head: &Parts) -> Result<(), Problem> {
+pub(crate) fn check_origin(app: &AppState, head: &Parts) -> Result<(), Problem> {
     if !head.method.is_safe() && is_cross_origin(&head.headers) {
         let why = "cross-origin requests may not make changes; a proxy must forward the Host header";
-        return Err(refuse(watched, head, why.to_owned()));
+        return Err(refuse(app, head, why.to_owned()));
     }
     Ok(())
 }
 
 /// Refuses a request whose `Host` is not allowed. Call it only for requests without a login.
-pub(crate) fn check_host(watched: &AppState, head: &Parts) -> Result<(), Problem> {
+pub(crate) fn check_host(app: &AppState, head: &Parts) -> Result<(), Problem> {
     if let Some(host) = head.headers.get(header::HOST).map(|host| String::from_utf8_lossy(host.as_bytes()))
-        && !watched.allowed_hosts.allows(&host)
+        && !app.allowed_hosts.allows(&host)
     {
         let why = format!(
             "the host {host:.255} is not served without a login; add it to http.allowed.hosts, or use localhost or an IP address"
         );
-        return Err(refuse(watched, head, why));
+        return Err(refuse(app, head, why));
     }
     Ok(())
 }
@@ -109,9 +109,9 @@ fn peer(head: &Parts) -> &Peer {
     head.extensions.get::<Arc<Peer>>().expect("every connection has this extension")
 }
 
-fn refuse(watched: &AppState, head: &Parts, why: String) -> Problem {
+fn refuse(app: &AppState, head: &Parts, why: String) -> Problem {
     // Health probes still pass, so only this log line shows that a proxy is locked out.
-    if watched.refusal_log_limit.allows(watched.env.clock.monotonic()) {
+    if app.refusal_log_limit.allows(app.env.clock.monotonic()) {
         tracing::warn!(why, address = %peer(head).address, "HTTP request refused");
     }
     Problem::new(StatusCode::FORBIDDEN, why)
@@ -121,18 +121,18 @@ fn refuse(watched: &AppState, head: &Parts, why: String) -> Problem {
 /// everything else.
 pub(crate) struct Caller {
     pub(crate) identity: Identity,
-    pub(crate) watched: AppState,
+    pub(crate) app: AppState,
 }
 
 impl Caller {
     /// Returns whether the ACLs allow the caller this operation.
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.watched.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
+        self.app.broker.may(&self.identity.principal, self.identity.address.ip(), operation, resource)
     }
 
     /// Like [`Self::may`], for an operation that the caller attempts: a denial is written to the audit log.
     pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.watched.broker.authorize(&self.identity.principal, self.identity.address, operation, resource)
+        self.app.broker.authorize(&self.identity.principal, self.identity.address, operation, resource)
     }
 
     /// Returns a Kafka client that acts for the caller on this broker and, through it, on all others.
@@ -144,15 +144,15 @@ impl Caller {
             ..Options::default()
         };
         let Identity { principal, address, .. } = &self.identity;
-        Client::new(self.watched.broker.in_process_env(principal.clone(), address.ip()), options)
+        Client::new(self.app.broker.in_process_env(principal.clone(), address.ip()), options)
     }
 }
 
 impl FromRequestParts<AppState> for Caller {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, watched: &AppState) -> Result<Self, Problem> {
-        let AnyCaller(caller) = AnyCaller::from_request_parts(parts, watched).await?;
+    async fn from_request_parts(parts: &mut Parts, app: &AppState) -> Result<Self, Problem> {
+        let AnyCaller(caller) = AnyCaller::from_request_parts(parts, app).await?;
         if !caller.authorize(Operation::Describe, Resource::Cluster) {
             return Err(Problem::new(
                 StatusCode::UNAUTHORIZED,
@@ -169,8 +169,8 @@ pub(crate) struct AnyCaller(pub(crate) Caller);
 impl FromRequestParts<AppState> for AnyCaller {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, watched: &AppState) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, app: &AppState) -> Result<Self, Problem> {
         let identity = parts.extensions.get::<Identity>().expect("the request was admitted").clone();
-        Ok(Self(Caller { identity, watched: watched.clone() }))
+        Ok(Self(Caller { identity, app: app.clone() }))
     }
 }

@@ -32,10 +32,10 @@ pub(crate) async fn started() -> &'static str {
 /// Whether the broker serves all its shards, and its replicas have caught up
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The broker is ready", body = String, content_type = "text/plain"),
-    (status = 503, description = "It is not; a line for each reason", body = String, content_type = "text/plain")
+    (status = 503, description = "The broker is not ready; one line for each reason", body = String, content_type = "text/plain")
 ))]
-pub(crate) async fn ready(State(watched): State<AppState>) -> Response {
-    match watched.broker.unready_reasons() {
+pub(crate) async fn ready(State(app): State<AppState>) -> Response {
+    match app.broker.unready_reasons() {
         reasons if reasons.is_empty() => OK.into_response(),
         reasons => (StatusCode::SERVICE_UNAVAILABLE, reasons.join("\n") + "\n").into_response(),
     }

@@ -66,7 +66,7 @@ pub use self::{
         oidc::{IdentityProvider, LoginAttempt, SignOnError},
     },
     cross_site::AllowedHosts,
-    machine::Below,
+    machine::HostMetrics,
     proxies::TrustedProxies,
 };
 
@@ -98,7 +98,7 @@ pub struct AppState {
     /// The broker's Kafka server, for its connection and memory metrics.
     pub server: Arc<Server>,
     /// The source of metrics about the stores, the disk and memory.
-    pub host_metrics: Arc<dyn Below>,
+    pub host_metrics: Arc<dyn HostMetrics>,
     /// Access to the clock, the disk and the network.
     pub env: Env,
     /// The `Host` values that are served without a login.
@@ -131,14 +131,14 @@ impl Http {
     }
 
     /// Starts serving all routes, once the broker has started. Only the first call has an effect.
-    pub fn serve(&self, watched: AppState) {
-        let _ = self.started.set(Routes::new(Box::new(move || routes(watched))));
+    pub fn serve(&self, app: AppState) {
+        let _ = self.started.set(Routes::new(Box::new(move || routes(app))));
     }
 
     /// Like [`Self::serve`], but serves only the schema registry and the health probes.
-    pub fn serve_registry(&self, watched: AppState) {
-        let registry = registry::respond.with_state(Arc::new(watched.clone()));
-        let router: Router = health::router().fallback_service(registry).with_state(watched);
+    pub fn serve_registry(&self, app: AppState) {
+        let registry = registry::respond.with_state(Arc::new(app.clone()));
+        let router: Router = health::router().fallback_service(registry).with_state(app);
         let _ = self.started.set(Routes::new(Box::new(move || router)));
     }
 
@@ -154,15 +154,15 @@ impl Drop for Http {
     }
 }
 
-fn routes(watched: AppState) -> Router {
-    let console_layer = from_fn_with_state(Arc::clone(&watched.console), console::middleware);
+fn routes(app: AppState) -> Router {
+    let console_layer = from_fn_with_state(Arc::clone(&app.console), console::middleware);
     let router = Router::new()
         .route("/metrics", get(serve_metrics))
         .merge(api::router())
         .merge(console::oidc::router())
-        .route_layer(from_fn_with_state(watched.clone(), caller::admit))
-        .fallback_service(registry::fallback.with_state(Arc::new(watched.clone())))
-        .with_state(watched);
+        .route_layer(from_fn_with_state(app.clone(), caller::admit))
+        .fallback_service(registry::fallback.with_state(Arc::new(app.clone())))
+        .with_state(app);
     // A layer on the inner router would run after routing, which is too late to strip the prefix.
     Router::new().fallback_service(router).layer(console_layer)
 }
@@ -192,6 +192,6 @@ async fn serve_connection(connection: Box<dyn Connection>, address: SocketAddr, 
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_READ_TIMEOUT).max_buf_size(HEADER_BYTES_MAX);
     let served = server.serve_connection(TokioIo::new(connection), TowerToHyperService::new(service));
     if let Err(error) = served.await {
-        tracing::debug!(%error, peer = %address, "an HTTP connection broke off");
+        tracing::debug!(%error, peer = %address, "an HTTP connection failed");
     }
 }

@@ -9,7 +9,7 @@ use prometheus_client::{encoding::DescriptorEncoder, metrics::MetricType};
 use crate::metric_families::{counters, gauges, one, saturating_i64};
 
 /// A source of metrics about the stores, the disk and the memory that the broker uses.
-pub trait Below: Send + Sync {
+pub trait HostMetrics: Send + Sync {
     /// Returns each remote store's URL, without secrets, and its request counters.
     fn stores(&self) -> Vec<(String, Arc<Usage>)>;
     /// Returns the hits and misses of the block cache for remote stores.
@@ -22,7 +22,7 @@ pub trait Below: Send + Sync {
     fn refused_certificates(&self) -> u64;
 }
 
-pub(crate) fn encode(host: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+pub(crate) fn encode(host: &dyn HostMetrics, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
     let stores = host.stores();
     let counts = || {
         stores.iter().flat_map(|(store, usage)| {
@@ -59,15 +59,15 @@ pub(crate) fn encode(host: &dyn Below, out: &mut DescriptorEncoder<'_>) -> fmt::
         "Failed certificate reloads",
         one(host.refused_certificates()),
     )?;
-    let usage_of_process = process();
+    let stats = process();
     gauges(
         out,
         "process_resident_memory_bytes",
         "Resident memory size",
-        one(saturating_i64(usage_of_process.resident_bytes as usize)),
+        one(saturating_i64(stats.resident_bytes as usize)),
     )?;
-    gauges(out, "process_open_fds", "Open file descriptors", one(saturating_i64(usage_of_process.open_files)))?;
+    gauges(out, "process_open_fds", "Open file descriptors", one(saturating_i64(stats.open_files)))?;
     let help = "CPU time since the process started";
     let mut cpu = out.encode_descriptor("process_cpu_seconds", help, None, MetricType::Counter)?;
-    cpu.encode_counter::<[(&str, &str); 0], _, f64>(&usage_of_process.cpu_s, None)
+    cpu.encode_counter::<[(&str, &str); 0], _, f64>(&stats.cpu_s, None)
 }

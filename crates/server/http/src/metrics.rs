@@ -32,7 +32,7 @@ pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0
 pub(crate) fn text(caller: Caller) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(caller));
-    encode(&mut text, &registry).expect("a text takes everything");
+    encode(&mut text, &registry).expect("writing to a String cannot fail");
     text
 }
 
@@ -44,10 +44,10 @@ impl fmt::Debug for Caller {
 
 impl Collector for Caller {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
-        let watched @ AppState { broker, .. } = &self.watched;
-        watched.requests(&mut out)?;
-        watched.shards(&mut out)?;
-        if let Some(syncs) = watched.env.disk.syncs() {
+        let app @ AppState { broker, .. } = &self.app;
+        app.requests(&mut out)?;
+        app.shards(&mut out)?;
+        if let Some(syncs) = app.env.disk.syncs() {
             histograms(
                 &mut out,
                 "klamm_disk_sync_seconds",
@@ -55,17 +55,17 @@ impl Collector for Caller {
                 one(syncs),
             )?;
         }
-        machine::encode(&*watched.host_metrics, &mut out)?;
-        watched.connections(&mut out)?;
-        watched.memory(&mut out)?;
+        machine::encode(&*app.host_metrics, &mut out)?;
+        app.connections(&mut out)?;
+        app.memory(&mut out)?;
         let (brokers, controller) = broker.broker_metrics();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
-        watched.registry(&mut out)?;
+        app.registry(&mut out)?;
         let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut visible = broker.topic_metrics();
         visible.retain(|topic| can_describe(&topic.name));
-        let mut partitions = SeriesBudget::new(watched.metrics_partitions_max);
+        let mut partitions = SeriesBudget::new(app.metrics_partitions_max);
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_metrics();
@@ -80,7 +80,7 @@ impl Collector for Caller {
             group.offsets.retain(|(topic, ..)| can_describe(topic));
         }
         // Groups with members get the series budget first, because the lag of empty groups matters less.
-        let mut offsets = SeriesBudget::new(watched.metrics_partitions_max);
+        let mut offsets = SeriesBudget::new(app.metrics_partitions_max);
         let (mut visible, idle): (Vec<_>, Vec<_>) = visible.into_iter().partition(|group| group.members > 0);
         visible.extend(idle);
         visible.retain(|group| offsets.admits(1 + group.offsets.len()));
@@ -282,7 +282,7 @@ fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::R
 /// Encodes the metrics of the materialized views that this broker runs.
 #[cfg(feature = "sql")]
 fn views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
-    let Some(sql) = &caller.watched.sql else { return Ok(()) };
+    let Some(sql) = &caller.app.sql else { return Ok(()) };
     let mut views = sql.database.view_metrics();
     views.retain(|view| caller.may(Operation::Describe, Resource::Topic(&view.name)));
     let of = |count: fn(&klamm_sql::ViewMetrics) -> u64| {
@@ -309,7 +309,7 @@ fn label_resource((label, value): &(String, String)) -> Option<Resource<'_>> {
 fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
-    for (client, instance, metrics) in caller.watched.broker.client_metrics() {
+    for (client, instance, metrics) in caller.app.broker.client_metrics() {
         for ClientMetric { name, labels, value } in metrics {
             if !labels.iter().filter_map(label_resource).all(|resource| caller.may(Operation::Describe, resource)) {
                 continue;

@@ -31,19 +31,19 @@ pub(crate) fn has_path(path: &str) -> bool {
 }
 
 /// The fallback handler on a listener that also has other routes. It serves the registry's paths, and returns 404 for the rest.
-pub(crate) async fn fallback(watched: State<Arc<AppState>>, request: Request) -> Response {
+pub(crate) async fn fallback(app: State<Arc<AppState>>, request: Request) -> Response {
     match has_path(request.uri().path()) {
-        true => respond(watched, request).await,
+        true => respond(app, request).await,
         false => StatusCode::NOT_FOUND.into_response(),
     }
 }
 
 /// Handles a request as a registry request, whatever its path.
-pub(crate) async fn respond(State(watched): State<Arc<AppState>>, request: Request) -> Response {
+pub(crate) async fn respond(State(app): State<Arc<AppState>>, request: Request) -> Response {
     let media_type = negotiate(request.headers());
-    let response = forward_to_broker(&watched, request).await.unwrap_or_else(|problem| {
+    let response = forward_to_broker(&app, request).await.unwrap_or_else(|problem| {
         let (status, message) = problem.into_parts();
-        watched.broker.count_registry_response(status.as_u16());
+        app.broker.count_registry_response(status.as_u16());
         registry::Response::error(status.as_u16().into(), &message)
     });
     to_http(response, media_type)
@@ -54,11 +54,11 @@ pub(crate) fn error(status: StatusCode, message: &str) -> Response {
     to_http(registry::Response::error(status.as_u16().into(), message), CONTENT_TYPE)
 }
 
-async fn forward_to_broker(watched: &AppState, request: Request) -> Result<registry::Response, Problem> {
+async fn forward_to_broker(app: &AppState, request: Request) -> Result<registry::Response, Problem> {
     let (head, body) = request.into_parts();
-    let identity = caller::log_in(watched, &head).await?;
+    let identity = caller::log_in(app, &head).await?;
     let caller = registry::Caller {
-        broker: Arc::clone(&watched.broker),
+        broker: Arc::clone(&app.broker),
         principal: identity.principal.clone(),
         address: identity.address,
         client: Arc::clone(&CLIENT_ID),

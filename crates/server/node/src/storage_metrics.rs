@@ -7,7 +7,7 @@ use std::sync::{
 
 use klamm_broker::snapshot::{FirstListener, HostInfo};
 use klamm_env::Space;
-use klamm_http::Below;
+use klamm_http::HostMetrics;
 use klamm_net::Server;
 use klamm_store::Usage;
 
@@ -20,7 +20,7 @@ pub(crate) struct StorageMetrics {
     pub(crate) refused_certificates: Arc<AtomicU64>,
 }
 
-impl Below for StorageMetrics {
+impl HostMetrics for StorageMetrics {
     fn stores(&self) -> Vec<(String, Arc<Usage>)> {
         self.stores.usage()
     }

@@ -94,11 +94,11 @@ pub(super) async fn alter_group_configs(
 /// Make this broker reload its configuration file and its certificates
 #[utoipa::path(post, path = "/api/v1/reload", tag = "cluster",
     responses((status = 202, description = "Accepted; the broker logs the result"), Problem))]
-pub(super) async fn reload(State(watched): State<AppState>, caller: Caller) -> Result<StatusCode, Problem> {
+pub(super) async fn reload(State(app): State<AppState>, caller: Caller) -> Result<StatusCode, Problem> {
     if !caller.authorize(Operation::AlterConfigs, Resource::Cluster) {
         return Err(Problem::new(StatusCode::FORBIDDEN, "the user may not configure the cluster"));
     }
     audit::reload_requested(&caller.identity);
-    watched.broker.reload_requested.notify_one();
+    app.broker.reload_requested.notify_one();
     Ok(StatusCode::ACCEPTED)
 }

@@ -31,7 +31,7 @@ type SnapshotResult = Result<Snapshot, (BrokerState, String)>;
 /// Show the cluster's health, its brokers and their counters, its lag and its storage
 #[utoipa::path(get, path = "/api/v1/overview", operation_id = "overview", tag = "cluster", responses((status = 200, body = Overview), Problem))]
 pub(super) async fn show(caller: Caller) -> Json<Overview> {
-    let broker = &caller.watched.broker;
+    let broker = &caller.app.broker;
     let (principal, from) = (&caller.identity.principal, caller.identity.address.ip());
     let mut topology = broker.topology(principal, from);
     let mut calls = JoinSet::new();

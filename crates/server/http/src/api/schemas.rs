@@ -55,11 +55,11 @@ pub(super) fn object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
 }
 
 pub(super) fn registry(caller: &Caller) -> RegistryClient {
-    let Some(external) = &caller.watched.external_registry else {
+    let Some(external) = &caller.app.external_registry else {
         return RegistryClient::of_cluster(caller.client());
     };
     let principal = caller.identity.principal.clone();
-    external.restricted_to(caller.watched.broker.subject_read_check(principal, caller.identity.address))
+    external.restricted_to(caller.app.broker.subject_read_check(principal, caller.identity.address))
 }
 
 /// Decodes one record off the I/O threads. With a cached schema, that is a single offloaded job. Otherwise the job ends when the registry

@@ -61,75 +61,75 @@ enum Credentials {
 
 /// Show the logged-in user; this needs no login
 #[utoipa::path(get, path = "/api/v1/session", tag = "session", responses((status = 200, body = Session), Problem))]
-pub(super) async fn show_session(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
-    let identity = admit(&watched, &head).await?;
-    Ok(describe(&watched, identity.as_ref()).into_response())
+pub(super) async fn show_session(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
+    let identity = admit(&app, &head).await?;
+    Ok(describe(&app, identity.as_ref()).into_response())
 }
 
 /// Log in, and get a cookie that is valid on every broker
 #[utoipa::path(post, path = "/api/v1/session", tag = "session", request_body = Credentials,
     responses((status = 200, body = Session), Problem))]
 pub(super) async fn begin_session(
-    State(watched): State<AppState>,
+    State(app): State<AppState>,
     head: Parts,
     mut request: Request,
 ) -> Result<Response, Problem> {
-    admit(&watched, &head).await?;
+    admit(&app, &head).await?;
     DefaultBodyLimit::max(BODY_BYTES_MAX).apply(&mut request);
     let Json(credentials) = Json::<Credentials>::from_request(request, &()).await?;
     let proof = match &credentials {
         Credentials::Password { user, password } => Proof::Password { user, password },
         Credentials::Token { token } => Proof::Token(token),
     };
-    let (broker, address) = (&watched.broker, caller::client_address(&watched, &head));
+    let (broker, address) = (&app.broker, caller::client_address(&app, &head));
     let identity = broker.authenticate(proof, address).await?;
-    let (cookie, session) = (&watched.console.cookie, broker.issue_session(&identity).unwrap_or_default());
-    let set_cookies = cookie.replace(&session, &head.headers, is_https(watched.has_tls, &head.headers));
+    let (cookie, session) = (&app.console.cookie, broker.issue_session(&identity).unwrap_or_default());
+    let set_cookies = cookie.replace(&session, &head.headers, is_https(app.has_tls, &head.headers));
     let set_cookies =
         set_cookies.ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
     for replaced in cookie.read(&head.headers) {
         // Ignore a failure, because a login must work without a controller. The browser drops the replaced session in any case.
         let _ = broker.end_session(&replaced, address).await;
     }
-    Ok((AppendHeaders(set_cookies), describe(&watched, Some(&identity))).into_response())
+    Ok((AppendHeaders(set_cookies), describe(&app, Some(&identity))).into_response())
 }
 
 /// Log out
 #[utoipa::path(delete, path = "/api/v1/session", tag = "session",
     responses((status = 204, description = "The cookie is no longer valid"), Problem))]
-pub(super) async fn end_session(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
-    admit(&watched, &head).await?;
-    let cookie = &watched.console.cookie;
-    let (address, mut ended) = (caller::client_address(&watched, &head), Ok(()));
+pub(super) async fn end_session(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
+    admit(&app, &head).await?;
+    let cookie = &app.console.cookie;
+    let (address, mut ended) = (caller::client_address(&app, &head), Ok(()));
     for session in cookie.read(&head.headers) {
-        ended = ended.and(watched.broker.end_session(&session, address).await);
+        ended = ended.and(app.broker.end_session(&session, address).await);
     }
     let ended = ended.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()));
-    let deleted = cookie.delete(&head.headers, is_https(watched.has_tls, &head.headers));
+    let deleted = cookie.delete(&head.headers, is_https(app.has_tls, &head.headers));
     Ok((AppendHeaders(deleted), ended.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 
 /// Checks the console's mode and the request's origin and host. Returns the caller's identity, or `None` if the caller has to log in first.
-async fn admit(watched: &AppState, head: &Parts) -> Result<Option<Identity>, Problem> {
-    if watched.console.mode == ConsoleMode::Off {
+async fn admit(app: &AppState, head: &Parts) -> Result<Option<Identity>, Problem> {
+    if app.console.mode == ConsoleMode::Off {
         return Err(Problem::not_found("this broker serves no console: http.console is off"));
     }
-    caller::check_origin(watched, head)?;
-    let identity = caller::identify(watched, head).await.ok();
+    caller::check_origin(app, head)?;
+    let identity = caller::identify(app, head).await.ok();
     if !identity.as_ref().is_some_and(Identity::is_authenticated) {
-        caller::check_host(watched, head)?;
+        caller::check_host(app, head)?;
     }
     Ok(identity)
 }
 
-fn describe(watched: &AppState, identity: Option<&Identity>) -> impl IntoResponse + use<> {
-    let logins = &watched.console.logins;
-    let (broker, principal) = (&watched.broker, identity.map(|identity| &identity.principal));
+fn describe(app: &AppState, identity: Option<&Identity>) -> impl IntoResponse + use<> {
+    let logins = &app.console.logins;
+    let (broker, principal) = (&app.broker, identity.map(|identity| &identity.principal));
     let may = |operation, resource: Resource<'_>| {
         identity.is_some_and(|caller| broker.may(&caller.principal, caller.address.ip(), operation, resource))
     };
     #[cfg(feature = "sql")]
-    let sql = watched.sql.is_some();
+    let sql = app.sql.is_some();
     #[cfg(not(feature = "sql"))]
     let sql = false;
     let session = Session {
@@ -141,13 +141,13 @@ fn describe(watched: &AppState, identity: Option<&Identity>) -> impl IntoRespons
         login_required: logins.http_requires_login,
         password_login: logins.mechanisms.iter().any(|sasl| matches!(sasl, Sasl::Plain | Sasl::Scram(_))),
         token_login: logins.mechanisms.contains(&Sasl::Token) && logins.tokens.is_some(),
-        oidc_login: watched.console.provider.is_some(),
+        oidc_login: app.console.provider.is_some(),
         audit_topic: broker
             .audit_topic()
             .filter(|topic| may(Operation::Read, Resource::Topic(topic)))
             .map(str::to_owned),
         may_describe_cluster: may(Operation::Describe, Resource::Cluster),
-        read_only: watched.console.mode == ConsoleMode::ReadOnly,
+        read_only: app.console.mode == ConsoleMode::ReadOnly,
         sql,
         version: env!("CARGO_PKG_VERSION"),
     };

@@ -55,13 +55,13 @@ pub(super) struct Asked {
     (status = 422, description = "The statement exceeds its time or memory limit"),
     Problem))]
 pub(super) async fn run(
-    State(watched): State<AppState>,
+    State(app): State<AppState>,
     Extension(identity): Extension<Identity>,
     Extension(guard): Extension<Guard>,
     Body(request): Body<Asked>,
 ) -> Result<Response, Problem> {
     let sql =
-        watched.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
+        app.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
     let format = request
         .format
         .map_or(Ok(ResultFormat::Json), |name| name.parse())
@@ -98,25 +98,25 @@ impl From<Error> for Problem {
     }
 }
 
-pub(super) async fn page(watched: State<AppState>) -> Result<Response, Problem> {
-    file(watched, Path("index.html".to_owned())).await
+pub(super) async fn page(app: State<AppState>) -> Result<Response, Problem> {
+    file(app, Path("index.html".to_owned())).await
 }
 
 /// Serves a file of the SQL engine for browsers. The files are stored compressed, because every browser that can run them accepts gzip.
 pub(super) async fn file(
-    State(watched): State<AppState>,
+    State(app): State<AppState>,
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
     let hint =
         "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
-    let folder = watched.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;
+    let folder = app.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;
     let media_type = match name.split_once('.').filter(|(stem, _)| !stem.contains('/')) {
         Some((_, "html")) => "text/html; charset=utf-8",
         Some((_, "js")) => "text/javascript",
         Some((_, "wasm")) => "application/wasm",
         _ => return Err(Problem::not_found("there is no such file")),
     };
-    let bytes = watched
+    let bytes = app
         .env
         .disk
         .read(&folder.join(format!("{name}.gz")))

@@ -111,7 +111,7 @@ pub(super) fn storage_client(caller: &Caller) -> Client {
         ..Options::default()
     };
     Client::new(
-        caller.watched.broker.in_process_env(Principal::program(), caller.identity.address.ip()),
+        caller.app.broker.in_process_env(Principal::program(), caller.identity.address.ip()),
         options,
     )
 }
@@ -120,5 +120,5 @@ pub(super) fn storage_client(caller: &Caller) -> Client {
 #[utoipa::path(get, path = "/api/v1/storage/classes", tag = "cluster", operation_id = "storage_classes",
     responses((status = 200, body = Vec<String>), Problem))]
 pub(super) async fn classes(AnyCaller(caller): AnyCaller) -> Json<Vec<&'static str>> {
-    Json(caller.watched.storage_classes.iter().map(|class| class.name()).collect())
+    Json(caller.app.storage_classes.iter().map(|class| class.name()).collect())
 }

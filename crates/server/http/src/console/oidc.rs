@@ -87,15 +87,15 @@ pub(crate) fn router() -> Router<AppState> {
     Router::new().route(OIDC_LOGIN_PATH, get(begin)).route(OIDC_CALLBACK_PATH, get(finish))
 }
 
-async fn begin(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
-    let provider = provider(&watched, &head)?;
+async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
+    let provider = provider(&app, &head)?;
     let fragment = parse_query::<LoginQuery>(Query::try_from_uri(&head.uri)).fragment;
     // Anything but a fragment could send the user to another site.
     let is_fragment = fragment.starts_with('#') && fragment.bytes().all(|byte| byte.is_ascii_graphic());
     let fragment = if is_fragment && fragment.len() <= FRAGMENT_BYTES_MAX { fragment } else { String::new() };
-    let is_https = cookies::is_https(watched.has_tls, &head.headers);
+    let is_https = cookies::is_https(app.has_tls, &head.headers);
     let console =
-        provider.console_url().map_or_else(|| console_url(&watched, &head.headers, is_https), str::to_owned);
+        provider.console_url().map_or_else(|| console_url(&app, &head.headers, is_https), str::to_owned);
     let (url, attempt) = match provider.begin(&format!("{console}{}", &OIDC_CALLBACK_PATH[1..])).await {
         Ok(begun) => begun,
         Err(error) => return Ok(failure_page(&error, CONSOLE_FROM_LOGIN)),
@@ -107,16 +107,16 @@ async fn begin(State(watched): State<AppState>, head: Parts) -> Result<Response,
     Ok(redirect(&url, vec![cookies::set_cookie(&name, &value, "Lax", is_https)]))
 }
 
-async fn finish(State(watched): State<AppState>, head: Parts) -> Result<Response, Problem> {
-    let provider = provider(&watched, &head)?;
+async fn finish(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
+    let provider = provider(&app, &head)?;
     let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
-    let (broker, is_https) = (&watched.broker, cookies::is_https(watched.has_tls, &head.headers));
+    let (broker, is_https) = (&app.broker, cookies::is_https(app.has_tls, &head.headers));
     let cookie = read_attempt(&head.headers, &query.state);
     let outcome = redeem(provider, &query, cookie.as_ref()).await;
     let set_cookies =
-        broker.accept_single_sign_on(outcome, caller::client_address(&watched, &head)).and_then(|identity| {
+        broker.accept_single_sign_on(outcome, caller::client_address(&app, &head)).and_then(|identity| {
             let session = broker.issue_session(&identity).unwrap_or_default();
-            let set_cookies = watched.console.cookie.replace(&session, &head.headers, is_https);
+            let set_cookies = app.console.cookie.replace(&session, &head.headers, is_https);
             set_cookies.ok_or_else(|| {
                 let message = "the user's groups do not fit into cookies; have the provider send fewer";
                 SignOnError::Refused(message.to_owned())
@@ -157,9 +157,9 @@ async fn redeem(
 }
 
 /// Returns the configured identity provider. Both routes are called without a login, so this also checks the `Host` header.
-fn provider<'a>(watched: &'a AppState, head: &Parts) -> Result<&'a dyn IdentityProvider, Problem> {
-    caller::check_host(watched, head)?;
-    let provider = watched.console.provider.as_deref().filter(|_| watched.console.mode != ConsoleMode::Off);
+fn provider<'a>(app: &'a AppState, head: &Parts) -> Result<&'a dyn IdentityProvider, Problem> {
+    caller::check_host(app, head)?;
+    let provider = app.console.provider.as_deref().filter(|_| app.console.mode != ConsoleMode::Off);
     provider.ok_or_else(|| Problem::not_found("this broker has no single sign-on; set http.oidc.issuer"))
 }
 
@@ -169,9 +169,9 @@ fn parse_query<T: Default>(query: Result<Query<T>, QueryRejection>) -> T {
 }
 
 /// Derives the console's URL from the `Host` header. The provider accepts only registered callbacks, so forging `Host` gains nothing.
-fn console_url(watched: &AppState, headers: &HeaderMap, is_https: bool) -> String {
+fn console_url(app: &AppState, headers: &HeaderMap, is_https: bool) -> String {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    format!("{}://{host}{}/", if is_https { "https" } else { "http" }, watched.console.prefix.as_str())
+    format!("{}://{host}{}/", if is_https { "https" } else { "http" }, app.console.prefix.as_str())
 }
 
 fn attempt_cookie_name(state: &str) -> String {
