@@ -85,7 +85,7 @@ pub(crate) async fn plain_users(
             users_in(JAAS_SERVER_SECTION)?;
         }
     }
-    let (mut listeners, mut others) = (BTreeMap::new(), config.plain_users()?);
+    let (mut listeners, mut other_protocols) = (BTreeMap::new(), config.plain_users()?);
     for (name, effective_config) in listeners_offering(config, listener_configs, "PLAIN") {
         let users = match effective_config.plain_users()?.or(users_in(&own_section(name))?) {
             Some(users) => users,
@@ -93,7 +93,7 @@ pub(crate) async fn plain_users(
             None => {
                 let missing = || bad_value(format!("a section {JAAS_SERVER_SECTION} or {}, for PLAIN", own_section(name)));
                 let users = users_in(JAAS_SERVER_SECTION)?.ok_or_else(missing)?;
-                others.get_or_insert_with(|| users.clone());
+                other_protocols.get_or_insert_with(|| users.clone());
                 users
             }
         };
@@ -102,7 +102,7 @@ pub(crate) async fn plain_users(
         }
         listeners.insert(name.to_owned(), users.into_iter().collect());
     }
-    Ok(ByListener { listeners, other_protocols: others.map(PlainUsers::from_iter) })
+    Ok(ByListener { listeners, other_protocols: other_protocols.map(PlainUsers::from_iter) })
 }
 
 /// Starts fetching the keys of the token issuers. Listeners with the same settings share an issuer, whose task stops when it is dropped.

@@ -52,7 +52,7 @@ const REPLICAS_DIRECTORY: &str = "replicas";
 pub enum StoreError {
     /// The configured stores are invalid or inconsistent.
     #[error(transparent)]
-    StorePlan(#[from] PlanError),
+    Plan(#[from] PlanError),
     /// The data directory can't be opened.
     #[error(transparent)]
     Folder(#[from] FolderError),
@@ -218,9 +218,9 @@ async fn open_replicas(
     let shard = klamm_store_raft::LOG_SHARD;
     let log =
         FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure)).await?;
-    let replicas_or_address = &cluster.listen;
-    let listener = env.net.listen(replicas_or_address).await.map_err(|error| {
-        StoreError::Refused(format!("can't listen for the other brokers of the cluster on {replicas_or_address}: {error}"))
+    let peer_listen = &cluster.listen;
+    let listener = env.net.listen(peer_listen).await.map_err(|error| {
+        StoreError::Refused(format!("can't listen for the other brokers of the cluster on {peer_listen}: {error}"))
     })?;
     let settings = klamm_store_raft::Settings {
         address: cluster.address.clone(),
@@ -488,12 +488,12 @@ impl Stores {
         match location {
             StoreLocation::Memory => Ok(MemoryStore::open(shard)),
             StoreLocation::Remote(StorageClass::Tiered, url) => {
-                let replicas_or_address = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
-                let index = self.index_blobs().unwrap_or_else(|| replicas_or_address.blobs());
-                let (cache, far) = (Arc::clone(&self.cache), self.backends[url].blobs());
-                let (driver, near, pace) = (replicas_or_address.driver(shard), replicas_or_address.blobs(), replicas_or_address.pace());
-                let store = klamm_store_blobs::open_tiered(shard, driver, near, far, index, cache, pace);
-                Ok(ShardStore { replication: replicas_or_address.replication(shard), ..store })
+                let replicas = self.replicas.as_ref().expect("its journals are on the disks of a cluster");
+                let index = self.index_blobs().unwrap_or_else(|| replicas.blobs());
+                let (cache, remote_blobs) = (Arc::clone(&self.cache), self.backends[url].blobs());
+                let (driver, local_blobs, pace) = (replicas.driver(shard), replicas.blobs(), replicas.pace());
+                let store = klamm_store_blobs::open_tiered(shard, driver, local_blobs, remote_blobs, index, cache, pace);
+                Ok(ShardStore { replication: replicas.replication(shard), ..store })
             }
             StoreLocation::Remote(_, url) => {
                 let backend = &self.backends[url];
@@ -612,11 +612,11 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn answer(&self) -> bool {
-        let result = |backend: &Arc<dyn Backend>| {
+        let is_reachable = |backend: &Arc<dyn Backend>| {
             let backend = Arc::clone(backend);
             async move { matches!(timeout(CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
         };
         let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
-        join_all(needed.map(|(_, backend)| result(backend))).await.into_iter().all(|result| result)
+        join_all(needed.map(|(_, backend)| is_reachable(backend))).await.into_iter().all(|reachable| reachable)
     }
 }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 /// The listener name of an address that has no `NAME://` prefix.
 pub(super) const DEFAULT_LISTENER_NAME: &str = "PLAINTEXT";
 
-/// Splits `HOST:DEFAULT_PEER_PORT` or `NAME://HOST:PORT,…` into pairs of listener name and address.
+/// Splits `HOST:PORT` or `NAME://HOST:PORT,…` into pairs of listener name and address.
 pub(super) fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let all = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     all.map(|entry| entry.split_once("://").unwrap_or((DEFAULT_LISTENER_NAME, entry)))
