@@ -105,7 +105,7 @@ impl Control {
         source::client(&self.env, &stored.settings.source).map_err(|reason| FailureKind::Invalid.because(reason))
     }
 
-    async fn follow(&self) {
+    async fn run_sync_rounds(&self) {
         let mut connected = None;
         for number in 0.. {
             let mut sync_state = self.sync_state.lock().await;
