@@ -15,7 +15,7 @@ pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
 use self::plan::{QuotaLimits, AclRule};
 pub use self::spec::{Acl, Quotas};
 use crate::managed::{Claim, Ledger, Problem, Reporter};
-use crate::rest::{Rest, RestError, encode, list};
+use crate::rest::{RestClient, RestError, encode, list};
 
 /// A custom resource that manages a principal: KlammUser or KlammRole.
 pub trait AccessResource: Claim {
@@ -28,18 +28,18 @@ pub trait AccessResource: Claim {
     fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String>;
 
     /// Reads all principals of this kind from the cluster. `format_level` comes from the KlammCluster's status.
-    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<AccessState, Problem>;
+    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<AccessState, Problem>;
 
     /// Applies the resource to the cluster and updates its status. If `target` is an error, only reports that error in the status. Returns
     /// the problem that keeps the resource from being ready, if any.
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &AccessState), Problem>,
+        target: Result<(&RestClient, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>>;
 
     /// Removes a principal from the cluster after its resource was deleted.
-    async fn remove(rest: &Rest, access: &AccessState, name: &str) -> Result<(), Problem>;
+    async fn remove(rest: &RestClient, access: &AccessState, name: &str) -> Result<(), Problem>;
 }
 
 /// A user or a role, by name. It is displayed in the form that ACLs use, such as `User:alice`.
@@ -88,7 +88,7 @@ pub struct AccessState {
 }
 
 impl AccessState {
-    pub async fn load_users(rest: &Rest) -> Result<Self, RestError> {
+    pub async fn load_users(rest: &RestClient) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct User {
             name: String,
@@ -99,7 +99,7 @@ impl AccessState {
         Ok(Self { mechanism_counts, ..Self::load_rules_and_quotas(rest).await? })
     }
 
-    pub async fn load_roles(rest: &Rest) -> Result<Self, RestError> {
+    pub async fn load_roles(rest: &RestClient) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct Role {
             name: String,
@@ -112,7 +112,7 @@ impl AccessState {
         Ok(access)
     }
 
-    async fn load_rules_and_quotas(rest: &Rest) -> Result<Self, RestError> {
+    async fn load_rules_and_quotas(rest: &RestClient) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct Quota {
             user: Option<String>,
@@ -140,7 +140,7 @@ impl AccessState {
 
 /// Executes one step through the REST API. Only [`Step::SetPassword`] needs `password`.
 pub async fn execute(
-    rest: &Rest,
+    rest: &RestClient,
     principal: Principal<'_>,
     step: &Step,
     password: Option<&str>,

@@ -1,4 +1,4 @@
-//! Conditions in a status. Invariant: `lastTransitionTime` changes only with a condition's `status`.
+//! Kubernetes status conditions. Invariant: `lastTransitionTime` changes only when a condition's `status` changes.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::jiff::Timestamp;

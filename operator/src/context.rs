@@ -1,4 +1,4 @@
-//! What all controllers share: the API client, the watched scope, events and the writing of a status.
+//! State and helpers shared by all controllers: the API client, the watched namespace, event recording and status updates.
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{Patch, PatchParams};
@@ -11,10 +11,10 @@ use serde_json::json;
 /// The operator's name as a field manager, in labels and in events.
 pub const MANAGER: &str = "klamm-operator";
 
-/// The API server refuses a longer note.
+/// The API server rejects an event whose note is longer than this.
 const NOTE_BYTES_MAX: usize = 1024;
 
-/// A namespaced kind with a Rust type.
+/// A namespaced Kubernetes resource kind that has a static Rust type.
 pub trait Namespaced:
     Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + DeserializeOwned + std::fmt::Debug
 {
@@ -29,9 +29,9 @@ impl<K> Namespaced for K where
 
 pub struct Context {
     pub client: Client,
-    /// The only namespace that is watched; `None` for all.
+    /// The only namespace that is watched, or `None` to watch all namespaces.
     namespace: Option<String>,
-    /// Tells this process from other replicas of the operator.
+    /// Distinguishes this process from other replicas of the operator.
     identity: String,
 }
 
@@ -40,7 +40,7 @@ impl Context {
         Self { client, namespace, identity }
     }
 
-    /// The objects of a kind that controllers watch.
+    /// Returns the API handle for a resource kind, scoped to the watched namespaces.
     pub fn watched<K: Namespaced>(&self) -> Api<K> {
         match &self.namespace {
             Some(namespace) => self.api(namespace),
@@ -52,7 +52,7 @@ impl Context {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// Logs a change and records it as an event. Call it for changes only, not in each pass.
+    /// Logs a change and records it as a Kubernetes event. Call it only for changes, not in every pass.
     pub async fn event<K: Namespaced>(&self, object: &K, kind: EventType, reason: &str, note: &str) {
         let name =
             format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any());
@@ -67,7 +67,7 @@ impl Context {
             action: "Reconcile".to_owned(),
             secondary: None,
         };
-        // A recorder that is kept would fold events of one reason into a series, and drop their notes.
+        // Use a new recorder for each event. A long-lived one would merge events with the same reason into a series, and drop their notes.
         let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(self.identity.clone()) };
         let recorder = Recorder::new(self.client.clone(), reporter);
         if let Err(error) = recorder.publish(&event, &object.object_ref(&())).await {

@@ -1,6 +1,6 @@
-//! The CustomResourceDefinitions, as `klamm-operator crds` prints them and `deploy/operator/crds.yml` has them.
+//! The CustomResourceDefinitions that `klamm-operator crds` prints and `deploy/operator/crds.yml` contains.
 
-/// All definitions, as YAML documents.
+/// Returns all CustomResourceDefinitions as YAML documents.
 pub fn manifest() -> String {
     let definitions = [
         crate::cluster::definition(),

@@ -1,5 +1,5 @@
-//! Leader election by a Lease. Clocks of different machines are never compared: a candidate takes a lease that it has seen
-//! unchanged for its whole duration, and a leader stops after two thirds of that without a renewal.
+//! Leader election with a Kubernetes Lease. Clocks of different machines are never compared: a candidate takes over a lease that it has
+//! seen unchanged for the full lease duration, and a leader steps down after two thirds of that duration without a renewal.
 
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::context::MANAGER;
 
 /// The time between two attempts to take or renew the lease.
-const CLAIM_INTERVAL: Duration = Duration::from_secs(2);
+const ATTEMPT_INTERVAL: Duration = Duration::from_secs(2);
 
-pub struct Election {
+pub struct LeaderElection {
     api: Api<Lease>,
     identity: String,
     duration: Duration,
-    /// The version of another holder's lease, and since when it has been seen.
-    seen: Option<(Option<String>, Instant)>,
+    /// The `resourceVersion` of a lease that another process holds, and the time at which this process first saw that version.
+    observed_version: Option<(Option<String>, Instant)>,
 }
 
-impl Election {
+impl LeaderElection {
     pub fn new(api: Api<Lease>, identity: String, duration: Duration) -> Self {
-        Self { api, identity, duration, seen: None }
+        Self { api, identity, duration, observed_version: None }
     }
 
-    /// Waits until this process leads. Returns the time from which its lease counts.
+    /// Waits until this process is the leader. Returns the time at which its lease period started.
     pub async fn acquire(&mut self) -> Instant {
         let mut last_error = String::new();
         loop {
             let start = Instant::now();
-            match timeout(self.duration / 2, self.claim()).await {
+            match timeout(self.duration / 2, self.try_acquire_or_renew()).await {
                 Ok(Ok(true)) => return start,
                 Ok(Err(error)) if error.to_string() != last_error => {
                     last_error = error.to_string();
@@ -41,27 +41,27 @@ impl Election {
                 }
                 _ => {}
             }
-            sleep(CLAIM_INTERVAL).await;
+            sleep(ATTEMPT_INTERVAL).await;
         }
     }
 
-    /// Renews the lease, and returns when this process must stop leading.
-    pub async fn hold(&mut self, mut renewed: Instant) {
+    /// Keeps renewing the lease, and returns when this process must step down as the leader.
+    pub async fn hold(&mut self, mut renewed_at: Instant) {
         loop {
-            let (deadline, pause) = (renewed + self.duration * 2 / 3, CLAIM_INTERVAL.min(self.duration / 7));
+            let (deadline, interval) = (renewed_at + self.duration * 2 / 3, ATTEMPT_INTERVAL.min(self.duration / 7));
             let renewal = async {
-                sleep(pause).await;
-                (Instant::now(), self.claim().await)
+                sleep(interval).await;
+                (Instant::now(), self.try_acquire_or_renew().await)
             };
             match timeout_at(deadline, renewal).await {
-                Ok((start, Ok(true))) => renewed = start,
+                Ok((start, Ok(true))) => renewed_at = start,
                 Ok((_, Err(error))) => tracing::warn!("can't renew the lease {MANAGER}: {error}"),
                 Ok((_, Ok(false))) | Err(_) => return,
             }
         }
     }
 
-    /// Lets the next candidate lead at once.
+    /// Releases the lease, so that the next candidate can become the leader immediately.
     pub async fn release(&self) -> kube::Result<()> {
         if let Some(mut lease) = self.api.get_opt(MANAGER).await?
             && let Some(spec) = &mut lease.spec
@@ -72,16 +72,17 @@ impl Election {
         Ok(())
     }
 
-    /// Takes or renews the lease, and returns whether this process has it. Of two that write, the API server refuses one.
-    async fn claim(&mut self) -> kube::Result<bool> {
+    /// Acquires or renews the lease, and returns whether this process holds it. If two processes write concurrently, the API server rejects
+    /// one of them.
+    async fn try_acquire_or_renew(&mut self) -> kube::Result<bool> {
         let found = self.api.get_opt(MANAGER).await?;
         let metadata = ObjectMeta { name: Some(MANAGER.to_owned()), ..ObjectMeta::default() };
         let mut lease = found.unwrap_or(Lease { metadata, spec: None });
         let (version, now) = (lease.metadata.resource_version.clone(), MicroTime(Timestamp::now()));
         let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_ref() != Some(&self.identity) {
-            self.seen.take_if(|(seen, _)| *seen != version);
-            let (_, since) = self.seen.get_or_insert((version.clone(), Instant::now()));
+            self.observed_version.take_if(|(seen, _)| *seen != version);
+            let (_, since) = self.observed_version.get_or_insert((version.clone(), Instant::now()));
             let duration =
                 Duration::from_secs(spec.lease_duration_seconds.unwrap_or(0).unsigned_abs().into());
             if spec.holder_identity.is_some() && since.elapsed() < duration {

@@ -1,4 +1,4 @@
-//! The Kubernetes operator: the command line, and the controllers under one lease.
+//! The Kubernetes operator's entry point: parses the command line, and runs all controllers under one leader lease.
 
 mod access;
 mod admin;
@@ -25,7 +25,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::context::Context;
-use crate::lease::Election;
+use crate::lease::LeaderElection;
 
 /// Runs Klamm clusters, topics, users and roles on Kubernetes.
 #[derive(Parser)]
@@ -33,10 +33,10 @@ use crate::lease::Election;
 struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Watch only this namespace, and not all.
+    /// Watch only this namespace, instead of all namespaces.
     #[arg(long, env = "KLAMM_OPERATOR_NAMESPACE", global = true)]
     namespace: Option<String>,
-    /// After how long another replica takes over from one that has died.
+    /// How long another replica waits before it takes over from a leader that has died.
     #[arg(long, value_name = "SECONDS", default_value_t = 15, global = true)]
     #[arg(value_parser = clap::value_parser!(u64).range(2..=3600))]
     lease_seconds: u64,
@@ -54,8 +54,8 @@ enum Command {
     Crds,
 }
 
-/// Runs all controllers. It does not end.
-async fn controllers(context: Arc<Context>, resync: Duration) {
+/// Runs all controllers and never returns.
+async fn run_controllers(context: Arc<Context>, resync: Duration) {
     tokio::join!(cluster::run(context.clone()), admin::run(context, resync));
 }
 
@@ -66,7 +66,7 @@ async fn main() -> ExitCode {
         print!("{}", crds::manifest());
         return ExitCode::SUCCESS;
     }
-    // The libraries' spans would repeat each object's name.
+    // Enable only warnings from libraries, whose spans would repeat each object's name.
     let filter = Targets::new().with_default(Level::WARN).with_target("klamm_operator", Level::INFO);
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_target(false).finish().with(filter).init();
     match run(arguments).await {
@@ -82,12 +82,12 @@ async fn main() -> ExitCode {
 async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let client = kube::Client::try_default().await?;
-    // A container that restarts in its pod has the lease again at once.
+    // The pod name is the identity, so that a container that restarts in its pod regains the lease immediately.
     let identity = std::env::var("POD_NAME").unwrap_or_else(|_| {
         format!("process-{}-{}", std::process::id(), k8s_openapi::jiff::Timestamp::now().as_nanosecond())
     });
     let leases = kube::Api::default_namespaced(client.clone());
-    let mut election = Election::new(leases, identity.clone(), Duration::from_secs(arguments.lease_seconds));
+    let mut election = LeaderElection::new(leases, identity.clone(), Duration::from_secs(arguments.lease_seconds));
     let namespace = arguments.namespace.filter(|name| !name.is_empty());
     let context = Arc::new(Context::new(client, namespace, identity.clone()));
     let resync = Duration::from_secs(arguments.resync_seconds);
@@ -97,7 +97,7 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
             let since = election.acquire().await;
             tracing::info!("{identity} leads");
             tokio::select! {
-                () = Box::pin(controllers(context.clone(), resync)) => unreachable!("controllers do not end"),
+                () = Box::pin(run_controllers(context.clone(), resync)) => unreachable!("controllers do not end"),
                 () = election.hold(since) => tracing::warn!("{identity} has lost the lease"),
             }
         }
@@ -107,7 +107,7 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }
-    // If this fails, the lease expires.
+    // If the release fails, the lease expires on its own.
     let _ = tokio::time::timeout(Duration::from_secs(5), election.release()).await;
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The parts that KlammTopics, KlammUsers and KlammRoles share: the claim on a name, the ledger, and the reporting of problems.
+//! Code shared by KlammTopics, KlammUsers and KlammRoles: name conflicts, the ledger of managed names, and problem reporting.
 
 mod claims;
 mod ledger;

@@ -1,4 +1,4 @@
-//! A client of the brokers' REST API (docs/reference/http.md). No error and no `Debug` output has the password.
+//! A client for the brokers' REST API (docs/reference/http.md). The password never appears in an error or in `Debug` output.
 
 mod url;
 
@@ -30,7 +30,7 @@ const RESPONSE_BYTES_MAX: usize = 32 << 20;
 pub enum RestError {
     #[error("can't reach {url}: {cause}")]
     Unreachable { url: String, cause: String },
-    /// The broker's status, and its `error`.
+    /// The broker returned an HTTP error status. `message` is the `error` field of the response.
     #[error("{message} (HTTP {status})")]
     Refused { status: u16, message: String },
     #[error("{url} gave a response that the operator does not understand: {cause}")]
@@ -39,7 +39,7 @@ pub enum RestError {
 
 #[derive(Debug, thiserror::Error)]
 #[error("it has no usable certificate in PEM")]
-pub struct BadAuthority;
+pub struct InvalidCaCertificate;
 
 #[derive(Clone)]
 pub struct Login {
@@ -47,22 +47,23 @@ pub struct Login {
     pub password: String,
 }
 
-/// Cheap to clone. Clones share connections, on which a broker verifies the password only once a minute.
+/// A client for one cluster's REST API. It is cheap to clone. Clones share connections, on which a broker verifies the password only once a
+/// minute.
 #[derive(Clone)]
-pub struct Rest {
+pub struct RestClient {
     client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    /// Such as `https://events.prod.svc:8080`.
+    /// The scheme, host and port, such as `https://events.prod.svc:8080`.
     base_url: String,
     login: Option<Login>,
 }
 
-impl Rest {
-    pub fn new(base_url: String, ca_pem: Option<&[u8]>, login: Option<Login>) -> Result<Self, BadAuthority> {
+impl RestClient {
+    pub fn new(base_url: String, ca_pem: Option<&[u8]>, login: Option<Login>) -> Result<Self, InvalidCaCertificate> {
         let mut roots = rustls::RootCertStore::empty();
         if let Some(pem) = ca_pem
             && roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten()).0 == 0
         {
-            return Err(BadAuthority);
+            return Err(InvalidCaCertificate);
         }
         #[expect(
             deprecated,
@@ -85,7 +86,7 @@ impl Rest {
         Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), base_url, login })
     }
 
-    /// A client on the same connections, for another user.
+    /// Returns a client that shares this one's connections, but authenticates as another user.
     pub fn with_login(&self, login: Login) -> Self {
         Self { login: Some(login), ..self.clone() }
     }
@@ -94,7 +95,8 @@ impl Rest {
         self.call(Method::GET, path, None).await
     }
 
-    /// Calls `path`, such as `/api/v1/topics`, which must be encoded for a URL. An empty response is `null`.
+    /// Sends a request to `path`, such as `/api/v1/topics`, and parses the JSON response. `path` must be URL-encoded. An empty body is
+    /// parsed as `null`.
     pub async fn call<T: DeserializeOwned>(
         &self,
         method: Method,
@@ -106,7 +108,7 @@ impl Rest {
             .map_err(|error| RestError::Malformed { url: self.base_url.clone(), cause: error.to_string() })
     }
 
-    /// As `call`, for a response that need not be JSON.
+    /// Sends a request like `call`, but returns the raw response body, which need not be JSON.
     pub async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Bytes, RestError> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base_url));
         if let Some(Login { user, password }) = &self.login {
@@ -138,8 +140,8 @@ impl Rest {
     }
 }
 
-/// All pages of the list `/api/v1/KIND`.
-pub async fn list<T: DeserializeOwned>(rest: &Rest, kind: &str) -> Result<Vec<T>, RestError> {
+/// Fetches all pages of the list at `/api/v1/KIND`.
+pub async fn list<T: DeserializeOwned>(rest: &RestClient, kind: &str) -> Result<Vec<T>, RestError> {
     #[derive(Deserialize)]
     struct Page<T> {
         #[serde(alias = "users", alias = "acls", alias = "quotas", alias = "roles")]

@@ -1,4 +1,4 @@
-//! KlammRole: observes a role, carries out the planner's steps and writes the status. Roles without a resource are left alone.
+//! Reconciles a KlammRole: observes the role, executes the planner's steps and writes the status. Roles without a resource are left alone.
 
 mod spec;
 
@@ -11,9 +11,9 @@ pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, execute, plan};
 use crate::managed::{Claim, Ledger, Problem, Reporter};
-use crate::rest::{Rest, RestError};
+use crate::rest::{RestClient, RestError};
 
-/// The format level that brought roles.
+/// The format level that introduced roles.
 const FORMAT_LEVEL_MIN: i32 = 3;
 
 impl AccessResource for KlammRole {
@@ -24,8 +24,8 @@ impl AccessResource for KlammRole {
         &mut ledger.roles
     }
 
-    async fn load(rest: &Rest, format_level: Option<i32>) -> Result<AccessState, Problem> {
-        // While the status has no level yet, the brokers decide: they refuse members below that level.
+    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<AccessState, Problem> {
+        // If the status has no format level yet, leave the check to the brokers, which reject role members below that level.
         if let Some(level) = format_level.filter(|level| *level < FORMAT_LEVEL_MIN) {
             let message = format!(
                 "roles need format level {FORMAT_LEVEL_MIN}, and the cluster is at {level}; upgrade the KlammCluster's image, and raise its spec.formatLevel"
@@ -37,7 +37,7 @@ impl AccessResource for KlammRole {
 
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &AccessState), Problem>,
+        target: Result<(&RestClient, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>> {
         let resource = reporter.resource;
@@ -50,14 +50,14 @@ impl AccessResource for KlammRole {
             status.role_name = Some(resource.claimed_name().to_owned());
         }
         status.observed_generation = resource.metadata.generation;
-        reporter.conclude(&mut status.conditions, &result).await;
+        reporter.set_ready_condition(&mut status.conditions, &result).await;
         if resource.status.as_ref() != Some(&status) {
             reporter.context.set_status(resource, &status).await?;
         }
         Ok(result.err())
     }
 
-    async fn remove(rest: &Rest, _access: &AccessState, name: &str) -> Result<(), Problem> {
+    async fn remove(rest: &RestClient, _access: &AccessState, name: &str) -> Result<(), Problem> {
         match rest.send(Method::DELETE, &Principal::Role(name).path(), None).await {
             Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -67,7 +67,7 @@ impl AccessResource for KlammRole {
 
 async fn apply(
     reporter: &Reporter<'_, KlammRole>,
-    rest: &Rest,
+    rest: &RestClient,
     access: &AccessState,
     ledger: &mut Ledger,
 ) -> Result<String, Problem> {
@@ -80,7 +80,7 @@ async fn apply(
     for step in plan(&desired, &access.settings_of(role), PasswordAction::Keep) {
         execute(rest, role, &step, None).await?;
         let (reason, note) = step.describe();
-        reporter.changed(reason, &note, resource.is_ready()).await;
+        reporter.record_change(reason, &note, resource.is_ready()).await;
     }
     Ok(format!("the role {name} matches the spec"))
 }

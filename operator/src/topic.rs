@@ -1,4 +1,4 @@
-//! KlammTopic: observes a topic, carries out the planner's steps and writes the status.
+//! Reconciles a KlammTopic: observes the topic, executes the planner's steps and writes the status.
 
 mod plan;
 mod spec;
@@ -8,19 +8,20 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-pub use self::plan::{Farewell, farewell};
+pub use self::plan::{DeletionDecision, decide_deletion};
 use self::plan::{Observed, STORAGE_CLASS, Step, plan};
 use self::spec::TopicStatus;
 pub use self::spec::{DeletionPolicy, KlammTopic, definition};
 use crate::context::Context;
 use crate::managed::{Claim, Problem, Reporter};
-use crate::rest::{Rest, RestError, encode};
+use crate::rest::{RestClient, RestError, encode};
 
-/// Applies the resource, or reports why there is no `rest` for it. Returns what keeps it from being ready.
+/// Applies the resource to the cluster and updates its status. If `rest` is an error, only reports that error in the status. Returns the
+/// problem that keeps the resource from being ready, if any.
 pub async fn reconcile(
     context: &Context,
     resource: &KlammTopic,
-    rest: Result<&Rest, Problem>,
+    rest: Result<&RestClient, Problem>,
 ) -> kube::Result<Option<Problem>> {
     let reporter = Reporter { context, resource };
     let mut status = resource.status.clone().unwrap_or_default();
@@ -29,7 +30,7 @@ pub async fn reconcile(
         Err(problem) => Err(problem),
     };
     status.observed_generation = resource.metadata.generation;
-    reporter.conclude(&mut status.conditions, &result).await;
+    reporter.set_ready_condition(&mut status.conditions, &result).await;
     if resource.status.as_ref() != Some(&status) {
         context.set_status(resource, &status).await?;
     }
@@ -38,45 +39,45 @@ pub async fn reconcile(
 
 async fn apply(
     reporter: &Reporter<'_, KlammTopic>,
-    rest: &Rest,
+    rest: &RestClient,
     status: &mut TopicStatus,
 ) -> Result<String, Problem> {
     let resource = reporter.resource;
     let (name, spec) = (resource.claimed_name(), &resource.spec);
     let mut observed = observe(rest, name).await?;
-    let first = plan(spec, &status.managed_config, observed.as_ref());
-    if !matches!(first.steps.first(), Some(Step::Create | Step::Configure(_))) {
+    let initial_plan = plan(spec, &status.managed_config, observed.as_ref());
+    if !matches!(initial_plan.steps.first(), Some(Step::Create | Step::Configure(_))) {
         status.managed_config = spec.config.keys().cloned().collect();
     }
-    for step in &first.steps {
+    for step in &initial_plan.steps {
         let (method, path, body) = match step {
             Step::Create => {
-                let configs = spec.config_text();
+                let configs = spec.config_strings();
                 let body = json!({ "name": name, "partitions": spec.partitions, "replicas": spec.replicas, "configs": configs });
                 (Method::POST, "/api/v1/topics".to_owned(), body)
             }
             Step::Configure(changes) => (Method::PATCH, path(name), json!({ "configs": changes })),
-            Step::Grow(count) => (Method::PATCH, path(name), json!({ "partitions": count })),
+            Step::GrowPartitions(count) => (Method::PATCH, path(name), json!({ "partitions": count })),
         };
         rest.send(method, &path, Some(&body)).await?;
         status.managed_config = spec.config.keys().cloned().collect();
         let (reason, mut note) = step.describe(name);
-        let is_recreated = *step == Step::Create && resource.is_established();
+        let is_recreated = *step == Step::Create && resource.has_been_ready();
         if is_recreated {
             note += " again, without its earlier records";
         }
-        reporter.changed(reason, &note, is_recreated || resource.is_ready()).await;
+        reporter.record_change(reason, &note, is_recreated || resource.is_ready()).await;
     }
-    if !first.steps.is_empty() {
+    if !initial_plan.steps.is_empty() {
         observed = observe(rest, name).await?;
     }
     let observed = observed.ok_or_else(|| Problem::unavailable("not all brokers know the topic yet"))?;
     (status.partitions, status.replicas) = (Some(observed.partitions), Some(observed.replicas));
-    let last = plan(spec, &status.managed_config, Some(&observed));
-    if let Some(problem) = last.problem {
+    let remaining_plan = plan(spec, &status.managed_config, Some(&observed));
+    if let Some(problem) = remaining_plan.problem {
         return Err(problem);
     }
-    if let Some(step) = last.steps.first() {
+    if let Some(step) = remaining_plan.steps.first() {
         return Err(Problem::unavailable(format!(
             "a broker does not show this change yet: {}",
             step.describe(name).1
@@ -85,7 +86,7 @@ async fn apply(
     status.topic_name = Some(name.to_owned());
     Ok([format!("the topic {name} matches the spec")]
         .into_iter()
-        .chain(last.notes)
+        .chain(remaining_plan.notes)
         .collect::<Vec<_>>()
         .join("; "))
 }
@@ -94,7 +95,7 @@ fn path(name: &str) -> String {
     format!("/api/v1/topics/{}", encode(name))
 }
 
-async fn observe(rest: &Rest, name: &str) -> Result<Option<Observed>, RestError> {
+async fn observe(rest: &RestClient, name: &str) -> Result<Option<Observed>, RestError> {
     #[derive(Deserialize)]
     struct Topic {
         partitions: Vec<Partition>,
@@ -125,22 +126,22 @@ async fn observe(rest: &Rest, name: &str) -> Result<Option<Observed>, RestError>
     }))
 }
 
-pub async fn exists(rest: &Rest, name: &str) -> Result<bool, RestError> {
+pub async fn exists(rest: &RestClient, name: &str) -> Result<bool, RestError> {
     Ok(observe(rest, name).await?.is_some())
 }
 
-/// The cluster's final response to the deletion of a topic.
-pub enum Deletion {
+/// The final outcome of a request to delete a topic.
+pub enum DeleteOutcome {
     /// The topic is deleted, or did not exist.
     Done,
-    /// The cluster refuses, and a retry would not help. `message` is the broker's.
+    /// The cluster rejected the deletion, and a retry would not help. `message` comes from the broker.
     Refused { message: String },
 }
 
-pub async fn delete(rest: &Rest, name: &str) -> Result<Deletion, RestError> {
+pub async fn delete(rest: &RestClient, name: &str) -> Result<DeleteOutcome, RestError> {
     match rest.send(Method::DELETE, &path(name), None).await {
-        Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(Deletion::Done),
-        Err(RestError::Refused { status: 400, message }) => Ok(Deletion::Refused { message }),
+        Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(DeleteOutcome::Done),
+        Err(RestError::Refused { status: 400, message }) => Ok(DeleteOutcome::Refused { message }),
         Err(error) => Err(error),
     }
 }

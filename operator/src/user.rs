@@ -1,4 +1,4 @@
-//! KlammUser: observes a user, carries out the planner's steps and writes the status. Users without a resource are left alone.
+//! Reconciles a KlammUser: observes the user, executes the planner's steps and writes the status. Users without a resource are left alone.
 
 mod secret;
 mod spec;
@@ -12,10 +12,10 @@ pub use self::spec::{KlammUser, definition};
 use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, Step, execute, plan};
 use crate::cluster::connection::ADMIN_USER;
 use crate::managed::{Claim, Ledger, Problem, Reporter};
-use crate::rest::{Login, Rest, RestError};
+use crate::rest::{Login, RestClient, RestError};
 
-/// A password that the REST API sets serves SCRAM-SHA-256 and SCRAM-SHA-512.
-const MECHANISMS: usize = 2;
+/// The number of SCRAM mechanisms for which the REST API sets a password: SCRAM-SHA-256 and SCRAM-SHA-512.
+const SCRAM_MECHANISM_COUNT: usize = 2;
 
 impl AccessResource for KlammUser {
     const NOUN: &str = "user";
@@ -25,13 +25,13 @@ impl AccessResource for KlammUser {
         &mut ledger.users
     }
 
-    async fn load(rest: &Rest, _format_level: Option<i32>) -> Result<AccessState, Problem> {
+    async fn load(rest: &RestClient, _format_level: Option<i32>) -> Result<AccessState, Problem> {
         Ok(AccessState::load_users(rest).await?)
     }
 
     async fn reconcile(
         reporter: &Reporter<'_, Self>,
-        target: Result<(&Rest, &AccessState), Problem>,
+        target: Result<(&RestClient, &AccessState), Problem>,
         ledger: &mut Ledger,
     ) -> kube::Result<Option<Problem>> {
         let resource = reporter.resource;
@@ -41,15 +41,15 @@ impl AccessResource for KlammUser {
             Err(problem) => Err(problem),
         };
         status.observed_generation = resource.metadata.generation;
-        reporter.conclude(&mut status.conditions, &result).await;
+        reporter.set_ready_condition(&mut status.conditions, &result).await;
         if resource.status.as_ref() != Some(&status) {
             reporter.context.set_status(resource, &status).await?;
         }
         Ok(result.err())
     }
 
-    async fn remove(rest: &Rest, access: &AccessState, name: &str) -> Result<(), Problem> {
-        // The name is from the ledger, which people can edit.
+    async fn remove(rest: &RestClient, access: &AccessState, name: &str) -> Result<(), Problem> {
+        // The name comes from the ledger, which users can edit, so protect the admin user and the wildcard.
         if name == ADMIN_USER || name == "*" {
             return Ok(());
         }
@@ -65,7 +65,7 @@ impl AccessResource for KlammUser {
 
 async fn apply(
     reporter: &Reporter<'_, KlammUser>,
-    rest: &Rest,
+    rest: &RestClient,
     access: &AccessState,
     ledger: &mut Ledger,
     status: &mut UserStatus,
@@ -74,10 +74,10 @@ async fn apply(
     let name = resource.claimed_name();
     let (stored, secret_problem) = match resource.secret_name() {
         None => (None, None),
-        Some(secret) => match secret::obtain(reporter.context, resource, &secret).await {
+        Some(secret) => match secret::load_password(reporter.context, resource, &secret).await {
             Ok(stored) => (Some(stored), None),
-            // A broken Secret must not hold up the withdrawal of a right.
-            Err(problem) if resource.is_established() || ledger.users.contains(name) => (None, Some(problem)),
+            // A broken Secret must not delay the revocation of an existing user's permissions.
+            Err(problem) if resource.has_been_ready() || ledger.users.contains(name) => (None, Some(problem)),
             Err(problem) => return Err(problem),
         },
     };
@@ -87,12 +87,12 @@ async fn apply(
     let is_same_secret = version == status.secret_version;
     let mechanism_count = access.mechanism_counts.get(name).copied().unwrap_or(0);
     let password_action = match &stored {
-        Some(_) if mechanism_count < MECHANISMS => PasswordAction::Set,
-        Some(stored) => match accepts(rest, name, &stored.password).await?.unwrap_or(is_same_secret) {
+        Some(_) if mechanism_count < SCRAM_MECHANISM_COUNT => PasswordAction::Set,
+        Some(stored) => match verify_password(rest, name, &stored.password).await?.unwrap_or(is_same_secret) {
             true => PasswordAction::Keep,
             false => PasswordAction::Set,
         },
-        // It has changed to External, and still has the password that the operator set.
+        // The user has switched to External authentication, and still has the password that the operator set.
         None if secret_problem.is_none() && status.secret_version.is_some() && mechanism_count > 0 => {
             PasswordAction::Delete
         }
@@ -104,7 +104,7 @@ async fn apply(
         execute(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
         let (reason, note) = step.describe();
         let is_drift = resource.is_ready() && (step != Step::SetPassword || is_same_secret);
-        reporter.changed(reason, &note, is_drift).await;
+        reporter.record_change(reason, &note, is_drift).await;
     }
     if let Some(problem) = secret_problem {
         return Err(problem);
@@ -114,14 +114,14 @@ async fn apply(
     Ok(format!("the user {name} matches the spec"))
 }
 
-/// Tries the password. `None` if the cluster can't tell, as with `http.console=off`.
-async fn accepts(rest: &Rest, name: &str, password: &str) -> Result<Option<bool>, RestError> {
+/// Checks a password by logging in with it. Returns `None` if the cluster can't verify it, as with `http.console=off`.
+async fn verify_password(rest: &RestClient, name: &str, password: &str) -> Result<Option<bool>, RestError> {
     #[derive(Deserialize)]
     struct Session {
         user: Option<String>,
         password_login: bool,
     }
-    // HTTP's basic authentication ends the name at a colon.
+    // HTTP basic authentication can't carry a user name that contains a colon.
     if name.contains(':') {
         return Ok(None);
     }

@@ -4,7 +4,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, ValidationRule,
 };
 
-/// Sets the CEL rules, each with its message, that need more of a resource than its spec.
+/// Sets the root-level CEL rules of a definition, given as `(rule, message)`. These rules can read more of a resource than its spec.
 pub fn with_rules(
     mut definition: CustomResourceDefinition,
     rules: impl IntoIterator<Item = (String, String)>,

@@ -18,9 +18,9 @@ use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
 use crate::managed::{Claim, Ledger, Problem, Reporter, is_namespace_deleted, managers};
-use crate::rest::Rest;
+use crate::rest::RestClient;
 use crate::role::KlammRole;
-use crate::topic::{self, Deletion, DeletionPolicy, Farewell, KlammTopic};
+use crate::topic::{self, DeleteOutcome, DeletionPolicy, DeletionDecision, KlammTopic};
 use crate::user::KlammUser;
 
 /// A deleted resource can vanish from a list before the watch reports the deletion. After this time, the watch event is assumed lost.
@@ -78,7 +78,7 @@ pub struct PassOutcome {
 struct Pass<'a> {
     context: &'a Context,
     cluster: Option<KlammCluster>,
-    rest: Result<Rest, Problem>,
+    rest: Result<RestClient, Problem>,
     ledger: Ledger,
     work: &'a mut PendingWork,
     needs_retry: bool,
@@ -131,13 +131,13 @@ async fn list<K: Claim>(context: &Context, key: &ClusterKey) -> kube::Result<Vec
     Ok(all.into_iter().filter(|resource| resource.cluster() == key.name).collect())
 }
 
-async fn connect_and_ping(context: &Context, key: &ClusterKey) -> Result<Rest, Problem> {
+async fn connect_and_ping(context: &Context, key: &ClusterKey) -> Result<RestClient, Problem> {
     let rest = connect(context, &key.namespace, &key.name).await.map_err(Problem::unavailable)?;
     ping(&rest).await?;
     Ok(rest)
 }
 
-async fn ping(rest: &Rest) -> Result<(), Problem> {
+async fn ping(rest: &RestClient) -> Result<(), Problem> {
     rest.get::<IgnoredAny>("/api/v1/cluster").await?;
     Ok(())
 }
@@ -264,26 +264,26 @@ impl Pass<'_> {
     /// Deletes or retains a topic that no resource claims. Returns false if it is too early to decide.
     async fn handle_unclaimed_topic(&mut self, name: &str) -> Result<bool, Problem> {
         let last_states = self.work.deleted_topics.get(name).map_or(&[][..], Vec::as_slice);
-        let decision = topic::farewell(last_states);
+        let decision = topic::decide_deletion(last_states);
         let is_cluster_gone =
             self.cluster.as_ref().is_none_or(|one| one.metadata.deletion_timestamp.is_some());
-        if decision == Farewell::Retain || is_cluster_gone || self.ledger.is_namespace_terminating().await? {
+        if decision == DeletionDecision::Retain || is_cluster_gone || self.ledger.is_namespace_terminating().await? {
             return Ok(true);
         }
         let since = *self.work.unclaimed_since.entry(name.to_owned()).or_insert_with(Instant::now);
         let rest = self.rest.as_ref().map_err(Clone::clone)?;
         let cause = match decision {
-            Farewell::Delete => match topic::delete(rest, name).await? {
-                Deletion::Done => {
+            DeletionDecision::Delete => match topic::delete(rest, name).await? {
+                DeleteOutcome::Done => {
                     let note = format!("deleted the topic {name}, as its KlammTopic asked");
                     self.record_cluster_event(EventType::Normal, "TopicDeleted", &note).await;
                     return Ok(true);
                 }
-                Deletion::Refused { message } => message,
+                DeleteOutcome::Refused { message } => message,
             },
-            Farewell::Unseen if since.elapsed() < WATCH_LAG_MAX => return Ok(false),
-            Farewell::Unseen => "its KlammTopic was deleted while the operator was not watching".to_owned(),
-            Farewell::NeverReady | Farewell::Retain => "its KlammTopic was never ready".to_owned(),
+            DeletionDecision::FinalStateUnknown if since.elapsed() < WATCH_LAG_MAX => return Ok(false),
+            DeletionDecision::FinalStateUnknown => "its KlammTopic was deleted while the operator was not watching".to_owned(),
+            DeletionDecision::NeverReady | DeletionDecision::Retain => "its KlammTopic was never ready".to_owned(),
         };
         if topic::exists(rest, name).await? {
             let note = format!("kept the topic {name}: {cause}. To delete it, run: klamm topic delete {name}");

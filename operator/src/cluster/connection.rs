@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use super::spec::KlammCluster;
 use crate::context::Context;
-use crate::rest::{Login, Rest};
+use crate::rest::{Login, RestClient};
 
 /// The super user that the operator authenticates as. Its password is in the Secret `CLUSTER-admin`.
 pub const ADMIN_USER: &str = "klamm-admin";
@@ -20,7 +20,7 @@ pub enum ConnectError {
 }
 
 /// Creates a REST client for the cluster's Service. It does not contact the brokers, so an outage only shows in later requests.
-pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Result<Rest, ConnectError> {
+pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Result<RestClient, ConnectError> {
     let found = context.api::<KlammCluster>(namespace).get_opt(cluster).await?;
     let spec = found.ok_or_else(|| ConnectError::NoCluster(cluster.to_owned()))?.spec;
     let mut login = None;
@@ -31,11 +31,11 @@ pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Resul
     }
     let Some(tls) = &spec.tls else {
         return Ok(
-            Rest::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority")
+            RestClient::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority")
         );
     };
     let ca = secret_value(context, namespace, &tls.secret_name, "ca.crt").await?;
-    Rest::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {
+    RestClient::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {
         ConnectError::Secret { name: tls.secret_name.clone(), problem: format!("has a bad ca.crt: {error}") }
     })
 }

@@ -24,5 +24,5 @@ pub enum ObserveError {
     #[error(transparent)]
     Rest(#[from] RestError),
     #[error(transparent)]
-    Program(CliError),
+    Cli(CliError),
 }

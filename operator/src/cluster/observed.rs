@@ -29,7 +29,7 @@ pub struct Observed {
     /// The cluster's format levels. They are requested only while all pods are ready and up to date.
     pub levels: Result<FormatLevels, ObserveError>,
     /// True if the status has a cluster id, which proves that the cluster was bootstrapped.
-    pub has_begun: bool,
+    pub has_cluster_id: bool,
 }
 
 #[derive(Default)]

@@ -15,7 +15,7 @@ use super::names::{CLUSTER_LABEL, ClusterNames};
 use super::objects::ClusterApi;
 use super::observed::{Broker, BrokerObjects, Observed, Overview};
 use super::plan::{Decision, plan};
-use super::program::Program;
+use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
 use super::steps::Executor;
 use super::workload::Workload;
@@ -95,20 +95,20 @@ pub async fn run(
         brokers.values().filter(|one| one.pod.is_some() && one.is_current() && one.pending_service.is_none());
     status.updated_replicas = updated.count() as i32;
 
-    let program = &Program { names, secrets, seeds: ids };
+    let cli = &KlammCli { names, secrets, seeds: ids };
     let is_settled =
         overview.is_ok() && [status.ready_replicas, status.updated_replicas] == [spec.replicas; 2];
     let levels = match is_settled {
-        true => program.levels().await.map_err(ObserveError::Program),
+        true => cli.levels().await.map_err(ObserveError::Cli),
         false => Err(ObserveError::BrokersChanging),
     };
     status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
 
     let decision =
-        plan(names, spec, &Observed { brokers, overview, levels, has_begun: status.cluster_id.is_some() });
+        plan(names, spec, &Observed { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() });
     match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
-            Executor { objects, program, spec, found: &found, desired: &desired }.take(step).await?
+            Executor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?
         }
         (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(expansion_error)) => return Err(expansion_error),
         _ => {}

@@ -1,4 +1,5 @@
-//! Reads a cluster's Secrets, and generates two of them. These have no owner: the data needs them, and may outlive the cluster.
+//! Reads a cluster's Secrets, and generates the cluster secret and the admin password. The generated Secrets have no owner reference,
+//! because the data needs them and may outlive the KlammCluster.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +14,13 @@ use super::names::ClusterNames;
 use super::spec::ClusterSpec;
 use super::workload::hash;
 
-/// It has no `Debug`, so that it can't be logged.
+/// The values read from a cluster's Secrets. The type has no `Debug` implementation, so that it can't be logged.
 pub struct Secrets {
     pub cluster: String,
     pub admin_password: Option<String>,
     pub tls: Option<TlsFiles>,
     pub env_keys: Vec<String>,
-    /// Of `spec.envSecret`. It is salted with the cluster's secret, since pods show it.
+    /// A hash of the contents of `spec.envSecret`. It is salted with the cluster secret, because it is visible in pod annotations.
     pub env_hash: Option<String>,
 }
 
@@ -29,12 +30,12 @@ pub struct TlsFiles {
     pub ca: String,
 }
 
-struct Found {
+struct SecretData {
     name: String,
     values: BTreeMap<String, String>,
 }
 
-impl Found {
+impl SecretData {
     fn new(name: &str, secret: Secret) -> Self {
         let data = secret.data.unwrap_or_default().into_iter();
         let values = data.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect();
@@ -48,7 +49,8 @@ impl Found {
     }
 }
 
-/// `is_running`: some broker has a StatefulSet. `has_data`: some claim belongs to a cluster.
+/// Reads the cluster's Secrets, and generates the missing ones that are not in use yet. `is_running` is true if any broker has a
+/// StatefulSet, and `has_data` if any claim is marked as a cluster member.
 pub async fn load(
     api: &Api<Secret>,
     names: &ClusterNames,
@@ -56,36 +58,37 @@ pub async fn load(
     is_running: bool,
     has_data: bool,
 ) -> Result<Secrets, PassError> {
-    let cluster = generated(api, names, &names.cluster_secret(), "secret", is_running).await?;
+    let cluster = read_or_generate(api, names, &names.cluster_secret(), "secret", is_running).await?;
     let mut secrets =
         Secrets { cluster, admin_password: None, tls: None, env_keys: Vec::new(), env_hash: None };
     if spec.authentication {
         let password =
-            generated(api, names, &names.admin_secret(), "password", is_running || has_data).await?;
+            read_or_generate(api, names, &names.admin_secret(), "password", is_running || has_data).await?;
         secrets.admin_password = Some(password);
     }
     if let Some(tls) = &spec.tls {
-        let found = named(api, &tls.secret_name, "spec.tls.secretName").await?;
+        let found = read_referenced(api, &tls.secret_name, "spec.tls.secretName").await?;
         let (certificate, key, ca) =
             (found.value("tls.crt")?, found.value("tls.key")?, found.value("ca.crt")?);
         secrets.tls = Some(TlsFiles { certificate, key, ca });
     }
     if let Some(name) = &spec.env_secret {
-        let values = named(api, name, "spec.envSecret").await?.values;
+        let values = read_referenced(api, name, "spec.envSecret").await?.values;
         secrets.env_hash = Some(hash(serde_json::json!([secrets.cluster, values]).to_string().as_bytes()));
         secrets.env_keys = values.into_keys().collect();
     }
     Ok(secrets)
 }
 
-async fn named(api: &Api<Secret>, name: &str, field: &str) -> Result<Found, PassError> {
+async fn read_referenced(api: &Api<Secret>, name: &str, field: &str) -> Result<SecretData, PassError> {
     let missing =
         || PassError::Stalled("SecretMissing", format!("create the Secret {name}, which {field} names"));
-    Ok(Found::new(name, api.get_opt(name).await?.ok_or_else(missing)?))
+    Ok(SecretData::new(name, api.get_opt(name).await?.ok_or_else(missing)?))
 }
 
-/// A value that is generated once. A second one would lock out whoever has the first.
-async fn generated(
+/// Returns the value of a generated Secret, and creates the Secret if it is missing. Fails instead if the lost value is still in use,
+/// because a new one would lock out everyone who has the old one.
+async fn read_or_generate(
     api: &Api<Secret>,
     names: &ClusterNames,
     name: &str,
@@ -93,7 +96,7 @@ async fn generated(
     is_in_use: bool,
 ) -> Result<String, PassError> {
     if let Some(secret) = api.get_opt(name).await? {
-        return Found::new(name, secret).value(key);
+        return SecretData::new(name, secret).value(key);
     }
     if is_in_use {
         let message = format!(

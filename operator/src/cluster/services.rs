@@ -1,4 +1,4 @@
-//! A cluster's Services and its disruption budget, and the addresses that Kubernetes gives to listeners. Pure.
+//! Builds a cluster's Services and PodDisruptionBudget, and derives the listeners' addresses from the Services. Does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT};
 use super::spec::{BrokerId, ClusterSpec, Listener, ServiceType};
 
-/// All Services of a cluster with these brokers.
+/// Returns the manifests of all Services for a cluster with the given brokers.
 pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
     let service = |name: &str, broker, mut spec: Value| {
         spec["selector"] = json!(names.selector(broker));
@@ -16,30 +16,31 @@ pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -
     };
     let port = |name: &str, port: i32| json!({ "name": name, "port": port, "targetPort": port });
     let (kafka, peers, http) = (port("kafka", KAFKA_PORT), port("peers", PEER_PORT), port("http", HTTP_PORT));
-    // Brokers need each other's names to become ready.
+    // Publish unready pods too, because brokers must resolve each other's names to become ready.
     let headless =
         json!({ "clusterIP": "None", "publishNotReadyAddresses": true, "ports": [kafka, peers, http] });
-    let mut all = vec![
+    let mut services = vec![
         service(&names.cluster, None, json!({ "ports": [kafka, http] })),
         service(&names.headless_service(), None, headless),
     ];
     for listener in &spec.listeners {
         for broker in brokers.iter().copied().map(Some).chain([None]) {
-            // Metadata, and not readiness, tells clients which broker to use.
+            // Per-broker Services ignore readiness, because clients choose brokers from Kafka metadata.
             let spec = json!({
                 "type": listener.kind, "ports": [port("kafka", listener.port)],
                 "publishNotReadyAddresses": broker.is_some(),
             });
-            let mut one = service(&names.listener_service(&listener.name, broker), broker, spec);
-            let annotations = listener.annotations.iter().map(|(key, value)| (key, with_id(value, broker)));
-            one["metadata"]["annotations"] = json!(annotations.collect::<BTreeMap<_, _>>());
-            all.push(one);
+            let mut manifest = service(&names.listener_service(&listener.name, broker), broker, spec);
+            let annotations = listener.annotations.iter().map(|(key, value)| (key, substitute_id(value, broker)));
+            manifest["metadata"]["annotations"] = json!(annotations.collect::<BTreeMap<_, _>>());
+            services.push(manifest);
         }
     }
-    all
+    services
 }
 
-/// `maxUnavailable` would not count a broker whose StatefulSet has no pod at the moment.
+/// Returns the PodDisruptionBudget. It uses `minAvailable`, because `maxUnavailable` would not count a broker whose StatefulSet currently
+/// has no pod.
 pub fn disruption_budget(names: &ClusterNames, brokers: usize) -> Value {
     json!({
         "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": names.metadata(&names.cluster, None),
@@ -51,14 +52,15 @@ pub fn disruption_budget(names: &ClusterNames, brokers: usize) -> Value {
     })
 }
 
-fn with_id(text: &str, broker: Option<BrokerId>) -> String {
+fn substitute_id(text: &str, broker: Option<BrokerId>) -> String {
     text.replace("{id}", &broker.map_or("bootstrap".to_owned(), |id| id.to_string()))
 }
 
-/// The `HOST:PORT` of a broker's Service, or of that to bootstrap. `None` until Kubernetes has assigned it.
+/// Returns the `HOST:PORT` of a broker's Service, or of the bootstrap Service if `broker` is `None`. Returns `None` until Kubernetes has
+/// assigned the address.
 pub fn address(listener: &Listener, broker: Option<BrokerId>, service: &Service) -> Option<String> {
     let host = match (&listener.host, listener.kind) {
-        (Some(host), _) => with_id(host, broker),
+        (Some(host), _) => substitute_id(host, broker),
         (None, ServiceType::NodePort) => if broker.is_some() { "$(NODE_IP)" } else { "NODE" }.to_owned(),
         (None, _) => {
             let ingress = service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first()?;

@@ -1,4 +1,4 @@
-//! The resource KlammCluster: its spec, its status, and the rules by which the API server validates it.
+//! The KlammCluster resource: its spec, its status, and the validation rules that the API server enforces.
 //!
 //! Doc comments become the descriptions that `kubectl explain` shows.
 
@@ -15,7 +15,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A broker's `node.id`. They count from 1.
+/// A broker's `node.id`. Ids start at 1.
 pub type BrokerId = i32;
 
 /// A cluster of Klamm brokers, on their own disks or over a shared store.
@@ -60,7 +60,8 @@ pub struct ClusterSpec {
     pub zones: Vec<String>,
     /// Configuration keys of the brokers. Write a secret as $(NAME), a key of envSecret.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    // The API server admits integers of 64 bits, and one object that can't be parsed fails the watch of all clusters.
+    // Values are parsed as `Value` because the API server accepts 64-bit integers, and one unparsable object would break the watch of all
+    // clusters.
     #[schemars(with = "BTreeMap<String, IntOrString>")]
     pub config: BTreeMap<String, Value>,
     /// Raises the format level to this, once all brokers run the image. It can't be undone.
@@ -181,10 +182,10 @@ pub struct ClusterStatus {
     pub format_level: Option<i32>,
 }
 
-/// CEL rules about the spec, and what the API server says if one is broken.
+/// The CEL validation rules for the spec, each with the message that the API server returns if it is violated.
 ///
-/// They use `has`, since the API server finds no bound for the cost of optional values.
-const RULES: &[(&str, &str)] = &[
+/// The rules use `has`, because the API server can't bound the cost of CEL optional values.
+const SPEC_RULES: &[(&str, &str)] = &[
     (
         "has(self.storage) || has(self.store)",
         "set storage for the brokers' own disks, or store for a shared store",
@@ -253,7 +254,7 @@ const NAME_RULE: (&str, &str) = (
     "the name is part of the names of Services: up to 40 small letters, digits and dashes, beginning with a letter",
 );
 
-/// The CustomResourceDefinition with its rules.
+/// Returns the CustomResourceDefinition of KlammCluster, with its validation rules.
 pub fn definition() -> CustomResourceDefinition {
     let rule = |&(rule, message): &(&str, &str)| ValidationRule {
         rule: rule.to_owned(),
@@ -265,6 +266,6 @@ pub fn definition() -> CustomResourceDefinition {
     let root = schema.and_then(|schema| schema.open_api_v3_schema.as_mut()).expect("it is derived");
     root.x_kubernetes_validations = Some(vec![rule(&NAME_RULE)]);
     let spec = root.properties.as_mut().and_then(|all| all.get_mut("spec")).expect("it is derived");
-    spec.x_kubernetes_validations = Some(RULES.iter().map(rule).collect());
+    spec.x_kubernetes_validations = Some(SPEC_RULES.iter().map(rule).collect());
     definition
 }

@@ -1,4 +1,4 @@
-//! Carries out the planner's steps. Each may be cut off at any point, and is then planned again.
+//! Executes the planner's steps. A step may be interrupted at any point, and is then planned again.
 
 use std::collections::BTreeMap;
 
@@ -14,48 +14,48 @@ use super::names::MEMBERSHIP_ANNOTATION;
 use super::objects::ClusterApi;
 use super::observed::BrokerObjects;
 use super::plan::Step;
-use super::program::Program;
+use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec};
-use super::workload::Desired;
+use super::workload::DesiredStatefulSet;
 
 pub struct Executor<'a> {
     pub objects: &'a ClusterApi<'a>,
-    pub program: &'a Program<'a>,
+    pub cli: &'a KlammCli<'a>,
     pub spec: &'a ClusterSpec,
     pub found: &'a BTreeMap<BrokerId, BrokerObjects>,
-    /// The planner creates and updates only the StatefulSets that are here.
-    pub desired: &'a BTreeMap<BrokerId, Desired>,
+    /// The desired StatefulSets, by broker. The planner creates and updates only StatefulSets that are in this map.
+    pub desired: &'a BTreeMap<BrokerId, DesiredStatefulSet>,
 }
 
 impl Executor<'_> {
-    pub async fn take(&self, step: &Step) -> Result<(), PassError> {
-        let (objects, program, found) = (self.objects, self.program, self.found);
+    pub async fn execute(&self, step: &Step) -> Result<(), PassError> {
+        let (objects, program, found) = (self.objects, self.cli, self.found);
         match *step {
             Step::CreateClaim(id) => self.create_claim(id, Membership::Unknown).await?,
-            // In this order, the disk that is retired can't be the new one.
+            // Retire the old disk before creating the claim, so that the new disk can't be retired by mistake.
             Step::AddDisk(id) | Step::ReplaceDisk(id) => {
                 program.retire_disk(id).await?;
                 self.create_claim(id, Membership::Member).await?;
             }
-            Step::Mark(id, membership) => self.mark(id, membership).await?,
+            Step::MarkClaim(id, membership) => self.mark_claim(id, membership).await?,
             Step::DeleteClaim(id) => objects.delete(found[&id].claim.as_ref()).await?,
-            Step::CreateSet(id) | Step::UpdateSet(id) => {
+            Step::CreateStatefulSet(id) | Step::UpdateStatefulSet(id) => {
                 objects.apply::<StatefulSet>(&self.desired[&id].stateful_set).await?;
             }
-            Step::DeleteSet(id) => objects.delete(found[&id].set.as_ref()).await?,
+            Step::DeleteStatefulSet(id) => objects.delete(found[&id].set.as_ref()).await?,
             Step::Evict(id) => objects.evict(found[&id].pod.as_ref().expect("it is ready")).await?,
             Step::DeletePod(id) => objects.delete(found[&id].pod.as_ref()).await?,
             Step::Bootstrap => {
                 program.init(self.spec.replicas).await?;
-                self.mark(1, Membership::Member).await?;
+                self.mark_claim(1, Membership::Member).await?;
             }
             Step::Drain(id) => {
-                program.remove(id).await.map_err(|error| draining(id, error))?;
-                self.mark(id, Membership::Removed).await?;
+                program.remove(id).await.map_err(|error| drain_error(id, error))?;
+                self.mark_claim(id, Membership::Removed).await?;
             }
-            Step::Forget(id) => {
+            Step::RemoveWithoutDisk(id) => {
                 program.retire_disk(id).await?;
-                program.remove(id).await.map_err(|error| draining(id, error))?;
+                program.remove(id).await.map_err(|error| drain_error(id, error))?;
                 objects.delete(found[&id].set.as_ref()).await?;
             }
             Step::Upgrade { level, ref unregister } => program.upgrade(level, unregister).await?,
@@ -70,7 +70,7 @@ impl Executor<'_> {
         self.objects.api().create(&PostParams::default(), &claim).await.map(drop)
     }
 
-    async fn mark(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
+    async fn mark_claim(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
         let claim = self.found[&id].claim.as_ref().expect("only claims that exist are marked");
         let labels = self.objects.names.selector(Some(id));
         let patch = json!({ "metadata": { "labels": labels, "annotations": { MEMBERSHIP_ANNOTATION: membership.annotation() } } });
@@ -78,7 +78,7 @@ impl Executor<'_> {
     }
 }
 
-fn draining(id: BrokerId, error: CliError) -> PassError {
+fn drain_error(id: BrokerId, error: CliError) -> PassError {
     match error {
         CliError::TimedOut(_) => PassError::Waiting(
             "Draining",
@@ -90,7 +90,7 @@ fn draining(id: BrokerId, error: CliError) -> PassError {
     }
 }
 
-/// The reason and the note of the event for a step that was taken.
+/// Returns the reason and the note of the Kubernetes event for an executed step.
 pub fn describe(step: &Step) -> (&'static str, String) {
     match step {
         Step::CreateClaim(id) => ("ClaimCreated", format!("broker {id} has a claim")),
@@ -99,21 +99,21 @@ pub fn describe(step: &Step) -> (&'static str, String) {
             "DiskReplaced",
             format!("the claim of broker {id} was gone; it has a new one, and copies its replicas"),
         ),
-        Step::Mark(id, Membership::Leaving) => {
+        Step::MarkClaim(id, Membership::Leaving) => {
             ("Draining", format!("the replicas of broker {id} are copied to the others"))
         }
-        Step::Mark(id, _) => ("ClaimMarked", format!("the claim of broker {id} belongs to the cluster")),
+        Step::MarkClaim(id, _) => ("ClaimMarked", format!("the claim of broker {id} belongs to the cluster")),
         Step::DeleteClaim(id) => ("ClaimDeleted", format!("the claim of the removed broker {id} is deleted")),
-        Step::CreateSet(id) => ("BrokerCreated", format!("broker {id} has a StatefulSet")),
-        Step::UpdateSet(id) => ("Rolling", format!("broker {id} gets the current spec")),
-        Step::DeleteSet(id) => ("ScalingIn", format!("broker {id} is stopped")),
+        Step::CreateStatefulSet(id) => ("BrokerCreated", format!("broker {id} has a StatefulSet")),
+        Step::UpdateStatefulSet(id) => ("Rolling", format!("broker {id} gets the current spec")),
+        Step::DeleteStatefulSet(id) => ("ScalingIn", format!("broker {id} is stopped")),
         Step::Evict(id) => ("Restarting", format!("broker {id} restarts; all replicas are in sync")),
         Step::DeletePod(id) => ("Restarting", format!("broker {id} restarts first, since it is not ready")),
         Step::Bootstrap => ("Bootstrapped", "the brokers have formed the cluster".to_owned()),
         Step::Drain(id) => {
             ("Drained", format!("broker {id} has left the cluster; the others have its replicas"))
         }
-        Step::Forget(id) => ("Drained", format!("broker {id} has left the cluster without its disk")),
+        Step::RemoveWithoutDisk(id) => ("Drained", format!("broker {id} has left the cluster without its disk")),
         Step::Upgrade { level, unregister } if unregister.is_empty() => {
             ("FormatLevelRaised", format!("the format level is raised to {level}"))
         }

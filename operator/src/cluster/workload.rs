@@ -1,7 +1,7 @@
-//! A broker's StatefulSet. Pure.
+//! Builds a broker's StatefulSet. Does no I/O.
 //!
-//! Invariant: a pod's template does not depend on `replicas`, the disk's size or the format level, so changing those
-//! restarts nothing. No template lets a broker begin a cluster: only the operator does that.
+//! Invariant: the pod template does not depend on `replicas`, the disk size or the format level, so changing those restarts no broker. No
+//! template lets a broker bootstrap a cluster: only the operator does that.
 
 use std::collections::BTreeMap;
 
@@ -11,37 +11,37 @@ use super::connection::ADMIN_USER;
 use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT, REVISION_ANNOTATION};
 use super::spec::{BrokerId, ClusterSpec};
 
-const TLS_FOLDER: &str = "/etc/klamm/tls";
-/// The user of deploy/Dockerfile.
+const TLS_DIRECTORY: &str = "/etc/klamm/tls";
+/// The UID of the user in deploy/Dockerfile.
 const USER_ID: i32 = 10001;
-/// The first brokers are the seeds, whether they exist or not. Brokers learn the others from them.
-const SEEDS: BrokerId = 3;
+/// Brokers 1 to this id are the seeds, whether they exist or not. Brokers discover their other peers through the seeds.
+const SEED_COUNT: BrokerId = 3;
 
-/// What the pods of all brokers are made from.
+/// The inputs from which the StatefulSets of all brokers are built.
 pub struct Workload<'a> {
     pub names: &'a ClusterNames,
     pub spec: &'a ClusterSpec,
-    /// From `spec.config` and `spec.store`.
+    /// The environment variables derived from `spec.config` and `spec.store`.
     pub variables: BTreeMap<String, String>,
-    /// Changes with the contents of `spec.envSecret`.
+    /// A hash of the contents of `spec.envSecret`, so that a change to the Secret restarts the pods.
     pub env_secret_hash: Option<String>,
 }
 
-/// A broker's StatefulSet, and the hash of its pod's template.
-pub struct Desired {
+/// A broker's desired StatefulSet, and the hash of its pod template.
+pub struct DesiredStatefulSet {
     pub stateful_set: Value,
     pub revision: String,
 }
 
-/// 16 hex digits of SHA-256.
+/// Returns the first 16 hex digits of the SHA-256 digest.
 pub fn hash(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Workload<'_> {
-    /// `advertised` has the broker's `HOST:PORT` for each of `spec.listeners`.
-    pub fn broker(&self, id: BrokerId, advertised: &[String]) -> Desired {
+    /// Builds the StatefulSet of one broker. `advertised` holds the broker's `HOST:PORT` for each of `spec.listeners`.
+    pub fn broker(&self, id: BrokerId, advertised: &[String]) -> DesiredStatefulSet {
         let mut template = self.template(id, advertised);
         drop_nulls(&mut template);
         template.sort_all_objects();
@@ -60,7 +60,7 @@ impl Workload<'_> {
                 "template": template,
             },
         });
-        Desired { stateful_set, revision }
+        DesiredStatefulSet { stateful_set, revision }
     }
 
     fn zone(&self, id: BrokerId) -> Option<&String> {
@@ -77,14 +77,14 @@ impl Workload<'_> {
         let mut node_selector = pod.node_selector.unwrap_or_default();
         node_selector
             .extend(self.zone(id).map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));
-        let apart = json!({
+        let affinity_term = json!({
             "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": names.selector(None) },
         });
         let anti_affinity = match pod.share_nodes {
             true => json!({
-                "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "podAffinityTerm": apart }],
+                "preferredDuringSchedulingIgnoredDuringExecution": [{ "weight": 100, "podAffinityTerm": affinity_term }],
             }),
-            false => json!({ "requiredDuringSchedulingIgnoredDuringExecution": [apart] }),
+            false => json!({ "requiredDuringSchedulingIgnoredDuringExecution": [affinity_term] }),
         };
         let mut volumes = vec![match spec.storage {
             Some(_) => json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.claim(id) } }),
@@ -98,9 +98,9 @@ impl Workload<'_> {
         json!({
             "metadata": { "labels": labels, "annotations": annotations },
             "spec": {
-                // A broker that stops hands its shards to the others first.
+                // Allow time for a stopping broker to hand its shards over to its peers.
                 "terminationGracePeriodSeconds": 90,
-                // A Service named klamm or kafka would add variables that the broker reads as configuration.
+                // Service links are off: a Service named klamm or kafka would inject variables that the broker reads as configuration.
                 "enableServiceLinks": false,
                 "automountServiceAccountToken": false,
                 "serviceAccountName": pod.service_account_name,
@@ -136,7 +136,7 @@ impl Workload<'_> {
         ports.extend(spec.listeners.iter().map(|listener| json!({ "containerPort": listener.port })));
         let mut mounts = vec![json!({ "name": "data", "mountPath": "/var/lib/klamm" })];
         mounts.extend(
-            spec.tls.iter().map(|_| json!({ "name": "tls", "mountPath": TLS_FOLDER, "readOnly": true })),
+            spec.tls.iter().map(|_| json!({ "name": "tls", "mountPath": TLS_DIRECTORY, "readOnly": true })),
         );
         let default_resources = || json!({ "requests": { "cpu": "250m", "memory": "256Mi" } });
         json!({
@@ -145,7 +145,7 @@ impl Workload<'_> {
             "envFrom": spec.env_secret.as_ref().map(|name| json!([{ "secretRef": { "name": name } }])),
             "env": self.environment(id, advertised),
             "ports": ports,
-            // /livez answers while a broker loads or waits for its peers, so a long start is not killed.
+            // /livez responds while a broker loads or waits for its peers, so the kubelet does not kill a broker that starts slowly.
             "startupProbe": probe("/livez", 2, 150),
             "livenessProbe": probe("/livez", 20, 6),
             "readinessProbe": probe("/readyz", 5, 3),
@@ -197,7 +197,7 @@ impl Workload<'_> {
             set("KLAMM_BROKER_RACK", zone.clone());
         }
         if spec.storage.is_some() {
-            set("KLAMM_CLUSTER_SEEDS", names.seeds(1..=SEEDS));
+            set("KLAMM_CLUSTER_SEEDS", names.seeds(1..=SEED_COUNT));
             from_secret("KLAMM_CLUSTER_SECRET", names.cluster_secret(), "secret");
         }
         if spec.authentication {
@@ -205,19 +205,19 @@ impl Workload<'_> {
             set("KLAMM_SASL_FIRST_USER", format!("{ADMIN_USER}:$(ADMIN_PASSWORD)"));
         }
         if spec.tls.is_some() {
-            set("KLAMM_SSL_CERTIFICATE_LOCATION", format!("{TLS_FOLDER}/tls.crt"));
-            set("KLAMM_SSL_KEY_LOCATION", format!("{TLS_FOLDER}/tls.key"));
-            set("KLAMM_SSL_CA_LOCATION", format!("{TLS_FOLDER}/ca.crt"));
+            set("KLAMM_SSL_CERTIFICATE_LOCATION", format!("{TLS_DIRECTORY}/tls.crt"));
+            set("KLAMM_SSL_KEY_LOCATION", format!("{TLS_DIRECTORY}/tls.key"));
+            set("KLAMM_SSL_CA_LOCATION", format!("{TLS_DIRECTORY}/ca.crt"));
             set("KLAMM_HTTP_SSL", "true".to_owned());
             set("KLAMM_PEER_SSL", "true".to_owned());
         }
-        // $(NAME) sees only the variables before it.
+        // Literal values go last, because `$(NAME)` expands only variables that are defined earlier in the list.
         references.extend(values.iter().map(|(name, value)| json!({ "name": name, "value": value })));
         references
     }
 }
 
-/// So that a setting which a later operator adds changes no revision while it is not used.
+/// Removes null fields recursively, so that an unused setting added by a later operator release does not change the revision.
 fn drop_nulls(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -252,7 +252,7 @@ mod tests {
         assert_ne!(revision(json!({ "pod": { "annotations": { "restart": "1" } } })), base);
     }
 
-    /// If this fails, upgrading the operator restarts every broker. Say so in the changelog.
+    /// If this test fails, upgrading the operator restarts every broker. Mention that in the changelog.
     #[test]
     fn the_revision_is_stable() {
         assert_eq!(revision(json!({})), "72ac6cd5b399ebab");

@@ -1,4 +1,5 @@
-//! Which of several resources for one name manages it: the one that already does, else the oldest.
+//! Resolves conflicts between resources that claim the same topic, user or role name. A resource that already manages the name wins, and
+//! otherwise the oldest one.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +8,16 @@ use kube::ResourceExt;
 
 use crate::context::Namespaced;
 
-/// A resource that claims a name in a cluster.
+/// A custom resource that manages a topic, user or role in a cluster, and so claims its name.
 pub trait Claim: Namespaced {
     fn cluster(&self) -> &str;
     /// The name of the topic, user or role in the cluster.
     fn claimed_name(&self) -> &str;
-    /// Whether it has been ready, now or earlier.
-    fn is_established(&self) -> bool;
+    /// Returns true if the resource is ready, or has ever been ready.
+    fn has_been_ready(&self) -> bool;
     fn conditions(&self) -> &[Condition];
 
-    /// Whether its present spec was applied.
+    /// Returns true if the resource's current generation was applied successfully.
     fn is_ready(&self) -> bool {
         self.conditions().iter().any(|condition| {
             (condition.type_.as_str(), condition.status.as_str()) == ("Ready", "True")
@@ -25,13 +26,13 @@ pub trait Claim: Namespaced {
     }
 }
 
-/// The resource that manages each name.
+/// Maps each claimed name to the one resource that manages it.
 pub fn managers<K: Claim>(resources: &[K]) -> BTreeMap<&str, &K> {
     let mut ranked: Vec<_> = resources.iter().collect();
-    ranked.sort_by_cached_key(|one| (!one.is_established(), one.creation_timestamp(), one.name_any()));
-    // Of equal keys, the last stays.
+    ranked.sort_by_cached_key(|resource| (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any()));
+    // Insert in reverse order: for equal keys the last insert wins, which must be the highest-ranked resource.
     let mut managers = BTreeMap::new();
-    managers.extend(ranked.into_iter().rev().map(|one| (one.claimed_name(), one)));
+    managers.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));
     managers
 }
 
@@ -42,14 +43,14 @@ mod tests {
     use super::*;
     use crate::topic::KlammTopic;
 
-    /// A resource's name, topic, second of creation, and whether it has been ready.
+    /// A test resource: its name, its topic, the second of its creation, and whether it has been ready.
     type Row = (&'static str, &'static str, u8, bool);
 
-    fn topic(&(name, topic, second, is_established): &Row) -> KlammTopic {
+    fn topic(&(name, topic, second, has_been_ready): &Row) -> KlammTopic {
         let resource = json!({
             "metadata": { "name": name, "creationTimestamp": format!("2026-01-01T00:00:0{second}Z") },
             "spec": { "cluster": "c", "topicName": topic },
-            "status": { "topicName": is_established.then_some(topic) },
+            "status": { "topicName": has_been_ready.then_some(topic) },
         });
         serde_json::from_value(resource).unwrap()
     }
@@ -64,7 +65,7 @@ mod tests {
         ];
         for (rows, expected) in cases {
             let resources: Vec<_> = rows.iter().map(topic).collect();
-            let names: Vec<_> = managers(&resources).values().map(|one| one.name_any()).collect();
+            let names: Vec<_> = managers(&resources).values().map(|resource| resource.name_any()).collect();
             assert_eq!(names, expected, "{rows:?}");
         }
     }

@@ -1,7 +1,8 @@
-//! The ConfigMap `CLUSTER.managed`, which does the work of finalizers: it names what to clean up after a resource is gone.
+//! The ledger, a ConfigMap named `CLUSTER.managed` that replaces finalizers: it lists the names to clean up after their resources are
+//! deleted.
 //!
-//! Invariant: a user or role is listed before its first change, and until it is removed from the cluster. The ConfigMap has no owner,
-//! because a cluster's data outlives its KlammCluster.
+//! Invariant: a user or role is listed from before its first change until it is removed from the cluster. The ConfigMap has no owner
+//! reference, because a cluster's data outlives its KlammCluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 
 use crate::context::{Context, MANAGER};
 
-/// The cause with which the API server refuses a new object in a namespace that is being deleted.
+/// The status cause with which the API server rejects a new object in a namespace that is being deleted.
 const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
 
 pub struct Ledger {
@@ -19,7 +20,8 @@ pub struct Ledger {
     name: String,
     pub users: BTreeSet<String>,
     pub roles: BTreeSet<String>,
-    /// Topics with `deletionPolicy: Delete`. To be listed never deletes one: it lets the operator report a deletion that it missed.
+    /// The topics with `deletionPolicy: Delete`. An entry alone never causes a deletion: it only lets the operator report a resource
+    /// deletion that it missed.
     pub topics: BTreeSet<String>,
     stored: BTreeMap<String, String>,
 }
@@ -37,7 +39,7 @@ impl Ledger {
         self.users.is_empty() && self.roles.is_empty() && self.topics.is_empty()
     }
 
-    /// Writes it, if it has changed.
+    /// Writes the ledger to its ConfigMap, if it has changed.
     pub async fn save(&mut self) -> kube::Result<()> {
         let data: BTreeMap<String, String> =
             [("users", &self.users), ("roles", &self.roles), ("topics", &self.topics)]
@@ -58,7 +60,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Whether the namespace is being deleted. Such a one refuses new objects, which a dry run shows without any right on namespaces.
+    /// Returns true if the namespace is being deleted. A terminating namespace rejects new objects, so a dry-run create detects it without
+    /// any permission on namespaces.
     pub async fn is_namespace_terminating(&self) -> kube::Result<bool> {
         let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
         let dry_run = PostParams { dry_run: true, ..PostParams::default() };
@@ -71,7 +74,7 @@ impl Ledger {
     }
 }
 
-/// Whether the deletion of the namespace explains an error: its objects vanish, and new ones are refused.
+/// Returns true if the error is consistent with a namespace deletion: an object has vanished, or a new one was rejected.
 pub fn is_namespace_deleted(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
     let mut causes = status.details.iter().flat_map(|details| &details.causes);

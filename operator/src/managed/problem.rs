@@ -1,4 +1,4 @@
-//! Why a topic, user or role is not ready, and how that reaches its condition and events.
+//! Problems that keep a topic, user or role from being ready, and their reporting in conditions and events.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
@@ -11,9 +11,9 @@ use crate::rest::RestError;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Problem {
     pub reason: &'static str,
-    /// What is wrong, and what to do.
+    /// Describes the problem and how to fix it.
     pub message: String,
-    /// It may pass without anyone's help, so it is retried soon and gets no event.
+    /// True if the problem may resolve on its own. It is then retried soon, and produces no event.
     pub is_temporary: bool,
 }
 
@@ -39,7 +39,7 @@ impl From<RestError> for Problem {
                 "OperatorNotAuthorized",
                 format!("{error}; the cluster's admin Secret must have the password of the operator's user"),
             ),
-            // 404 and 409 too: the broker that responded had not heard of a change yet.
+            // This includes 404 and 409, which mean that the responding broker has not seen a recent change yet.
             _ => Self::unavailable(error),
         }
     }
@@ -59,15 +59,16 @@ impl From<kube::Error> for Problem {
     }
 }
 
-/// Reports on one resource.
+/// Records the events and the `Ready` condition of one resource.
 pub struct Reporter<'a, K> {
     pub context: &'a Context,
     pub resource: &'a K,
 }
 
 impl<K: Claim> Reporter<'_, K> {
-    /// Records a change in the cluster. `is_drift` says that nobody asked for it: it undoes someone else's.
-    pub async fn changed(&self, reason: &str, note: &str, is_drift: bool) {
+    /// Records an event for a change that the operator made in the cluster. `is_drift` is true if the change reverts an outside
+    /// modification, instead of applying a new spec.
+    pub async fn record_change(&self, reason: &str, note: &str, is_drift: bool) {
         if is_drift {
             let note =
                 format!("{note}, because the cluster differed from the spec; make changes in this resource");
@@ -77,8 +78,8 @@ impl<K: Claim> Reporter<'_, K> {
         }
     }
 
-    /// Sets the condition `Ready`, and records a new problem as an event.
-    pub async fn conclude(&self, conditions: &mut Vec<Condition>, result: &Result<String, Problem>) {
+    /// Sets the `Ready` condition from `result`, and records an event for a new problem that is not temporary.
+    pub async fn set_ready_condition(&self, conditions: &mut Vec<Condition>, result: &Result<String, Problem>) {
         let (reason, message) = match result {
             Ok(message) => ("Reconciled", message),
             Err(problem) => (problem.reason, &problem.message),

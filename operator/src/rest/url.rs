@@ -1,6 +1,6 @@
-//! Names in URLs.
+//! Percent-encoding of names for use in URLs.
 
-/// Percent-encodes a path segment or a query's value.
+/// Percent-encodes a path segment or a query parameter value.
 pub fn encode(text: &str) -> String {
     let escape = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
         true => char::from(byte).to_string(),

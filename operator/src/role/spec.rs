@@ -1,4 +1,4 @@
-//! The KlammRole resource, with the rules that the API server enforces. Doc comments become its descriptions.
+//! The KlammRole resource, with the validation rules that the API server enforces. Doc comments become descriptions in the CRD.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -10,8 +10,8 @@ use crate::access::{Acl, Quotas};
 use crate::managed::Claim;
 use crate::validation::with_rules;
 
-/// The name is not empty, and not a lone `*`.
-const MEMBER: &str = r"^(User|Group):([^*\x00-\x1f\x7f]|[^\x00-\x1f\x7f]{2,})$";
+/// Matches a role member, `User:NAME` or `Group:NAME`, where the name is neither empty nor a lone `*`.
+const MEMBER_PATTERN: &str = r"^(User|Group):([^*\x00-\x1f\x7f]|[^\x00-\x1f\x7f]{2,})$";
 
 /// A role in a KlammCluster.
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -42,7 +42,7 @@ pub struct RoleSpec {
     pub role_name: Option<String>,
     /// All members, each as User:NAME or Group:NAME. Others are removed.
     #[serde(default)]
-    #[schemars(length(max = 1000), inner(length(max = 1000), regex(pattern = MEMBER)))]
+    #[schemars(length(max = 1000), inner(length(max = 1000), regex(pattern = MEMBER_PATTERN)))]
     pub members: Vec<String>,
     /// All rules for this role. Others that name it are removed.
     #[serde(default)]
@@ -73,7 +73,7 @@ impl Claim for KlammRole {
         self.spec.role_name.as_deref().or(self.metadata.name.as_deref()).unwrap_or_default()
     }
 
-    fn is_established(&self) -> bool {
+    fn has_been_ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.role_name.is_some())
     }
 
@@ -82,7 +82,7 @@ impl Claim for KlammRole {
     }
 }
 
-/// The definition, with the rule that needs the resource's own name.
+/// Returns the CustomResourceDefinition of KlammRole, with the validation rule that needs `metadata.name`.
 pub fn definition() -> CustomResourceDefinition {
     let rule =
         "has(self.spec.roleName) ? !(self.spec.roleName in ['.', '..']) : size(self.metadata.name) <= 249";

@@ -1,7 +1,7 @@
-//! Decides what to change in a topic. Pure.
+//! Plans the changes to a topic. Does no I/O.
 //!
-//! Invariant: no plan loses records by omission. A key is reset only if the operator had set it, and a topic is deleted only on
-//! the word of its resource's last state.
+//! Invariant: leaving something out of a spec never loses records. A configuration key is reset only if the operator had set it, and a
+//! topic is deleted only if the final state of its resource requests that.
 
 #[cfg(test)]
 mod tests;
@@ -13,70 +13,70 @@ use crate::managed::{Claim, Problem};
 
 pub const STORAGE_CLASS: &str = "klamm.storage.class";
 const REPLICATION_FACTOR: &str = "klamm.replication.factor";
-/// It counts only when a topic is created.
-const FORK: &str = "klamm.fork";
+/// This configuration key has an effect only when a topic is created.
+const FORK_KEY: &str = "klamm.fork";
 
-/// A topic in the cluster.
+/// The observed state of a topic in the cluster.
 #[derive(Debug)]
 pub struct Observed {
     pub partitions: i32,
-    /// The fewest that a partition has.
+    /// The lowest replica count among the topic's partitions.
     pub replicas: i32,
     pub storage_class: String,
-    /// What is set for this topic.
+    /// The configuration set on this topic itself, without inherited defaults.
     pub config: BTreeMap<String, String>,
 }
 
 #[derive(Debug, PartialEq)]
 pub enum Step {
     Create,
-    /// `None` resets a key.
+    /// Changes configuration keys. A value of `None` resets the key to its default.
     Configure(BTreeMap<String, Option<String>>),
-    Grow(i32),
+    GrowPartitions(i32),
 }
 
 #[derive(Debug, Default)]
 pub struct Plan {
     pub steps: Vec<Step>,
-    /// What no step can repair.
+    /// A mismatch between the spec and the topic that no step can repair.
     pub problem: Option<Problem>,
-    /// What the user should know, though the topic is ready.
+    /// Remarks for the `Ready` condition's message, which do not keep the topic from being ready.
     pub notes: Vec<String>,
 }
 
-/// `managed` are the keys that the operator has set before.
-pub fn plan(spec: &TopicSpec, managed: &[String], observed: Option<&Observed>) -> Plan {
+/// Plans the steps that make the topic match `spec`. `managed_keys` lists the configuration keys that the operator has set before.
+pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observed>) -> Plan {
     let Some(observed) = observed else { return Plan { steps: vec![Step::Create], ..Plan::default() } };
     let mut plan = Plan::default();
-    let wanted = spec.config_text();
+    let desired = spec.config_strings();
     let mut changes = BTreeMap::new();
-    for (key, value) in wanted.iter().filter(|(key, _)| *key != FORK) {
+    for (key, value) in desired.iter().filter(|(key, _)| *key != FORK_KEY) {
         let actual =
             if key == STORAGE_CLASS { Some(&observed.storage_class) } else { observed.config.get(key) };
-        if !actual.is_some_and(|actual| is_same(key, value, actual)) {
+        if !actual.is_some_and(|actual| is_same_value(key, value, actual)) {
             changes.insert(key.clone(), Some(value.clone()));
         }
     }
-    // A reset of the class or the factor would move the topic.
+    // Never reset the storage class or the replication factor, because that would move the topic's data.
     let is_extra =
-        |key: &&String| !wanted.contains_key(*key) && *key != STORAGE_CLASS && *key != REPLICATION_FACTOR;
+        |key: &&String| !desired.contains_key(*key) && *key != STORAGE_CLASS && *key != REPLICATION_FACTOR;
     let (dropped, foreign): (Vec<_>, Vec<_>) =
-        observed.config.keys().filter(is_extra).cloned().partition(|key| managed.contains(key));
+        observed.config.keys().filter(is_extra).cloned().partition(|key| managed_keys.contains(key));
     changes.extend(dropped.into_iter().map(|key| (key, None)));
     if !foreign.is_empty() {
         plan.notes.push(format!("set outside this resource and left alone: {}", foreign.join(", ")));
     }
     if let Some(replicas) = spec.replicas {
-        let class = wanted.get(STORAGE_CLASS).unwrap_or(&observed.storage_class).trim();
+        let class = desired.get(STORAGE_CLASS).unwrap_or(&observed.storage_class).trim();
         let factor = observed.config.get(REPLICATION_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(3);
         if !matches!(class, "replicated" | "tiered") {
             plan.notes.push(format!("spec.replicas has no effect in the storage class {class}"));
-        } else if copies(factor) != copies(replicas) {
-            changes.insert(REPLICATION_FACTOR.to_owned(), Some(copies(replicas).to_string()));
-        } else if observed.replicas != copies(replicas) {
-            let (actual, asked) = (observed.replicas, copies(replicas));
+        } else if effective_replicas(factor) != effective_replicas(replicas) {
+            changes.insert(REPLICATION_FACTOR.to_owned(), Some(effective_replicas(replicas).to_string()));
+        } else if observed.replicas != effective_replicas(replicas) {
+            let (actual, requested) = (observed.replicas, effective_replicas(replicas));
             plan.notes.push(format!(
-                "it has {actual} replica(s) and not {asked}: it is being copied, or brokers are lacking"
+                "it has {actual} replica(s) and not {requested}: it is being copied, or brokers are lacking"
             ));
         }
     }
@@ -84,7 +84,7 @@ pub fn plan(spec: &TopicSpec, managed: &[String], observed: Option<&Observed>) -
         plan.steps.push(Step::Configure(changes));
     }
     match (spec.partitions, observed.partitions) {
-        (Some(count), actual) if count > actual => plan.steps.push(Step::Grow(count)),
+        (Some(count), actual) if count > actual => plan.steps.push(Step::GrowPartitions(count)),
         (Some(count), actual) if count < actual => {
             let message = format!(
                 "the topic has {actual} partitions, and none can be removed; set spec.partitions to {actual}"
@@ -96,58 +96,58 @@ pub fn plan(spec: &TopicSpec, managed: &[String], observed: Option<&Observed>) -
     plan
 }
 
-/// The replicas that the brokers keep for a factor.
-fn copies(factor: i32) -> i32 {
+/// Returns the number of replicas that the brokers keep for a replication factor.
+fn effective_replicas(factor: i32) -> i32 {
     if factor == 2 { 3 } else { factor }
 }
 
-/// Whether `actual` is the canonical form in which a broker reports `wanted`.
-fn is_same(key: &str, wanted: &str, actual: &str) -> bool {
-    let wanted = wanted.trim();
+/// Returns true if `actual` is the canonical form in which a broker reports the value `desired`.
+fn is_same_value(key: &str, desired: &str, actual: &str) -> bool {
+    let desired = desired.trim();
     if key == "cleanup.policy" || key.ends_with(".throttled.replicas") {
         let items = |list: &str| {
             list.split(',').map(|item| item.trim().to_owned()).collect::<std::collections::BTreeSet<_>>()
         };
-        return items(wanted) == items(actual);
+        return items(desired) == items(actual);
     }
     if let Ok(number) = actual.parse::<i64>() {
-        return wanted.parse() == Ok(number);
+        return desired.parse() == Ok(number);
     }
-    wanted == actual
-        || (matches!(actual, "true" | "false") && wanted.eq_ignore_ascii_case(actual))
+    desired == actual
+        || (matches!(actual, "true" | "false") && desired.eq_ignore_ascii_case(actual))
         || actual
             .parse::<f64>()
-            .is_ok_and(|number| wanted.trim_end_matches(['d', 'D', 'f', 'F']).parse() == Ok(number))
+            .is_ok_and(|number| desired.trim_end_matches(['d', 'D', 'f', 'F']).parse() == Ok(number))
 }
 
-/// What becomes of a topic that no resource claims any more.
+/// The decision about a topic that no KlammTopic claims anymore.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Farewell {
+pub enum DeletionDecision {
     Retain,
     Delete,
-    /// Its resource asked for the deletion, but never managed the topic.
+    /// The resource's policy was `Delete`, but the resource was never ready, so it never managed the topic.
     NeverReady,
-    /// The operator did not see the resource's last state, whose policy may have changed.
-    Unseen,
+    /// The operator did not see the resource's final state, in which the deletion policy may have changed.
+    FinalStateUnknown,
 }
 
-/// Decides by the last states of the topic's deleted resources.
-pub fn farewell(last_states: &[KlammTopic]) -> Farewell {
+/// Decides whether to delete an unclaimed topic, from the final states of its deleted KlammTopics.
+pub fn decide_deletion(last_states: &[KlammTopic]) -> DeletionDecision {
     let retains = |resource: &KlammTopic| resource.spec.deletion_policy == DeletionPolicy::Retain;
     match last_states {
-        [] => Farewell::Unseen,
-        all if all.iter().any(retains) => Farewell::Retain,
-        all if all.iter().any(Claim::is_established) => Farewell::Delete,
-        _ => Farewell::NeverReady,
+        [] => DeletionDecision::FinalStateUnknown,
+        all if all.iter().any(retains) => DeletionDecision::Retain,
+        all if all.iter().any(Claim::has_been_ready) => DeletionDecision::Delete,
+        _ => DeletionDecision::NeverReady,
     }
 }
 
 impl Step {
-    /// An event's reason and note.
+    /// Returns the reason and the note of the Kubernetes event for this step.
     pub fn describe(&self, name: &str) -> (&'static str, String) {
         match self {
             Self::Create => ("Created", format!("created the topic {name}")),
-            Self::Grow(count) => ("PartitionsAdded", format!("raised the partitions to {count}")),
+            Self::GrowPartitions(count) => ("PartitionsAdded", format!("raised the partitions to {count}")),
             Self::Configure(changes) => {
                 let change = |(key, value): (&String, &Option<String>)| match value {
                     Some(value) => format!("set {key}={value}"),

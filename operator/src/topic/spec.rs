@@ -1,4 +1,4 @@
-//! The KlammTopic resource, with the rules that the API server enforces. Doc comments become its descriptions.
+//! The KlammTopic resource, with the validation rules that the API server enforces. Doc comments become descriptions in the CRD.
 
 use std::collections::BTreeMap;
 
@@ -93,8 +93,8 @@ pub struct TopicStatus {
 }
 
 impl TopicSpec {
-    /// `config` as the brokers take it.
-    pub fn config_text(&self) -> BTreeMap<String, String> {
+    /// Returns `config` with every value as a string, the form that the brokers accept.
+    pub fn config_strings(&self) -> BTreeMap<String, String> {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         self.config.iter().map(|(key, value)| (key.clone(), text(value))).collect()
     }
@@ -109,7 +109,7 @@ impl Claim for KlammTopic {
         self.spec.topic_name.as_deref().or(self.metadata.name.as_deref()).unwrap_or_default()
     }
 
-    fn is_established(&self) -> bool {
+    fn has_been_ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.topic_name.is_some())
     }
 
@@ -118,7 +118,8 @@ impl Claim for KlammTopic {
     }
 }
 
-/// The definition, with a rule that needs the status: a count that the cluster has refused can be taken back.
+/// Returns the CustomResourceDefinition of KlammTopic, with the rule that partitions can't shrink. The rule compares with the status, so
+/// that users can revert an increase that the cluster rejected.
 pub fn definition() -> CustomResourceDefinition {
     let rule = "!has(self.spec.partitions) || !has(oldSelf.status) || !has(oldSelf.status.partitions) \
         || self.spec.partitions >= oldSelf.status.partitions \

@@ -1,4 +1,4 @@
-//! The KlammUser resource, with the rules that the API server enforces. Doc comments become its descriptions.
+//! The KlammUser resource, with the validation rules that the API server enforces. Doc comments become descriptions in the CRD.
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -11,7 +11,7 @@ use crate::cluster::connection::ADMIN_USER;
 use crate::managed::Claim;
 use crate::validation::with_rules;
 
-const SECRET_NAME: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
+const SECRET_NAME_PATTERN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
 
 /// A user of a KlammCluster.
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -75,7 +75,7 @@ pub struct Password {
     /// Your own Secret, which the operator only reads.
     pub secret_key_ref: Option<SecretKey>,
     /// The Secret for a generated password.
-    #[schemars(length(max = 253), regex(pattern = SECRET_NAME))]
+    #[schemars(length(max = 253), regex(pattern = SECRET_NAME_PATTERN))]
     pub secret_name: Option<String>,
     /// Any text, such as a date. Each new value generates a new password.
     #[schemars(length(min = 1, max = 100))]
@@ -84,7 +84,7 @@ pub struct Password {
 
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema)]
 pub struct SecretKey {
-    #[schemars(length(max = 253), regex(pattern = SECRET_NAME))]
+    #[schemars(length(max = 253), regex(pattern = SECRET_NAME_PATTERN))]
     pub name: String,
     #[schemars(length(max = 253), regex(pattern = r"^[-._a-zA-Z0-9]+$"))]
     pub key: String,
@@ -109,7 +109,7 @@ pub struct UserStatus {
 }
 
 impl KlammUser {
-    /// The Secret with its password, generated or not.
+    /// Returns the name of the Secret that holds the user's password, generated or not. `None` with External authentication.
     pub fn secret_name(&self) -> Option<String> {
         let Password { secret_key_ref, secret_name, .. } = self.spec.password.clone().unwrap_or_default();
         let name = secret_key_ref.map(|own| own.name).or(secret_name).unwrap_or_else(|| self.name_any());
@@ -126,7 +126,7 @@ impl Claim for KlammUser {
         self.spec.user_name.as_deref().or(self.metadata.name.as_deref()).unwrap_or_default()
     }
 
-    fn is_established(&self) -> bool {
+    fn has_been_ready(&self) -> bool {
         self.status.as_ref().is_some_and(|status| status.user_name.is_some())
     }
 
@@ -135,7 +135,7 @@ impl Claim for KlammUser {
     }
 }
 
-/// The definition, with the rules that need the resource's own name.
+/// Returns the CustomResourceDefinition of KlammUser, with the validation rules that need `metadata.name`.
 pub fn definition() -> CustomResourceDefinition {
     let name = "(has(self.spec.userName) ? self.spec.userName : self.metadata.name)";
     let rules = [

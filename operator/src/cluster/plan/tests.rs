@@ -1,4 +1,4 @@
-//! The planner's decisions, as tables.
+//! Table tests of the cluster planner.
 
 use serde_json::json;
 
@@ -6,10 +6,10 @@ use super::*;
 use crate::cluster::error::ObserveError;
 use crate::cluster::observed::{Claim, FormatLevels, Overview, Pod, BrokerRegistration};
 
-/// Plans for a cluster that is written as `FACTS: BROKER, BROKER, …`, each a list of words.
+/// Runs the planner on a cluster described as `FACTS: BROKER, BROKER, …`, where each part is a list of keywords.
 ///
-/// The facts begin with `spec.replicas`. Unless words say otherwise, the cluster has its own disks and is healthy, broker 1
-/// is the controller, and a broker has a member's claim, the current template and a ready pod.
+/// The facts start with `spec.replicas`. By default, the cluster has its own disks and is healthy, broker 1 is the controller, and each
+/// broker has a claim marked as a member, the current template and a ready pod.
 fn decide(cluster: &str) -> Decision {
     let (facts, brokers) = cluster.split_once(':').unwrap();
     let fact = |word: &str| facts.split(' ').any(|one| one == word);
@@ -38,13 +38,13 @@ fn decide(cluster: &str) -> Decision {
             level: number("level=").unwrap_or(2),
             target_level: number("target=").unwrap_or(2),
         }),
-        has_begun: fact("begun"),
+        has_cluster_id: fact("begun"),
     };
     let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: String::new() };
     plan(&names, &serde_json::from_value(spec).unwrap(), &observed)
 }
 
-/// A broker, and the state of its registration.
+/// Builds a broker from its keywords. Also returns the state that the cluster reports for it, if it is registered.
 fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
     let claim = Claim { membership: Membership::Member, is_terminating: false, is_undersized: false };
     let mut broker = Broker {
@@ -106,27 +106,27 @@ fn check(table: &[(&str, &str)]) {
 fn creates_and_bootstraps() {
     check(&[
         ("2 silent: none, none", "CreateClaim(1)"),
-        ("2 silent: fresh stopped, fresh stopped", "CreateSet(1)"),
+        ("2 silent: fresh stopped, fresh stopped", "CreateStatefulSet(1)"),
         ("2 silent: fresh alive, fresh stopped no-address", "wait AddressPending"),
         ("2 silent: fresh alive, fresh starting", "wait BrokerNotReady"),
         ("2 silent: fresh alive, fresh unscheduled", "wait BrokerNotReady"),
         ("2 silent: fresh starting, fresh failing", "stall BrokerFailing"),
         ("2 silent: fresh alive, fresh alive", "Bootstrap"),
-        ("1 silent: fresh alive, fresh alive", "DeleteSet(2)"),
+        ("1 silent: fresh alive, fresh alive", "DeleteStatefulSet(2)"),
         ("1 silent: fresh alive, fresh no-set stopping", "wait BrokerNotReady"),
-        ("2: fresh, fresh alive", "Mark(1, Member)"),
-        ("2 shared silent: starting, none", "CreateSet(2)"),
+        ("2: fresh, fresh alive", "MarkClaim(1, Member)"),
+        ("2 shared silent: starting, none", "CreateStatefulSet(2)"),
         ("3: ok, ok, ok", "done"),
     ]);
 }
 
 #[test]
-fn never_begins_a_second_cluster() {
+fn never_bootstraps_twice() {
     check(&[
         ("3 silent: alive, alive, alive", "wait BrokerNotReady"),
-        ("1 silent: none, stopped", "CreateSet(2)"),
+        ("1 silent: none, stopped", "CreateStatefulSet(2)"),
         ("2 silent: none, alive", "wait BrokerNotReady"),
-        ("2 silent begun: fresh alive, fresh alive", "Mark(1, Member)"),
+        ("2 silent begun: fresh alive, fresh alive", "MarkClaim(1, Member)"),
         ("2 silent begun: no-claim starting, no-claim starting", "stall DisksLost"),
         ("3 silent begun: none, none, none", "stall DisksLost"),
     ]);
@@ -135,8 +135,8 @@ fn never_begins_a_second_cluster() {
 #[test]
 fn rolls_one_broker_at_a_time() {
     check(&[
-        ("3: old, old, old", "UpdateSet(3)"),
-        ("3 controller=3: old, old, old", "UpdateSet(2)"),
+        ("3: old, old, old", "UpdateStatefulSet(3)"),
+        ("3 controller=3: old, old, old", "UpdateStatefulSet(2)"),
         ("3: old, old, updating", "wait Rolling"),
         ("3 controller=3: old, old, old-pod", "Evict(3)"),
         ("3: old, old, old-pod stopping", "wait BrokerNotReady"),
@@ -146,23 +146,23 @@ fn rolls_one_broker_at_a_time() {
         ("3 behind: old, old, ok", "wait ReplicasNotInSync"),
         ("3 offline: old, old-pod, ok", "wait ReplicasNotInSync"),
         ("3 silent: old, old, ok", "wait ClusterUnreachable"),
-        ("3: old, old, ok", "UpdateSet(2)"),
-        ("3: old, ok, ok", "UpdateSet(1)"),
-        ("3: ok, ok, old-set", "UpdateSet(3)"),
+        ("3: old, old, ok", "UpdateStatefulSet(2)"),
+        ("3: old, ok, ok", "UpdateStatefulSet(1)"),
+        ("3: ok, ok, old-set", "UpdateStatefulSet(3)"),
         ("3: old, old, no-address", "wait AddressPending"),
         ("3: old, old doomed, old", "stall ClaimTerminating"),
     ]);
 }
 
 #[test]
-fn a_bad_spec_stops_at_the_first_broker() {
+fn rollout_of_a_bad_spec_stops_at_the_first_broker() {
     check(&[
         ("3: old, old, failing", "stall BrokerFailing"),
         ("3: old, old, starting", "wait BrokerNotReady"),
-        // Another broker goes down, and the third loses its quorum. They must come back as they were.
+        // A second broker goes down, and the third loses its quorum. Both must recover with the old spec.
         ("3 silent: old alive, old starting, failing", "stall BrokerFailing"),
         ("3 silent: old alive, old no-pod, starting", "wait BrokerNotReady"),
-        // The same with a spec that starts, and never gets ready.
+        // The same, but with a new spec whose broker starts and never becomes ready.
         ("3 silent: old alive, old starting, alive overdue", "wait BrokerNotReady"),
         ("3 silent: old alive, old no-pod, alive overdue", "wait BrokerNotReady"),
         ("3 silent: old alive overdue, old alive, alive overdue", "wait BrokerNotReady"),
@@ -174,20 +174,20 @@ fn a_bad_spec_stops_at_the_first_broker() {
 #[test]
 fn restarts_broken_brokers_first() {
     check(&[
-        ("3 behind: old failing, old, old", "UpdateSet(1)"),
+        ("3 behind: old failing, old, old", "UpdateStatefulSet(1)"),
         ("3 behind: ok, ok, old-pod failing", "DeletePod(3)"),
-        ("3 behind: ok, ok, old-set no-pod", "UpdateSet(3)"),
-        ("3 behind: old, old stopping, old", "UpdateSet(2)"),
+        ("3 behind: ok, ok, old-set no-pod", "UpdateStatefulSet(3)"),
+        ("3 behind: old, old stopping, old", "UpdateStatefulSet(2)"),
         ("5: old, old, old, old failing, old-pod stopping", "stall BrokerFailing"),
         ("5: old, old, old, old alive, alive", "wait BrokerNotReady"),
-        ("3 silent: old failing, old failing, old failing", "UpdateSet(3)"),
-        ("3 silent: old failing, old failing, alive", "UpdateSet(2)"),
-        ("3 silent: old alive overdue, old alive overdue, alive", "UpdateSet(2)"),
-        ("3 silent: old-set no-pod, old-set no-pod, alive", "UpdateSet(2)"),
-        ("3 shared: old failing, old failing, ok", "UpdateSet(2)"),
-        ("3 silent: fresh old starting, fresh old starting, fresh alive", "UpdateSet(2)"),
-        ("3 silent: fresh old failing, fresh old failing, fresh alive", "UpdateSet(2)"),
-        ("3 silent: old alive, old failing, no-claim failing", "UpdateSet(2)"),
+        ("3 silent: old failing, old failing, old failing", "UpdateStatefulSet(3)"),
+        ("3 silent: old failing, old failing, alive", "UpdateStatefulSet(2)"),
+        ("3 silent: old alive overdue, old alive overdue, alive", "UpdateStatefulSet(2)"),
+        ("3 silent: old-set no-pod, old-set no-pod, alive", "UpdateStatefulSet(2)"),
+        ("3 shared: old failing, old failing, ok", "UpdateStatefulSet(2)"),
+        ("3 silent: fresh old starting, fresh old starting, fresh alive", "UpdateStatefulSet(2)"),
+        ("3 silent: fresh old failing, fresh old failing, fresh alive", "UpdateStatefulSet(2)"),
+        ("3 silent: old alive, old failing, no-claim failing", "UpdateStatefulSet(2)"),
     ]);
 }
 
@@ -195,7 +195,7 @@ fn restarts_broken_brokers_first() {
 fn scales_out() {
     check(&[
         ("5: ok, ok, ok, none, none", "AddDisk(4)"),
-        ("5: ok, ok, ok, stopped unregistered, none", "CreateSet(4)"),
+        ("5: ok, ok, ok, stopped unregistered, none", "CreateStatefulSet(4)"),
         ("4 silent: ok, ok, ok, none", "wait BrokerNotReady"),
         ("4: ok, ok, ok, removed stopped unregistered", "DeleteClaim(4)"),
         ("4: ok, ok, ok, removed doomed stopped unregistered", "wait BrokerNotReady"),
@@ -205,22 +205,22 @@ fn scales_out() {
 #[test]
 fn drains_before_it_scales_in() {
     check(&[
-        ("3: ok, ok, ok, ok, ok", "Mark(5, Leaving)"),
-        ("3: old, old, old, old", "Mark(4, Leaving)"),
+        ("3: ok, ok, ok, ok, ok", "MarkClaim(5, Leaving)"),
+        ("3: old, old, old, old", "MarkClaim(4, Leaving)"),
         ("3 behind: ok, ok, ok, ok", "wait ReplicasNotInSync"),
         ("3: ok, alive, ok, failing", "wait BrokerNotReady"),
-        ("3 behind: ok, ok, ok, failing, ok", "Mark(4, Leaving)"),
+        ("3 behind: ok, ok, ok, failing, ok", "MarkClaim(4, Leaving)"),
         ("3 behind: ok, ok, ok, ok, leaving", "Drain(5)"),
         ("4: ok, ok, ok, leaving", "Drain(4)"),
-        ("3: ok, ok, ok, ok, removed failing", "DeleteSet(5)"),
+        ("3: ok, ok, ok, ok, removed failing", "DeleteStatefulSet(5)"),
         ("3: ok, ok, ok, ok, removed no-set stopping", "wait ScalingIn"),
         ("3: ok, ok, ok, removed stopped", "done"),
-        ("3 behind: ok, ok, ok, removed stopped gone", "Forget(4)"),
+        ("3 behind: ok, ok, ok, removed stopped gone", "RemoveWithoutDisk(4)"),
         ("3 behind: ok, ok, ok, removed stopped unregistered", "wait ReplicasNotInSync"),
         ("3 delete-claims: ok, ok, ok, removed stopped", "DeleteClaim(4)"),
-        ("3 behind: ok, ok, ok, no-claim failing", "Forget(4)"),
-        ("3: ok, ok, ok, no-claim failing unregistered", "Forget(4)"),
-        ("1 shared: ok, ok, ok", "DeleteSet(3)"),
+        ("3 behind: ok, ok, ok, no-claim failing", "RemoveWithoutDisk(4)"),
+        ("3: ok, ok, ok, no-claim failing unregistered", "RemoveWithoutDisk(4)"),
+        ("1 shared: ok, ok, ok", "DeleteStatefulSet(3)"),
         ("1 shared: ok, ok, no-set stopping", "wait ScalingIn"),
         ("1 shared: ok, stopped, stopped", "Upgrade { level: 2, unregister: [2, 3] }"),
         ("1 shared target=3: ok, stopped", "Upgrade { level: 2, unregister: [2] }"),
@@ -242,11 +242,11 @@ fn replaces_one_lost_disk() {
 }
 
 #[test]
-fn raises_the_format_level_only_as_asked() {
+fn raises_the_format_level_only_as_requested() {
     check(&[
         ("1 level=1: ok", "done"),
         ("1 level=1 want=2: ok", "Upgrade { level: 2, unregister: [] }"),
-        ("2 level=1 want=2: old, ok", "UpdateSet(1)"),
+        ("2 level=1 want=2: old, ok", "UpdateStatefulSet(1)"),
         ("1 want=1: ok", "done"),
         ("1 want=3: ok", "stall FormatLevelUnsupported"),
         ("1 level=1 want=2 target=3: ok", "Upgrade { level: 2, unregister: [] }"),
@@ -255,6 +255,6 @@ fn raises_the_format_level_only_as_asked() {
 }
 
 #[test]
-fn a_growing_volume_holds_nothing_up() {
-    check(&[("2: small, ok", "wait VolumeGrowing"), ("2: small old, ok", "UpdateSet(1)")]);
+fn volume_expansion_does_not_block_a_rollout() {
+    check(&[("2: small, ok", "wait VolumeGrowing"), ("2: small old, ok", "UpdateStatefulSet(1)")]);
 }

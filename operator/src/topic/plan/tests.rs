@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// Plans for a replicated topic of 3 partitions with this configuration, written `key=value key=value`.
+/// Checks the plan for a replicated topic with 3 partitions, whose configuration `config` is written as `key=value key=value`.
 fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
     spec["cluster"] = json!("c");
     let pairs = config.split_whitespace().filter_map(|pair| pair.split_once('='));
@@ -43,7 +43,7 @@ fn resets_only_keys_that_it_set() {
 }
 
 #[test]
-fn canonical_values_are_no_drift() {
+fn canonical_values_are_not_drift() {
     for (key, wanted, actual, expected) in [
         ("retention.ms", " +05", "5", true),
         ("retention.ms", "9223372036854775806", "9223372036854775807", false),
@@ -56,13 +56,13 @@ fn canonical_values_are_no_drift() {
         ("cleanup.policy", "compact", "delete,compact", false),
         ("klamm.sql.schema", "a INT, b INT", "b INT, a INT", false),
     ] {
-        assert_eq!(is_same(key, wanted, actual), expected, "{key}={wanted}");
+        assert_eq!(is_same_value(key, wanted, actual), expected, "{key}={wanted}");
     }
 }
 
 #[test]
-fn moves_a_topic_only_when_asked() {
-    check(json!({ "config": { STORAGE_CLASS: "replicated", FORK: "other" } }), &[], "", "");
+fn changes_storage_class_only_when_requested() {
+    check(json!({ "config": { STORAGE_CLASS: "replicated", FORK_KEY: "other" } }), &[], "", "");
     check(json!({ "config": { STORAGE_CLASS: "object" } }), &[], "", "set klamm.storage.class=object");
     check(json!({}), &[STORAGE_CLASS], "klamm.storage.class=object klamm.replication.factor=1", "");
 }
@@ -80,14 +80,14 @@ fn replicas_set_the_factor() {
 }
 
 #[test]
-fn deletes_only_on_the_word_of_the_manager() {
-    let cases: [(&[(&str, bool)], Farewell); 6] = [
-        (&[], Farewell::Unseen),
-        (&[("Retain", true)], Farewell::Retain),
-        (&[("Delete", true)], Farewell::Delete),
-        (&[("Delete", false)], Farewell::NeverReady),
-        (&[("Retain", true), ("Delete", false)], Farewell::Retain),
-        (&[("Delete", true), ("Retain", false)], Farewell::Retain),
+fn deletes_only_if_the_managing_resource_requested_it() {
+    let cases: [(&[(&str, bool)], DeletionDecision); 6] = [
+        (&[], DeletionDecision::FinalStateUnknown),
+        (&[("Retain", true)], DeletionDecision::Retain),
+        (&[("Delete", true)], DeletionDecision::Delete),
+        (&[("Delete", false)], DeletionDecision::NeverReady),
+        (&[("Retain", true), ("Delete", false)], DeletionDecision::Retain),
+        (&[("Delete", true), ("Retain", false)], DeletionDecision::Retain),
     ];
     for (rows, expected) in cases {
         let resource = |&(policy, was_ready): &(&str, bool)| {
@@ -95,6 +95,6 @@ fn deletes_only_on_the_word_of_the_manager() {
             let status = json!({ "topicName": was_ready.then_some("t") });
             serde_json::from_value(json!({ "metadata": {}, "spec": spec, "status": status })).unwrap()
         };
-        assert_eq!(farewell(&rows.iter().map(resource).collect::<Vec<_>>()), expected, "{rows:?}");
+        assert_eq!(decide_deletion(&rows.iter().map(resource).collect::<Vec<_>>()), expected, "{rows:?}");
     }
 }
