@@ -1,8 +1,8 @@
-//! The calls about the cluster's membership, and their encodings.
+//! The calls between brokers for cluster membership, and their encodings.
 //!
-//! The layouts of format level 1 are fixed, and its brokers refuse bytes behind them. From [`FormatLevel::CALL_FIELDS`] on, a call may end
-//! with a Protocol Buffers message, such as [`HeartbeatFields`]. Readers skip fields that they don't know, so a field that may be
-//! ignored needs no new level.
+//! The layouts of format level 1 are fixed, and brokers of that level reject trailing bytes. From [`FormatLevel::CALL_FIELDS`] on, a call
+//! may end with a Protocol Buffers message, such as [`HeartbeatFields`]. Readers skip unknown fields, so a field that is safe to ignore
+//! needs no new format level.
 
 use std::time::Duration;
 
@@ -20,17 +20,18 @@ const _: () = assert!(Kind::is_within(0, CALL_KIND_MIN - 1));
 klamm_peer::calls! {
     /// The calls of the member crate.
     pub(crate) enum Kind {
-        /// To the controller: the caller is alive. It responds when the metadata changes, or within [`PERIOD`](crate::timing::PERIOD).
+        /// To the controller: the caller is alive. The controller responds when the metadata changes, or within
+        /// [`PERIOD`](crate::timing::PERIOD).
         SendHeartbeat = 1: Heartbeat => HeartbeatResponse,
-        /// To the controller: register the caller. The response is its id.
+        /// To the controller: register the caller. The response is the caller's broker id.
         Register = 2: Registration => Result<BrokerId, IdTaken>,
         /// To the controller: the caller serves these shards.
         ReportServing = 3: Repeated<Served> => (),
-        /// To the controller: the caller stops, so move its shards away.
+        /// To the controller: the caller is shutting down, so move its shards to other brokers.
         Leave = 4: () => (),
         /// From the controller: stop serving these shards.
         Release = 5: Repeated<ShardId> => (),
-        /// From a controller that stops: become the next one.
+        /// From a controller that is stepping down: become the next controller.
         Succeed = 6: () => (),
         /// From the controller: prepare to take these shards over from another broker.
         Prepare = 7: Repeated<ShardId> => (),
@@ -41,7 +42,7 @@ klamm_peer::calls! {
     }
 }
 
-/// Ends a call with its fields, if it has some.
+/// Appends the optional Protocol Buffers fields to a call.
 fn write_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
     if let Some(fields) = fields {
         use_format_level(FormatLevel::CALL_FIELDS);
@@ -49,7 +50,7 @@ fn write_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
     }
 }
 
-/// The fields at the end of a call; None if its sender wrote none.
+/// Reads the Protocol Buffers fields at the end of a call. Returns `None` if the sender wrote none.
 fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option<M>, Corrupt> {
     let rest = input.take(input.remaining())?;
     if rest.is_empty() {
@@ -58,24 +59,24 @@ fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option
     M::decode(rest).map(Some).map_err(|_| Corrupt::Malformed("fields that are not Protocol Buffers"))
 }
 
-/// What a [`Heartbeat`] has gained since format level 1.
+/// The fields that were added to [`Heartbeat`] after format level 1.
 #[derive(PartialEq, Eq, Message)]
 pub(crate) struct HeartbeatFields {
-    /// The sender's wall clock without recent steps, in milliseconds.
+    /// The sender's wall clock time in milliseconds, excluding recent clock steps.
     #[prost(int64, optional, tag = "1")]
     pub(crate) wall_ms: Option<i64>,
-    /// The shards of partitions that it serves.
+    /// The write load of each partition shard that the sender serves.
     #[prost(message, repeated, tag = "2")]
     pub(crate) loads: Vec<ShardLoad>,
-    /// Whether the sender reads [`ResponseFields`]. Release 0.1.2 refuses a response that has them.
+    /// Whether the sender can read [`ResponseFields`]. Release 0.1.2 rejects a response that has them.
     #[prost(bool, tag = "3")]
     pub(crate) reads_fields: bool,
 }
 
-/// The fields that follow a [`Heard`] if the heartbeat asked for it.
+/// The fields that follow a [`HeartbeatStatus`] if the heartbeat set `reads_fields`.
 #[derive(PartialEq, Eq, Message)]
 struct ResponseFields {
-    /// The wall time that most brokers have, in milliseconds.
+    /// The wall time on which a majority of the brokers agree, in milliseconds.
     #[prost(int64, optional, tag = "1")]
     agreed_ms: Option<i64>,
     /// Whether the brokers have not agreed on a time.
@@ -83,31 +84,31 @@ struct ResponseFields {
     is_disputed: bool,
 }
 
-/// How much was written to a shard.
+/// The number of bytes written to one shard, for load balancing.
 #[derive(PartialEq, Eq, Message)]
 pub(crate) struct ShardLoad {
     #[prost(uint32, tag = "1")]
     pub(crate) shard: u32,
-    /// The epoch in which the sender serves it.
+    /// The epoch in which the sender serves the shard.
     #[prost(uint32, tag = "2")]
     pub(crate) epoch: u32,
-    /// The bytes that the sender has appended to its journal.
+    /// The bytes that the sender has appended to the shard's journal.
     #[prost(uint64, tag = "3")]
     pub(crate) appended_bytes: u64,
 }
 
-/// See [`SendHeartbeat`].
+/// The request of [`SendHeartbeat`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Heartbeat {
-    /// Which start of the broker this is.
+    /// A random id that distinguishes this run of the broker from earlier ones.
     pub(crate) incarnation: [u8; 16],
-    /// It has the cluster's state below this slot.
+    /// The sender has replayed the cluster's metadata up to, but not including, this slot.
     pub(crate) next: Slot,
-    /// For how long it has had no answer.
+    /// The time since the sender sent its last heartbeat that got a response.
     pub(crate) silence: Duration,
-    /// For how long one of its shards has waited for its store.
-    pub(crate) waited: Duration,
-    /// None below [`FormatLevel::CALL_FIELDS`].
+    /// The longest time that one of the sender's shards has currently been waiting for its store.
+    pub(crate) store_wait: Duration,
+    /// The extension fields, or `None` below [`FormatLevel::CALL_FIELDS`].
     pub(crate) fields: Option<HeartbeatFields>,
 }
 
@@ -116,24 +117,24 @@ impl Wire<Kind> for Heartbeat {
         out.raw(&self.incarnation);
         out.u64(self.next.0);
         out.u64(self.silence.as_millis() as u64);
-        out.u64(self.waited.as_millis() as u64);
+        out.u64(self.store_wait.as_millis() as u64);
         write_fields(out, self.fields.as_ref());
     }
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (incarnation, next) = (input.array()?, Slot(input.u64()?));
         let mut millis = || input.u64().map(Duration::from_millis);
-        let (silence, waited) = (millis()?, millis()?);
-        Ok(Self { incarnation, next, silence, waited, fields: read_fields(input)? })
+        let (silence, store_wait) = (millis()?, millis()?);
+        Ok(Self { incarnation, next, silence, store_wait, fields: read_fields(input)? })
     }
 }
 
-/// The controller's view of a heartbeat's sender.
+/// The controller's verdict on a heartbeat.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
-    /// The controller's state has all entries below this slot.
+pub(crate) enum HeartbeatStatus {
+    /// The sender is registered, and the controller's metadata has all entries below this slot.
     State(Slot),
-    /// The same, from a controller that may have been replaced. Only for a heartbeat with fields.
+    /// Like `State`, but from a controller that may have been replaced. Sent only in response to a heartbeat with fields.
     Unconfirmed(Slot),
     /// The controller does not know this broker, or has fenced it.
     Unknown,
@@ -142,20 +143,20 @@ pub(crate) enum Heard {
 /// The response to a [`Heartbeat`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HeartbeatResponse {
-    pub(crate) heard: Heard,
-    /// [`ClusterTime::Unchecked`] adds no bytes.
+    pub(crate) status: HeartbeatStatus,
+    /// The cluster's agreed wall time. [`ClusterTime::Unchecked`] is encoded as no bytes.
     pub(crate) time: ClusterTime,
 }
 
 impl Wire<Kind> for HeartbeatResponse {
     fn write_to(&self, out: &mut PayloadWriter) {
-        match self.heard {
-            Heard::State(slot) => {
+        match self.status {
+            HeartbeatStatus::State(slot) => {
                 out.u8(0);
                 out.u64(slot.0);
             }
-            Heard::Unknown => out.u8(1),
-            Heard::Unconfirmed(slot) => {
+            HeartbeatStatus::Unknown => out.u8(1),
+            HeartbeatStatus::Unconfirmed(slot) => {
                 use_format_level(FormatLevel::CALL_FIELDS);
                 out.u8(2);
                 out.u64(slot.0);
@@ -172,17 +173,17 @@ impl Wire<Kind> for HeartbeatResponse {
     }
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        let heard = match input.u8()? {
-            0 => Heard::State(Slot(input.u64()?)),
-            2 => Heard::Unconfirmed(Slot(input.u64()?)),
-            _ => Heard::Unknown,
+        let status = match input.u8()? {
+            0 => HeartbeatStatus::State(Slot(input.u64()?)),
+            2 => HeartbeatStatus::Unconfirmed(Slot(input.u64()?)),
+            _ => HeartbeatStatus::Unknown,
         };
         let time = match read_fields(input)? {
             Some(ResponseFields { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
             Some(ResponseFields { is_disputed: true, .. }) => ClusterTime::Disputed,
             _ => ClusterTime::Unchecked,
         };
-        Ok(Self { heard, time })
+        Ok(Self { status, time })
     }
 }
 
@@ -224,7 +225,7 @@ impl Wire<Kind> for Result<BrokerId, IdTaken> {
 pub(crate) struct Served {
     pub(crate) shard: ShardId,
     pub(crate) epoch: Epoch,
-    /// See [`klamm_cluster::Shard::handovers`]: since when it has it.
+    /// The value of [`klamm_cluster::Shard::handovers`] when the sender started the shard. It identifies this period of ownership.
     pub(crate) handovers: u32,
 }
 
@@ -250,7 +251,7 @@ impl Wire<Kind> for Vec<Replica> {
     }
 }
 
-/// Whether a broker's stores respond to it.
+/// The response to `CheckStores`: whether the broker's stores respond to it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StoresRespond(pub(crate) bool);
 
@@ -281,7 +282,7 @@ mod tests {
         T::read_from(&mut PayloadReader::new(body.to_vec().into()))
     }
 
-    /// Checks that the value survives a round trip, and that a shorter or longer body is refused.
+    /// Checks that the value survives a round trip, and that a shorter or longer body is rejected.
     fn check<T: Wire<Kind> + Debug + PartialEq>(value: T) {
         let written = encode(&value);
         assert_eq!(decode::<T>(&written), Ok(value));
@@ -295,13 +296,13 @@ mod tests {
             incarnation: [7; 16],
             next: Slot(9),
             silence: Duration::from_millis(2500),
-            waited: Duration::from_secs(1),
+            store_wait: Duration::from_secs(1),
             fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms, loads, reads_fields: true }),
         }
     }
 
     #[test]
-    fn fields_follow_the_first_layout_and_later_ones_are_skipped() {
+    fn fields_extend_the_first_layout_and_unknown_ones_are_skipped() {
         let (first, second) = (encode(&heartbeat(None)), encode(&heartbeat(Some(5))));
         assert_eq!(first.len(), 40, "what commit d0f5763 reads");
         assert_eq!(second[..40], first[..]);
@@ -311,16 +312,16 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_read_as_they_were_written() {
+    fn calls_round_trip() {
         for wall_ms in [None, Some(1 << 40)] {
             check(heartbeat(wall_ms));
         }
         for time in [ClusterTime::Unchecked, ClusterTime::Disputed, ClusterTime::Agreed(1 << 40)] {
-            check(HeartbeatResponse { heard: Heard::State(Slot(3)), time });
-            let unknown = HeartbeatResponse { heard: Heard::Unknown, time };
+            check(HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time });
+            let unknown = HeartbeatResponse { status: HeartbeatStatus::Unknown, time };
             assert_eq!(decode::<HeartbeatResponse>(&encode(&unknown)), Ok(unknown));
         }
-        let plain = HeartbeatResponse { heard: Heard::State(Slot(3)), time: ClusterTime::Unchecked };
+        let plain = HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClusterTime::Unchecked };
         assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));

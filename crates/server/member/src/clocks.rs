@@ -1,4 +1,4 @@
-//! The controller compares the wall clocks of all brokers, and finds the time of their majority (`docs/adr/0051`).
+//! The controller compares the wall clocks of all brokers, and finds the time on which a majority agrees (`docs/adr/0051`).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,32 +6,33 @@ use klamm_cluster::Cluster;
 use klamm_env::{CLOCK_SKEW_MAX_MS, Clock as _, ClusterTime, SteadyClock};
 use klamm_model::BrokerId;
 
-/// If most brokers stay away for this long, it is enough that the live ones agree. Over a shared store, brokers that are gone
-/// for good stay registered for days. By default, retention first runs five minutes after a start, when the others are back.
+/// If a majority of the registered brokers is missing for this long, agreement among the live ones is enough. With a shared store, brokers
+/// that are gone for good stay registered for days. By default, retention first runs five minutes after a start, by which time the other
+/// brokers are back.
 const MAJORITY_WAIT: Duration = Duration::from_secs(10);
 
-/// The clocks that the other brokers have reported.
+/// The wall clocks that the other brokers have reported.
 #[derive(Default)]
 pub(crate) struct Clocks {
-    /// By how much each broker's wall time is above this broker's monotonic time, in milliseconds.
+    /// Each broker's wall time minus this broker's monotonic time, in milliseconds.
     offsets: BTreeMap<BrokerId, i64>,
-    /// When the first comparison was made.
+    /// The monotonic time of the first comparison.
     started: Option<Duration>,
 }
 
-/// The earliest of `count` sorted times that agree with each other.
-fn agreed(times: &[i64], count: usize) -> Option<i64> {
+/// Finds `count` of the sorted `times` that are within the allowed clock skew of each other, and returns the earliest of them.
+fn agreed_time(times: &[i64], count: usize) -> Option<i64> {
     let agree = |times: &&[i64]| times[0].abs_diff(times[count - 1]) <= CLOCK_SKEW_MAX_MS;
     times.windows(count).find(agree).map(|times| times[0])
 }
 
 impl Clocks {
-    /// Records a broker's wall time. `now` is monotonic.
+    /// Records a broker's wall time. `now` is the monotonic time.
     pub(crate) fn report(&mut self, broker: BrokerId, wall_ms: i64, now: Duration) {
         self.offsets.insert(broker, wall_ms.saturating_sub(now.as_millis() as i64));
     }
 
-    /// Compares the clocks of the live brokers, and gives the result to this broker's clock.
+    /// Compares the clocks of the live brokers, and sets the resulting cluster time on this broker's clock.
     pub(crate) fn compare(&mut self, cluster: &Cluster, clock: &SteadyClock) {
         let (now, registered) = (clock.monotonic(), cluster.brokers().count());
         self.offsets.retain(|id, _| cluster.broker(*id).is_some_and(|broker| broker.is_live()));
@@ -40,10 +41,10 @@ impl Clocks {
         times.sort_unstable();
         let has_waited = now >= *self.started.get_or_insert(now) + MAJORITY_WAIT;
         let was_agreed = matches!(clock.cluster_time(), ClusterTime::Agreed(_));
-        clock.set_cluster_time(match agreed(&times, registered / 2 + 1) {
+        clock.set_cluster_time(match agreed_time(&times, registered / 2 + 1) {
             _ if registered <= 1 => ClusterTime::Unchecked,
             Some(wall_ms) => ClusterTime::Agreed(wall_ms),
-            None if has_waited && !was_agreed && agreed(&times, times.len()).is_some() => {
+            None if has_waited && !was_agreed && agreed_time(&times, times.len()).is_some() => {
                 ClusterTime::Unchecked
             }
             None => ClusterTime::Disputed,
@@ -54,8 +55,8 @@ impl Clocks {
 #[test]
 fn a_majority_outvotes_clocks_on_both_sides() {
     const DAY_MS: i64 = 86_400_000;
-    assert_eq!(agreed(&[5, 900, DAY_MS], 2), Some(5));
-    assert_eq!(agreed(&[-DAY_MS, 5, 900], 2), Some(5));
-    assert_eq!(agreed(&[-DAY_MS, 5, 7, 900, DAY_MS], 3), Some(5));
-    assert_eq!([agreed(&[5, DAY_MS], 2), agreed(&[5], 2), agreed(&[-DAY_MS, 5, DAY_MS], 2)], [None; 3]);
+    assert_eq!(agreed_time(&[5, 900, DAY_MS], 2), Some(5));
+    assert_eq!(agreed_time(&[-DAY_MS, 5, 900], 2), Some(5));
+    assert_eq!(agreed_time(&[-DAY_MS, 5, 7, 900, DAY_MS], 3), Some(5));
+    assert_eq!([agreed_time(&[5, DAY_MS], 2), agreed_time(&[5], 2), agreed_time(&[-DAY_MS, 5, DAY_MS], 2)], [None; 3]);
 }

@@ -1,4 +1,4 @@
-//! The state that both roles of a member use, and its calls to other brokers.
+//! The state that a member uses both as controller and as follower, and its calls to other brokers.
 
 use std::{
     io::ErrorKind,
@@ -21,14 +21,14 @@ use tokio::{sync::Notify, time::timeout};
 use crate::{
     Settings, Stores,
     calls::{Kind, ShardLoad},
-    host::Host,
+    host::ShardHost,
 };
 
-/// How long a connection takes at most that only shows whether somebody listens.
-const CONNECT_MAX: Duration = Duration::from_millis(200);
+/// The timeout of a connection attempt that only checks whether a broker still listens.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// What the controller and a follower share.
-pub(crate) struct Common {
+/// The state that the controller and follower roles share.
+pub(crate) struct MemberContext {
     pub(crate) id: BrokerId,
     pub(crate) env: Env,
     pub(crate) stores: Arc<dyn Stores>,
@@ -36,19 +36,19 @@ pub(crate) struct Common {
     pub(crate) registration: Registration,
     pub(crate) parts: LocalShards,
     pub(crate) broker: Arc<Broker>,
-    pub(crate) host: Host,
+    pub(crate) host: ShardHost,
     pub(crate) peers: Arc<Peers>,
-    /// This broker is to be the next controller, at once.
+    /// Notified when this broker is asked to become the next controller immediately.
     pub(crate) succeed: Notify,
-    /// Notified when the controller has responded to a heartbeat without news. Periodic work shares that wake-up.
+    /// Notified when the controller responds to a heartbeat without new metadata. Periodic work shares that wake-up.
     pub(crate) idle_heartbeat: Notify,
-    /// This broker gave its shards to others, and is about to end.
+    /// True once this broker has started to hand its shards over in order to shut down.
     pub(crate) has_left: AtomicBool,
-    /// When this broker last knew that it is not fenced (monotonic).
-    pub(crate) confirmed: Mutex<Duration>,
+    /// The last monotonic time at which this broker knew that it was not fenced.
+    pub(crate) confirmed_at: Mutex<Duration>,
 }
 
-impl Common {
+impl MemberContext {
     /// Calls another broker.
     pub(crate) async fn call<C: Call<Service = Kind>>(
         &self,
@@ -63,29 +63,29 @@ impl Common {
 
     fn address_of(&self, id: BrokerId) -> Result<PeerAddress, PeerError> {
         let image = self.parts.image.load();
-        let known = image.broker(id).ok_or(PeerError::NotSent(Unreachable::UnknownBroker(id)))?;
-        Ok(PeerAddress { id, address: known.registration.peer.clone() })
+        let broker = image.broker(id).ok_or(PeerError::NotSent(Unreachable::UnknownBroker(id)))?;
+        Ok(PeerAddress { id, address: broker.registration.peer.clone() })
     }
 
-    /// Whether nobody listens for peers where a broker did. It has ended, or is about to start again.
-    pub(crate) async fn is_closed(&self, known: &Registration) -> bool {
-        let connected = timeout(CONNECT_MAX, self.env.net.connect(&known.peer)).await;
+    /// Returns whether a broker's peer port refuses connections, which means that the broker has stopped or is about to restart.
+    pub(crate) async fn refuses_connections(&self, broker: &Registration) -> bool {
+        let connected = timeout(PROBE_TIMEOUT, self.env.net.connect(&broker.peer)).await;
         connected
             .is_ok_and(|connected| connected.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused))
     }
 
-    /// Gets ready for shards that another broker still serves.
+    /// Prepares to take over shards that another broker still serves.
     pub(crate) async fn prepare(&self, shards: &[ShardId]) {
         self.host.prepare(&self.parts.image.load(), shards).await;
     }
 
-    /// For how long one of this broker's shards has waited for its store.
-    pub(crate) fn waited(&self) -> Duration {
+    /// Returns the longest time that one of this broker's shards has currently been waiting for its store.
+    pub(crate) fn store_wait(&self) -> Duration {
         let since = self.host.waits_since();
         since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
     }
 
-    /// How much was written to the shards of partitions that this broker serves.
+    /// Returns the bytes written to each partition shard that this broker serves.
     pub(crate) fn loads(&self) -> Vec<ShardLoad> {
         let mut loads = Vec::new();
         for (id, served) in self.parts.shards().iter() {
@@ -97,23 +97,24 @@ impl Common {
         loads
     }
 
-    /// This broker was not fenced at that time.
+    /// Records that this broker was not fenced at the monotonic time `at`.
     pub(crate) fn confirm_membership(&self, at: Duration) {
-        *self.confirmed.lock() = at;
-        self.parts.set_unfenced_until(at + crate::timing::SUSPECT);
+        *self.confirmed_at.lock() = at;
+        self.parts.set_unfenced_until(at + crate::timing::SUSPECT_AFTER);
     }
 
-    /// For how long this broker may have been fenced.
-    pub(crate) fn unconfirmed(&self) -> Duration {
-        self.env.clock.monotonic().saturating_sub(*self.confirmed.lock())
+    /// Returns the time since this broker last knew that it was not fenced.
+    pub(crate) fn time_since_confirmed(&self) -> Duration {
+        self.env.clock.monotonic().saturating_sub(*self.confirmed_at.lock())
     }
 
     pub(crate) fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Relaxed)
     }
 
-    /// This broker is in touch with its cluster again. What it served before may be another's, or old.
-    pub(crate) async fn sees_again(&self) {
+    /// Resumes serving after this broker regains contact with its cluster. It reconciles first, because its shards may be stale or belong
+    /// to another broker by now.
+    pub(crate) async fn resume_serving(&self) {
         self.host.reopen().await;
         self.host.reconcile(&self.parts.image.load()).await;
         self.parts.set_cut_off(false);

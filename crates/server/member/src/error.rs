@@ -1,4 +1,4 @@
-//! Why a member does not load a shard, refuses a call, or stops for good.
+//! The errors of a member: failures to load a shard, refused calls, and fatal errors.
 
 use klamm_cluster::UnsupportedLevel;
 use klamm_machine::Corrupt;
@@ -8,7 +8,7 @@ use klamm_shard::{FollowError, Halt, HaltCause, ShardError};
 
 use crate::OpenError;
 
-/// Why a starting broker can't load a shard, or can't use the metadata in shard 0.
+/// The reason why a starting broker can't load a shard, or can't use the metadata in shard 0.
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     /// The shard halted while it loaded.
@@ -53,7 +53,7 @@ impl LoadError {
     }
 }
 
-/// Why a member refuses a call. The caller receives only the text.
+/// The reason why a member refuses a call. The caller receives only the text.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServeError {
     #[error("a call between brokers: {0}")]
@@ -77,12 +77,12 @@ pub(crate) enum ServeError {
     Task(#[from] tokio::task::JoinError),
 }
 
-/// Whether the peer refused a call because it is stopping, and so will not be the controller.
+/// Returns whether the peer refused a call because it is stopping, and so will not become the controller.
 pub(crate) fn is_peer_stopping(error: &PeerError) -> bool {
     matches!(error, PeerError::Refused(refusal) if refusal.is(&ServeError::Stopping))
 }
 
-/// Why a broker can't stay in its cluster.
+/// The reason why a broker can't stay in its cluster.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FatalError {
     #[error(transparent)]

@@ -1,4 +1,5 @@
-//! The other brokers' part: they send heartbeats to the controller, keep the cluster's state, and find or become the next controller.
+//! The follower role: a broker sends heartbeats to the controller, replays the cluster's metadata, and finds or becomes the next
+//! controller.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -10,43 +11,45 @@ use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{Heard, Heartbeat, HeartbeatFields, HeartbeatResponse, Register, SendHeartbeat},
-    common::Common,
+    calls::{HeartbeatStatus, Heartbeat, HeartbeatFields, HeartbeatResponse, Register, SendHeartbeat},
+    common::MemberContext,
     error::FatalError,
-    fenced::ABSENT,
-    joining::{backoff, lead},
+    fenced::ABSENT_AFTER,
+    joining::{next_election_time, set_controller_command},
 };
 
-/// How long a heartbeat may take: it is answered within half a second.
-const HEARTBEAT_MAX: Duration = Duration::from_millis(1500);
-/// After this time without an answer, what this broker serves may be another's.
-const CUT_OFF: Duration = Duration::from_secs(2);
-/// After this time without an answer, the first of the others tries to be the controller. Each further one waits longer.
-const PATIENCE: Duration = Duration::from_millis(2500);
-const TURN: Duration = Duration::from_millis(700);
-/// The longest turn, on a slow store.
-const TAKEOVER_MAX: Duration = Duration::from_secs(6);
-/// A broker that may have been fenced for long waits longer than the controller's pauses between two beats.
-const PATIENCE_FORGOTTEN: Duration = Duration::from_secs(25);
-/// The same, if nobody listens any more where the controller did. One that lives and hears nobody writes within this time.
-const PATIENCE_CLOSED: Duration = Duration::from_millis(1500);
-/// How long news may take to read, after that.
-const READ_MAX: Duration = Duration::from_secs(8);
+/// The timeout of a heartbeat. The controller normally responds within half a second.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// After this long without a heartbeat response, the broker considers itself cut off, because its shards may have been reassigned.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
+/// After this long without a heartbeat response, the first follower in line tries to become the controller. Each further follower waits one
+/// more `ELECTION_TURN`.
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(2500);
+const ELECTION_TURN: Duration = Duration::from_millis(700);
+/// The upper limit of one follower's turn in an election, which is reached on a slow store.
+const ELECTION_TURN_MAX: Duration = Duration::from_secs(6);
+/// The election timeout of a broker that may have been fenced for a long time. It exceeds the controller's slow keepalive interval.
+const ELECTION_TIMEOUT_LONG_FENCED: Duration = Duration::from_secs(25);
+/// The election timeout if the controller's peer port refuses connections. A live controller that gets no heartbeats writes a keepalive
+/// within this time.
+const ELECTION_TIMEOUT_PORT_CLOSED: Duration = Duration::from_millis(1500);
+/// How much longer a read of the metadata may take after the broker has marked itself as cut off.
+const READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay after a call that failed.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
-/// Follows until this broker has shard 0, or can't be in the cluster any more.
+/// Follows the controller until this broker takes shard 0 over, or can't stay in the cluster.
 pub(crate) async fn run(
-    common: &Common,
+    common: &MemberContext,
     mut follower: Follower<Cluster>,
 ) -> Result<Shard<Cluster>, FatalError> {
-    let mut heard = common.env.clock.monotonic();
+    let mut last_contact = common.env.clock.monotonic();
     let mut seen = follower.next();
-    let (mut next_election, lines) = (heard, LogLimit::once_per_minute());
+    let (mut next_election, log_limit) = (last_contact, LogLimit::once_per_minute());
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
         let sent = common.env.clock.monotonic();
-        let silence = sent.saturating_sub(heard);
+        let silence = sent.saturating_sub(last_contact);
         let incarnation = common.registration.incarnation;
         let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
         let fields = has_fields.then(|| HeartbeatFields {
@@ -55,114 +58,115 @@ pub(crate) async fn run(
             reads_fields: true,
         });
         let heartbeat =
-            Heartbeat { incarnation, next: follower.next(), silence, waited: common.waited(), fields };
-        let asked = async {
+            Heartbeat { incarnation, next: follower.next(), silence, store_wait: common.store_wait(), fields };
+        let request = async {
             match controller {
-                Some(id) => common.call(SendHeartbeat, id, &heartbeat, HEARTBEAT_MAX).await,
+                Some(id) => common.call(SendHeartbeat, id, &heartbeat, HEARTBEAT_TIMEOUT).await,
                 None => Err(PeerError::NotSent(Unreachable::NoController)),
             }
         };
-        let told = tokio::select! { biased;
+        let response = tokio::select! { biased;
             () = common.succeed.notified(), if !common.has_left() => return take_over(common, controller, None).await,
-            told = asked => told,
+            response = request => response,
         };
         let now = common.env.clock.monotonic();
-        match told {
-            Ok(HeartbeatResponse { heard: told @ (Heard::State(slot) | Heard::Unconfirmed(slot)), time }) => {
+        match response {
+            Ok(HeartbeatResponse { status: status @ (HeartbeatStatus::State(slot) | HeartbeatStatus::Unconfirmed(slot)), time }) => {
                 // The time in a response is stale if this process was paused meanwhile.
-                if now <= sent + HEARTBEAT_MAX {
+                if now <= sent + HEARTBEAT_TIMEOUT {
                     common.settings.clock.set_cluster_time(time);
                 }
-                // The answer may have taken a while, and the controller counts from its question.
-                heard = sent;
+                // The response may have been delayed, and the controller's timeout runs from the request, so count from the time of
+                // sending.
+                last_contact = sent;
                 common.confirm_membership(sent);
-                if told == Heard::Unconfirmed(slot) {
+                if status == HeartbeatStatus::Unconfirmed(slot) {
                     common.parts.set_unfenced_until(sent);
                 }
                 common.parts.set_down_broker(None);
                 if slot > follower.next() {
-                    advance(common, &mut follower, Some(slot), heard).await?;
+                    advance(common, &mut follower, Some(slot), last_contact).await?;
                 } else {
                     common.idle_heartbeat.notify_waiters();
                 }
                 seen = follower.next();
-                let is_recent = common.env.clock.monotonic() < heard + CUT_OFF;
+                let is_recent = common.env.clock.monotonic() < last_contact + CUT_OFF_AFTER;
                 if common.parts.is_cut_off() && slot <= seen && is_recent {
-                    common.sees_again().await;
+                    common.resume_serving().await;
                 }
                 continue;
             }
-            // It has left, and answers the last requests of its clients.
-            Ok(HeartbeatResponse { heard: Heard::Unknown, .. }) if common.has_left() => {}
-            Ok(HeartbeatResponse { heard: Heard::Unknown, .. }) => {
-                // It was fenced: others have its shards, or are about to.
+            // This broker has left the cluster, and is only finishing its clients' last requests.
+            Ok(HeartbeatResponse { status: HeartbeatStatus::Unknown, .. }) if common.has_left() => {}
+            Ok(HeartbeatResponse { status: HeartbeatStatus::Unknown, .. }) => {
+                // This broker was fenced, so other brokers have its shards or are about to get them.
                 common.parts.set_cut_off(true);
                 common.host.close().await;
                 let is_registered =
-                    common.stores.answer().await && register_again(common, controller).await?;
-                heard = common.env.clock.monotonic();
+                    common.stores.are_reachable().await && register_again(common, controller).await?;
+                last_contact = common.env.clock.monotonic();
                 if !is_registered {
-                    advance(common, &mut follower, None, heard).await?;
+                    advance(common, &mut follower, None, last_contact).await?;
                 }
                 continue;
             }
             Err(_) => {}
         }
-        if now > heard + CUT_OFF {
+        if now > last_contact + CUT_OFF_AFTER {
             common.parts.set_cut_off(true);
         }
-        let is_closed = match controller.and_then(|id| follower.machine().broker(id)) {
-            Some(known) => common.is_closed(&known.registration).await,
+        let is_port_closed = match controller.and_then(|id| follower.machine().broker(id)) {
+            Some(broker) => common.refuses_connections(&broker.registration).await,
             None => false,
         };
-        common.parts.set_down_broker(controller.filter(|_| is_closed));
-        // Another broker may be the controller by now.
-        let is_read = advance(common, &mut follower, None, heard).await?;
-        // What was read may have been written just now, however long the read took.
+        common.parts.set_down_broker(controller.filter(|_| is_port_closed));
+        // Read the metadata from the store, because another broker may be the controller by now.
+        let is_read = advance(common, &mut follower, None, last_contact).await?;
+        // The entries may have been written just now, however long the read took, so take the time after the read.
         let read_at = common.env.clock.monotonic();
         if follower.machine().controller().filter(|id| *id != common.id) != controller {
-            heard = read_at;
+            last_contact = read_at;
         }
-        let patience = match follower.machine().broker(common.id) {
-            None => PATIENCE_FORGOTTEN,
-            Some(own) if !own.is_live() && common.unconfirmed() + PATIENCE > ABSENT => PATIENCE_FORGOTTEN,
-            Some(_) if is_closed => PATIENCE_CLOSED,
-            Some(_) => PATIENCE,
+        let election_timeout = match follower.machine().broker(common.id) {
+            None => ELECTION_TIMEOUT_LONG_FENCED,
+            Some(own) if !own.is_live() && common.time_since_confirmed() + ELECTION_TIMEOUT > ABSENT_AFTER => ELECTION_TIMEOUT_LONG_FENCED,
+            Some(_) if is_port_closed => ELECTION_TIMEOUT_PORT_CLOSED,
+            Some(_) => ELECTION_TIMEOUT,
         };
-        // A takeover shows in the store after about three such reads.
-        let takeover = TAKEOVER_MAX.min(3 * read_at.saturating_sub(now));
-        let patience = patience + TURN.max(takeover) * turn(common, follower.machine(), controller);
-        if now > heard + patience && !common.has_left() {
+        // A takeover becomes visible in the store after about three times the duration of that read.
+        let takeover = ELECTION_TURN_MAX.min(3 * read_at.saturating_sub(now));
+        let election_timeout = election_timeout + ELECTION_TURN.max(takeover) * election_rank(common, follower.machine(), controller);
+        if now > last_contact + election_timeout && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
                 return take_over(common, controller, None).await;
             }
             if follower.next() != seen {
-                // Shard 0 moves: there is a controller, and this broker is cut off from it.
-                (seen, heard) = (follower.next(), read_at);
-                if common.unconfirmed() > READ_MAX && lines.allows(now) {
-                    let known = controller.and_then(|id| follower.machine().broker(id));
+                // Shard 0 is advancing, so there is a controller, and this broker is cut off from it.
+                (seen, last_contact) = (follower.next(), read_at);
+                if common.time_since_confirmed() > READ_TIMEOUT && log_limit.allows(now) {
+                    let broker = controller.and_then(|id| follower.machine().broker(id));
                     tracing::warn!(
                         controller,
-                        address = known.map(|known| known.registration.peer.as_str()),
+                        address = broker.map(|broker| broker.registration.peer.as_str()),
                         "the controller is alive but unreachable, so this broker serves nothing; check the network, and \
                          the controller's peer.host and peer.listen"
                     );
                 }
             } else if is_read && now >= next_election {
-                // The controller may have written something since, or another broker is faster.
+                // This attempt fails if the controller has written since, or if another broker is faster.
                 let cluster = take_over(common, controller, Some(seen)).await?;
                 if matches!(cluster.state(), ShardState::Serving(_)) {
                     return Ok(cluster);
                 }
-                next_election = backoff(&common.env, now);
+                next_election = next_election_time(&common.env, now);
             }
         }
         sleep(BACKOFF.initial()).await;
     }
 }
 
-/// How many others have their turn first.
-fn turn(common: &Common, cluster: &Cluster, controller: Option<BrokerId>) -> u32 {
+/// Returns the number of live brokers that are ahead of this one in the election order.
+fn election_rank(common: &MemberContext, cluster: &Cluster, controller: Option<BrokerId>) -> u32 {
     let others = cluster.brokers().filter(|broker| {
         let id = broker.registration.id;
         broker.status == BrokerStatus::Live && Some(id) != controller && id < common.id
@@ -170,16 +174,16 @@ fn turn(common: &Common, cluster: &Cluster, controller: Option<BrokerId>) -> u32
     others.count() as u32
 }
 
-/// Reads what is new, up to `end` if that is known. Meanwhile nobody is heard. Whether it could be read; an error if this
-/// broker will never be able to.
+/// Replays new metadata entries, up to `end` if that is known. No heartbeats are sent meanwhile. Returns whether the read succeeded, or an
+/// error if this broker will never be able to read the metadata.
 async fn advance(
-    common: &Common,
+    common: &MemberContext,
     follower: &mut Follower<Cluster>,
     end: Option<Slot>,
-    heard: Duration,
+    last_contact: Duration,
 ) -> Result<bool, FatalError> {
     let before = follower.next();
-    let patience = (heard + CUT_OFF).saturating_sub(common.env.clock.monotonic());
+    let until_cut_off = (last_contact + CUT_OFF_AFTER).saturating_sub(common.env.clock.monotonic());
     let read = {
         let mut read = pin!(async {
             match end {
@@ -187,12 +191,12 @@ async fn advance(
                 None => follower.advance().await,
             }
         });
-        match timeout(patience, &mut read).await {
+        match timeout(until_cut_off, &mut read).await {
             Ok(read) => Some(read),
             Err(_) => {
                 common.parts.set_cut_off(true);
-                // A connection to the store may hang for long, and the controller has to be heard.
-                timeout(READ_MAX, read).await.ok()
+                // A connection to the store may hang for a long time, and heartbeats must resume.
+                timeout(READ_TIMEOUT, read).await.ok()
             }
         }
     };
@@ -213,22 +217,22 @@ async fn advance(
     Ok(is_read)
 }
 
-/// Whether the controller has registered this broker again.
-async fn register_again(common: &Common, controller: Option<BrokerId>) -> Result<bool, FatalError> {
+/// Registers this broker again after it was fenced. Returns whether the controller accepted it.
+async fn register_again(common: &MemberContext, controller: Option<BrokerId>) -> Result<bool, FatalError> {
     let Some(controller) = controller else { return Ok(false) };
-    match common.call(Register, controller, &common.registration, HEARTBEAT_MAX).await {
+    match common.call(Register, controller, &common.registration, HEARTBEAT_TIMEOUT).await {
         Ok(Err(IdTaken { peer })) => Err(FatalError::IdTaken { id: common.id, peer }),
         Ok(Ok(_)) => Ok(true),
-        // What failed is tried after the next heartbeat.
+        // The registration is retried after the next heartbeat.
         Err(_) => Ok(false),
     }
 }
 
-/// Takes shard 0 over from a controller that does not answer, or asked for it. Another broker may have it again right away. `only_at`:
-/// only if nothing was written there since.
+/// Takes shard 0 over from a controller that is unresponsive or has asked for it. Another broker may take it over again right away. With
+/// `only_at`, the takeover succeeds only if the journal still ends at that slot.
 async fn take_over(
-    common: &Common,
-    last: Option<BrokerId>,
+    common: &MemberContext,
+    previous: Option<BrokerId>,
     only_at: Option<Slot>,
 ) -> Result<Shard<Cluster>, FatalError> {
     let store = common.stores.meta(ShardId::CLUSTER).await?;
@@ -245,14 +249,14 @@ async fn take_over(
         cluster.stop().await;
         return Err(FatalError::Unsupported(why));
     }
-    let last = last.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
-    let fence = last.map(|broker| Command::SetBrokerStatus {
+    let previous = previous.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
+    let fence = previous.map(|broker| Command::SetBrokerStatus {
         id: broker.registration.id,
         incarnation: broker.registration.incarnation,
         status: BrokerStatus::Fenced,
     });
     let register = Command::Register(common.registration.clone());
-    let commands = fence.into_iter().chain([register, lead(&common.env, common.id)]).collect();
+    let commands = fence.into_iter().chain([register, set_controller_command(&common.env, common.id)]).collect();
     match cluster.submit(commands, Ack::Durable).await {
         Ok(_) => tracing::info!("this broker is the controller now"),
         Err(error) => tracing::info!(%error, "another broker took the metadata over at the same time"),

@@ -1,4 +1,4 @@
-//! Starts the shards that the cluster gives to this broker, and stops those that it takes away.
+//! Starts the shards that the cluster assigns to this broker, and stops those that it reassigns.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,26 +13,27 @@ use tokio::sync::Mutex;
 
 use crate::{OpenError, Settings, Stores, calls::Served};
 
-/// A shard that another broker took over is not tried again for this time: the news of its owner may be on its way.
+/// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
+/// may still be in flight.
 const RELEASE_DELAY: Duration = Duration::from_secs(5);
 
 /// The delay before a shard that halted is started again.
 const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::from_secs(60));
 
-/// A shard that this broker got ready for, and did not get within this time, is another's.
-const READY_MAX: Duration = Duration::from_secs(10);
+/// A prepared store is dropped if its shard is not assigned to this broker within this time.
+const PREPARED_TTL: Duration = Duration::from_secs(10);
 
-/// Shards are still taken over for this time after a follower's membership was last certain, or while the controller waits for a write of
-/// the metadata. Other brokers get them later than that.
+/// How long shards may still be taken over after a follower's membership was last confirmed, or while the controller waits for a metadata
+/// write. Shards are not reassigned to other brokers that soon.
 const PERMIT_GRACE: Duration = Duration::from_millis(1500);
 
-/// Why a shard is not served here.
+/// The reason why this broker can't serve a shard.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum HostError {
-    /// Its store can't be opened.
+    /// The shard's store can't be opened.
     #[error("{0}")]
     Open(#[from] OpenError),
-    /// Its records are in a store that is not configured.
+    /// The shard's records are in a store that is not configured.
     #[error(
         "{partitions} partitions are kept in storage class {class}, and the configuration names no such store; add it to store.log"
     )]
@@ -42,89 +43,90 @@ pub enum HostError {
         /// The number of the shard's partitions.
         partitions: u32,
     },
-    /// It halted.
+    /// The shard halted.
     #[error("{0}")]
     Halted(Halt),
 }
 
-/// The shards of this broker.
-pub(crate) struct Host {
+/// Runs the shards that are assigned to this broker.
+pub(crate) struct ShardHost {
     id: BrokerId,
     env: Env,
     stores: Arc<dyn Stores>,
     settings: Settings,
     parts: LocalShards,
     state: Mutex<State>,
-    /// Since when a shard waits for its store; the longest wait.
+    /// The start time of the longest current wait of a shard for its store.
     waits_since: parking_lot::Mutex<Option<Duration>>,
-    /// Stores of shards that are about to come, with their journals in memory, and since when.
-    ready: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
-    /// Shared by the shards with partitions.
+    /// The preloaded stores of shards that this broker is about to get, each with the time at which it was prepared.
+    prepared: parking_lot::Mutex<BTreeMap<ShardId, (Duration, ShardStore)>>,
+    /// The tracker of recent writes that all partition shards share.
     recent_writes: RecentWrites,
 }
 
 #[derive(Default)]
 struct State {
-    running: BTreeMap<ShardId, Running>,
-    /// Shards that are not to be started before a time.
-    resting: BTreeMap<ShardId, Duration>,
-    /// How often in a row shards halted.
+    running: BTreeMap<ShardId, RunningShard>,
+    /// For each shard in backoff, the time before which it must not be started.
+    backoff_until: BTreeMap<ShardId, Duration>,
+    /// The number of consecutive halts of each shard.
     halts: BTreeMap<ShardId, u32>,
-    /// Nothing is to be served now.
+    /// While this is true, no shard is started.
     is_closed: bool,
 }
 
-struct Running {
-    what: What,
-    /// See [`klamm_cluster::Shard::handovers`].
+struct RunningShard {
+    handle: ShardHandle,
+    /// The value of [`klamm_cluster::Shard::handovers`] when the shard was started.
     handovers: u32,
-    /// Whether clients can use it.
+    /// Whether the shard has been made available to clients.
     is_served: bool,
-    /// When it was last known that no other broker could serve it either. Only a later wait for its store counts against this broker.
-    excused: Option<Duration>,
+    /// The last time at which no other broker could have served the shard either. Only waiting for the store after this time counts against
+    /// this broker.
+    excused_at: Option<Duration>,
 }
 
-enum What {
+enum ShardHandle {
     Partitions(PartitionShard),
     Groups(GroupShard),
 }
 
-/// How the shards of this broker are.
+/// The status of this broker's shards after a reconciliation.
 #[derive(Debug, Default)]
-pub(crate) struct Hosted {
-    /// Those that are served.
+pub(crate) struct HostStatus {
+    /// The shards that are being served.
     pub(crate) serving: Vec<Served>,
-    /// How many are loading.
+    /// The number of shards that are still loading.
     pub(crate) loading: usize,
-    /// Those that can't be served.
+    /// The shards that can't be served, with their errors.
     pub(crate) failed: Vec<(ShardId, HostError)>,
 }
 
-impl Running {
+impl RunningShard {
     fn state(&self) -> ShardState {
-        match &self.what {
-            What::Partitions(shard) => shard.shard.state(),
-            What::Groups(groups) => groups.shard.state(),
+        match &self.handle {
+            ShardHandle::Partitions(shard) => shard.shard.state(),
+            ShardHandle::Groups(groups) => groups.shard.state(),
         }
     }
 
     fn waits_since(&self) -> Option<Duration> {
-        let since = match &self.what {
-            What::Partitions(shard) => shard.shard.waits_since(),
-            What::Groups(groups) => groups.shard.waits_since(),
+        let since = match &self.handle {
+            ShardHandle::Partitions(shard) => shard.shard.waits_since(),
+            ShardHandle::Groups(groups) => groups.shard.waits_since(),
         };
-        since.map(|since| since.max(self.excused.unwrap_or_default()))
+        since.map(|since| since.max(self.excused_at.unwrap_or_default()))
     }
 
     async fn stop(&self) {
-        match &self.what {
-            What::Partitions(shard) => shard.shard.stop().await,
-            What::Groups(groups) => groups.shard.stop().await,
+        match &self.handle {
+            ShardHandle::Partitions(shard) => shard.shard.stop().await,
+            ShardHandle::Groups(groups) => groups.shard.stop().await,
         }
     }
 }
 
-impl Host {
+impl ShardHost {
     pub(crate) fn new(
         id: BrokerId,
         env: Env,
@@ -132,11 +134,11 @@ impl Host {
         settings: Settings,
         parts: LocalShards,
     ) -> Self {
-        let (state, waits_since, ready, recent_writes) = Default::default();
-        Self { id, env, stores, settings, parts, state, waits_since, ready, recent_writes }
+        let (state, waits_since, prepared, recent_writes) = Default::default();
+        Self { id, env, stores, settings, parts, state, waits_since, prepared, recent_writes }
     }
 
-    /// Since when a shard of this broker waits for its store.
+    /// Returns the start time of the longest current wait of a shard for its store.
     pub(crate) fn waits_since(&self) -> Option<Duration> {
         *self.waits_since.lock()
     }
@@ -154,9 +156,9 @@ impl Host {
         }
     }
 
-    /// A shard is taken over only while no other broker can have been given it unnoticed.
+    /// Returns a permit that allows a takeover only while the shard can't have been reassigned without this broker noticing.
     fn permit(&self, store: &ShardStore) -> TakeoverPermit {
-        // Nobody else has a shard in memory, and its load can't be stopped while it waits.
+        // No other broker can have an in-memory shard, and its load can't be stopped while it waits for a permit.
         if !self.stores.are_shared() || !store.is_shared {
             return TakeoverPermit::default();
         }
@@ -174,68 +176,69 @@ impl Host {
         })
     }
 
-    /// Reads the journals of shards that this broker is about to get from another one. What is written to them afterwards is little.
+    /// Preloads the journals of shards that this broker is about to get from another one, so that little remains to be read at the
+    /// takeover.
     pub(crate) async fn prepare(&self, image: &Cluster, shards: &[ShardId]) {
         let read = |id: ShardId| async move {
-            let role = image.shards().find(|(known, _)| *known == id)?.1.role;
-            let store = self.stored(id, role).await.ok()??;
-            self.ready.lock().insert(id, (self.env.clock.monotonic(), store.clone()));
-            // What fails now is reported when the shard is loaded.
+            let role = image.shards().find(|(other, _)| *other == id)?.1.role;
+            let store = self.open_store(id, role).await.ok()??;
+            self.prepared.lock().insert(id, (self.env.clock.monotonic(), store.clone()));
+            // A failure here is ignored, and is reported when the shard is loaded.
             store.journal.tail().await.ok()
         };
         join_all(shards.iter().copied().map(read)).await;
     }
 
-    /// What a shard is kept in; None if no such store is configured.
-    async fn stored(&self, id: ShardId, role: ShardRole) -> Result<Option<ShardStore>, OpenError> {
+    /// Opens a shard's store. Returns `None` if no such store is configured.
+    async fn open_store(&self, id: ShardId, role: ShardRole) -> Result<Option<ShardStore>, OpenError> {
         match role {
             ShardRole::Partitions(class) => self.stores.log(id, class).await,
             ShardRole::Groups => self.stores.meta(id).await.map(Some),
         }
     }
 
-    /// Serves what the cluster's state gives to this broker, and nothing else. Loads go on after this returns.
-    pub(crate) async fn reconcile(&self, image: &Cluster) -> Hosted {
+    /// Starts the shards that the metadata assigns to this broker, and stops all others. Shards continue to load after this returns.
+    pub(crate) async fn reconcile(&self, image: &Cluster) -> HostStatus {
         let state = &mut *self.state.lock().await;
         if state.is_closed {
-            return Hosted::default();
+            return HostStatus::default();
         }
         let now = self.env.clock.monotonic();
-        let own: BTreeMap<_, _> = image.shards().filter(|(_, shard)| shard.owner == Some(self.id)).collect();
-        let is_over = |(id, running): (&ShardId, &Running)| {
+        let assigned: BTreeMap<_, _> = image.shards().filter(|(_, shard)| shard.owner == Some(self.id)).collect();
+        let must_stop = |(id, running): (&ShardId, &RunningShard)| {
             let is_replaced = running.state() == ShardState::Replaced;
-            // Another broker may have had it meanwhile.
-            let is_same = own
+            // If the handover count differs, another broker may have owned the shard in the meantime.
+            let is_same = assigned
                 .get(id)
                 .is_some_and(|shard| shard.handovers == running.handovers || planted(Bug::KeepAfterHandover));
             (is_replaced || !is_same).then_some((*id, is_replaced))
         };
-        let over: Vec<_> = state.running.iter().filter_map(is_over).collect();
-        self.stop(state, over.iter().map(|(id, _)| *id)).await;
-        let replaced = over.into_iter().filter(|(_, is_replaced)| *is_replaced);
-        state.resting.extend(replaced.map(|(id, _)| (id, now + RELEASE_DELAY)));
-        state.resting.retain(|id, until| *until > now && own.contains_key(id));
-        self.ready.lock().retain(|_, (since, _)| now < *since + READY_MAX);
-        let mut hosted = Hosted::default();
-        for (id, shard) in own {
-            if state.running.contains_key(&id) || state.resting.contains_key(&id) {
+        let stopping: Vec<_> = state.running.iter().filter_map(must_stop).collect();
+        self.stop(state, stopping.iter().map(|(id, _)| *id)).await;
+        let replaced = stopping.into_iter().filter(|(_, is_replaced)| *is_replaced);
+        state.backoff_until.extend(replaced.map(|(id, _)| (id, now + RELEASE_DELAY)));
+        state.backoff_until.retain(|id, until| *until > now && assigned.contains_key(id));
+        self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_TTL);
+        let mut status = HostStatus::default();
+        for (id, shard) in assigned {
+            if state.running.contains_key(&id) || state.backoff_until.contains_key(&id) {
                 continue;
             }
             match self.open(id, shard, image).await {
-                Ok(what) => {
+                Ok(handle) => {
                     let running =
-                        Running { what, handovers: shard.handovers, is_served: false, excused: None };
+                        RunningShard { handle, handovers: shard.handovers, is_served: false, excused_at: None };
                     state.running.insert(id, running);
                 }
-                // Nothing is missed of a store that is not configured, as long as nothing is in it.
+                // A store that is not configured is not an error as long as its shard has no partitions.
                 Err(HostError::NoStore { partitions: 0, .. }) => {}
-                Err(error) => hosted.failed.push((id, error)),
+                Err(error) => status.failed.push((id, error)),
             }
         }
         let mut waits = Vec::<Duration>::new();
         for (id, running) in &mut state.running {
             match id.is_single() || image.lacks_quorum(*id) {
-                true => running.excused = Some(now),
+                true => running.excused_at = Some(now),
                 false => waits.extend(running.waits_since()),
             }
         }
@@ -247,41 +250,41 @@ impl Host {
                     state.halts.remove(id);
                     if !running.is_served {
                         running.is_served = true;
-                        match &running.what {
-                            What::Partitions(shard) => self.parts.set_shard(*id, Some(shard)),
-                            What::Groups(groups) => self.parts.set_groups(*id, Some(groups)),
+                        match &running.handle {
+                            ShardHandle::Partitions(shard) => self.parts.set_shard(*id, Some(shard)),
+                            ShardHandle::Groups(groups) => self.parts.set_groups(*id, Some(groups)),
                         }
                     }
-                    hosted.serving.push(Served { shard: *id, epoch, handovers: running.handovers });
+                    status.serving.push(Served { shard: *id, epoch, handovers: running.handovers });
                 }
-                ShardState::Halted(why) => {
+                ShardState::Halted(halt) => {
                     halted.push(*id);
-                    hosted.failed.push((*id, HostError::Halted(why)));
+                    status.failed.push((*id, HostError::Halted(halt)));
                 }
-                ShardState::Loading | ShardState::Replaced | ShardState::Stopped => hosted.loading += 1,
+                ShardState::Loading | ShardState::Replaced | ShardState::Stopped => status.loading += 1,
             }
         }
         if self.stores.are_shared() {
-            // What it stumbled over may be gone, or another broker's copy is sound.
+            // Restart halted shards after a backoff: the cause may be gone by then, or another broker's replica may be intact.
             for id in &halted {
                 let halts = state.halts.entry(*id).or_default();
                 *halts += 1;
-                state.resting.insert(*id, now + HALT_BACKOFF.delay(*halts));
+                state.backoff_until.insert(*id, now + HALT_BACKOFF.delay(*halts));
             }
             self.stop(state, halted.into_iter()).await;
         }
-        hosted
+        status
     }
 
-    /// Serves these shards no more: another broker is to have them. What is under way is answered first.
+    /// Stops serving these shards so that another broker can take them over. Requests in progress are completed first.
     pub(crate) async fn release(&self, shards: &[ShardId]) {
         let state = &mut *self.state.lock().await;
         let until = self.env.clock.monotonic() + RELEASE_DELAY;
-        state.resting.extend(shards.iter().map(|id| (*id, until)));
+        state.backoff_until.extend(shards.iter().map(|id| (*id, until)));
         self.stop(state, shards.iter().copied()).await;
     }
 
-    /// Stops all shards in good order, and serves nothing until [`Self::reopen`].
+    /// Stops all shards gracefully, and starts none until [`Self::reopen`] is called.
     pub(crate) async fn close(&self) {
         let state = &mut *self.state.lock().await;
         state.is_closed = true;
@@ -290,17 +293,17 @@ impl Host {
         *self.waits_since.lock() = None;
     }
 
-    /// Serves again what the cluster's state gives to this broker.
+    /// Allows shards to be started again after `close`.
     pub(crate) async fn reopen(&self) {
         self.state.lock().await.is_closed = false;
     }
 
     async fn stop(&self, state: &mut State, shards: impl Iterator<Item = ShardId>) {
         let running: Vec<_> = shards.filter_map(|id| Some((id, state.running.remove(&id)?))).collect();
-        for (id, Running { what, .. }) in &running {
-            match what {
-                What::Partitions(_) => self.parts.set_shard(*id, None),
-                What::Groups(_) => self.parts.set_groups(*id, None),
+        for (id, RunningShard { handle, .. }) in &running {
+            match handle {
+                ShardHandle::Partitions(_) => self.parts.set_shard(*id, None),
+                ShardHandle::Groups(_) => self.parts.set_groups(*id, None),
             }
         }
         join_all(running.iter().map(|(_, running)| running.stop())).await;
@@ -311,29 +314,29 @@ impl Host {
         id: ShardId,
         shard: klamm_cluster::Shard,
         image: &Cluster,
-    ) -> Result<What, HostError> {
-        let ready = self.ready.lock().remove(&id);
-        let store = match ready {
+    ) -> Result<ShardHandle, HostError> {
+        let prepared = self.prepared.lock().remove(&id);
+        let store = match prepared {
             Some((_, store)) => Some(store),
-            None => self.stored(id, shard.role).await?,
+            None => self.open_store(id, shard.role).await?,
         };
         match (shard.role, store) {
-            (ShardRole::Partitions(class), Some(store)) => Ok(self.partitions(id, class, store, image)),
+            (ShardRole::Partitions(class), Some(store)) => Ok(self.start_partition_shard(id, class, store, image)),
             (ShardRole::Partitions(class), None) => {
                 Err(HostError::NoStore { class: class.name(), partitions: shard.partitions })
             }
-            (ShardRole::Groups, store) => Ok(self.groups(id, store.expect("groups have a store"))),
+            (ShardRole::Groups, store) => Ok(self.start_group_shard(id, store.expect("groups have a store"))),
         }
     }
 
-    fn partitions(&self, id: ShardId, class: StorageClass, store: ShardStore, image: &Cluster) -> What {
+    fn start_partition_shard(&self, id: ShardId, class: StorageClass, store: ShardStore, image: &Cluster) -> ShardHandle {
         let (view, filler) = Partitions::new(Arc::clone(&store.segments), self.settings.tail_bytes);
         let cluster = Arc::clone(&self.parts.image);
         let filler = filler
             .with_format_level(move || cluster.load().format_level())
             .with_memory(&self.settings.records_memory);
-        // A journal in memory forgets its epochs. Those of its shard rise with every start.
-        let last = image.shards().find(|(known, _)| *known == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
+        // An in-memory journal loses its epochs on a restart, but the shard's epoch must increase with every start.
+        let last = image.shards().find(|(other, _)| *other == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
         let above = match (class, self.parts.cluster().map(|cluster| cluster.state())) {
             (StorageClass::Memory, Ok(ShardState::Serving(epoch))) => {
                 epoch.max(image.memory_epoch()).max(last)
@@ -346,14 +349,14 @@ impl Host {
         let (recent_writes, permit) = (self.recent_writes.clone(), self.permit(&store));
         let config = ShardConfig { recent_writes, permit, ..self.shard_config(id, above) };
         let shard = Shard::start(self.env.clone(), store, config, filler);
-        What::Partitions(PartitionShard { shard, view, replication })
+        ShardHandle::Partitions(PartitionShard { shard, view, replication })
     }
 
-    fn groups(&self, id: ShardId, store: ShardStore) -> What {
+    fn start_group_shard(&self, id: ShardId, store: ShardStore) -> ShardHandle {
         let (image, view) = Image::new();
         let config = ShardConfig { permit: self.permit(&store), ..self.shard_config(id, Epoch(0)) };
         let shard = Shard::start(self.env.clone(), store, config, view);
         let config = self.settings.groups.clone();
-        What::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.parts))
+        ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.parts))
     }
 }

@@ -1,4 +1,4 @@
-//! How a broker comes into its cluster: it registers with the controller, or takes shard 0 over if there is none.
+//! Joins a starting broker to its cluster. The broker registers with the controller, or takes shard 0 over if there is none.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,26 +15,26 @@ use crate::{
     calls::{Heartbeat, Register, SendHeartbeat},
 };
 
-/// How long a controller may take to register a broker.
-const REGISTER_MAX: Duration = Duration::from_secs(5);
-/// A controller that does not answer is alive if shard 0 moves within this time.
-const WATCH: Duration = Duration::from_secs(2);
-/// What each broker waits longer than the one before it for a controller, if all start at the same moment.
-const TURN: Duration = Duration::from_millis(1500);
-const TURN_LOOK: Duration = Duration::from_millis(50);
-/// How long a broker waits for another one with its id to be fenced.
-const TAKEN_MAX: Duration = Duration::from_secs(8);
+/// The timeout of a registration call to the controller.
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
+/// An unresponsive controller is considered alive if shard 0 advances within this time.
+const LIVENESS_WAIT: Duration = Duration::from_secs(2);
+/// If all brokers start at the same time, each waits this much longer than the previous one before it tries to become the controller.
+const ELECTION_TURN: Duration = Duration::from_millis(1500);
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a broker waits for another broker with the same id to be fenced.
+const ID_TAKEN_WAIT_MAX: Duration = Duration::from_secs(8);
 /// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
 const ELECTION_DELAY_MIN: Duration = Duration::from_secs(1);
 const ELECTION_DELAY_MAX: Duration = Duration::from_secs(10);
 /// The delay after the store did not respond, or the broker's id was taken.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
-/// How long a connection may take that only checks whether the last controller still listens.
+/// The timeout of a connection attempt that only checks whether the last controller still listens.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many shards the groups of a shared store are spread over.
+/// The number of shards that groups are spread over when the store is shared.
 const GROUP_SHARDS: usize = 4;
 
-/// Why a broker can't join.
+/// The reason why a broker can't join its cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// A store can't be opened.
@@ -43,22 +43,22 @@ pub enum JoinError {
     /// Shard 0 can't be read or taken over.
     #[error("{0}")]
     Metadata(String),
-    /// The port for other brokers can't be had.
+    /// The port for other brokers can't be bound.
     #[error("can't listen for other brokers on {address}: {error}")]
     Listen {
-        /// The address.
+        /// The address that could not be bound.
         address: String,
-        /// What the system said.
+        /// The operating system's error.
         error: std::io::Error,
     },
-    /// A live broker has the id.
+    /// Another live broker has the same id.
     #[error(
         "broker {id} of this cluster is live, at {peer}; start this one with another node.id, or with none"
     )]
     IdTaken {
-        /// The id.
+        /// The broker id.
         id: BrokerId,
-        /// Where the other one listens for its peers.
+        /// The peer address of the other broker.
         peer: String,
     },
     /// Shard 0 stopped while the broker joined.
@@ -66,7 +66,7 @@ pub enum JoinError {
     Unserved(#[from] ShardError),
 }
 
-/// The error of [`join`]. It keeps the type of a metadata error, which the released [`JoinError::Metadata`] holds only as text.
+/// The error of [`join`]. It preserves the type of a metadata error, which the released [`JoinError::Metadata`] holds only as text.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinFailure {
     /// Shard 0 can't be read or taken over.
@@ -89,17 +89,17 @@ impl From<ShardError> for JoinFailure {
     }
 }
 
-/// What a broker is at first.
+/// A broker's role in the cluster, with its access to shard 0.
 pub(crate) enum Role {
     Controller(Shard<Cluster>),
     Follower(Box<Follower<Cluster>>),
 }
 
-/// A broker that has its place in the cluster, and serves nothing yet.
+/// A broker that is registered in the cluster, but serves no shards yet.
 pub struct Joined {
-    /// Its id.
+    /// The broker's id.
     pub id: BrokerId,
-    /// What it will serve.
+    /// The set of shards that the broker will serve, which is still empty.
     pub parts: LocalShards,
     pub(crate) env: Env,
     pub(crate) stores: Arc<dyn Stores>,
@@ -110,10 +110,10 @@ pub struct Joined {
     pub(crate) role: Role,
 }
 
-/// Finds the broker's place in the cluster.
+/// Registers the broker with the cluster's controller, or makes it the controller.
 ///
 /// # Errors
-/// If the stores or the network refuse, or the broker's id is taken.
+/// If a store or the network fails, or the broker's id is taken.
 #[klamm_env::boxed]
 pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Result<Joined, JoinFailure> {
     let listener = match stores.are_shared() {
@@ -132,27 +132,27 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
         listeners: settings.listeners.clone(),
     };
     let (image, _) = Image::new();
-    let mut turn = env.clock.monotonic() + TURN * settings.turn;
+    let mut election_at = env.clock.monotonic() + ELECTION_TURN * settings.turn;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
-        let last = match find(&env, &*stores, &registration).await? {
-            Found::Controller(id, follower) => {
+        let previous = match find_controller(&env, &*stores, &registration).await? {
+            ControllerSearch::Controller(id, follower) => {
                 registration.id = id;
                 image.publish(Arc::new(follower.machine().clone()));
                 break Role::Follower(follower);
             }
-            Found::Nobody { .. } if env.clock.monotonic() < turn => {
-                sleep(TURN_LOOK).await;
+            ControllerSearch::NotFound { .. } if env.clock.monotonic() < election_at => {
+                sleep(TURN_POLL_INTERVAL).await;
                 continue;
             }
-            Found::Nobody { last } => last,
+            ControllerSearch::NotFound { last: previous } => previous,
         };
         let began = env.clock.monotonic();
-        match begin(&env, &*stores, &settings, &image, &mut registration, last).await {
+        match become_controller(&env, &*stores, &settings, &image, &mut registration, previous).await {
             Ok(cluster) => break Role::Controller(cluster),
             Err(JoinFailure::Other(JoinError::Unserved(_))) if listener.is_some() => {
                 tracing::info!("another broker may be the controller by now; looking for it");
-                turn = backoff(&env, began);
+                election_at = next_election_time(&env, began);
             }
             Err(error) => return Err(error),
         }
@@ -163,15 +163,16 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     Ok(Joined { id, parts, env, stores, settings, registration, listener, me, role })
 }
 
-/// When a broker that lost a race for shard 0 may try again. The winner is known as the controller only after it has loaded the shard,
-/// which takes about as long as the attempt that `began` then. Brokers that try sooner depose each other without end.
-pub(crate) fn backoff(env: &Env, began: Duration) -> Duration {
+/// Returns the time at which a broker that lost a race for shard 0 may retry. The winner becomes known as the controller only after it has
+/// loaded the shard, which takes about as long as the failed attempt that started at `began`. Brokers that retried sooner would depose each
+/// other forever.
+pub(crate) fn next_election_time(env: &Env, began: Duration) -> Duration {
     let now = env.clock.monotonic();
     let jitter = Duration::from_millis(env.entropy.u64() % 500);
     now + ELECTION_DELAY_MAX.min(ELECTION_DELAY_MIN + 3 * now.saturating_sub(began)) + jitter
 }
 
-/// Listens at the first address that is free.
+/// Listens on the first address that is free.
 async fn listen(env: &Env, addresses: &[String]) -> Result<Box<dyn Listener>, JoinError> {
     let mut refused = None;
     for address in addresses {
@@ -183,36 +184,36 @@ async fn listen(env: &Env, addresses: &[String]) -> Result<Box<dyn Listener>, Jo
     Err(refused.expect("there is an address"))
 }
 
-/// What a broker finds when it starts.
-enum Found {
-    /// A controller, which registered it with this id.
+/// The result of a starting broker's search for the controller.
+enum ControllerSearch {
+    /// A controller registered the broker with this id.
     Controller(BrokerId, Box<Follower<Cluster>>),
-    /// None.
-    Nobody {
-        /// The last one.
-        last: Last,
+    /// There is no live controller.
+    NotFound {
+        /// The previous controller.
+        last: PreviousController,
     },
 }
 
-/// The last controller, which does not answer any more.
+/// The previous controller, which no longer responds.
 #[derive(Default)]
-struct Last {
-    /// Its incarnation.
-    gone: Option<[u8; 16]>,
-    /// Where shard 0 ended then. When it has moved, another broker is the controller.
+struct PreviousController {
+    /// The previous controller's incarnation, if there was one.
+    incarnation: Option<[u8; 16]>,
+    /// The end of shard 0 when the controller was found to be gone. If the journal has advanced since, another broker is the controller.
     seen: Option<Slot>,
 }
 
 /// Registers with the controller, if there is one.
-async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Result<Found, JoinFailure> {
+async fn find_controller(env: &Env, stores: &dyn Stores, registration: &Registration) -> Result<ControllerSearch, JoinFailure> {
     if !stores.are_shared() {
-        return Ok(Found::Nobody { last: Last::default() });
+        return Ok(ControllerSearch::NotFound { last: PreviousController::default() });
     }
     let store = stores.meta(ShardId::CLUSTER).await?;
     let mut follower = loop {
         match Follower::<Cluster>::load(store.clone()).await {
             Ok(follower) => break follower,
-            Err(error) => wait(error).await?,
+            Err(error) => back_off_or_fail(error).await?,
         }
     };
     let began = env.clock.monotonic();
@@ -222,62 +223,63 @@ async fn find(env: &Env, stores: &dyn Stores, registration: &Registration) -> Re
     }
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
-        // Before anything is written: a takeover would depose the controller.
+        // Check this before anything is written, because a takeover would depose the controller.
         cluster.check_support(&registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
-        let nobody = |gone| Ok(Found::Nobody { last: Last { gone, seen: Some(seen) } });
+        let nobody = |incarnation| Ok(ControllerSearch::NotFound { last: PreviousController { incarnation, seen: Some(seen) } });
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
-        let known = &controller.registration;
-        let gone = Some(known.incarnation);
-        let address = PeerAddress { id: known.id, address: known.peer.clone() };
-        // Nobody else can listen where this broker does: it was the controller itself, before it ended.
-        if known.peer.is_empty() || known.peer == registration.peer {
-            return nobody(gone);
+        let current = &controller.registration;
+        let incarnation = Some(current.incarnation);
+        let address = PeerAddress { id: current.id, address: current.peer.clone() };
+        // No other process can listen on this broker's peer address, so this broker was the controller before it restarted.
+        if current.peer.is_empty() || current.peer == registration.peer {
+            return nobody(incarnation);
         }
         let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
         let peers = Peers::new(env.clone(), me);
-        match peers.request(Register, &address, &registration, REGISTER_MAX).await {
+        match peers.request(Register, &address, &registration, REGISTER_TIMEOUT).await {
             Ok(Ok(id)) => {
                 read_registration(&mut follower, id, registration.incarnation).await?;
-                return Ok(Found::Controller(id, Box::new(follower)));
+                return Ok(ControllerSearch::Controller(id, Box::new(follower)));
             }
             // The broker with the same id may have stopped a moment ago.
-            Ok(Err(_)) if env.clock.monotonic() < began + TAKEN_MAX => sleep(BACKOFF.initial()).await,
-            // Two live brokers advertise one address.
+            Ok(Err(_)) if env.clock.monotonic() < began + ID_TAKEN_WAIT_MAX => sleep(BACKOFF.initial()).await,
+            // Two live brokers advertise the same address, so register without the id that was found for it.
             Ok(Err(_)) if registration.id != configured => registration.id = configured,
             Ok(Err(IdTaken { peer })) => return Err(JoinError::IdTaken { id: registration.id, peer }.into()),
             Err(PeerError::BadResponse(corrupt)) => {
                 return Err(LoadError::BadResponse(corrupt).into());
             }
-            Err(_) if has_ended(env, &known.peer, &registration.peer).await => {
-                tracing::info!(controller = known.id, "the last controller is gone");
-                return nobody(gone);
+            Err(_) if is_peer_gone(env, &current.peer, &registration.peer).await => {
+                tracing::info!(controller = current.id, "the last controller is gone");
+                return nobody(incarnation);
             }
             Err(error) => {
                 tracing::warn!(
-                    controller = known.id,
+                    controller = current.id,
                     %error,
                     "the controller does not answer; if it runs, check the network, and its peer.host and peer.listen"
                 );
-                sleep(WATCH).await;
+                sleep(LIVENESS_WAIT).await;
                 advance(&mut follower).await?;
                 if follower.next() == seen || planted(Bug::SeizeMetadata) {
-                    return nobody(gone);
+                    return nobody(incarnation);
                 }
             }
         }
     }
 }
 
-/// Whether nobody listens at a peer's address. Only on this machine is that certain: elsewhere, a firewall may say so.
-async fn has_ended(env: &Env, peer: &str, own: &str) -> bool {
+/// Returns whether a peer is certainly gone because its port refuses connections. That is certain only on this machine; elsewhere, a
+/// firewall may refuse them.
+async fn is_peer_gone(env: &Env, peer: &str, own: &str) -> bool {
     let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
     let refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
     let connects = async { env.net.connect(peer).await.err().is_some_and(refused) };
     host(peer) == host(own) && timeout(PROBE_TIMEOUT, connects).await.unwrap_or(false)
 }
 
-/// Reads up to this broker's registration and no further: the controller waits for its first heartbeat.
+/// Replays the metadata up to this broker's registration and no further, because the controller is waiting for its first heartbeat.
 async fn read_registration(
     follower: &mut Follower<Cluster>,
     id: BrokerId,
@@ -288,7 +290,7 @@ async fn read_registration(
         match follower.advance_to(before.next()).await {
             Ok(()) if follower.next() == before => break,
             Ok(()) => {}
-            Err(error) => wait(error).await?,
+            Err(error) => back_off_or_fail(error).await?,
         }
     }
     Ok(())
@@ -296,13 +298,13 @@ async fn read_registration(
 
 async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinFailure> {
     while let Err(error) = follower.advance().await {
-        wait(error).await?;
+        back_off_or_fail(error).await?;
     }
     Ok(())
 }
 
-/// Waits for a store that does not answer.
-async fn wait(error: FollowError) -> Result<(), JoinFailure> {
+/// Logs a transient metadata error and sleeps before the retry. A permanent error is returned.
+async fn back_off_or_fail(error: FollowError) -> Result<(), JoinFailure> {
     if !error.is_transient {
         return Err(LoadError::Unreadable(error).into());
     }
@@ -311,14 +313,14 @@ async fn wait(error: FollowError) -> Result<(), JoinFailure> {
     Ok(())
 }
 
-/// Takes shard 0 over, and begins the cluster if it has not begun.
-async fn begin(
+/// Takes shard 0 over, and initializes the cluster if it is new.
+async fn become_controller(
     env: &Env,
     stores: &dyn Stores,
     settings: &Settings,
     image: &Arc<Image<Cluster>>,
     registration: &mut Registration,
-    last: Last,
+    last: PreviousController,
 ) -> Result<Shard<Cluster>, JoinFailure> {
     let store = stores.meta(ShardId::CLUSTER).await?;
     let config = ShardConfig {
@@ -348,7 +350,7 @@ async fn begin(
     let groups = if stores.are_shared() { GROUP_SHARDS } else { 1 };
     let mut commands = Vec::from_iter(known.initial_features());
     if known.id().is_none() {
-        // Before the cluster begins, so that a crash between the two leaves none at another level.
+        // Set the level before initializing, so that a crash between the two can't leave a cluster at another level.
         commands.push(Command::RaiseFormatLevel(settings.initial_format_level));
     }
     commands.push(Command::Initialize {
@@ -357,11 +359,11 @@ async fn begin(
         groups,
     });
     commands.extend(settings.classes.iter().map(|class| Command::EnsureShards(*class, 1)));
-    // Nobody else can have come to a store that is not shared.
+    // If the store is not shared, no other registered broker can be running.
     let is_alone = !stores.are_shared();
     for known in known.brokers().map(|broker| &broker.registration) {
         let (id, incarnation) = (known.id, known.incarnation);
-        if is_alone || last.gone == Some(incarnation) {
+        if is_alone || last.incarnation == Some(incarnation) {
             commands.push(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced });
         }
         if is_alone {
@@ -379,7 +381,7 @@ async fn begin(
             Reply::Registered(Err(IdTaken { peer })) => {
                 let last = image.load().broker(registration.id).cloned();
                 let last = last.ok_or(ShardError::NotServing)?;
-                if answers(env, registration, &last.registration, &image.load()).await {
+                if is_reachable(env, registration, &last.registration, &image.load()).await {
                     if registration.id == configured {
                         return Err(JoinError::IdTaken { id: configured, peer }.into());
                     }
@@ -396,13 +398,13 @@ async fn begin(
             _ => return Err(LoadError::DiskFull.into()),
         }
     };
-    // Before the first topic, which would otherwise stay in one shard.
+    // Add the shards before the first topic is created, which would otherwise stay in one shard.
     let mut commands = settings.missing_shards(&image.load(), stores);
-    commands.push(lead(env, registration.id));
+    commands.push(set_controller_command(env, registration.id));
     cluster.submit(commands, Ack::Durable).await?;
     let image = image.load();
     let alone = image.brokers().filter(|broker| broker.is_live()).count() == 1;
-    // The other brokers keep what they have. A homed shard waits for a broker with a replica.
+    // The other brokers keep their shards. A homed shard waits for a broker that has a replica.
     let own = image.shards().filter(|(id, _)| !id.is_homed() && (alone || image.owner(*id).is_none()));
     let own = own.map(|(id, _)| (id, registration.id)).collect();
     match cluster.submit_one(Command::Assign(own)).await? {
@@ -411,8 +413,8 @@ async fn begin(
     }
 }
 
-/// Whether a broker is there.
-async fn answers(env: &Env, from: &Registration, to: &Registration, image: &Cluster) -> bool {
+/// Returns whether a broker can be reached, by sending it a heartbeat.
+async fn is_reachable(env: &Env, from: &Registration, to: &Registration, image: &Cluster) -> bool {
     let secret = Secret::new(image.secret().unwrap_or_default());
     let peers = Peers::new(env.clone(), Peer { id: from.id, secret, limits: Limits::default() });
     let address = PeerAddress { id: to.id, address: to.peer.clone() };
@@ -420,15 +422,15 @@ async fn answers(env: &Env, from: &Registration, to: &Registration, image: &Clus
         incarnation: from.incarnation,
         next: Slot(0),
         silence: Duration::ZERO,
-        waited: Duration::ZERO,
+        store_wait: Duration::ZERO,
         fields: None,
     };
-    let told = peers.request(SendHeartbeat, &address, &heartbeat, REGISTER_MAX).await;
-    !matches!(told, Err(PeerError::NotSent(_)))
+    let result = peers.request(SendHeartbeat, &address, &heartbeat, REGISTER_TIMEOUT).await;
+    !matches!(result, Err(PeerError::NotSent(_)))
 }
 
-/// Makes the controller known.
-pub(crate) fn lead(env: &Env, controller: BrokerId) -> Command {
+/// Returns the command that records `controller` as the controller, with a new random secret.
+pub(crate) fn set_controller_command(env: &Env, controller: BrokerId) -> Command {
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
     Command::SetController { controller, secret }

@@ -1,12 +1,12 @@
-//! A broker as a member of its cluster. One broker is the controller: it owns shard 0, hears of the others, and gives shards to
-//! brokers. The others follow shard 0 and send heartbeats.
+//! Cluster membership of a broker. One broker is the controller: it owns shard 0, receives the other brokers' heartbeats, and assigns
+//! shards to brokers. The other brokers follow shard 0 and send heartbeats.
 //!
-//! Safety does not depend on this crate. Who may write to a shard is decided in the shard's journal (ADR 0002). This crate decides
-//! who should try, and how soon.
+//! Safety does not depend on this crate. Each shard's journal decides which broker may write to it (ADR 0002). This crate only decides
+//! which broker should try, and how soon.
 //!
-//! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards as the cluster's state says. `controller`
-//! and `follower` are the two roles, and `member` changes between them. `common` is the state that both use. `calls` has what
-//! the brokers say to each other, and `timing` says when the controller wakes. `removal` ends shards whose only disk goes.
+//! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards according to the metadata. `controller` and
+//! `follower` are the two roles, and `member` switches between them. `common` is the state that both use. `calls` defines the calls between
+//! brokers, and `timing` decides when the controller wakes. `removal` removes shards whose only disk is leaving or lost.
 
 mod calls;
 mod clocks;

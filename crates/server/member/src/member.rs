@@ -1,4 +1,4 @@
-//! A running member: its role, its shards, and its answers to other brokers.
+//! A running member: the tasks for its role and its shards, and the handler for calls from other brokers.
 
 use std::{
     error::Error,
@@ -34,37 +34,37 @@ use crate::{
         CheckStores, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register, Release, ReportReplicas,
         ReportServing, SendHeartbeat, Served, StoresRespond, Succeed,
     },
-    common::Common,
+    common::MemberContext,
     controller::Controller,
     error::{FatalError, LoadError, ServeError, is_peer_stopping},
     follower,
-    host::{Host, HostError},
+    host::{ShardHost, HostError},
     joining::Role,
-    timing::BEAT,
+    timing::KEEPALIVE_INTERVAL,
 };
 
-/// Between two looks at the shards while some are loading, and at most while none is.
-const LOADING_LOOK: Duration = Duration::from_millis(5);
-const LOOK: Duration = Duration::from_millis(500);
-/// How long a controller that starts loads its own shards before it looks after the other brokers.
-const LOAD_MAX: Duration = Duration::from_secs(3);
-/// How long a call about shards may take.
-const CALL_MAX: Duration = Duration::from_secs(4);
-/// How long a broker that ends waits for the controller to give its shards away.
-const LEAVE_MAX: Duration = Duration::from_secs(12);
+/// The interval between reconciliations of the shards while some are loading. Otherwise it is at most `POLL_INTERVAL`.
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a starting controller may spend loading its own shards before it attends to the other brokers.
+const INITIAL_LOAD_TIME_MAX: Duration = Duration::from_secs(3);
+/// The timeout of a call about shards.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a broker that is shutting down waits for the controller to reassign its shards.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The delay before a request to leave is retried.
 const LEAVE_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 /// The delay after the metadata could not be read.
 const LOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 
-/// What the tasks of a member share.
+/// The state that a member's tasks share.
 struct State {
-    common: Common,
-    /// The copies of shard 0.
+    common: MemberContext,
+    /// The replication of shard 0, if it is stored on the brokers' own disks.
     metadata: Option<Arc<dyn Replication>>,
-    /// There, while this broker is the controller.
+    /// The controller's state, while this broker is the controller.
     leading: Mutex<Option<Arc<Controller>>>,
-    /// Why this broker can't go on.
+    /// Set to the reason when this broker fails permanently.
     failure: watch::Sender<Option<String>>,
 }
 
@@ -73,24 +73,24 @@ impl State {
         self.leading.lock().clone()
     }
 
-    /// Waits for at most [`LOOK`], until heartbeats wake this broker anyway.
+    /// Waits until heartbeats wake this broker anyway, but at most for [`POLL_INTERVAL`].
     async fn next_period(&self) {
         if self.controller().is_some() {
             sleep(phase::until_next(&*self.common.env.clock)).await;
         } else {
-            let _ = timeout(LOOK, self.common.idle_heartbeat.notified()).await;
+            let _ = timeout(POLL_INTERVAL, self.common.idle_heartbeat.notified()).await;
         }
     }
 
-    /// Takes up the controller's part. If this broker loses its stores meanwhile, also gives the one that should have that part.
-    async fn lead(&self, cluster: Shard<Cluster>) -> (Arc<Controller>, Option<BrokerId>) {
-        // One that started as the controller has heard of others while its shards loaded.
+    /// Assumes the controller role. If this broker loses its stores meanwhile, also returns the broker that should become the controller.
+    async fn become_controller(&self, cluster: Shard<Cluster>) -> (Arc<Controller>, Option<BrokerId>) {
+        // A broker that started as the controller already has this state, from heartbeats that arrived while its shards loaded.
         let controller = self.controller().unwrap_or_else(|| Arc::new(Controller::new(cluster.clone())));
         *self.leading.lock() = Some(Arc::clone(&controller));
-        // Another one may have asked for what has happened already.
+        // Discard any pending request to become the controller, because it is already fulfilled.
         let _ = self.common.succeed.notified().now_or_never();
         self.common.parts.set_down_broker(None);
-        self.common.sees_again().await;
+        self.common.resume_serving().await;
         self.common.parts.set_cluster(Some(cluster));
         let next = tokio::select! { biased;
             () = self.common.broker.start_controller_tasks() => None,
@@ -105,16 +105,16 @@ impl State {
         self.common.broker.stop_controller_tasks();
     }
 
-    /// Stops serving for good. Without the cluster's state, access control lists and the owners of shards would go stale.
+    /// Stops serving permanently. Without current metadata, the ACLs and the shard owners would become stale.
     async fn fail(&self, error: FatalError) {
         self.common.parts.set_cut_off(true);
         self.failure.send_replace(Some(error.to_string()));
         self.common.host.close().await;
     }
 
-    /// Tells the controller about the replicas of the Raft groups that this broker leads, if they have changed. A shard's owner may have
-    /// no replica, and then knows nothing of them.
-    async fn tell_replicas(&self) {
+    /// Reports to the controller the replicas of the Raft groups that this broker leads, if they have changed. A shard's owner can't do
+    /// that, because it may have no replica itself.
+    async fn report_replicas(&self) {
         let image = self.common.parts.image.load();
         let led = image.shards().filter_map(|(id, shard)| {
             let replicas = self.common.stores.replication(id, shard.role)?.replicas()?;
@@ -132,34 +132,34 @@ impl State {
         if replicas.is_empty() {
             return;
         }
-        // What fails is told after the next look.
+        // A failed report is repeated in the next period.
         if let Some(controller) = self.controller() {
             let _ = controller.cluster.submit_one(Command::SetReplicas(replicas)).await;
         } else if let Some(id) = image.controller() {
-            let _ = self.common.call(ReportReplicas, id, &Repeated(replicas), CALL_MAX).await;
+            let _ = self.common.call(ReportReplicas, id, &Repeated(replicas), CALL_TIMEOUT).await;
         }
     }
 
-    /// Looks after this broker's shards once. Whether some are still loading.
-    async fn look_after_shards(&self) -> Result<bool, (ShardId, HostError)> {
+    /// Reconciles this broker's shards once, and reports newly served ones to the controller. Returns whether some are still loading.
+    async fn reconcile_shards(&self) -> Result<bool, (ShardId, HostError)> {
         let image = self.common.parts.image.load();
-        let hosted = self.common.host.reconcile(&image).await;
-        // The cluster's state may not say yet that they are served.
-        let news = |served: &Served| image.owner(served.shard) != Some((self.common.id, served.epoch));
-        let news: Vec<_> = hosted.serving.into_iter().filter(news).collect();
-        if !news.is_empty() {
+        let status = self.common.host.reconcile(&image).await;
+        // Find the served shards that the metadata does not list as served yet.
+        let is_unreported = |served: &Served| image.owner(served.shard) != Some((self.common.id, served.epoch));
+        let unreported: Vec<_> = status.serving.into_iter().filter(is_unreported).collect();
+        if !unreported.is_empty() {
             let told: Result<(), Box<dyn Error + Send + Sync>> = match (self.controller(), image.controller())
             {
                 (Some(controller), _) => {
                     let told =
-                        timeout(CALL_MAX, controller.serving(&self.common, self.common.id, news)).await;
+                        timeout(CALL_TIMEOUT, controller.record_serving(&self.common, self.common.id, unreported)).await;
                     match told {
                         Ok(result) => result.map_err(Into::into),
                         Err(elapsed) => Err(elapsed.into()),
                     }
                 }
                 (None, Some(id)) => {
-                    let call = self.common.call(ReportServing, id, &Repeated(news), CALL_MAX).await;
+                    let call = self.common.call(ReportServing, id, &Repeated(unreported), CALL_TIMEOUT).await;
                     call.map_err(Into::into)
                 }
                 (None, None) => Ok(()),
@@ -168,38 +168,38 @@ impl State {
                 tracing::debug!(%error, "the controller does not know yet what is served here");
             }
         }
-        match hosted.failed.into_iter().next() {
+        match status.failed.into_iter().next() {
             Some(failed) => Err(failed),
-            None => Ok(hosted.loading > 0),
+            None => Ok(status.loading > 0),
         }
     }
 }
 
-/// A broker in its cluster. Dropping this ends its part at once; [`Member::leave`] ends it in good order.
+/// A broker's membership in its cluster. Dropping it aborts the member's tasks at once; [`Member::leave`] leaves gracefully.
 pub struct Member {
     state: Arc<State>,
     tasks: Vec<JoinHandle<()>>,
     server: Option<PeerServer>,
 }
 
-/// Why a member did not start: one of its shards can't be served.
+/// The reason why a member did not start: one of its shards can't be served.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// Its data can't be loaded.
+    /// The shard's data can't be loaded.
     #[error("shard {shard}: {why}")]
     Shard {
         /// The shard.
         shard: ShardId,
-        /// What was found.
+        /// The cause.
         why: LoadError,
     },
-    /// Its store can't be had.
+    /// The shard's store can't be opened.
     #[error("{0}")]
     Store(HostError),
 }
 
 impl Member {
-    /// Serves what the cluster gives to this broker. When this returns, a broker that is alone serves all its shards.
+    /// Starts serving the shards that the cluster assigns to this broker. When this returns, a broker without peers serves all its shards.
     ///
     /// # Errors
     /// If one of its shards can't be served.
@@ -207,12 +207,12 @@ impl Member {
     pub async fn start(joined: Joined, broker: Arc<Broker>) -> Result<Self, StartError> {
         let Joined { id, parts, env, stores, settings, registration, listener, me, role } = joined;
         let peers = Arc::new(Peers::new(env.clone(), me.clone()));
-        let host = Host::new(id, env.clone(), Arc::clone(&stores), settings.clone(), parts.clone());
+        let host = ShardHost::new(id, env.clone(), Arc::clone(&stores), settings.clone(), parts.clone());
         if listener.is_some() {
-            // Large bodies do not hold heartbeats up.
+            // Use separate connections, so that large bodies do not delay heartbeats.
             parts.set_peers(PeerClient::new(Arc::new(Peers::new(env.clone(), me.clone()))));
         }
-        // A folder has one owner, and no copies.
+        // A local data directory has one owner and no replicas.
         let metadata = match stores.are_shared() {
             true => stores.meta(ShardId::CLUSTER).await.ok().and_then(|store| store.replication),
             false => None,
@@ -220,7 +220,7 @@ impl Member {
         if parts.image.load().brokers().any(|other| other.registration.id != id) {
             settings.clock.set_cluster_time(ClusterTime::Disputed);
         }
-        let common = Common {
+        let common = MemberContext {
             id,
             env: env.clone(),
             stores,
@@ -233,7 +233,7 @@ impl Member {
             succeed: Notify::new(),
             idle_heartbeat: Notify::new(),
             has_left: AtomicBool::new(false),
-            confirmed: Mutex::new(env.clock.monotonic()),
+            confirmed_at: Mutex::new(env.clock.monotonic()),
         };
         let state = Arc::new(State {
             common,
@@ -245,56 +245,56 @@ impl Member {
             state.common.parts.set_cluster(Some(cluster.clone()));
             *state.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
         }
-        // Before the shards load: brokers that can't register would depose this controller.
+        // Start the peer server before the shards load, because brokers that can't register would depose this controller.
         let server = listener
             .and_then(|listener| PeerServer::start(&env, listener, me, CallHandler(Arc::clone(&state))).ok());
         let first = match &role {
             Role::Controller(cluster) => {
                 load_shards(&state, cluster).await?;
-                Some(state.lead(cluster.clone()).await)
+                Some(state.become_controller(cluster.clone()).await)
             }
             Role::Follower(_) => None,
         };
         let mut tasks = vec![
-            tokio::spawn(look_after_shards(Arc::clone(&state))),
-            tokio::spawn(play(Arc::clone(&state), role, first)),
+            tokio::spawn(reconcile_shards(Arc::clone(&state))),
+            tokio::spawn(run_roles(Arc::clone(&state), role, first)),
         ];
         let has_replicas = |class: &StorageClass| class.has_replicas();
         if state.metadata.is_some() || state.common.settings.classes.iter().any(has_replicas) {
-            tasks.push(tokio::spawn(tell_replicas(Arc::clone(&state))));
+            tasks.push(tokio::spawn(report_replicas(Arc::clone(&state))));
         }
         Ok(Self { state, tasks, server })
     }
 
-    /// Waits until this broker can't go on, and says why.
+    /// Waits until this broker fails permanently, and returns the reason.
     pub async fn failed(&self) -> String {
         let mut failure = self.state.failure.subscribe();
-        // A copy, since a future that holds the reference can't be spawned.
-        let why = failure.wait_for(Option::is_some).await.map(|why| why.clone());
-        match why {
-            Ok(Some(why)) => why,
+        // Clone the value, because a future that holds the watch's reference can't be spawned.
+        let reason = failure.wait_for(Option::is_some).await.map(|reason| reason.clone());
+        match reason {
+            Ok(Some(reason)) => reason,
             _ => std::future::pending().await,
         }
     }
 
-    /// The owner of each shard, as this broker knows them.
+    /// Returns the owner of each shard, according to this broker's metadata.
     pub fn owners(&self) -> Vec<(ShardId, Option<BrokerId>)> {
         self.state.common.parts.image.load().shards().map(|(id, shard)| (id, shard.owner)).collect()
     }
 
-    /// Whether this broker is the controller, and has no shard left to move.
+    /// Returns whether this broker is the controller, and has no shard left to move.
     pub fn has_balanced(&self) -> bool {
         let image = self.state.common.parts.image.load();
         self.state.controller().is_some_and(|controller| controller.is_balanced(&image))
     }
 
-    /// Gives this broker's shards to others while clients are still served. Without other brokers this does nothing.
+    /// Hands this broker's shards over to other brokers while it still serves clients. Without other brokers, this does nothing.
     #[klamm_env::boxed]
     pub async fn leave(&self) {
         let (state, common) = (&*self.state, &self.state.common);
         let image = common.parts.image.load();
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
-        // Those that stay before those that end, too.
+        // Sort the brokers that stay before those that are also leaving.
         let mut others: Vec<_> =
             others.map(|other| (other.status != BrokerStatus::Live, other.registration.id)).collect();
         if others.is_empty() {
@@ -307,48 +307,48 @@ impl Member {
             state.resign();
             controller.cluster.stop().await;
             for (_, next) in others {
-                if common.call(Succeed, next, &(), CALL_MAX).await.is_ok() {
+                if common.call(Succeed, next, &(), CALL_TIMEOUT).await.is_ok() {
                     return;
                 }
             }
             return;
         }
-        let ask = async |id| common.call(Leave, id, &(), LEAVE_MAX).await;
-        let asked = async {
+        let request_leave = async |id| common.call(Leave, id, &(), LEAVE_TIMEOUT).await;
+        let via_controller = async {
             loop {
                 let controller = common.parts.image.load().controller()?;
-                match ask(controller).await {
+                match request_leave(controller).await {
                     Ok(_) => return None,
                     Err(PeerError::NotSent(_)) => return Some(controller),
                     Err(error) if is_peer_stopping(&error) => return Some(controller),
-                    // It may be well, or another one is the controller by now.
+                    // Retry: the controller may be healthy, or another broker may be the controller by now.
                     Err(_) => sleep(LEAVE_BACKOFF.initial()).await,
                 }
             }
         };
-        let Ok(Some(controller)) = timeout(LEAVE_MAX, asked).await else { return };
-        // It has ended, and this broker would have been the next: another one is, and gives the shards away. Those that do not answer
-        // have ended, too. If all do, nobody is left to give the shards to.
-        let given = async {
+        let Ok(Some(controller)) = timeout(LEAVE_TIMEOUT, via_controller).await else { return };
+        // The controller has stopped, and this broker would have been its successor. Ask another broker to succeed it and to reassign the
+        // shards. Brokers that do not respond have stopped too. If none responds, no broker is left to take the shards.
+        let via_successor = async {
             for (_, next) in others.into_iter().filter(|(_, id)| *id != controller) {
-                let mut told = common.call(Succeed, next, &(), CALL_MAX).await;
-                while told.is_ok() {
-                    match ask(next).await {
+                let mut result = common.call(Succeed, next, &(), CALL_TIMEOUT).await;
+                while result.is_ok() {
+                    match request_leave(next).await {
                         Ok(_) => return,
-                        // Not yet.
+                        // That broker is not the controller yet.
                         Err(ref error @ PeerError::Refused(_)) if !is_peer_stopping(error) => {
                             sleep(LEAVE_BACKOFF.initial()).await;
-                            told = common.call(Succeed, next, &(), CALL_MAX).await;
+                            result = common.call(Succeed, next, &(), CALL_TIMEOUT).await;
                         }
-                        error => told = error,
+                        error => result = error,
                     }
                 }
             }
         };
-        let _ = timeout(LEAVE_MAX, given).await;
+        let _ = timeout(LEAVE_TIMEOUT, via_successor).await;
     }
 
-    /// Stops all shards in good order.
+    /// Stops all shards gracefully.
     #[klamm_env::boxed]
     pub async fn stop(mut self) {
         self.tasks.iter().for_each(JoinHandle::abort);
@@ -369,110 +369,111 @@ impl Drop for Member {
     }
 }
 
-/// Loads the shards that a controller starts with, unless it is deposed meanwhile, or other brokers wait too long for its work.
+/// Loads a starting controller's shards. Returns early if the controller is deposed, or if other brokers have been waiting too long for it.
 async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), StartError> {
     let common = &state.common;
-    let began = common.env.clock.monotonic();
-    let mut beat = began;
+    let started = common.env.clock.monotonic();
+    let mut last_keepalive = started;
     while cluster.state() != ShardState::Replaced {
-        match state.look_after_shards().await {
+        match state.reconcile_shards().await {
             Ok(false) => break,
-            Ok(true) => sleep(LOADING_LOOK).await,
+            Ok(true) => sleep(LOADING_POLL_INTERVAL).await,
             Err((shard, HostError::Halted(halt))) => {
                 return Err(StartError::Shard { shard, why: LoadError::Halted(halt) });
             }
             Err((_, error)) => return Err(StartError::Store(error)),
         }
         let now = common.env.clock.monotonic();
-        if now > began + LOAD_MAX && state.controller().is_some_and(|controller| controller.has_followers()) {
+        if now > started + INITIAL_LOAD_TIME_MAX && state.controller().is_some_and(|controller| controller.has_followers()) {
             break;
         }
         // Only a write shows whether another broker has taken shard 0.
-        if common.stores.are_shared() && now > beat + BEAT {
-            beat = now;
-            let _ = timeout(BEAT, cluster.submit_one(Command::ControllerHeartbeat)).await;
+        if common.stores.are_shared() && now > last_keepalive + KEEPALIVE_INTERVAL {
+            last_keepalive = now;
+            let _ = timeout(KEEPALIVE_INTERVAL, cluster.submit_one(Command::ControllerHeartbeat)).await;
         }
     }
     Ok(())
 }
 
-/// Tells where copies are for as long as the member lives. A controller that does not answer must not hold shards up.
-async fn tell_replicas(state: Arc<State>) {
+/// Reports replica changes for as long as the member runs. It is a separate task, so that an unresponsive controller does not delay the
+/// shards.
+async fn report_replicas(state: Arc<State>) {
     loop {
-        state.tell_replicas().await;
+        state.report_replicas().await;
         state.next_period().await;
     }
 }
 
-/// Starts and stops shards for as long as the member lives.
-async fn look_after_shards(state: Arc<State>) {
+/// Starts and stops shards for as long as the member runs.
+async fn reconcile_shards(state: Arc<State>) {
     let common = &state.common;
     let mut changes = common.parts.image.changes();
     loop {
-        let is_loading = match state.look_after_shards().await {
+        let is_loading = match state.reconcile_shards().await {
             Ok(is_loading) => is_loading,
-            Err((shard, why)) => {
-                let why = format!("shard {shard} can't be served: {why}");
+            Err((shard, reason)) => {
+                let reason = format!("shard {shard} can't be served: {reason}");
                 if !common.stores.are_shared() {
-                    state.failure.send_replace(Some(why));
+                    state.failure.send_replace(Some(reason));
                     return;
                 }
-                tracing::error!("{why}");
+                tracing::error!("{reason}");
                 false
             }
         };
         tokio::select! { biased;
             _ = changes.changed() => {}
-            () = sleep(LOADING_LOOK), if is_loading => {}
+            () = sleep(LOADING_POLL_INTERVAL), if is_loading => {}
             () = state.next_period(), if !is_loading => {}
         }
     }
 }
 
-/// Plays one role after the other.
-async fn play(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Controller>, Option<BrokerId>)>) {
+/// Runs the member's current role, and switches between controller and follower.
+async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Controller>, Option<BrokerId>)>) {
     let common = &state.common;
     loop {
         role = match role {
             Role::Controller(cluster) => {
                 let (controller, next) = match first.take() {
                     Some(first) => first,
-                    None => state.lead(cluster).await,
+                    None => state.become_controller(cluster).await,
                 };
                 let next = if next.is_some() { next } else { controller.run(common).await };
                 state.resign();
-                // What it serves may be old until it has heard of the next controller.
+                // This broker's shards may be stale until it has contact with the next controller.
                 common.parts.set_cut_off(common.stores.are_shared());
                 if let Some(next) = next {
-                    let _ = common.call(Succeed, next, &(), CALL_MAX).await;
+                    let _ = common.call(Succeed, next, &(), CALL_TIMEOUT).await;
                     tokio::join!(common.host.close(), controller.cluster.stop());
                 }
-                if let ShardState::Halted(why) = controller.cluster.state() {
-                    state.failure.send_replace(Some(format!("shard {} halted: {why}", ShardId::CLUSTER)));
+                if let ShardState::Halted(reason) = controller.cluster.state() {
+                    state.failure.send_replace(Some(format!("shard {} halted: {reason}", ShardId::CLUSTER)));
                     return;
                 }
                 if !common.stores.are_shared() {
-                    let why = "another broker took the metadata over; brokers can share a cluster only if all their \
+                    let reason = "another broker took the metadata over; brokers can share a cluster only if all their \
                                stores are remote";
-                    state.failure.send_replace(Some(why.to_owned()));
+                    state.failure.send_replace(Some(reason.to_owned()));
                     return;
                 }
                 tracing::info!("another broker is the controller");
                 match load(common).await {
                     Ok(follower) => Role::Follower(Box::new(follower)),
-                    Err(why) => return state.fail(why).await,
+                    Err(reason) => return state.fail(reason).await,
                 }
             }
             Role::Follower(follower) => match follower::run(common, *follower).await {
                 Ok(cluster) => Role::Controller(cluster),
-                Err(why) => return state.fail(why).await,
+                Err(reason) => return state.fail(reason).await,
             },
         };
     }
 }
 
-/// Reads the cluster's state, for as long as that takes. An error if this broker will never be able to.
-async fn load(common: &Common) -> Result<Follower<Cluster>, FatalError> {
+/// Loads the cluster's metadata, retrying indefinitely. Returns an error if this broker will never be able to read it.
+async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
     loop {
         let store = common.stores.meta(ShardId::CLUSTER).await?;
         match Follower::<Cluster>::load(store).await {
@@ -487,7 +488,7 @@ async fn load(common: &Common) -> Result<Follower<Cluster>, FatalError> {
     }
 }
 
-/// Whether the controller has not left, and is another broker than this.
+/// Returns whether the metadata lists a live controller other than `than`.
 fn has_other_controller(cluster: &Cluster, than: BrokerId) -> bool {
     let controller = cluster.controller().filter(|id| *id != than);
     controller.and_then(|id| cluster.broker(id)).is_some_and(|known| known.is_live())
@@ -521,7 +522,7 @@ impl CallHandler {
             }
             Kind::ReportServing => {
                 let controller = self.controller()?;
-                serve(ReportServing, input, |Repeated(shards)| controller.serving(common, from, shards)).await
+                serve(ReportServing, input, |Repeated(shards)| controller.record_serving(common, from, shards)).await
             }
             Kind::Leave => {
                 let controller = self.controller()?;
@@ -537,7 +538,7 @@ impl CallHandler {
         }
     }
 
-    /// The controller, if this broker is it.
+    /// Returns the controller's state, or an error if this broker is not the controller.
     fn controller(&self) -> Result<Arc<Controller>, ServeError> {
         match self.0.controller() {
             Some(controller) => Ok(controller),
@@ -548,10 +549,10 @@ impl CallHandler {
 
     async fn heartbeat(&self, from: BrokerId, heartbeat: Heartbeat) -> Result<HeartbeatResponse, ServeError> {
         let (controller, common) = (self.controller()?, &self.0.common);
-        let heard = controller.heartbeat(common, from, &heartbeat).await;
+        let status = controller.heartbeat(common, from, &heartbeat).await;
         let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
         let time = if reads_fields { common.settings.clock.cluster_time() } else { ClusterTime::Unchecked };
-        Ok(HeartbeatResponse { heard, time })
+        Ok(HeartbeatResponse { status, time })
     }
 
     async fn release(&self, shards: Vec<ShardId>) -> Result<(), ServeError> {
@@ -565,7 +566,8 @@ impl CallHandler {
         match self.0.controller() {
             Some(_) => {}
             None if common.has_left() => return Err(ServeError::Stopping),
-            // The caller may only be cut off from the controller, which would go on serving reads. If that has ended, an election follows.
+            // The caller may only be cut off from the controller, which would keep serving reads. If the controller has really stopped, an
+            // election follows.
             None if has_other_controller(&common.parts.image.load(), from) => {}
             None => common.succeed.notify_one(),
         }
@@ -578,7 +580,7 @@ impl CallHandler {
     }
 
     async fn check_stores(&self) -> Result<StoresRespond, ServeError> {
-        Ok(StoresRespond(self.0.common.stores.answer().await))
+        Ok(StoresRespond(self.0.common.stores.are_reachable().await))
     }
 
     async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {

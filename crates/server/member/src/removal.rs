@@ -1,6 +1,7 @@
-//! The controller removes the shards whose single replica is on a disk that leaves or is lost (`docs/adr/0040`).
+//! The controller removes shards whose single replica is on a disk that is leaving or lost (`docs/adr/0040`).
 //!
-//! Shard 0 and the disks each record the end of such a shard, and either may be first. If the disks are, its records are lost.
+//! Both shard 0 and the disks record the removal of such a shard, in either order. If the disks record it first, the shard's records are
+//! lost.
 
 use std::time::Duration;
 
@@ -9,23 +10,23 @@ use klamm_model::{BrokerId, Epoch, ShardId};
 use klamm_shard::{Shard, ShardError};
 use tokio::time::timeout;
 
-use crate::common::Common;
+use crate::common::MemberContext;
 
-/// How long the disks may take to give a shard up. They are asked again at the next check.
-const GIVE_UP_MAX: Duration = Duration::from_secs(1);
+/// How long the disks may take to give up a shard. The request is retried at the next check.
+const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Takes the next step for each such shard.
-pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> Result<(), ShardError> {
+/// Takes the next removal step for each single-replica shard whose disk is leaving or lost.
+pub(crate) async fn remove_shards(common: &MemberContext, cluster: &Shard<Cluster>) -> Result<(), ShardError> {
     let image = common.parts.image.load();
     let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single()).collect();
     for id in singles {
         let holder = holder_of(&image, id);
-        if common.stores.is_given_up(id) || will_never_begin(common, &image, id) {
+        if common.stores.is_given_up(id) || will_never_start(common, &image, id) {
             remove_lost(common, cluster, id).await?;
         } else if let Some(holder) = holder.filter(|holder| common.stores.is_leaving(*holder)) {
-            // So that it gets no new partitions, and no new shard.
-            if let Some(known) = image.broker(holder).filter(|known| known.status == BrokerStatus::Live) {
-                let incarnation = known.registration.incarnation;
+            // Mark the broker as leaving, so that it gets no new partitions and no new shard.
+            if let Some(broker) = image.broker(holder).filter(|broker| broker.status == BrokerStatus::Live) {
+                let incarnation = broker.registration.incarnation;
                 cluster
                     .submit_one(Command::SetBrokerStatus {
                         id: holder,
@@ -50,19 +51,20 @@ pub(crate) async fn remove_shards(common: &Common, cluster: &Shard<Cluster>) -> 
     }
     let removed: Vec<ShardId> = image.removed_shards().filter(|id| !common.stores.is_given_up(*id)).collect();
     for id in removed {
-        let _ = timeout(GIVE_UP_MAX, common.stores.give_up(id)).await;
+        let _ = timeout(GIVE_UP_TIMEOUT, common.stores.give_up(id)).await;
     }
     Ok(())
 }
 
-/// The broker with a shard's single replica; else its home, whose disk gets no new replica while it is leaving.
+/// Returns the broker with the shard's single replica. Without a replica, returns the shard's home, whose disk gets no new replica while it
+/// is leaving.
 fn holder_of(image: &Cluster, id: ShardId) -> Option<BrokerId> {
     let home = || image.brokers().map(|known| known.registration.id).find(|broker| id.has_home(*broker));
     image.replicas(id).first().map(|replica| replica.broker).or_else(home)
 }
 
-/// Whether a shard was never served, and its broker has left the cluster.
-fn will_never_begin(common: &Common, image: &Cluster, id: ShardId) -> bool {
+/// Returns whether a shard was never served, and its broker has left the cluster.
+fn will_never_start(common: &MemberContext, image: &Cluster, id: ShardId) -> bool {
     let is_gone = match image.replicas(id).first() {
         Some(only) => image.broker(only.broker).is_none() && common.stores.was_removed(only.broker),
         None => !image.brokers().any(|known| id.has_home(known.registration.id)),
@@ -70,11 +72,11 @@ fn will_never_begin(common: &Common, image: &Cluster, id: ShardId) -> bool {
     is_gone && image.shard(id).is_some_and(|shard| shard.epoch == Epoch(0))
 }
 
-async fn remove_lost(common: &Common, cluster: &Shard<Cluster>, id: ShardId) -> Result<(), ShardError> {
+async fn remove_lost(common: &MemberContext, cluster: &Shard<Cluster>, id: ShardId) -> Result<(), ShardError> {
     let before = common.parts.image.load();
     cluster.submit_one(Command::RemoveShard { shard: id, is_lost: true }).await?;
     if common.parts.image.load().shard(id).is_some() {
-        // All brokers are drained.
+        // The shard could not be removed, because all brokers are drained.
         return Ok(());
     }
     tracing::warn!(shard = id.0, "a shard is removed: the disk of its only replica is gone");

@@ -1,4 +1,4 @@
-//! What a member is given.
+//! A member's settings, and the trait through which it opens stores.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,50 +10,50 @@ use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_shard::RecordsMemory;
 use klamm_store::{Replication, ShardStore};
 
-/// How this broker takes part.
+/// This broker's settings for cluster membership.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Its id (`node.id`); None for the one that it had, or a new one.
+    /// The broker's id (`node.id`), or `None` to reuse its previous id or get a new one.
     pub id: Option<BrokerId>,
-    /// How many others go first if all brokers start at the same moment, and none is the controller.
+    /// The number of brokers that try to become the controller before this one, if all start at the same time.
     pub turn: u32,
-    /// Where clients reach it.
+    /// The host that is advertised to clients.
     pub host: String,
-    /// Where clients reach it.
+    /// The port that is advertised to clients.
     pub port: u16,
-    /// Where clients of each listener reach it, if it has several.
+    /// The advertised endpoint of each listener, if the broker has several.
     pub listeners: Vec<Endpoint>,
-    /// Where it stands (`broker.rack`).
+    /// The broker's rack (`broker.rack`).
     pub rack: Option<String>,
-    /// Where it may listen for other brokers (`host:port`), if the stores are shared. It takes the first address that is free.
+    /// The addresses (`host:port`) on which to listen for other brokers, if the stores are shared. The first free one is used.
     pub peer_listen: Vec<String>,
-    /// The host by which other brokers reach it.
+    /// The host at which other brokers reach this one.
     pub peer_host: String,
-    /// Its software's version, with the format levels that it supports ([`klamm_cluster::version_with_levels`]).
+    /// The broker's software version, with the format levels that it supports ([`klamm_cluster::version_with_levels`]).
     pub version: String,
-    /// The format level at which a new cluster begins.
+    /// The format level at which a new cluster starts.
     pub initial_format_level: FormatLevel,
-    /// The storage classes of its stores, the default first.
+    /// The storage classes of the broker's stores, with the default first.
     pub classes: Vec<StorageClass>,
-    /// How many shards each durable storage class has at least (`klamm.shards.min`).
+    /// The minimum number of shards of each durable storage class (`klamm.shards.min`).
     pub shards_min: usize,
-    /// How many shards a durable storage class has for each live broker (`klamm.shards.per.broker`).
+    /// The number of shards per live broker for each durable storage class (`klamm.shards.per.broker`).
     pub shards_per_broker: BTreeMap<StorageClass, usize>,
     /// The size at which a journal file is complete, in bytes.
     pub file_bytes: u64,
-    /// How much of the newest records stays in memory, in bytes.
+    /// The size of each shard's in-memory tail of newest records, in bytes.
     pub tail_bytes: usize,
-    /// The memory that all shards share for their newest records.
+    /// The memory budget that all shards share for their newest records.
     pub records_memory: RecordsMemory,
     /// The broker's clock, which the cluster corrects.
     pub clock: Arc<SteadyClock>,
-    /// What the group coordinators go by.
+    /// The configuration of the group coordinators.
     pub groups: GroupConfig,
 }
 
 impl Settings {
-    /// The commands that add the shards which a cluster lacks: some for each live broker, and spare ones for brokers to come. A shard in
-    /// memory loses its records with a move, so each broker has one only.
+    /// Returns the commands that add the shards that the cluster lacks: some for each live broker, and spares for future brokers. An
+    /// in-memory shard loses its records when it moves, so each broker has only one.
     pub(crate) fn missing_shards(&self, cluster: &Cluster, stores: &dyn Stores) -> Vec<Command> {
         let has_spares = cluster.format_level() >= FormatLevel::SCALE_OUT;
         let live = cluster.brokers().filter(|broker| broker.is_live()).count();
@@ -64,7 +64,7 @@ impl Settings {
                 let per_broker = self.shards_per_broker.get(class).copied().unwrap_or(1);
                 wanted = stores.shards_needed(*class, wanted.max(self.shards_min).max(live * per_broker));
             }
-            // Each command adds one.
+            // Each command adds one shard.
             commands.extend(
                 (cluster.shards_for(*class).count()..wanted).map(|_| Command::EnsureShards(*class, wanted)),
             );
@@ -74,50 +74,51 @@ impl Settings {
     }
 }
 
-/// Why a shard's store can't be opened: a text for a person.
+/// The reason why a shard's store can't be opened, as a human-readable message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct OpenError(pub String);
 
-/// Opens what shards are kept in.
+/// Opens the stores of shards, and reports on their state.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
-    /// The store of the metadata's shard, or of one that holds groups.
+    /// Opens the store of the metadata shard, or of a group shard.
     async fn meta(&self, shard: ShardId) -> Result<ShardStore, OpenError>;
-    /// The store of a shard that holds partitions; None if no store of this class is configured.
+    /// Opens the store of a partition shard. Returns `None` if no store of this class is configured.
     async fn log(&self, shard: ShardId, class: StorageClass) -> Result<Option<ShardStore>, OpenError>;
-    /// Whether other brokers can reach the metadata.
+    /// Returns whether other brokers can reach the metadata's store.
     fn are_shared(&self) -> bool;
-    /// Whether all remote stores answer this broker now. It asks them, and waits a few seconds at most.
-    async fn answer(&self) -> bool;
-    /// Checks that the stores still have the shards that the metadata names. Called before shards are assigned, which resets their epochs.
+    /// Probes all remote stores, and returns whether they respond to this broker. Waits a few seconds at most.
+    async fn are_reachable(&self) -> bool;
+    /// Checks that the stores still have the shards that the metadata lists. It is called before shards are assigned, which resets their
+    /// epochs.
     async fn verify(&self, _cluster: &Cluster) -> Result<(), OpenError> {
         Ok(())
     }
-    /// How many shards a storage class needs so that each of its folders has its share of those that are `wanted`.
+    /// Returns the number of shards that a storage class needs so that each of its directories gets its share of `wanted`.
     fn shards_needed(&self, _class: StorageClass, wanted: usize) -> usize {
         wanted
     }
-    /// The replicas of a shard, whoever owns it; None unless it is kept on the brokers' own disks.
+    /// Returns a shard's replication, whichever broker owns it, or `None` unless the shard is stored on the brokers' own disks.
     fn replication(&self, _shard: ShardId, _role: ShardRole) -> Option<Arc<dyn Replication>> {
         None
     }
-    /// The brokers that should have a shard's replicas; none unless it is kept on the brokers' own disks.
+    /// Returns the brokers that should have a shard's replicas. Empty unless the shard is stored on the brokers' own disks.
     fn placement(&self, _shard: ShardId, _role: ShardRole) -> Vec<BrokerId> {
         Vec::new()
     }
-    /// Whether the stores are the brokers' own disks, and that broker's is not among them any more.
+    /// Returns whether the stores are the brokers' own disks, and the given broker's disk was removed from them.
     fn was_removed(&self, _broker: BrokerId) -> bool {
         false
     }
-    /// Whether the stores are the brokers' own disks, and that broker's is leaving them.
+    /// Returns whether the stores are the brokers' own disks, and the given broker's disk is being removed from them.
     fn is_leaving(&self, _broker: BrokerId) -> bool {
         false
     }
-    /// Whether the disks have given up a shard with a single replica.
+    /// Returns whether the disks have given up a shard with a single replica.
     fn is_given_up(&self, _shard: ShardId) -> bool {
         false
     }
-    /// Tries to have the disks give up such a shard, so that its disk can leave.
+    /// Asks the disks to give up a shard with a single replica, so that its disk can leave.
     async fn give_up(&self, _shard: ShardId) {}
 }

@@ -1,63 +1,65 @@
-//! When the controller wakes (`docs/adr/0028`). Pure.
+//! Pure functions that decide when the controller wakes (`docs/adr/0028`).
 //!
-//! Wake-ups are most of what an idle broker costs. So the controller's periodic work shares the phase of all brokers:
-//! see [`klamm_peer::phase`].
+//! Wake-ups are most of an idle broker's cost, so the controller's periodic work is aligned with the phase that all brokers share; see
+//! [`klamm_peer::phase`].
 //!
-//! Invariant: checks are at least [`TICK`] apart, and whatever is urgent is checked within one `TICK`.
+//! Invariant: checks are at least [`TICK`] apart, and anything urgent is checked within one `TICK`.
 
 use std::time::Duration;
 
-use crate::fenced::ABSENT;
+use crate::fenced::ABSENT_AFTER;
 
-/// The interval of heartbeats without news, their round trip included. A healthy broker seems silent for up to two of them.
+/// The interval of heartbeats while the metadata does not change, including their round trip. A healthy broker appears silent for up to two
+/// intervals.
 pub(crate) const PERIOD: Duration = klamm_peer::phase::PERIOD;
-/// The controller acts on no silence, and on no wait for a store, that is shorter.
-pub(crate) const SUSPECT: Duration = Duration::from_secs(1);
-/// Between two checks while something is urgent.
+/// The shortest heartbeat silence, or wait for a store, on which the controller acts.
+pub(crate) const SUSPECT_AFTER: Duration = Duration::from_secs(1);
+/// The interval between the controller's checks while something is urgent.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
-/// What decides how soon the controller checks the cluster again.
+/// The facts that decide how soon the controller checks the cluster again.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Urgency {
-    /// The longest silence of a live broker.
+    /// The longest time since the last contact with a live broker.
     pub(crate) silence: Duration,
-    /// The longest wait of a broker for its stores.
+    /// The longest time that a broker has been waiting for its stores.
     pub(crate) store_wait: Duration,
-    /// The metadata has changed, a broker leaves or was fenced lately, or the controller is cut off.
+    /// True if the metadata has changed, a broker is leaving or was recently fenced, or the controller is cut off.
     pub(crate) is_unsettled: bool,
 }
 
-/// The time until the controller's next check, if the last one ended at `last`, and the first phase after that is at `phase`. Zero if
-/// it is due.
+/// Returns the time until the controller's next check, or zero if it is due. The previous check ended at `last`, and `phase` is the first
+/// shared wake-up after that.
 pub(crate) fn until_check(last: Duration, phase: Duration, now: Duration, urgency: Urgency) -> Duration {
-    let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT {
+    let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT_AFTER {
         now
     } else {
-        phase.min(now + SUSPECT.saturating_sub(urgency.silence))
+        phase.min(now + SUSPECT_AFTER.saturating_sub(urgency.silence))
     };
     needed.max(last + TICK).saturating_sub(now)
 }
 
-/// While a broker that was fenced may come back, something is written this often: one that sees only the store learns from it that
-/// there is a controller.
-pub(crate) const BEAT: Duration = Duration::from_secs(1);
-/// The same once such a broker is [`ABSENT`]: it may still see the store.
-const SLOW_BEAT: Duration = Duration::from_secs(10);
-/// A beat that is this late may be too late: less than what the other brokers' patience adds to the interval.
-const BEAT_GRACE: Duration = Duration::from_millis(500);
+/// The interval of the controller's keepalive writes to shard 0 while a silent or fenced broker may come back. A broker that can reach only
+/// the store learns from them that there is a controller.
+pub(crate) const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The keepalive interval once such a broker has been fenced for [`ABSENT_AFTER`]. It may still be able to reach the store.
+const SLOW_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// A keepalive that is this late may be too late. This is less than the margin by which the followers' election timeout exceeds the
+/// interval.
+const KEEPALIVE_GRACE: Duration = Duration::from_millis(500);
 
-/// How often the controller has to write to shard 0, so that brokers that it does not hear do not replace it. `silence`: the longest
-/// of a live broker. `lost`: for how long the last broker that may still be alive has been fenced.
-pub(crate) fn beat_interval(silence: Duration, lost: Option<Duration>) -> Option<Duration> {
-    match silence > BEAT || lost.is_some_and(|lost| lost <= ABSENT) {
-        true => Some(BEAT),
-        false => lost.map(|_| SLOW_BEAT),
+/// Returns how often the controller must write to shard 0, so that brokers that can't reach it do not replace it. `silence` is the longest
+/// silence of a live broker. `lost` is the time since the most recent fencing of a broker that may still be alive.
+pub(crate) fn keepalive_interval(silence: Duration, lost: Option<Duration>) -> Option<Duration> {
+    match silence > KEEPALIVE_INTERVAL || lost.is_some_and(|lost| lost <= ABSENT_AFTER) {
+        true => Some(KEEPALIVE_INTERVAL),
+        false => lost.map(|_| SLOW_KEEPALIVE_INTERVAL),
     }
 }
 
-/// Whether another broker may have replaced a controller whose last successful beat began `unwritten` ago.
+/// Returns whether another broker may have replaced a controller whose last successful keepalive started `unwritten` ago.
 pub(crate) fn may_be_replaced(interval: Option<Duration>, unwritten: Duration) -> bool {
-    interval.is_some_and(|interval| unwritten > interval + BEAT_GRACE)
+    interval.is_some_and(|interval| unwritten > interval + KEEPALIVE_GRACE)
 }
 
 #[cfg(test)]
@@ -69,8 +71,9 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_that_cannot_write_doubts_its_role_while_a_broker_is_unheard() {
-        // The case; the silence of live brokers, for how long one is fenced, the time since the last beat; whether it doubts.
+    fn controller_may_be_replaced_if_keepalives_fail_while_a_broker_is_silent() {
+        // Columns: the case, the silence of live brokers, the time since a broker was fenced, the time since the last keepalive, and the
+        // expected result.
         let cases = [
             ("all are heard", 400, None, 600_000, false),
             ("a live one is silent", 1200, None, 1600, true),
@@ -81,14 +84,15 @@ mod tests {
             ("one is absent, and beats fail", 400, Some(90_000), 11_000, true),
         ];
         for (case, silence, lost, unwritten, doubts) in cases {
-            let interval = beat_interval(ms(silence), lost.map(ms));
+            let interval = keepalive_interval(ms(silence), lost.map(ms));
             assert_eq!(may_be_replaced(interval, ms(unwritten)), doubts, "{case}");
         }
     }
 
     #[test]
     fn controller_ticks_only_while_urgent() {
-        // The case; last check, now, silence, store wait; unsettled; the expected wait. The phase is at 5200 ms.
+        // Columns: the case, the times (last check, now, silence, store wait), `is_unsettled`, and the expected wait. The phase is at 5200
+        // ms.
         let cases = [
             ("idle: the shared phase", [4800, 4802, 400, 0], false, 398),
             ("the phase has come", [4800, 5201, 800, 0], false, 0),

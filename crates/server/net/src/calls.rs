@@ -1,10 +1,10 @@
-//! The calls in progress of a connection, in order of arrival.
+//! The queue of a connection's in-flight calls, in order of arrival.
 //!
 //! Invariants:
 //!
-//! - Answers are taken in order.
-//! - Only the last call may be one that must run alone. It is polled only when it is also the first.
-//! - A call is polled before the next one is added, unless it must wait for its turn.
+//! - Responses are taken in order.
+//! - Only the last call may be exclusive, which means that it must run alone. It is polled only once it is also the first.
+//! - A call is polled before the next one is added, unless it is exclusive and must wait for earlier calls.
 
 use std::{
     any::Any,
@@ -15,10 +15,10 @@ use std::{
 
 use crate::service::{Call, Response, ResponseFuture};
 
-/// A queue that grew above this gives its memory back when it is empty.
-const KEEP: usize = 16;
+/// A queue that has grown above this capacity frees its memory when it becomes empty.
+const RETAINED_CAPACITY_MAX: usize = 16;
 
-/// Calls under way.
+/// The in-flight calls of one connection.
 #[derive(Default)]
 pub(crate) struct Calls {
     slots: VecDeque<Slot>,
@@ -26,7 +26,7 @@ pub(crate) struct Calls {
 }
 
 struct Slot {
-    alone: bool,
+    is_exclusive: bool,
     started: bool,
     frame_bytes: usize,
     state: State,
@@ -38,7 +38,7 @@ enum State {
     Panicked(Panic),
 }
 
-/// What a panic said.
+/// The message of a caught panic.
 pub(crate) struct Panic(pub(crate) String);
 
 impl Calls {
@@ -50,44 +50,45 @@ impl Calls {
         self.slots.len()
     }
 
-    /// Bytes of the frames of these calls.
+    /// Returns the total size of these calls' request frames.
     pub(crate) fn frame_bytes(&self) -> usize {
         self.frame_bytes
     }
 
-    /// Whether the last call runs alone, so that none may follow yet.
-    pub(crate) fn barred(&self) -> bool {
-        self.slots.back().is_some_and(|slot| slot.alone)
+    /// Returns whether the last call is exclusive, so that no further call may be added yet.
+    pub(crate) fn has_exclusive_call(&self) -> bool {
+        self.slots.back().is_some_and(|slot| slot.is_exclusive)
     }
 
-    /// Forgets all calls.
+    /// Drops all calls.
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// Adds a call and polls it if it is its turn.
+    /// Adds a call, and polls it unless it must wait for earlier calls.
     pub(crate) fn push(&mut self, call: Call, frame_bytes: usize, cx: &mut Context<'_>) {
-        assert!(!self.barred(), "a call that runs alone is the last");
+        assert!(!self.has_exclusive_call(), "a call that runs alone is the last");
         self.frame_bytes += frame_bytes;
-        let turn = call.overlaps || self.slots.is_empty();
+        let may_start = call.overlaps || self.slots.is_empty();
         let state = State::Pending(call.response);
-        let mut slot = Slot { alone: !call.overlaps, started: false, frame_bytes, state };
-        if turn {
+        let mut slot = Slot { is_exclusive: !call.overlaps, started: false, frame_bytes, state };
+        if may_start {
             slot.poll(cx);
         }
         self.slots.push_back(slot);
     }
 
-    /// Polls every call whose turn it is.
+    /// Polls every call that is allowed to run.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) {
         for (index, slot) in self.slots.iter_mut().enumerate() {
-            if !slot.alone || index == 0 {
+            if !slot.is_exclusive || index == 0 {
                 slot.poll(cx);
             }
         }
     }
 
-    /// The first call's answer, if it is ready; an error if that call panicked. Starts a call whose turn has come.
+    /// Removes and returns the first call's response if it is ready, or an error if that call panicked. Starts the first call if it was
+    /// waiting to run alone.
     pub(crate) fn pop(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>, Panic> {
         if let Some(slot) = self.slots.front_mut().filter(|slot| !slot.started) {
             slot.poll(cx);
@@ -95,11 +96,11 @@ impl Calls {
         let done = |slot: &mut Slot| !matches!(slot.state, State::Pending(_));
         let Some(slot) = self.slots.pop_front_if(done) else { return Ok(None) };
         self.frame_bytes -= slot.frame_bytes;
-        if self.slots.is_empty() && self.slots.capacity() > KEEP {
+        if self.slots.is_empty() && self.slots.capacity() > RETAINED_CAPACITY_MAX {
             self.slots = VecDeque::new();
         }
         match slot.state {
-            State::Ready(answer) => Ok(Some(answer)),
+            State::Ready(response) => Ok(Some(response)),
             State::Panicked(panic) => Err(panic),
             State::Pending(_) => unreachable!("taken only when done"),
         }
@@ -111,16 +112,16 @@ impl Slot {
     fn poll(&mut self, cx: &mut Context<'_>) {
         let State::Pending(future) = &mut self.state else { return };
         self.started = true;
-        match guard(|| future.as_mut().poll(cx)) {
+        match catch_panic(|| future.as_mut().poll(cx)) {
             Ok(Poll::Pending) => {}
-            Ok(Poll::Ready(answer)) => self.state = State::Ready(answer),
+            Ok(Poll::Ready(response)) => self.state = State::Ready(response),
             Err(panic) => self.state = State::Panicked(panic),
         }
     }
 }
 
-/// Runs foreign code; its panic becomes an error.
-pub(crate) fn guard<T>(run: impl FnOnce() -> T) -> Result<T, Panic> {
+/// Runs the service's code, and converts a panic into an error.
+pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Panic> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|payload| Panic(message(payload.as_ref())))
 }
 

@@ -1,4 +1,4 @@
-//! Why a connection ends.
+//! The reasons for closing a connection.
 
 use std::{borrow::Cow, fmt};
 
@@ -7,7 +7,7 @@ use crate::{
     framer::BadLength,
 };
 
-/// Why a connection ends.
+/// The reason why a connection is closed.
 #[derive(Debug)]
 pub(crate) enum CloseReason {
     PeerClosed,
@@ -20,7 +20,7 @@ pub(crate) enum CloseReason {
 }
 
 impl CloseReason {
-    /// Whether the peer gets the time to read its last answers.
+    /// Returns whether the peer is given time to read its last responses before the socket is dropped.
     pub(crate) fn lingers(&self) -> bool {
         matches!(self, Self::Service(_) | Self::Shutdown)
     }

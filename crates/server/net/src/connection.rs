@@ -1,10 +1,8 @@
-//! One connection, served by one task. The task reads frames, starts calls and writes answers. Each time it
-//! wakes up, it does everything that is possible without waiting: it reads as much as there is room for, and
-//! then writes all answers that are ready at once.
+//! One connection, served by one task. The task reads frames, starts calls and writes responses. On each wake-up it does everything that is
+//! possible without waiting: it reads as much as its budget allows, and then writes all ready responses at once.
 //!
-//! Sometimes no call may start: one runs alone, too many are in progress, or answers accumulate. The task
-//! then reads at most one piece ahead, so that it notices when the peer closes the connection. An idle
-//! connection holds no buffer.
+//! At times no call may start, because one is running alone, too many are in flight, or responses are accumulating. The task then reads at
+//! most one chunk ahead, so that it notices when the peer closes the connection. An idle connection holds no buffer.
 
 mod answering;
 mod deadline;
@@ -36,17 +34,17 @@ use crate::{
     signals::ServerCommand,
 };
 
-/// So often a wake-up goes round before other tasks get their turn.
+/// The maximum number of read and write rounds in one wake-up, before the task yields to other tasks.
 const ROUNDS_MAX: usize = 32;
-/// With so many bytes of answers waiting they are written before more is read.
+/// Once this many bytes of responses are queued, they are written before more is read.
 const WRITE_AT_BYTES: usize = 64 << 10;
 
 /// A connection with all its state.
 pub(crate) struct Driver<S> {
-    // The order of the fields is the order in which they are dropped: calls, session, socket, then the place.
+    // The fields are dropped in this order: calls, session, socket, and last the connection's slot in the registry.
     calls: Calls,
     held: HeldBytes,
-    /// When the frame under way got a large buffer.
+    /// The time at which the partially received frame got a large buffer.
     reserved_since: Option<Duration>,
     session: S,
     stream: Box<dyn Connection>,
@@ -55,27 +53,27 @@ pub(crate) struct Driver<S> {
     calls_waker: Waker,
     timer: Timer,
     peer: SocketAddr,
-    /// This wake-up's time.
+    /// The monotonic time of the current wake-up.
     now: Duration,
-    opened: Duration,
-    /// When bytes last moved, or a call was answered.
-    active: Duration,
-    /// Since when a frame is under way or waited for without a hindrance on our side.
+    opened_at: Duration,
+    /// The last time at which bytes were read or written, or a call completed.
+    last_active: Duration,
+    /// The time since which the connection has been waiting for a frame, or for the rest of one, while the server was ready to read it.
     frame_since: Option<Duration>,
     had_frame: bool,
-    /// Whether anything was written. Until then, the peer sees a reset if this process ends: clients try again after one. After the
-    /// end of a stream that never had an answer, franz-go takes it that SASL is missing, and gives records up.
-    has_answered: bool,
-    /// What was written may sit in a buffer of the stream's.
+    /// Whether any response was written. Until then, the peer sees a TCP reset if this process exits, and clients retry after a reset.
+    /// After a clean close without any response, franz-go would assume that SASL is missing, and fail its records.
+    has_responded: bool,
+    /// True if written bytes may still be in the stream's buffer.
     unflushed: bool,
-    /// The peer sends nothing more.
-    ended: bool,
-    /// The peer receives nothing more.
-    broken: bool,
-    /// Why no more calls start.
+    /// True once the peer will send nothing more.
+    read_closed: bool,
+    /// True once the peer can receive nothing more.
+    write_closed: bool,
+    /// Set when the connection starts closing. No more calls start after that.
     close_reason: Option<CloseReason>,
-    /// When a connection that ends is dropped at the latest.
-    until: Option<Duration>,
+    /// The deadline by which a closing connection is dropped.
+    close_deadline: Option<Duration>,
     admitted: Admitted,
 }
 
@@ -95,16 +93,16 @@ impl<S: Session> Driver<S> {
             timer: Timer::default(),
             peer,
             now,
-            opened: now,
-            active: now,
+            opened_at: now,
+            last_active: now,
             frame_since: None,
             had_frame: false,
-            has_answered: false,
+            has_responded: false,
             unflushed: false,
-            ended: false,
-            broken: false,
+            read_closed: false,
+            write_closed: false,
             close_reason: None,
-            until: None,
+            close_deadline: None,
             admitted,
         }
     }
@@ -113,23 +111,23 @@ impl<S: Session> Driver<S> {
         &self.admitted.shared
     }
 
-    /// Serves the connection to its end.
+    /// Serves the connection until it closes.
     pub(crate) async fn run(mut self) {
         let reason = poll_fn(|cx| self.step(cx)).await;
         reason.count(&self.shared().counters);
         self.log(&reason);
-        if !self.has_answered {
+        if !self.has_responded {
             if matches!(reason, CloseReason::Shutdown) {
                 return;
             }
             self.stream.reset_at_end(false);
         }
-        if reason.lingers() && !self.broken {
+        if reason.lingers() && !self.write_closed {
             Box::pin(self.linger()).await;
         }
     }
 
-    /// What the peer did wrong is told to whoever runs the server. The service tells itself what it refused.
+    /// Logs the close, at a higher level if the peer misbehaved. The service logs its own refusals.
     fn log(&self, reason: &CloseReason) {
         let (connection, address) = (self.admitted.id, self.peer);
         let may_log = || self.shared().closed_log_limit.allows(self.now);
@@ -142,7 +140,7 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    /// Closes our end and waits a little for the peer to close its own.
+    /// Shuts down the write half, and waits briefly for the peer to close its side.
     async fn linger(mut self) {
         self.calls.clear();
         self.held.set(0);
@@ -152,17 +150,17 @@ impl<S: Session> Driver<S> {
             while self.stream.read(&mut scratch).await? > 0 {}
             io::Result::Ok(())
         };
-        // Whether or not the peer closed in time: it is over.
+        // The connection is dropped whether or not the peer closed in time.
         let _ = tokio::time::timeout(LINGER_MAX, close).await;
     }
 
-    /// One wake-up.
+    /// Handles one wake-up of the task. Returns `Ready` when the connection must close.
     fn step(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.admitted.signals.register(cx.waker());
         self.now = self.shared().clock.monotonic();
         match self.admitted.signals.command() {
             ServerCommand::Serve => {}
-            ServerCommand::Drain => self.end(CloseReason::Shutdown, None),
+            ServerCommand::Drain => self.start_closing(CloseReason::Shutdown, None),
             ServerCommand::Kill => return Poll::Ready(CloseReason::Shutdown),
         }
         let mut rounds = 0;
@@ -172,7 +170,7 @@ impl<S: Session> Driver<S> {
             if !progress || self.outgoing.bytes() >= WRITE_AT_BYTES {
                 progress |= self.write(cx);
             }
-            if self.is_over() {
+            if self.is_finished() {
                 return Poll::Ready(self.close_reason.take().unwrap_or(CloseReason::PeerClosed));
             }
             if !progress {
@@ -186,38 +184,38 @@ impl<S: Session> Driver<S> {
             }
         }
         self.wait_for_memory(cx);
-        self.check_time(cx)
+        self.poll_timeouts(cx)
     }
 
-    /// The peer sends nothing more. What it asked for before goes on for a while.
-    fn peer_ended(&mut self, error: Option<io::Error>) {
-        self.ended = true;
-        let only_parked = self.calls.barred() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
+    /// Handles the end of the peer's stream, or an I/O error. Requests that were already received get a grace period to complete.
+    fn on_peer_closed(&mut self, error: Option<io::Error>) {
+        self.read_closed = true;
+        let only_parked = self.calls.has_exclusive_call() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
         let grace = if only_parked { PARKED_AFTER_CLOSE_MAX } else { DRAIN_MAX };
-        self.last_until(Some(grace));
+        self.limit_close_deadline(Some(grace));
         if let Some(error) = error {
-            self.broken = true;
+            self.write_closed = true;
             self.outgoing.clear();
             debug!(connection = self.admitted.id, %error, address = %self.peer, "connection broken");
         }
     }
 
-    /// Starts no more calls, and closes when those under way are answered or `grace` is over.
-    fn end(&mut self, reason: CloseReason, grace: Option<Duration>) {
+    /// Starts no more calls, and closes the connection once the in-flight calls have their responses or `grace` has elapsed.
+    fn start_closing(&mut self, reason: CloseReason, grace: Option<Duration>) {
         if self.close_reason.is_none() {
             self.close_reason = Some(reason);
-            self.last_until(grace);
+            self.limit_close_deadline(grace);
         }
     }
 
-    fn last_until(&mut self, grace: Option<Duration>) {
+    fn limit_close_deadline(&mut self, grace: Option<Duration>) {
         let until = grace.map(|grace| self.now + grace);
-        self.until = [self.until, until].into_iter().flatten().min();
+        self.close_deadline = [self.close_deadline, until].into_iter().flatten().min();
     }
 
-    /// Whether all that can be done is done, and nothing more will come.
-    fn is_over(&self) -> bool {
-        let answered = self.calls.is_empty() && self.outgoing.is_empty();
-        answered && (self.close_reason.is_some() || self.ended && !self.framer.has_buffered_frame())
+    /// Returns whether all calls and responses are finished, and no more requests will be handled.
+    fn is_finished(&self) -> bool {
+        let is_drained = self.calls.is_empty() && self.outgoing.is_empty();
+        is_drained && (self.close_reason.is_some() || self.read_closed && !self.framer.has_buffered_frame())
     }
 }

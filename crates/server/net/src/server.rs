@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tracing::{debug, error, info, warn};
 
 use crate::{
-    calls::guard,
+    calls::catch_panic,
     connection::Driver,
     counters::{Counts, add},
     limits::Limits,
@@ -153,7 +153,7 @@ fn admit<S: Service>(
     };
     let local = connection.local_address().unwrap_or(listener);
     let info = ConnectionInfo { connection: admitted.id, local, peer };
-    match guard(|| service.may_connect(peer.ip()).then(|| service.open(info))) {
+    match catch_panic(|| service.may_connect(peer.ip()).then(|| service.open(info))) {
         Ok(None) => {
             add(&shared.counters.refused_rate, 1);
             if shared.refused_log_limit.allows(shared.clock.monotonic()) {

@@ -611,7 +611,7 @@ impl klamm_member::Stores for Stores {
         }
     }
 
-    async fn answer(&self) -> bool {
+    async fn are_reachable(&self) -> bool {
         let is_reachable = |backend: &Arc<dyn Backend>| {
             let backend = Arc::clone(backend);
             async move { matches!(timeout(CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }

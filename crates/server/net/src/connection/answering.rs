@@ -1,4 +1,4 @@
-//! Answers: from the calls that are ready, in order, to the socket.
+//! Moves the responses of completed calls to the socket, in request order.
 
 use std::{
     pin::Pin,
@@ -18,7 +18,7 @@ use crate::{
 };
 
 impl<S: Session> Driver<S> {
-    /// Polls the calls that were woken and moves the answers that are ready out.
+    /// Polls the calls that were woken, and queues the ready responses for writing. Returns whether any call completed.
     pub(super) fn advance_calls(&mut self) -> bool {
         let cx = &mut Context::from_waker(&self.calls_waker);
         if self.admitted.signals.take_call_woken() {
@@ -26,19 +26,19 @@ impl<S: Session> Driver<S> {
         }
         let mut progress = false;
         loop {
-            let answer = match self.calls.pop(cx) {
+            let response = match self.calls.pop(cx) {
                 Ok(None) => {
                     self.charge_memory();
                     return progress;
                 }
-                Ok(Some(answer)) => answer,
+                Ok(Some(response)) => response,
                 Err(panic) => self.panicked(&panic),
             };
             progress = true;
-            self.active = self.now;
-            match answer {
-                Response::Frame(frame) if !self.broken => self.outgoing.push(frame),
-                // Nobody is there to take the answers to what follows. Kafka gives it up here, too.
+            self.last_active = self.now;
+            match response {
+                Response::Frame(frame) if !self.write_closed => self.outgoing.push(frame),
+                // The peer can't receive any further responses, so start no more calls. Kafka stops here too.
                 Response::Frame(_) => {
                     self.close_reason.get_or_insert(CloseReason::PeerClosed);
                 }
@@ -46,7 +46,7 @@ impl<S: Session> Driver<S> {
                 Response::Close(reason) => {
                     self.calls.clear();
                     self.held.set(0);
-                    self.end(CloseReason::Service(reason), Some(DRAIN_MAX));
+                    self.start_closing(CloseReason::Service(reason), Some(DRAIN_MAX));
                     return true;
                 }
             }
@@ -59,31 +59,31 @@ impl<S: Session> Driver<S> {
         Response::close("a call panicked")
     }
 
-    /// Writes until all is written or the kernel takes no more. Whether frames that wait may now start.
+    /// Writes responses until none is left or the socket would block. Returns whether buffered frames may now be able to start.
     pub(super) fn write(&mut self, cx: &mut Context<'_>) -> bool {
-        let mut any = false;
+        let mut has_written = false;
         while !self.outgoing.is_empty() {
             match self.outgoing.poll_write(&mut *self.stream, cx) {
-                Poll::Pending => return any && self.framer.has_buffered(),
+                Poll::Pending => return has_written && self.framer.has_buffered(),
                 Poll::Ready(Ok(bytes)) => {
                     add(&self.shared().counters.bytes_out, bytes as u64);
-                    self.active = self.now;
-                    if !self.has_answered {
-                        self.has_answered = true;
+                    self.last_active = self.now;
+                    if !self.has_responded {
+                        self.has_responded = true;
                         self.stream.reset_at_end(false);
                     }
-                    (any, self.unflushed) = (true, true);
+                    (has_written, self.unflushed) = (true, true);
                 }
-                Poll::Ready(Err(error)) => self.peer_ended(Some(error)),
+                Poll::Ready(Err(error)) => self.on_peer_closed(Some(error)),
             }
         }
-        if self.unflushed && !self.broken {
+        if self.unflushed && !self.write_closed {
             match Pin::new(&mut self.stream).poll_flush(cx) {
                 Poll::Pending => {}
                 Poll::Ready(Ok(())) => self.unflushed = false,
-                Poll::Ready(Err(error)) => self.peer_ended(Some(error)),
+                Poll::Ready(Err(error)) => self.on_peer_closed(Some(error)),
             }
         }
-        any && self.framer.has_buffered()
+        has_written && self.framer.has_buffered()
     }
 }

@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead as _, AsyncReadExt as _, ReadBuf};
 
 use super::Driver;
 use crate::{
-    calls::guard,
+    calls::catch_panic,
     close_reason::CloseReason,
     counters::add,
     framer::{FrameBudget, PIECE_BYTES},
@@ -27,7 +27,7 @@ impl<S: Session> Driver<S> {
     pub(super) fn frame_budget(&self) -> FrameBudget {
         let limits = &self.shared().limits;
         let open = self.close_reason.is_none()
-            && !self.calls.barred()
+            && !self.calls.has_exclusive_call()
             && self.calls.len() < limits.in_flight_max
             && self.outgoing.bytes() <= OUTGOING_BYTES_MAX
             && self.outgoing.segments() <= OUTGOING_SEGMENTS_MAX;
@@ -77,7 +77,7 @@ impl<S: Session> Driver<S> {
         if self.framer.has_buffered() && self.frame_budget().open && self.feed(&[]) {
             return true;
         }
-        if self.ended {
+        if self.read_closed {
             return false;
         }
         match self.read_direct(cx) {
@@ -117,11 +117,11 @@ impl<S: Session> Driver<S> {
     /// Records the result of a read: the byte count, end of stream or an error. Returns whether any bytes arrived.
     fn record_read(&mut self, read: io::Result<usize>) -> bool {
         match read {
-            Ok(0) => self.peer_ended(None),
-            Err(error) => self.peer_ended(Some(error)),
+            Ok(0) => self.on_peer_closed(None),
+            Err(error) => self.on_peer_closed(Some(error)),
             Ok(bytes) => {
                 add(&self.shared().counters.bytes_in, bytes as u64);
-                self.active = self.now;
+                self.last_active = self.now;
                 return true;
             }
         }
@@ -151,7 +151,7 @@ impl<S: Session> Driver<S> {
                 Ok(Some(frame)) => self.start_call(frame),
                 Ok(None) => return piece.len() < before,
                 Err(bad) => {
-                    self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
+                    self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_MAX));
                     *piece = &[];
                     return true;
                 }
@@ -164,7 +164,7 @@ impl<S: Session> Driver<S> {
         if let Some(frame) = self.framer.finish_direct_read() {
             self.start_call(frame);
             if let Err(bad) = self.framer.start_next_frame(self.frame_budget()) {
-                self.end(CloseReason::BadLength(bad), Some(DRAIN_MAX));
+                self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_MAX));
             }
         }
     }
@@ -180,11 +180,11 @@ impl<S: Session> Driver<S> {
         self.reserved_since = None;
         add(&self.shared().counters.frames, 1);
         let bytes = frame.len();
-        match guard(|| self.session.call(frame)) {
+        match catch_panic(|| self.session.call(frame)) {
             Ok(call) => self.calls.push(call, bytes, &mut Context::from_waker(&self.calls_waker)),
             Err(panic) => {
                 self.panicked(&panic);
-                self.end(CloseReason::Service("a call panicked".into()), Some(DRAIN_MAX));
+                self.start_closing(CloseReason::Service("a call panicked".into()), Some(DRAIN_MAX));
             }
         }
         self.advance_calls();
