@@ -1,5 +1,5 @@
 //! Moves one partition. It copies the batches while the source shard still serves the partition, stops writes there, copies the remaining
-//! batches, and then makes the target shard serve it. A move can be interrupted at any point and restarted. `klamm_partition::Step` defines
+//! batches, and then makes the target shard serve it. A move can be interrupted at any point and restarted. `klamm_partition::MoveStep` defines
 //! the steps.
 //!
 //! Invariant: the source shard resumes writes only as long as the metadata has not recorded that the target serves the partition. A step
