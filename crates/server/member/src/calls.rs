@@ -26,7 +26,7 @@ klamm_peer::calls! {
         /// To the controller: register the caller. The response is the caller's broker id.
         Register = 2: Registration => Result<BrokerId, IdTaken>,
         /// To the controller: the caller serves these shards.
-        ReportServing = 3: Repeated<Served> => (),
+        ReportServing = 3: Repeated<ServedShard> => (),
         /// To the controller: the caller is shutting down, so move its shards to other brokers.
         Leave = 4: () => (),
         /// From the controller: stop serving these shards.
@@ -222,14 +222,14 @@ impl Wire<Kind> for Result<BrokerId, IdTaken> {
 
 /// A shard that the sender serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Served {
+pub(crate) struct ServedShard {
     pub(crate) shard: ShardId,
     pub(crate) epoch: Epoch,
     /// The value of [`klamm_cluster::Shard::handovers`] when the sender started the shard. It identifies this period of ownership.
     pub(crate) handovers: u32,
 }
 
-impl Wire<Kind> for Served {
+impl Wire<Kind> for ServedShard {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         out.u32(self.epoch.0);
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));
-        check(Repeated(vec![Served { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));
+        check(Repeated(vec![ServedShard { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));
         check(Repeated(vec![(ShardId(5), vec![Replica { broker: 3, is_in_sync: true }; 3])]));
         check(StoresRespond(true));
         check(Repeated(vec![ShardId(5), ShardId(6)]));

@@ -34,7 +34,7 @@ pub(crate) struct MemberContext {
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) settings: Settings,
     pub(crate) registration: Registration,
-    pub(crate) parts: LocalShards,
+    pub(crate) local_shards: LocalShards,
     pub(crate) broker: Arc<Broker>,
     pub(crate) host: ShardHost,
     pub(crate) peers: Arc<Peers>,
@@ -62,7 +62,7 @@ impl MemberContext {
     }
 
     fn address_of(&self, id: BrokerId) -> Result<PeerAddress, PeerError> {
-        let image = self.parts.image.load();
+        let image = self.local_shards.image.load();
         let broker = image.broker(id).ok_or(PeerError::NotSent(Unreachable::UnknownBroker(id)))?;
         Ok(PeerAddress { id, address: broker.registration.peer.clone() })
     }
@@ -76,7 +76,7 @@ impl MemberContext {
 
     /// Prepares to take over shards that another broker still serves.
     pub(crate) async fn prepare(&self, shards: &[ShardId]) {
-        self.host.prepare(&self.parts.image.load(), shards).await;
+        self.host.prepare(&self.local_shards.image.load(), shards).await;
     }
 
     /// Returns the longest time that one of this broker's shards has currently been waiting for its store.
@@ -88,7 +88,7 @@ impl MemberContext {
     /// Returns the bytes written to each partition shard that this broker serves.
     pub(crate) fn loads(&self) -> Vec<ShardLoad> {
         let mut loads = Vec::new();
-        for (id, served) in self.parts.shards().iter() {
+        for (id, served) in self.local_shards.shards().iter() {
             if let ShardState::Serving(epoch) = served.shard.state() {
                 let appended_bytes = served.shard.progress().appended_bytes();
                 loads.push(ShardLoad { shard: id.0, epoch: epoch.0, appended_bytes });
@@ -100,7 +100,7 @@ impl MemberContext {
     /// Records that this broker was not fenced at the monotonic time `at`.
     pub(crate) fn confirm_membership(&self, at: Duration) {
         *self.confirmed_at.lock() = at;
-        self.parts.set_unfenced_until(at + crate::timing::SUSPECT_AFTER);
+        self.local_shards.set_unfenced_until(at + crate::timing::SUSPECT_AFTER);
     }
 
     /// Returns the time since this broker last knew that it was not fenced.
@@ -116,7 +116,7 @@ impl MemberContext {
     /// to another broker by now.
     pub(crate) async fn resume_serving(&self) {
         self.host.reopen().await;
-        self.host.reconcile(&self.parts.image.load()).await;
-        self.parts.set_cut_off(false);
+        self.host.reconcile(&self.local_shards.image.load()).await;
+        self.local_shards.set_cut_off(false);
     }
 }

@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    calls::{CheckStores, HeartbeatStatus, Heartbeat, Prepare, Release, Served, ShardLoad},
+    calls::{CheckStores, HeartbeatStatus, Heartbeat, Prepare, Release, ServedShard, ShardLoad},
     clocks::Clocks,
     common::MemberContext,
     error::ServeError,
@@ -55,7 +55,7 @@ const _: () = assert!(SUSPECT_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis(
 const _: () = assert!(SUSPECT_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
 
 fn is_alone(common: &MemberContext) -> bool {
-    common.parts.image.load().brokers().all(|broker| broker.registration.id == common.id)
+    common.local_shards.image.load().brokers().all(|broker| broker.registration.id == common.id)
 }
 
 /// The controller's in-memory state, which is not part of the cluster's metadata.
@@ -113,7 +113,7 @@ impl Controller {
     /// Runs the controller until another broker takes shard 0 over, or should do so. In the second case, returns that broker.
     pub(crate) async fn run(&self, common: &MemberContext) -> Option<BrokerId> {
         let checks = async {
-            let mut changes = common.parts.image.changes();
+            let mut changes = common.local_shards.image.changes();
             loop {
                 // The next check retries anything that fails now.
                 match self.check_cluster(common).await {
@@ -160,7 +160,7 @@ impl Controller {
 
     /// Collects the facts that decide when the next check is due. `has_changed` is true if the metadata has changed since the last check.
     fn urgency(&self, common: &MemberContext, now: Duration, has_changed: bool) -> Urgency {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let is_in_transition = image.brokers().any(|broker| {
             broker.status != BrokerStatus::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
         });
@@ -168,14 +168,14 @@ impl Controller {
         Urgency {
             silence: self.silence(common, now),
             store_wait: reported.max(self.own_store_wait(common)),
-            is_unsettled: has_changed || is_in_transition || common.parts.is_cut_off(),
+            is_unsettled: has_changed || is_in_transition || common.local_shards.is_cut_off(),
         }
     }
 
     /// Fences brokers that can't reach their stores while other brokers can. If this broker is the one affected, returns the broker that
     /// should become the controller.
     pub(crate) async fn watch_stores(&self, common: &MemberContext) -> BrokerId {
-        let mut changes = common.parts.image.changes();
+        let mut changes = common.local_shards.image.changes();
         loop {
             self.wait_for_next_check(common, &mut changes).await;
             let stalled = self.stalled_brokers(common);
@@ -189,7 +189,7 @@ impl Controller {
             } else if let Some(next) = self.find_broker_with_stores(common).await {
                 tracing::warn!(
                     next,
-                    "the stores answer others, but not this broker; another one becomes the controller"
+                    "this broker can't reach its stores, but others can; another one becomes the controller"
                 );
                 return next;
             }
@@ -199,14 +199,14 @@ impl Controller {
 
     /// Makes a broker that can't reach its stores release its shards, and then fences it.
     async fn release_and_fence(&self, common: &MemberContext, broker: &Registration) {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let own = image.shards().filter(|(_, shard)| shard.owner == Some(broker.id));
         let own: Vec<_> = own.map(|(id, _)| id).collect();
         // If the broker does not respond, it is fenced for its missing heartbeats instead.
         if common.call(Release, broker.id, &Repeated(own), RELEASE_TIMEOUT).await.is_ok() {
             tracing::warn!(
                 broker = broker.id,
-                "a broker's stores answer others, but not this broker; others get its shards"
+                "a broker can't reach its stores, but others can; its shards are reassigned"
             );
             let _ = self.fence(common, broker).await;
         }
@@ -221,7 +221,7 @@ impl Controller {
     /// Returns the live brokers that have been waiting for their stores for longer than `STORE_SILENCE_MAX`.
     fn stalled_brokers(&self, common: &MemberContext) -> Vec<Registration> {
         let own = self.own_store_wait(common);
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let reported = self.store_waits.lock();
         let waits = |registration: &Registration| {
             let waited =
@@ -235,7 +235,7 @@ impl Controller {
     /// Finds another broker whose stores respond. Fenced brokers are candidates too, because they can't re-register while this controller
     /// can't write.
     async fn find_broker_with_stores(&self, common: &MemberContext) -> Option<BrokerId> {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let now = common.env.clock.monotonic();
         let ids = image.brokers().map(|broker| broker.registration.id);
         let others = ids.filter(|id| *id != common.id && !self.fenced.lock().is_absent(*id, now));
@@ -250,7 +250,7 @@ impl Controller {
     async fn write_keepalives(&self, common: &MemberContext) {
         let clock = &common.env.clock;
         let (mut last_attempt, mut last_written) = (clock.monotonic(), clock.monotonic());
-        let mut changes = common.parts.image.changes();
+        let mut changes = common.local_shards.image.changes();
         loop {
             let now = clock.monotonic();
             let silence = self.silence(common, now);
@@ -269,14 +269,14 @@ impl Controller {
             let now = clock.monotonic();
             let is_in_doubt = may_be_replaced(interval, now.saturating_sub(last_written));
             self.may_be_replaced.store(is_in_doubt, Ordering::Relaxed);
-            common.parts.set_cut_off(silence > CUT_OFF_AFTER && now > last_written + CUT_OFF_AFTER);
+            common.local_shards.set_cut_off(silence > CUT_OFF_AFTER && now > last_written + CUT_OFF_AFTER);
             self.wait_for_next_check(common, &mut changes).await;
         }
     }
 
     /// Returns the longest time since the last contact with any other live broker.
     fn silence(&self, common: &MemberContext, now: Duration) -> Duration {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
         let heard = self.last_heard.lock();
         let silence =
@@ -285,7 +285,7 @@ impl Controller {
     }
 
     async fn check_cluster(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let now = common.env.clock.monotonic();
         for broker in image.brokers().filter(|broker| broker.is_live()) {
             let registration = &broker.registration;
@@ -297,9 +297,9 @@ impl Controller {
             }
         }
         self.unregister_expired(common, now).await?;
-        self.clocks.lock().compare(&common.parts.image.load(), &common.settings.clock);
+        self.clocks.lock().compare(&common.local_shards.image.load(), &common.settings.clock);
         Box::pin(remove_shards(common, &self.cluster)).await?;
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let missing = common.settings.missing_shards(&image, &*common.stores);
         if common.stores.are_shared() && !missing.is_empty() {
             self.cluster.submit(missing, Ack::Durable).await?;
@@ -308,7 +308,7 @@ impl Controller {
             self.cluster.submit_one(Command::RemoveLapsedPins).await?;
         }
         self.record_placement(common).await?;
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let changes = self.plan(common, &image);
         if changes.is_empty() {
             *self.balanced.lock() = Arc::downgrade(&image);
@@ -339,7 +339,7 @@ impl Controller {
 
     /// Passes a broker's load counters to the balancer.
     fn report_loads(&self, common: &MemberContext, from: BrokerId, loads: &[ShardLoad]) {
-        let (image, at) = (common.parts.image.load(), common.env.clock.monotonic());
+        let (image, at) = (common.local_shards.image.load(), common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
         for load in loads {
             let reading = CounterReading { epoch: Epoch(load.epoch), bytes: load.appended_bytes, at };
@@ -350,7 +350,7 @@ impl Controller {
     /// Records where the replicas of new shards will be. A Raft group is created by its first write, so no broker can report its replicas
     /// before the shard has an owner.
     async fn record_placement(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let mut placed = Vec::new();
         for (id, shard) in image.shards().filter(|(id, _)| image.replicas(*id).is_empty()) {
             let brokers = common.stores.placement(id, shard.role);
@@ -367,7 +367,7 @@ impl Controller {
 
     /// Unregisters brokers that have been fenced for a long time, or whose disk was removed.
     async fn unregister_expired(&self, common: &MemberContext, now: Duration) -> Result<(), klamm_shard::ShardError> {
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let fenced = image.brokers().filter(|broker| !broker.is_live());
         let fenced: Vec<_> = fenced.map(|broker| broker.registration.id).collect();
         let expired = self.fenced.lock().update(&fenced, now);
@@ -431,12 +431,12 @@ impl Controller {
 
     pub(crate) async fn heartbeat(&self, common: &MemberContext, from: BrokerId, heartbeat: &Heartbeat) -> HeartbeatStatus {
         self.has_followers.store(true, Ordering::Relaxed);
-        let mut changes = common.parts.image.changes();
+        let mut changes = common.local_shards.image.changes();
         let is_known = |image: &Cluster| {
             let known = image.broker(from).filter(|broker| broker.is_live());
             known.is_some_and(|broker| broker.registration.incarnation == heartbeat.incarnation)
         };
-        if !is_known(&common.parts.image.load()) {
+        if !is_known(&common.local_shards.image.load()) {
             return HeartbeatStatus::Unknown;
         }
         let now = common.env.clock.monotonic();
@@ -457,10 +457,10 @@ impl Controller {
         // The followers of a controller that may have been replaced verify with the store that they still own their shards. At format level
         // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
         let supports_unconfirmed = heartbeat.fields.is_some();
-        let hold = if common.parts.is_cut_off() && !supports_unconfirmed { SUSPECT_AFTER } else { hold };
+        let hold = if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_AFTER } else { hold };
         let _ = timeout(hold, new_metadata).await;
         self.hold_times.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
-        let is_in_doubt = common.parts.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);
+        let is_in_doubt = common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);
         match is_in_doubt && supports_unconfirmed {
             true => HeartbeatStatus::Unconfirmed(self.cluster.durable()),
             false => HeartbeatStatus::State(self.cluster.durable()),
@@ -482,7 +482,7 @@ impl Controller {
         }
         let mut clocks = self.clocks.lock();
         clocks.report(from, wall_ms, now);
-        clocks.compare(&common.parts.image.load(), clock);
+        clocks.compare(&common.local_shards.image.load(), clock);
     }
 
     pub(crate) async fn register(
@@ -493,7 +493,7 @@ impl Controller {
         self.has_followers.store(true, Ordering::Relaxed);
         let mut commands = Vec::new();
         // A broker that restarts before it was fenced has a new peer port. Fence its previous incarnation if the old port is closed.
-        if let Some(last) = common.parts.image.load().broker(new.id).filter(|last| last.is_live())
+        if let Some(last) = common.local_shards.image.load().broker(new.id).filter(|last| last.is_live())
             && last.registration.incarnation != new.incarnation
             && last.registration.has_address_of(&new)
             && new.id != common.id
@@ -522,10 +522,10 @@ impl Controller {
         &self,
         common: &MemberContext,
         owner: BrokerId,
-        shards: Vec<Served>,
+        shards: Vec<ServedShard>,
     ) -> Result<(), ServeError> {
         let serving =
-            |Served { shard, epoch, handovers }| Command::Serving { shard, owner, epoch, handovers };
+            |ServedShard { shard, epoch, handovers }| Command::Serving { shard, owner, epoch, handovers };
         let result = self.cluster.submit(shards.into_iter().map(serving).collect(), Ack::Durable).await;
         common.broker.wake_controller_tasks();
         result.map(drop).map_err(ServeError::Shard)
@@ -533,18 +533,18 @@ impl Controller {
 
     /// Moves the shards of a broker that is shutting down to other brokers.
     pub(crate) async fn leave(&self, common: &MemberContext, id: BrokerId) -> Result<(), ServeError> {
-        let Some(broker) = common.parts.image.load().broker(id).cloned() else { return Ok(()) };
+        let Some(broker) = common.local_shards.image.load().broker(id).cloned() else { return Ok(()) };
         let incarnation = broker.registration.incarnation;
         let leaving = Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Leaving };
         self.cluster.submit_one(leaving).await?;
-        let mut changes = common.parts.image.changes();
-        let image = common.parts.image.load();
+        let mut changes = common.local_shards.image.changes();
+        let image = common.local_shards.image.load();
         // A shard with a single replica can't move, and goes offline with its broker.
         let own = image.shards().filter(|(shard, info)| info.owner == Some(id) && !shard.is_single());
         let own: Vec<_> = own.map(|(shard, _)| shard).collect();
         let served = async {
             let are_served = || {
-                let image = common.parts.image.load();
+                let image = common.local_shards.image.load();
                 let by_other = |shard: &ShardId| image.owner(*shard).is_some_and(|(owner, _)| owner != id);
                 // If all brokers are shutting down, none can take the shards.
                 own.iter().all(by_other) || image.brokers().all(|broker| broker.status != BrokerStatus::Live)

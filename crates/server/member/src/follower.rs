@@ -81,9 +81,9 @@ pub(crate) async fn run(
                 last_contact = sent;
                 common.confirm_membership(sent);
                 if status == HeartbeatStatus::Unconfirmed(slot) {
-                    common.parts.set_unfenced_until(sent);
+                    common.local_shards.set_unfenced_until(sent);
                 }
-                common.parts.set_down_broker(None);
+                common.local_shards.set_down_broker(None);
                 if slot > follower.next() {
                     advance(common, &mut follower, Some(slot), last_contact).await?;
                 } else {
@@ -91,7 +91,7 @@ pub(crate) async fn run(
                 }
                 seen = follower.next();
                 let is_recent = common.env.clock.monotonic() < last_contact + CUT_OFF_AFTER;
-                if common.parts.is_cut_off() && slot <= seen && is_recent {
+                if common.local_shards.is_cut_off() && slot <= seen && is_recent {
                     common.resume_serving().await;
                 }
                 continue;
@@ -100,7 +100,7 @@ pub(crate) async fn run(
             Ok(HeartbeatResponse { status: HeartbeatStatus::Unknown, .. }) if common.has_left() => {}
             Ok(HeartbeatResponse { status: HeartbeatStatus::Unknown, .. }) => {
                 // This broker was fenced, so other brokers have its shards or are about to get them.
-                common.parts.set_cut_off(true);
+                common.local_shards.set_cut_off(true);
                 common.host.close().await;
                 let is_registered =
                     common.stores.are_reachable().await && register_again(common, controller).await?;
@@ -113,13 +113,13 @@ pub(crate) async fn run(
             Err(_) => {}
         }
         if now > last_contact + CUT_OFF_AFTER {
-            common.parts.set_cut_off(true);
+            common.local_shards.set_cut_off(true);
         }
         let is_port_closed = match controller.and_then(|id| follower.machine().broker(id)) {
             Some(broker) => common.refuses_connections(&broker.registration).await,
             None => false,
         };
-        common.parts.set_down_broker(controller.filter(|_| is_port_closed));
+        common.local_shards.set_down_broker(controller.filter(|_| is_port_closed));
         // Read the metadata from the store, because another broker may be the controller by now.
         let is_read = advance(common, &mut follower, None, last_contact).await?;
         // The entries may have been written just now, however long the read took, so take the time after the read.
@@ -194,7 +194,7 @@ async fn advance(
         match timeout(until_cut_off, &mut read).await {
             Ok(read) => Some(read),
             Err(_) => {
-                common.parts.set_cut_off(true);
+                common.local_shards.set_cut_off(true);
                 // A connection to the store may hang for a long time, and heartbeats must resume.
                 timeout(READ_TIMEOUT, read).await.ok()
             }
@@ -212,7 +212,7 @@ async fn advance(
     };
     if follower.next() != before {
         follower.machine().check_support(&common.registration).map_err(FatalError::Unsupported)?;
-        common.parts.image.publish(Arc::new(follower.machine().clone()));
+        common.local_shards.image.publish(Arc::new(follower.machine().clone()));
     }
     Ok(is_read)
 }
@@ -237,17 +237,17 @@ async fn take_over(
 ) -> Result<Shard<Cluster>, FatalError> {
     let store = common.stores.meta(ShardId::CLUSTER).await?;
     let config = ShardConfig { only_at, ..common.host.shard_config(ShardId::CLUSTER, Epoch(0)) };
-    let cluster = Shard::start(common.env.clone(), store, config, common.parts.image.view());
+    let cluster = Shard::start(common.env.clone(), store, config, common.local_shards.image.view());
     if cluster.ready().await.is_err() {
         return match cluster.state() {
             ShardState::Halted(halt) => Err(FatalError::Halted(halt)),
             _ => Ok(cluster),
         };
     }
-    let image = common.parts.image.load();
-    if let Err(why) = image.check_support(&common.registration) {
+    let image = common.local_shards.image.load();
+    if let Err(unsupported) = image.check_support(&common.registration) {
         cluster.stop().await;
-        return Err(FatalError::Unsupported(why));
+        return Err(FatalError::Unsupported(unsupported));
     }
     let previous = previous.and_then(|id| image.broker(id)).filter(|broker| broker.is_live());
     let fence = previous.map(|broker| Command::SetBrokerStatus {

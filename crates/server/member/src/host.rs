@@ -11,7 +11,7 @@ use klamm_shard::{Halt, Image, Partitions, RecentWrites, Shard, ShardConfig, Sha
 use klamm_store::ShardStore;
 use tokio::sync::Mutex;
 
-use crate::{OpenError, Settings, Stores, calls::Served};
+use crate::{OpenError, Settings, Stores, calls::ServedShard};
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
 /// may still be in flight.
@@ -54,7 +54,7 @@ pub(crate) struct ShardHost {
     env: Env,
     stores: Arc<dyn Stores>,
     settings: Settings,
-    parts: LocalShards,
+    local_shards: LocalShards,
     state: Mutex<State>,
     /// The start time of the longest current wait of a shard for its store.
     waits_since: parking_lot::Mutex<Option<Duration>>,
@@ -95,7 +95,7 @@ enum ShardHandle {
 #[derive(Debug, Default)]
 pub(crate) struct HostStatus {
     /// The shards that are being served.
-    pub(crate) serving: Vec<Served>,
+    pub(crate) serving: Vec<ServedShard>,
     /// The number of shards that are still loading.
     pub(crate) loading: usize,
     /// The shards that can't be served, with their errors.
@@ -132,10 +132,10 @@ impl ShardHost {
         env: Env,
         stores: Arc<dyn Stores>,
         settings: Settings,
-        parts: LocalShards,
+        local_shards: LocalShards,
     ) -> Self {
         let (state, waits_since, prepared, recent_writes) = Default::default();
-        Self { id, env, stores, settings, parts, state, waits_since, prepared, recent_writes }
+        Self { id, env, stores, settings, local_shards, state, waits_since, prepared, recent_writes }
     }
 
     /// Returns the start time of the longest current wait of a shard for its store.
@@ -162,17 +162,17 @@ impl ShardHost {
         if !self.stores.are_shared() || !store.is_shared {
             return TakeoverPermit::default();
         }
-        let (parts, clock) = (self.parts.clone(), Arc::clone(&self.env.clock));
+        let (local_shards, clock) = (self.local_shards.clone(), Arc::clone(&self.env.clock));
         TakeoverPermit::when(move || {
             let since = clock.monotonic().saturating_sub(PERMIT_GRACE);
-            let is_in_touch = match parts.cluster() {
+            let is_in_touch = match local_shards.cluster() {
                 Ok(cluster) => {
                     matches!(cluster.state(), ShardState::Serving(_))
                         && cluster.waits_since().is_none_or(|waits| waits >= since)
                 }
-                Err(_) => !parts.may_be_fenced(since),
+                Err(_) => !local_shards.may_be_fenced(since),
             };
-            is_in_touch && !parts.is_cut_off()
+            is_in_touch && !local_shards.is_cut_off()
         })
     }
 
@@ -251,11 +251,11 @@ impl ShardHost {
                     if !running.is_served {
                         running.is_served = true;
                         match &running.handle {
-                            ShardHandle::Partitions(shard) => self.parts.set_shard(*id, Some(shard)),
-                            ShardHandle::Groups(groups) => self.parts.set_groups(*id, Some(groups)),
+                            ShardHandle::Partitions(shard) => self.local_shards.set_shard(*id, Some(shard)),
+                            ShardHandle::Groups(groups) => self.local_shards.set_groups(*id, Some(groups)),
                         }
                     }
-                    status.serving.push(Served { shard: *id, epoch, handovers: running.handovers });
+                    status.serving.push(ServedShard { shard: *id, epoch, handovers: running.handovers });
                 }
                 ShardState::Halted(halt) => {
                     halted.push(*id);
@@ -302,8 +302,8 @@ impl ShardHost {
         let running: Vec<_> = shards.filter_map(|id| Some((id, state.running.remove(&id)?))).collect();
         for (id, RunningShard { handle, .. }) in &running {
             match handle {
-                ShardHandle::Partitions(_) => self.parts.set_shard(*id, None),
-                ShardHandle::Groups(_) => self.parts.set_groups(*id, None),
+                ShardHandle::Partitions(_) => self.local_shards.set_shard(*id, None),
+                ShardHandle::Groups(_) => self.local_shards.set_groups(*id, None),
             }
         }
         join_all(running.iter().map(|(_, running)| running.stop())).await;
@@ -331,13 +331,13 @@ impl ShardHost {
 
     fn start_partition_shard(&self, id: ShardId, class: StorageClass, store: ShardStore, image: &Cluster) -> ShardHandle {
         let (view, filler) = Partitions::new(Arc::clone(&store.segments), self.settings.tail_bytes);
-        let cluster = Arc::clone(&self.parts.image);
+        let cluster = Arc::clone(&self.local_shards.image);
         let filler = filler
             .with_format_level(move || cluster.load().format_level())
             .with_memory(&self.settings.records_memory);
         // An in-memory journal loses its epochs on a restart, but the shard's epoch must increase with every start.
         let last = image.shards().find(|(other, _)| *other == id).map_or(Epoch(0), |(_, shard)| shard.epoch);
-        let above = match (class, self.parts.cluster().map(|cluster| cluster.state())) {
+        let above = match (class, self.local_shards.cluster().map(|cluster| cluster.state())) {
             (StorageClass::Memory, Ok(ShardState::Serving(epoch))) => {
                 epoch.max(image.memory_epoch()).max(last)
             }
@@ -357,6 +357,6 @@ impl ShardHost {
         let config = ShardConfig { permit: self.permit(&store), ..self.shard_config(id, Epoch(0)) };
         let shard = Shard::start(self.env.clone(), store, config, view);
         let config = self.settings.groups.clone();
-        ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.parts))
+        ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))
     }
 }

@@ -100,7 +100,7 @@ pub struct Joined {
     /// The broker's id.
     pub id: BrokerId,
     /// The set of shards that the broker will serve, which is still empty.
-    pub parts: LocalShards,
+    pub local_shards: LocalShards,
     pub(crate) env: Env,
     pub(crate) stores: Arc<dyn Stores>,
     pub(crate) settings: Settings,
@@ -159,8 +159,8 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
     };
     let secret = image.load().secret().unwrap_or_default();
     let me = Peer { id: registration.id, secret: Secret::new(secret), limits: Limits::default() };
-    let (id, parts) = (registration.id, LocalShards::new(image));
-    Ok(Joined { id, parts, env, stores, settings, registration, listener, me, role })
+    let (id, local_shards) = (registration.id, LocalShards::new(image));
+    Ok(Joined { id, local_shards, env, stores, settings, registration, listener, me, role })
 }
 
 /// Returns the time at which a broker that lost a race for shard 0 may retry. The winner becomes known as the controller only after it has
@@ -339,9 +339,9 @@ async fn become_controller(
         _ => ShardError::NotServing.into(),
     })?;
     let known = image.load();
-    if let Err(why) = known.check_support(registration) {
+    if let Err(unsupported) = known.check_support(registration) {
         cluster.stop().await;
-        return Err(LoadError::Unsupported(why).into());
+        return Err(LoadError::Unsupported(unsupported).into());
     }
     if let Err(error) = stores.verify(&known).await {
         cluster.stop().await;
@@ -394,7 +394,7 @@ async fn become_controller(
                     return Err(LoadError::DiskFull.into());
                 }
             }
-            Reply::Unsupported(why) => return Err(LoadError::Unsupported(why).into()),
+            Reply::Unsupported(unsupported) => return Err(LoadError::Unsupported(unsupported).into()),
             _ => return Err(LoadError::DiskFull.into()),
         }
     };

@@ -32,7 +32,7 @@ use crate::{
     Joined,
     calls::{
         CheckStores, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register, Release, ReportReplicas,
-        ReportServing, SendHeartbeat, Served, StoresRespond, Succeed,
+        ReportServing, SendHeartbeat, ServedShard, StoresRespond, Succeed,
     },
     common::MemberContext,
     controller::Controller,
@@ -89,9 +89,9 @@ impl State {
         *self.leading.lock() = Some(Arc::clone(&controller));
         // Discard any pending request to become the controller, because it is already fulfilled.
         let _ = self.common.succeed.notified().now_or_never();
-        self.common.parts.set_down_broker(None);
+        self.common.local_shards.set_down_broker(None);
         self.common.resume_serving().await;
-        self.common.parts.set_cluster(Some(cluster));
+        self.common.local_shards.set_cluster(Some(cluster));
         let next = tokio::select! { biased;
             () = self.common.broker.start_controller_tasks() => None,
             next = controller.watch_stores(&self.common), if self.common.stores.are_shared() => Some(next),
@@ -101,13 +101,13 @@ impl State {
 
     fn resign(&self) {
         *self.leading.lock() = None;
-        self.common.parts.set_cluster(None);
+        self.common.local_shards.set_cluster(None);
         self.common.broker.stop_controller_tasks();
     }
 
     /// Stops serving permanently. Without current metadata, the ACLs and the shard owners would become stale.
     async fn fail(&self, error: FatalError) {
-        self.common.parts.set_cut_off(true);
+        self.common.local_shards.set_cut_off(true);
         self.failure.send_replace(Some(error.to_string()));
         self.common.host.close().await;
     }
@@ -115,7 +115,7 @@ impl State {
     /// Reports to the controller the replicas of the Raft groups that this broker leads, if they have changed. A shard's owner can't do
     /// that, because it may have no replica itself.
     async fn report_replicas(&self) {
-        let image = self.common.parts.image.load();
+        let image = self.common.local_shards.image.load();
         let led = image.shards().filter_map(|(id, shard)| {
             let replicas = self.common.stores.replication(id, shard.role)?.replicas()?;
             // A leader without a quorum may have been deposed, and must not contradict its successor.
@@ -142,18 +142,18 @@ impl State {
 
     /// Reconciles this broker's shards once, and reports newly served ones to the controller. Returns whether some are still loading.
     async fn reconcile_shards(&self) -> Result<bool, (ShardId, HostError)> {
-        let image = self.common.parts.image.load();
+        let image = self.common.local_shards.image.load();
         let status = self.common.host.reconcile(&image).await;
         // Find the served shards that the metadata does not list as served yet.
-        let is_unreported = |served: &Served| image.owner(served.shard) != Some((self.common.id, served.epoch));
+        let is_unreported = |served: &ServedShard| image.owner(served.shard) != Some((self.common.id, served.epoch));
         let unreported: Vec<_> = status.serving.into_iter().filter(is_unreported).collect();
         if !unreported.is_empty() {
-            let told: Result<(), Box<dyn Error + Send + Sync>> = match (self.controller(), image.controller())
+            let reported: Result<(), Box<dyn Error + Send + Sync>> = match (self.controller(), image.controller())
             {
                 (Some(controller), _) => {
-                    let told =
+                    let reported =
                         timeout(CALL_TIMEOUT, controller.record_serving(&self.common, self.common.id, unreported)).await;
-                    match told {
+                    match reported {
                         Ok(result) => result.map_err(Into::into),
                         Err(elapsed) => Err(elapsed.into()),
                     }
@@ -164,7 +164,7 @@ impl State {
                 }
                 (None, None) => Ok(()),
             };
-            if let Err(error) = told {
+            if let Err(error) = reported {
                 tracing::debug!(%error, "the controller does not know yet what is served here");
             }
         }
@@ -205,19 +205,19 @@ impl Member {
     /// If one of its shards can't be served.
     #[klamm_env::boxed]
     pub async fn start(joined: Joined, broker: Arc<Broker>) -> Result<Self, StartError> {
-        let Joined { id, parts, env, stores, settings, registration, listener, me, role } = joined;
+        let Joined { id, local_shards, env, stores, settings, registration, listener, me, role } = joined;
         let peers = Arc::new(Peers::new(env.clone(), me.clone()));
-        let host = ShardHost::new(id, env.clone(), Arc::clone(&stores), settings.clone(), parts.clone());
+        let host = ShardHost::new(id, env.clone(), Arc::clone(&stores), settings.clone(), local_shards.clone());
         if listener.is_some() {
             // Use separate connections, so that large bodies do not delay heartbeats.
-            parts.set_peers(PeerClient::new(Arc::new(Peers::new(env.clone(), me.clone()))));
+            local_shards.set_peers(PeerClient::new(Arc::new(Peers::new(env.clone(), me.clone()))));
         }
         // A local data directory has one owner and no replicas.
         let metadata = match stores.are_shared() {
             true => stores.meta(ShardId::CLUSTER).await.ok().and_then(|store| store.replication),
             false => None,
         };
-        if parts.image.load().brokers().any(|other| other.registration.id != id) {
+        if local_shards.image.load().brokers().any(|other| other.registration.id != id) {
             settings.clock.set_cluster_time(ClusterTime::Disputed);
         }
         let common = MemberContext {
@@ -226,7 +226,7 @@ impl Member {
             stores,
             settings,
             registration,
-            parts,
+            local_shards,
             broker,
             host,
             peers,
@@ -242,7 +242,7 @@ impl Member {
             failure: watch::Sender::new(None),
         });
         if let Role::Controller(cluster) = &role {
-            state.common.parts.set_cluster(Some(cluster.clone()));
+            state.common.local_shards.set_cluster(Some(cluster.clone()));
             *state.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
         }
         // Start the peer server before the shards load, because brokers that can't register would depose this controller.
@@ -279,12 +279,12 @@ impl Member {
 
     /// Returns the owner of each shard, according to this broker's metadata.
     pub fn owners(&self) -> Vec<(ShardId, Option<BrokerId>)> {
-        self.state.common.parts.image.load().shards().map(|(id, shard)| (id, shard.owner)).collect()
+        self.state.common.local_shards.image.load().shards().map(|(id, shard)| (id, shard.owner)).collect()
     }
 
     /// Returns whether this broker is the controller, and has no shard left to move.
     pub fn has_balanced(&self) -> bool {
-        let image = self.state.common.parts.image.load();
+        let image = self.state.common.local_shards.image.load();
         self.state.controller().is_some_and(|controller| controller.is_balanced(&image))
     }
 
@@ -292,7 +292,7 @@ impl Member {
     #[klamm_env::boxed]
     pub async fn leave(&self) {
         let (state, common) = (&*self.state, &self.state.common);
-        let image = common.parts.image.load();
+        let image = common.local_shards.image.load();
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
         // Sort the brokers that stay before those that are also leaving.
         let mut others: Vec<_> =
@@ -316,7 +316,7 @@ impl Member {
         let request_leave = async |id| common.call(Leave, id, &(), LEAVE_TIMEOUT).await;
         let via_controller = async {
             loop {
-                let controller = common.parts.image.load().controller()?;
+                let controller = common.local_shards.image.load().controller()?;
                 match request_leave(controller).await {
                     Ok(_) => return None,
                     Err(PeerError::NotSent(_)) => return Some(controller),
@@ -408,7 +408,7 @@ async fn report_replicas(state: Arc<State>) {
 /// Starts and stops shards for as long as the member runs.
 async fn reconcile_shards(state: Arc<State>) {
     let common = &state.common;
-    let mut changes = common.parts.image.changes();
+    let mut changes = common.local_shards.image.changes();
     loop {
         let is_loading = match state.reconcile_shards().await {
             Ok(is_loading) => is_loading,
@@ -443,7 +443,7 @@ async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Con
                 let next = if next.is_some() { next } else { controller.run(common).await };
                 state.resign();
                 // This broker's shards may be stale until it has contact with the next controller.
-                common.parts.set_cut_off(common.stores.are_shared());
+                common.local_shards.set_cut_off(common.stores.are_shared());
                 if let Some(next) = next {
                     let _ = common.call(Succeed, next, &(), CALL_TIMEOUT).await;
                     tokio::join!(common.host.close(), controller.cluster.stop());
@@ -568,7 +568,7 @@ impl CallHandler {
             None if common.has_left() => return Err(ServeError::Stopping),
             // The caller may only be cut off from the controller, which would keep serving reads. If the controller has really stopped, an
             // election follows.
-            None if has_other_controller(&common.parts.image.load(), from) => {}
+            None if has_other_controller(&common.local_shards.image.load(), from) => {}
             None => common.succeed.notify_one(),
         }
         Ok(())

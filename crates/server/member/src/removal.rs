@@ -17,7 +17,7 @@ const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Takes the next removal step for each single-replica shard whose disk is leaving or lost.
 pub(crate) async fn remove_shards(common: &MemberContext, cluster: &Shard<Cluster>) -> Result<(), ShardError> {
-    let image = common.parts.image.load();
+    let image = common.local_shards.image.load();
     let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single()).collect();
     for id in singles {
         let holder = holder_of(&image, id);
@@ -35,11 +35,11 @@ pub(crate) async fn remove_shards(common: &MemberContext, cluster: &Shard<Cluste
                     })
                     .await?;
             }
-            let step = common.parts.image.load().next_evacuation_step(id);
+            let step = common.local_shards.image.load().next_evacuation_step(id);
             if let Some(command) = step {
                 cluster.submit_one(command).await?;
                 common.broker.wake_controller_tasks();
-                if common.parts.image.load().shard(id).is_none() {
+                if common.local_shards.image.load().shard(id).is_none() {
                     tracing::info!(
                         shard = id.0,
                         broker = holder,
@@ -73,9 +73,9 @@ fn will_never_start(common: &MemberContext, image: &Cluster, id: ShardId) -> boo
 }
 
 async fn remove_lost(common: &MemberContext, cluster: &Shard<Cluster>, id: ShardId) -> Result<(), ShardError> {
-    let before = common.parts.image.load();
+    let before = common.local_shards.image.load();
     cluster.submit_one(Command::RemoveShard { shard: id, is_lost: true }).await?;
-    if common.parts.image.load().shard(id).is_some() {
+    if common.local_shards.image.load().shard(id).is_some() {
         // The shard could not be removed, because all brokers are drained.
         return Ok(());
     }

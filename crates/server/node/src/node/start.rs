@@ -147,7 +147,7 @@ impl Klamm {
             JoinFailure::Metadata(error) => start.shard_error(ShardId::CLUSTER, &error),
             JoinFailure::Other(error) => error.into(),
         })?;
-        let (id, parts) = (joined.id, joined.parts.clone());
+        let (id, parts) = (joined.id, joined.local_shards.clone());
         let mut tasks = JoinSet::new();
         folder_format::start(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
