@@ -14,15 +14,15 @@ use serde_json::json;
 pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
 use self::plan::{QuotaLimits, AclRule};
 pub use self::spec::{Acl, Quotas};
-use crate::managed::{Claim, Ledger, Problem, Reporter};
+use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
 use crate::rest::{RestClient, RestError, encode, list};
 
 /// A custom resource that manages a principal: KlammUser or KlammRole.
-pub trait AccessResource: Claim {
+pub trait AccessResource: ManagedResource {
     /// `user` or `role`, for messages.
     const NOUN: &str;
     /// For the event that reports a principal's removal: the event's reason, and a word for the data removed besides ACLs and quotas.
-    const DELETION: (&str, &str);
+    const REMOVAL_EVENT: (&str, &str);
 
     /// Returns the ledger's set of managed names for this resource kind.
     fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String>;

@@ -4,6 +4,6 @@ mod claims;
 mod ledger;
 mod problem;
 
-pub use self::claims::{Claim, managers};
+pub use self::claims::{ManagedResource, managers};
 pub use self::ledger::{Ledger, is_namespace_deleted};
 pub use self::problem::{Problem, Reporter};

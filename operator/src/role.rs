@@ -10,7 +10,7 @@ use http::Method;
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, execute, plan};
-use crate::managed::{Claim, Ledger, Problem, Reporter};
+use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
 use crate::rest::{RestClient, RestError};
 
 /// The format level that introduced roles.
@@ -18,7 +18,7 @@ const FORMAT_LEVEL_MIN: i32 = 3;
 
 impl AccessResource for KlammRole {
     const NOUN: &str = "role";
-    const DELETION: (&str, &str) = ("RoleDeleted", "members");
+    const REMOVAL_EVENT: (&str, &str) = ("RoleDeleted", "members");
 
     fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
         &mut ledger.roles

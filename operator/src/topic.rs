@@ -9,11 +9,11 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 pub use self::plan::{DeletionDecision, decide_deletion};
-use self::plan::{Observed, STORAGE_CLASS, Step, plan};
+use self::plan::{ObservedTopic, STORAGE_CLASS, Step, plan};
 use self::spec::TopicStatus;
 pub use self::spec::{DeletionPolicy, KlammTopic, definition};
 use crate::context::Context;
-use crate::managed::{Claim, Problem, Reporter};
+use crate::managed::{ManagedResource, Problem, Reporter};
 use crate::rest::{RestClient, RestError, encode};
 
 /// Applies the resource to the cluster and updates its status. If `rest` is an error, only reports that error in the status. Returns the
@@ -95,7 +95,7 @@ fn path(name: &str) -> String {
     format!("/api/v1/topics/{}", encode(name))
 }
 
-async fn observe(rest: &RestClient, name: &str) -> Result<Option<Observed>, RestError> {
+async fn observe(rest: &RestClient, name: &str) -> Result<Option<ObservedTopic>, RestError> {
     #[derive(Deserialize)]
     struct Topic {
         partitions: Vec<Partition>,
@@ -118,7 +118,7 @@ async fn observe(rest: &RestClient, name: &str) -> Result<Option<Observed>, Rest
     let class =
         entries.iter().find(|entry| entry.name == STORAGE_CLASS).and_then(|entry| entry.value.clone());
     let own = entries.into_iter().filter(|entry| entry.own);
-    Ok(Some(Observed {
+    Ok(Some(ObservedTopic {
         partitions: topic.partitions.len() as i32,
         replicas: topic.partitions.iter().map(|one| one.replicas.len()).min().unwrap_or(0) as i32,
         storage_class: class.unwrap_or_default(),

@@ -11,7 +11,7 @@ use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
 use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, Step, execute, plan};
 use crate::cluster::connection::ADMIN_USER;
-use crate::managed::{Claim, Ledger, Problem, Reporter};
+use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
 use crate::rest::{Login, RestClient, RestError};
 
 /// The number of SCRAM mechanisms for which the REST API sets a password: SCRAM-SHA-256 and SCRAM-SHA-512.
@@ -19,7 +19,7 @@ const SCRAM_MECHANISM_COUNT: usize = 2;
 
 impl AccessResource for KlammUser {
     const NOUN: &str = "user";
-    const DELETION: (&str, &str) = ("UserDeleted", "password");
+    const REMOVAL_EVENT: (&str, &str) = ("UserDeleted", "password");
 
     fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
         &mut ledger.users

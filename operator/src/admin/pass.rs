@@ -17,7 +17,7 @@ use crate::access::{AccessState, AccessResource};
 use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
-use crate::managed::{Claim, Ledger, Problem, Reporter, is_namespace_deleted, managers};
+use crate::managed::{ManagedResource, Ledger, Problem, Reporter, is_namespace_deleted, managers};
 use crate::rest::RestClient;
 use crate::role::KlammRole;
 use crate::topic::{self, DeleteOutcome, DeletionPolicy, DeletionDecision, KlammTopic};
@@ -59,7 +59,7 @@ impl PendingWork {
         }
     }
 
-    fn should_reconcile(&self, resource: &impl Claim) -> bool {
+    fn should_reconcile(&self, resource: &impl ManagedResource) -> bool {
         let is_changed = resource.uid().is_some_and(|uid| self.changed_uids.contains(&uid));
         resource.meta().deletion_timestamp.is_none() && (self.is_resync || is_changed || !resource.is_ready())
     }
@@ -126,7 +126,7 @@ async fn reconcile(context: &Context, key: &ClusterKey, work: &mut PendingWork) 
     Ok((pass.needs_retry, !has_resources && pass.cluster.is_none()))
 }
 
-async fn list<K: Claim>(context: &Context, key: &ClusterKey) -> kube::Result<Vec<K>> {
+async fn list<K: ManagedResource>(context: &Context, key: &ClusterKey) -> kube::Result<Vec<K>> {
     let all = context.api::<K>(&key.namespace).list(&ListParams::default()).await?;
     Ok(all.into_iter().filter(|resource| resource.cluster() == key.name).collect())
 }
@@ -142,7 +142,7 @@ async fn ping(rest: &RestClient) -> Result<(), Problem> {
     Ok(())
 }
 
-fn check_conflict<K: Claim>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), Problem> {
+fn check_conflict<K: ManagedResource>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), Problem> {
     let (name, kind) = (resource.claimed_name(), K::kind(&()));
     let manager = managers[name].name_any();
     if manager == resource.name_any() {
@@ -203,7 +203,7 @@ impl Pass<'_> {
             match &result {
                 Ok(()) => {
                     K::ledger_names(&mut self.ledger).remove(&name);
-                    let ((reason, removed), kind) = (K::DELETION, K::kind(&()));
+                    let ((reason, removed), kind) = (K::REMOVAL_EVENT, K::kind(&()));
                     let note =
                         format!("removed the {removed}, ACLs and quotas of {name}, whose {kind} is gone");
                     self.record_cluster_event(EventType::Normal, reason, &note).await;

@@ -12,7 +12,7 @@ use kube::{Resource, ResourceExt};
 
 use crate::cluster::KlammCluster;
 use crate::context::{Context, Namespaced};
-use crate::managed::Claim;
+use crate::managed::ManagedResource;
 use crate::role::KlammRole;
 use crate::topic::KlammTopic;
 use crate::user::KlammUser;
@@ -114,7 +114,7 @@ impl TriggerTracker {
     }
 }
 
-fn track<K: Claim>(
+fn track<K: ManagedResource>(
     tracked: &mut BTreeMap<String, TrackedResource>,
     event: Event<K>,
     secret_name: fn(&K) -> Option<String>,

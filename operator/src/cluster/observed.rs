@@ -21,7 +21,7 @@ const UNREADY_S_MAX: i64 = 180;
 /// Most storage drivers expand a mounted file system within this many seconds. The others need a pod restart.
 const RESIZE_S_MAX: i64 = 180;
 
-pub struct Observed {
+pub struct ObservedCluster {
     /// The brokers in the spec, and any other broker that still has Kubernetes objects or is still registered.
     pub brokers: BTreeMap<BrokerId, Broker>,
     /// The cluster's state as the brokers report it, or the reason that it is unavailable.
@@ -34,14 +34,14 @@ pub struct Observed {
 
 #[derive(Default)]
 pub struct Broker {
-    pub claim: Option<Claim>,
-    pub set: Option<Set>,
+    pub claim: Option<ClaimState>,
+    pub set: Option<StatefulSetState>,
     pub pod: Option<Pod>,
     /// The name of a Service whose address the broker must advertise, but which has no address yet.
     pub pending_service: Option<String>,
 }
 
-pub struct Claim {
+pub struct ClaimState {
     pub membership: Membership,
     pub is_terminating: bool,
     pub is_undersized: bool,
@@ -49,7 +49,7 @@ pub struct Claim {
 
 /// The state of a broker's StatefulSet relative to the desired pod template.
 #[derive(Clone, Copy, PartialEq)]
-pub enum Set {
+pub enum StatefulSetState {
     Outdated,
     /// The StatefulSet controller has not observed the new template yet, and would create a pod from the old one.
     Updating,
@@ -119,7 +119,7 @@ impl Broker {
 
     /// Returns true if the broker runs the current spec, or will once its pod starts.
     pub fn is_current(&self) -> bool {
-        self.set.is_some_and(|set| set != Set::Outdated) && self.pod.as_ref().is_none_or(|pod| pod.is_current)
+        self.set.is_some_and(|set| set != StatefulSetState::Outdated) && self.pod.as_ref().is_none_or(|pod| pod.is_current)
     }
 
     pub fn state(&self) -> Option<&PodState> {
@@ -142,7 +142,7 @@ impl Broker {
         let has_revision = |annotations: &BTreeMap<String, String>| {
             revision.is_none() || annotations.get(REVISION_ANNOTATION).map(String::as_str) == revision
         };
-        let claim = objects.claim.as_ref().map(|claim| Claim {
+        let claim = objects.claim.as_ref().map(|claim| ClaimState {
             membership: Membership::of(claim),
             is_terminating: claim.metadata.deletion_timestamp.is_some(),
             is_undersized: spec.storage.as_ref().is_some_and(|storage| claims::is_undersized(storage, claim)),
@@ -151,13 +151,13 @@ impl Broker {
             let is_intact = set.spec.as_ref().is_some_and(|spec| spec.replicas == Some(1))
                 && set.owner_references().iter().any(|one| one.uid == owner_uid);
             if !has_revision(set.annotations()) || (!is_intact && revision.is_some()) {
-                Set::Outdated
+                StatefulSetState::Outdated
             } else if set.status.as_ref().and_then(|status| status.observed_generation)
                 < set.metadata.generation
             {
-                Set::Updating
+                StatefulSetState::Updating
             } else {
-                Set::Current
+                StatefulSetState::Current
             }
         });
         let pod = objects.pod.as_ref().map(|pod| Pod {

@@ -13,7 +13,7 @@ use super::connection::connect;
 use super::error::ObserveError;
 use super::names::{CLUSTER_LABEL, ClusterNames};
 use super::objects::ClusterApi;
-use super::observed::{Broker, BrokerObjects, Observed, Overview};
+use super::observed::{Broker, BrokerObjects, ObservedCluster, Overview};
 use super::plan::{Decision, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
@@ -105,7 +105,7 @@ pub async fn run(
     status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
 
     let decision =
-        plan(names, spec, &Observed { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() });
+        plan(names, spec, &ObservedCluster { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() });
     match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
             Executor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?

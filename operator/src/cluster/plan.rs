@@ -9,7 +9,7 @@
 
 use super::claims::Membership;
 use super::names::ClusterNames;
-use super::observed::{Broker, Observed, PodState, Set};
+use super::observed::{Broker, ObservedCluster, PodState, StatefulSetState};
 use super::spec::{BrokerId, ClusterSpec};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -54,7 +54,7 @@ pub enum Decision {
 
 use Decision::{Done, Stall, Take, Wait};
 
-pub fn plan(names: &ClusterNames, spec: &ClusterSpec, observed: &Observed) -> Decision {
+pub fn plan(names: &ClusterNames, spec: &ClusterSpec, observed: &ObservedCluster) -> Decision {
     let planner = Planner { names, spec, observed };
     let phases = [
         Planner::clean_up,
@@ -75,7 +75,7 @@ pub fn plan(names: &ClusterNames, spec: &ClusterSpec, observed: &Observed) -> De
 struct Planner<'a> {
     names: &'a ClusterNames,
     spec: &'a ClusterSpec,
-    observed: &'a Observed,
+    observed: &'a ObservedCluster,
 }
 
 impl Planner<'_> {
@@ -153,10 +153,10 @@ impl Planner<'_> {
         let running = self.filter_brokers(|_, broker| broker.set.is_some());
         let is_stopping = |broker: &Broker| broker.state() == Some(&PodState::Terminating);
         let broken = self.filter_brokers(|_, broker| {
-            let is_restarting = is_stopping(broker) && broker.set != Some(Set::Outdated);
+            let is_restarting = is_stopping(broker) && broker.set != Some(StatefulSetState::Outdated);
             broker.set.is_some() && !broker.is_ready() && !broker.is_current() && !is_restarting
         });
-        if let Some(id) = broken.iter().find(|id| self.broker(**id).set != Some(Set::Outdated)) {
+        if let Some(id) = broken.iter().find(|id| self.broker(**id).set != Some(StatefulSetState::Outdated)) {
             return Some(self.restart(*id));
         }
         let id = *broken.last()?;
@@ -177,9 +177,9 @@ impl Planner<'_> {
     fn restart(&self, id: BrokerId) -> Decision {
         let broker = self.broker(id);
         match broker.set {
-            Some(Set::Current) if broker.is_ready() => Take(Step::Evict(id)),
-            Some(Set::Current) => Take(Step::DeletePod(id)),
-            Some(Set::Outdated) => Take(Step::UpdateStatefulSet(id)),
+            Some(StatefulSetState::Current) if broker.is_ready() => Take(Step::Evict(id)),
+            Some(StatefulSetState::Current) => Take(Step::DeletePod(id)),
+            Some(StatefulSetState::Outdated) => Take(Step::UpdateStatefulSet(id)),
             _ => Wait("Rolling", format!("Kubernetes has not seen the new template of broker {id} yet")),
         }
     }
@@ -354,7 +354,7 @@ impl Planner<'_> {
     fn rolling_restart(&self) -> Option<Decision> {
         let controller = self.observed.overview.as_ref().ok()?.controller;
         let outdated = self.filter_brokers(|id, broker| self.is_in_spec(id) && !broker.is_current());
-        let rank = |id: &BrokerId| (self.broker(*id).set != Some(Set::Outdated), *id != controller, *id);
+        let rank = |id: &BrokerId| (self.broker(*id).set != Some(StatefulSetState::Outdated), *id != controller, *id);
         outdated.into_iter().max_by_key(rank).map(|id| self.restart(id))
     }
 

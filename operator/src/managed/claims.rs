@@ -9,7 +9,7 @@ use kube::ResourceExt;
 use crate::context::Namespaced;
 
 /// A custom resource that manages a topic, user or role in a cluster, and so claims its name.
-pub trait Claim: Namespaced {
+pub trait ManagedResource: Namespaced {
     fn cluster(&self) -> &str;
     /// The name of the topic, user or role in the cluster.
     fn claimed_name(&self) -> &str;
@@ -27,7 +27,7 @@ pub trait Claim: Namespaced {
 }
 
 /// Maps each claimed name to the one resource that manages it.
-pub fn managers<K: Claim>(resources: &[K]) -> BTreeMap<&str, &K> {
+pub fn managers<K: ManagedResource>(resources: &[K]) -> BTreeMap<&str, &K> {
     let mut ranked: Vec<_> = resources.iter().collect();
     ranked.sort_by_cached_key(|resource| (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any()));
     // Insert in reverse order: for equal keys the last insert wins, which must be the highest-ranked resource.

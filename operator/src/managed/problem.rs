@@ -3,7 +3,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
 
-use super::Claim;
+use super::ManagedResource;
 use crate::condition;
 use crate::context::Context;
 use crate::rest::RestError;
@@ -65,7 +65,7 @@ pub struct Reporter<'a, K> {
     pub resource: &'a K,
 }
 
-impl<K: Claim> Reporter<'_, K> {
+impl<K: ManagedResource> Reporter<'_, K> {
     /// Records an event for a change that the operator made in the cluster. `is_drift` is true if the change reverts an outside
     /// modification, instead of applying a new spec.
     pub async fn record_change(&self, reason: &str, note: &str, is_drift: bool) {

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Acl, Quotas};
-use crate::managed::Claim;
+use crate::managed::ManagedResource;
 use crate::validation::with_rules;
 
 /// Matches a role member, `User:NAME` or `Group:NAME`, where the name is neither empty nor a lone `*`.
@@ -64,7 +64,7 @@ pub struct RoleStatus {
     pub role_name: Option<String>,
 }
 
-impl Claim for KlammRole {
+impl ManagedResource for KlammRole {
     fn cluster(&self) -> &str {
         &self.spec.cluster
     }

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::spec::{DeletionPolicy, KlammTopic, TopicSpec};
-use crate::managed::{Claim, Problem};
+use crate::managed::{ManagedResource, Problem};
 
 pub const STORAGE_CLASS: &str = "klamm.storage.class";
 const REPLICATION_FACTOR: &str = "klamm.replication.factor";
@@ -18,7 +18,7 @@ const FORK_KEY: &str = "klamm.fork";
 
 /// The observed state of a topic in the cluster.
 #[derive(Debug)]
-pub struct Observed {
+pub struct ObservedTopic {
     pub partitions: i32,
     /// The lowest replica count among the topic's partitions.
     pub replicas: i32,
@@ -45,7 +45,7 @@ pub struct Plan {
 }
 
 /// Plans the steps that make the topic match `spec`. `managed_keys` lists the configuration keys that the operator has set before.
-pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observed>) -> Plan {
+pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&ObservedTopic>) -> Plan {
     let Some(observed) = observed else { return Plan { steps: vec![Step::Create], ..Plan::default() } };
     let mut plan = Plan::default();
     let desired = spec.config_strings();
@@ -137,7 +137,7 @@ pub fn decide_deletion(last_states: &[KlammTopic]) -> DeletionDecision {
     match last_states {
         [] => DeletionDecision::FinalStateUnknown,
         all if all.iter().any(retains) => DeletionDecision::Retain,
-        all if all.iter().any(Claim::has_been_ready) => DeletionDecision::Delete,
+        all if all.iter().any(ManagedResource::has_been_ready) => DeletionDecision::Delete,
         _ => DeletionDecision::NeverReady,
     }
 }

@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::managed::Claim;
+use crate::managed::ManagedResource;
 use crate::validation::with_rules;
 
 /// A topic of a KlammCluster.
@@ -100,7 +100,7 @@ impl TopicSpec {
     }
 }
 
-impl Claim for KlammTopic {
+impl ManagedResource for KlammTopic {
     fn cluster(&self) -> &str {
         &self.spec.cluster
     }

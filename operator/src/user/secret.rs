@@ -12,7 +12,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 
 use super::spec::KlammUser;
 use crate::context::{Context, MANAGER};
-use crate::managed::{Claim, Problem};
+use crate::managed::{ManagedResource, Problem};
 
 /// The annotations of a generated Secret: the name of its KlammUser, and the value of `rotation` for which the password was generated.
 const GENERATED_FOR_ANNOTATION: &str = "klamm.io/generated-for";

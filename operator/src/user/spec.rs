@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Acl, Quotas};
 use crate::cluster::connection::ADMIN_USER;
-use crate::managed::Claim;
+use crate::managed::ManagedResource;
 use crate::validation::with_rules;
 
 const SECRET_NAME_PATTERN: &str = r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$";
@@ -117,7 +117,7 @@ impl KlammUser {
     }
 }
 
-impl Claim for KlammUser {
+impl ManagedResource for KlammUser {
     fn cluster(&self) -> &str {
         &self.spec.cluster
     }

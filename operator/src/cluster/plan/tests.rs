@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::cluster::error::ObserveError;
-use crate::cluster::observed::{Claim, FormatLevels, Overview, Pod, BrokerRegistration};
+use crate::cluster::observed::{ClaimState, FormatLevels, Overview, Pod, BrokerRegistration};
 
 /// Runs the planner on a cluster described as `FACTS: BROKER, BROKER, …`, where each part is a list of keywords.
 ///
@@ -31,7 +31,7 @@ fn decide(cluster: &str) -> Decision {
         under_replicated_partitions: fact("behind").into(),
         brokers: registered,
     };
-    let observed = Observed {
+    let observed = ObservedCluster {
         brokers,
         overview: if fact("silent") { Err(ObserveError::NoBrokerReady) } else { Ok(overview) },
         levels: Ok(FormatLevels {
@@ -46,10 +46,10 @@ fn decide(cluster: &str) -> Decision {
 
 /// Builds a broker from its keywords. Also returns the state that the cluster reports for it, if it is registered.
 fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
-    let claim = Claim { membership: Membership::Member, is_terminating: false, is_undersized: false };
+    let claim = ClaimState { membership: Membership::Member, is_terminating: false, is_undersized: false };
     let mut broker = Broker {
         claim: (!is_shared).then_some(claim),
-        set: Some(Set::Current),
+        set: Some(StatefulSetState::Current),
         pod: Some(Pod { is_current: true, state: PodState::Ready, is_overdue: false }),
         pending_service: None,
     };
@@ -59,10 +59,10 @@ fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
         match word {
             "ok" => {}
             "none" => (broker, registration) = (Broker::default(), Some(None)),
-            "old" => (pod.unwrap().is_current, broker.set) = (false, Some(Set::Outdated)),
-            "updating" => (pod.unwrap().is_current, broker.set) = (false, Some(Set::Updating)),
+            "old" => (pod.unwrap().is_current, broker.set) = (false, Some(StatefulSetState::Outdated)),
+            "updating" => (pod.unwrap().is_current, broker.set) = (false, Some(StatefulSetState::Updating)),
             "old-pod" => pod.unwrap().is_current = false,
-            "old-set" => broker.set = Some(Set::Outdated),
+            "old-set" => broker.set = Some(StatefulSetState::Outdated),
             "starting" => pod.unwrap().state = PodState::Starting,
             "alive" => pod.unwrap().state = PodState::Alive,
             "warming" => pod.unwrap().state = PodState::Warming,

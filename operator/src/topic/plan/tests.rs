@@ -11,7 +11,7 @@ fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
     let config: BTreeMap<String, String> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
     let storage_class = config.get(STORAGE_CLASS).cloned().unwrap_or("replicated".into());
     let replicas = config.get(REPLICATION_FACTOR).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
-    let observed = Observed { partitions: 3, replicas, storage_class, config };
+    let observed = ObservedTopic { partitions: 3, replicas, storage_class, config };
     let managed: Vec<_> = managed.iter().map(|key| key.to_string()).collect();
     let plan = plan(&serde_json::from_value(spec.clone()).unwrap(), &managed, Some(&observed));
     let steps = plan.steps.iter().map(|step| step.describe("t").1);
