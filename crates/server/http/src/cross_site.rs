@@ -71,8 +71,8 @@ mod tests {
     #[test]
     fn allows_only_configured_local_and_service_hosts() {
         let patterns = ["kafka.example.org:9092", " .corp.example", "*.lab.example", ""];
-        let check = |allows_only_configured_local_and_service_hosts: &str, expected: [bool; 2]| {
-            for host in allows_only_configured_local_and_service_hosts.split(' ') {
+        let check = |hosts: &str, expected: [bool; 2]| {
+            for host in hosts.split(' ') {
                 assert_eq!(
                     [false, true].map(|saturating_i64| AllowedHosts::new(patterns, saturating_i64).allows(host)),
                     expected,

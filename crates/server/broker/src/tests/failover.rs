@@ -32,8 +32,8 @@ impl Connection {
     /// Produces a batch with this sequence number. The future returns its base offset.
     fn send(&mut self, sequence: i32) -> BoxFuture<'static, Result<i64, ErrorCode>> {
         let (_, pending) = self.session.call(frame(9, &two_records(-1, Some((77, 0, sequence)))));
-        let outcome = pending.map(|pending| {
-            let ResponseAction::Frame(segments) = pending else { panic!("{pending:?}") };
+        let outcome = pending.map(|answer| {
+            let ResponseAction::Frame(segments) = answer else { panic!("{answer:?}") };
             let bytes = segments.concat();
             let response = read::<ProduceRequest>(9, &bytes);
             let partition = &response.responses[0].partition_responses[0];
