@@ -30,7 +30,7 @@ use crate::{
     peer::Peers,
     source,
     stored::StoredMirror,
-    sync::{Memory, Outcome, RoundPurpose, SyncRound},
+    sync::{SyncState, RoundOutcome, RoundPurpose, SyncRound},
     task::ScopedTask,
 };
 
@@ -46,14 +46,14 @@ const NEVER_COPIED_WARNING: &str = "transactional ids, delegation tokens, and th
                             clients must be restarted when they move";
 
 /// The controller's state for one mirror. It is also created for a mirror that is not started yet.
-pub(crate) struct Control {
+pub(crate) struct MirrorControl {
     name: String,
     host: Host,
     env: Env,
     /// A client of this cluster with all permissions.
     target: Client,
     peers: Peers,
-    sync_state: tokio::sync::Mutex<Memory>,
+    sync_state: tokio::sync::Mutex<SyncState>,
     /// Its receiver count is the number of API calls that are waiting to lock `sync_state`.
     callers: watch::Sender<()>,
     /// Notified when an API call needs `sync_state`, to cancel the round that holds the lock.
@@ -68,7 +68,7 @@ fn unavailable(reason: impl ToString) -> Failure {
     FailureKind::Unavailable.because(reason)
 }
 
-impl Control {
+impl MirrorControl {
     pub(crate) fn new(name: &str, host: Host, env: Env, target: &Client) -> Self {
         Self {
             name: name.to_owned(),
@@ -91,7 +91,7 @@ impl Control {
     }
 
     /// Locks `sync_state` for an API call, cancelling any periodic round that holds the lock.
-    async fn lock_for_call(&self) -> MutexGuard<'_, Memory> {
+    async fn lock_for_call(&self) -> MutexGuard<'_, SyncState> {
         let _waiting = self.callers.subscribe();
         self.cancel.notify_waiters();
         self.sync_state.lock().await
@@ -130,7 +130,7 @@ impl Control {
     async fn sync_once(
         &self,
         connected: &mut Option<(klamm_mirror_api::Source, Client)>,
-        sync_state: &mut Memory,
+        sync_state: &mut SyncState,
         purpose: RoundPurpose,
     ) -> Duration {
         // First finish any promotion that an earlier controller started.
@@ -162,7 +162,7 @@ impl Control {
     }
 
     /// Records a round's warnings and error for the mirror's status. Returns true if the round had no errors.
-    fn record_round(&self, started_ms: i64, result: &Result<Outcome, SyncError>) -> bool {
+    fn record_round(&self, started_ms: i64, result: &Result<RoundOutcome, SyncError>) -> bool {
         let mut observed = self.observed.lock();
         let error = match result {
             Ok(outcome) => {
@@ -204,8 +204,8 @@ impl Control {
                 "the source is this very cluster; -b names the cluster to copy to".to_owned(),
             ));
         }
-        let planned = self.round(&stored, &source, RoundPurpose::Plan).run(&mut Memory::default()).await;
-        let Outcome { mut plan, errors, .. } = planned.map_err(|reason| FailureKind::Source.because(reason))?;
+        let planned = self.round(&stored, &source, RoundPurpose::Plan).run(&mut SyncState::default()).await;
+        let RoundOutcome { mut plan, errors, .. } = planned.map_err(|reason| FailureKind::Source.because(reason))?;
         plan.warnings.extend(errors);
 
         let guard = if dry_run { None } else { Some(self.lock_for_call().await) };

@@ -31,7 +31,7 @@ pub(crate) struct PartitionRequest {
 
 /// One partition of a fetch response.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Read {
+pub(crate) struct PartitionResponse {
     pub(crate) error: ErrorCode,
     /// The log start offset; -1 from brokers that are too old to report it.
     pub(crate) start: Offset,
@@ -59,7 +59,7 @@ pub(crate) async fn fetch(
     requests: &[PartitionRequest],
     wait_ms: i32,
     bytes_max: usize,
-) -> Result<(Vec<Option<Read>>, usize), Error> {
+) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
     let to_i32 = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
     let partition_max_bytes =
         to_i32((bytes_max / requests.len().max(1)).max(PARTITION_BYTES_MIN).min(bytes_max));
@@ -101,7 +101,7 @@ pub(crate) async fn fetch(
                 continue;
             };
             let aborted = data.aborted_transactions.iter().flatten();
-            results[*position] = Some(Read {
+            results[*position] = Some(PartitionResponse {
                 error: data.error_code,
                 start: data.log_start_offset,
                 end: data.high_watermark,
@@ -117,7 +117,7 @@ pub(crate) async fn fetch(
     Ok((results, raw_response.frame().len()))
 }
 
-impl Read {
+impl PartitionResponse {
     /// Returns the complete batches, after verifying their checksums. Aborted ones are identified as a `read_committed` consumer does it
     /// (KIP-98).
     pub(crate) fn batches(&self) -> Result<Vec<FetchedBatch>, BatchError> {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
-use crate::fetch::{FetchedBatch, Read};
+use crate::fetch::{FetchedBatch, PartitionResponse};
 
 /// Builds a batch that spans `count` offsets from `base`. Each record is `(offset delta, key, value)`, and the value `-` is a tombstone.
 pub(crate) fn batch(base: i64, count: i32, producer: Option<i64>, records: &[(i32, &str, &str)]) -> Bytes {
@@ -40,10 +40,10 @@ pub(crate) fn marker(producer: i64, offset: i64, commit: bool) -> Bytes {
 }
 
 /// Builds a fetch response from a log with these start and end offsets.
-pub(crate) fn read(start: i64, end: i64, batches: &[Bytes]) -> Read {
-    Read { start, end, records: batches.concat().into(), ..Read::default() }
+pub(crate) fn fetch_response(start: i64, end: i64, batches: &[Bytes]) -> PartitionResponse {
+    PartitionResponse { start, end, records: batches.concat().into(), ..PartitionResponse::default() }
 }
 
 pub(crate) fn fetched_batch(batch: Bytes) -> FetchedBatch {
-    read(0, 0, &[batch]).batches().unwrap().remove(0)
+    fetch_response(0, 0, &[batch]).batches().unwrap().remove(0)
 }

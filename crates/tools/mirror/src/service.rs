@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    control::Control,
+    control::MirrorControl,
     copy::Copier,
     peer::{EndOffsets, PeerCall},
     source,
@@ -73,7 +73,7 @@ impl Drop for Mirroring {
 /// A mirror's settings, and this broker's copy task for them. The task is None unless the mirror is running.
 type CopierEntry = (MirrorSettings, Option<(Arc<Copier>, ScopedTask)>);
 /// The controller's state for a mirror, and its background task if the mirror exists.
-type ControlEntry = (Arc<Control>, Option<ScopedTask>);
+type ControlEntry = (Arc<MirrorControl>, Option<ScopedTask>);
 
 struct Service {
     host: Host,
@@ -147,8 +147,8 @@ impl Service {
         Ok(Some(Copier::start(name, self.host.clone(), source, &stored)))
     }
 
-    fn get_or_create_control(&self, name: &str) -> Arc<Control> {
-        let new = || (Arc::new(Control::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
+    fn get_or_create_control(&self, name: &str) -> Arc<MirrorControl> {
+        let new = || (Arc::new(MirrorControl::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
         let mut controls = self.controls.lock();
         // Evict the entries left by finished calls that named a mirror that does not exist.
         controls.retain(|_, (control, task)| task.is_some() || Arc::strong_count(control) > 1);
@@ -162,7 +162,7 @@ impl Service {
             .ok_or_else(|| FailureKind::Unavailable.because("the controller is changing"))
     }
 
-    fn control(&self, name: &str) -> Result<Arc<Control>, Failure> {
+    fn control(&self, name: &str) -> Result<Arc<MirrorControl>, Failure> {
         check_name(name).map_err(|reason| FailureKind::Invalid.because(reason))?;
         self.require_controller().map(|()| self.get_or_create_control(name))
     }

@@ -25,7 +25,7 @@ const WARNINGS_MAX: usize = 200;
 
 /// The state that is carried between a mirror's sync rounds. It is in memory only, and is lost when the controller changes.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct SyncState {
     /// The source's last known end offsets.
     pub(crate) ends: BTreeMap<TopicPartition, Offset>,
     /// The offset at which the copied records end, for each partition that this controller has sealed.
@@ -60,7 +60,7 @@ pub(crate) struct SyncRound<'a> {
 
 /// The result of a sync round.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct RoundOutcome {
     pub(crate) plan: Plan,
     /// The errors of the steps that failed in this round.
     pub(crate) errors: Vec<String>,
@@ -72,10 +72,10 @@ pub(crate) struct Outcome {
 
 impl SyncRound<'_> {
     /// Runs the round. Fails only if the source can't be used at all; the errors of single steps are in the outcome.
-    pub(crate) async fn run(&self, sync_state: &mut Memory) -> Result<Outcome, SyncError> {
+    pub(crate) async fn run(&self, sync_state: &mut SyncState) -> Result<RoundOutcome, SyncError> {
         let metadata = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
         source::check_cluster(&metadata, &self.stored.cluster_id)?;
-        let mut outcome = Outcome::default();
+        let mut outcome = RoundOutcome::default();
         outcome.plan.source_cluster_id.clone_from(&self.stored.cluster_id);
         // Copy schemas before the records that need them, and ACLs and quotas before the topics that they protect.
         if self.stored.copies(Part::Schemas) {

@@ -17,12 +17,12 @@ use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
 use klamm_model::Offset;
 use tokio::time::{sleep, timeout};
 
-use super::{Control, status::POLL_TIMEOUT, unavailable};
+use super::{MirrorControl, status::POLL_TIMEOUT, unavailable};
 use crate::{
     error::SyncError,
     peer::{EndOffsets, PeerCall},
     stored::StoredMirror,
-    sync::{Memory, RoundPurpose, truncate_messages, summarize_names},
+    sync::{SyncState, RoundPurpose, truncate_messages, summarize_names},
 };
 
 /// The source counts as idle if its end offsets do not change for this long.
@@ -71,7 +71,7 @@ fn flatten(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = (TopicPartit
     ends.into_values().flatten().flat_map(of_topic)
 }
 
-impl Control {
+impl MirrorControl {
     pub(crate) async fn promote(&self, patterns: &[String], force: bool) -> Result<Promotion, Failure> {
         let mut sync_state = self.lock_for_call().await;
         // Finish an interrupted promotion first, so that a retried call sees its topics as promoted.
@@ -147,7 +147,7 @@ impl Control {
         &self,
         patterns: &[String],
         stored: &StoredMirror,
-        sync_state: &mut Memory,
+        sync_state: &mut SyncState,
         promotion: &mut Promotion,
     ) -> Result<(), PromoteError> {
         if stored.state == MirrorState::Stopped {
@@ -195,12 +195,12 @@ impl Control {
         self.record_round(started_ms, &last);
         let (last, after) = (last.map_err(source_unavailable)?, source_ends(false).await?);
 
-        if let Some(some) = differing_partitions(&before, &after, |before, after| before != after) {
-            obstacles.push(format!("the source is still written to; stop its producers: {some}"));
-        } else if let Some(some) = differing_partitions(&after, &stable, |end, stable| stable < end) {
-            obstacles.push(format!("the source has an open transaction; let it end, or abort it: {some}"));
-        } else if let Some(some) = differing_partitions(&after, &here, |end, here| end != here) {
-            obstacles.push(format!("the lag is not zero yet: {some}"));
+        if let Some(listed) = differing_partitions(&before, &after, |before, after| before != after) {
+            obstacles.push(format!("the source is still written to; stop its producers: {listed}"));
+        } else if let Some(listed) = differing_partitions(&after, &stable, |end, stable| stable < end) {
+            obstacles.push(format!("the source has an open transaction; let it end, or abort it: {listed}"));
+        } else if let Some(listed) = differing_partitions(&after, &here, |end, here| end != here) {
+            obstacles.push(format!("the lag is not zero yet: {listed}"));
         }
         if self.partitions(&self.unpromoted_topics(patterns)?) != partitions {
             obstacles.push("the source has got new topics or partitions just now; try again".to_owned());
@@ -225,7 +225,7 @@ impl Control {
 
     /// Prepares a forced promotion: runs a last sync round if the source is still reachable, and adds warnings about data that could not be
     /// copied.
-    async fn sync_best_effort(&self, stored: &StoredMirror, sync_state: &mut Memory, promotion: &mut Promotion) {
+    async fn sync_best_effort(&self, stored: &StoredMirror, sync_state: &mut SyncState, promotion: &mut Promotion) {
         let reported = self.peers.call_all(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_TIMEOUT).await;
         for (topic_partition, end) in flatten(reported) {
             sync_state.ends.entry(topic_partition).and_modify(|known| *known = end.max(*known)).or_insert(end);
@@ -259,7 +259,7 @@ impl Control {
         &self,
         patterns: &[String],
         stored: StoredMirror,
-        sync_state: &mut Memory,
+        sync_state: &mut SyncState,
         promotion: &mut Promotion,
     ) -> Result<(), Failure> {
         let (topics, mut changes) = (self.unpromoted_topics(patterns)?, Vec::new());
@@ -280,7 +280,7 @@ impl Control {
     }
 
     /// Finishes the promotion of each topic that the cluster's metadata marks as being promoted.
-    pub(super) async fn finish_promotion(&self, sync_state: &mut Memory) -> Result<(), PromoteError> {
+    pub(super) async fn finish_promotion(&self, sync_state: &mut SyncState) -> Result<(), PromoteError> {
         let mut topics = self.matching_topics(&[]).unwrap_or_default();
         topics.retain(|(_, topic)| topic.phase == MirrorPhase::Promoting);
         if topics.is_empty() {

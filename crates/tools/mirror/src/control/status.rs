@@ -9,7 +9,7 @@ use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_mirror_api::{Failure, MirrorState, MirrorStatus, Plan, TopicState, TopicStatus};
 use tokio::time::sleep;
 
-use super::Control;
+use super::MirrorControl;
 use crate::{
     peer::{PeerCall, BrokerReport, TopicReport},
     stored::StoredMirror,
@@ -126,7 +126,7 @@ fn lag(topics: &[TopicStatus]) -> Option<u64> {
     topics.iter().filter(|topic| topic.state == TopicState::Mirroring).map(|topic| topic.lag).sum()
 }
 
-impl Control {
+impl MirrorControl {
     async fn poll(&self, share: Option<u64>) -> Reports {
         self.peers.call_all(&PeerCall::Poll { mirror: self.name.clone(), share }, POLL_TIMEOUT).await
     }

@@ -11,7 +11,7 @@ use klamm_mirror_api::{Difference, Failure, FailureKind, MirrorState, Verificati
 use klamm_model::Offset;
 use parking_lot::Mutex;
 
-use super::Control;
+use super::MirrorControl;
 use crate::{
     compare::{Comparison, KEYS_MAX, Mismatch},
     fetch::{FetchedBatch, PartitionRequest, fetch},
@@ -50,7 +50,7 @@ struct VerifyJob {
     is_promoted: bool,
 }
 
-impl Control {
+impl MirrorControl {
     pub(crate) fn verify(&self, patterns: &[String]) -> Result<Verification, Failure> {
         let image = self.host.image();
         let (_, stored) = StoredMirror::find(&image, &self.name)?;

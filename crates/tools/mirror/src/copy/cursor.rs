@@ -13,7 +13,7 @@ use klamm_records::{BatchError, ErrorClass, ValidBatch};
 
 use crate::{
     compare::is_same_modulo_compaction,
-    fetch::{FetchedBatch, Read},
+    fetch::{FetchedBatch, PartitionResponse},
 };
 
 /// The reason why the copy of a partition can't continue.
@@ -42,7 +42,7 @@ impl CopyError {
 
 /// The steps to apply to a local partition for one fetch response.
 #[derive(Debug, Default)]
-pub(crate) struct Write {
+pub(crate) struct PartitionWrite {
     pub(crate) steps: Vec<MirrorStep>,
 
     /// The total size of the appended batches.
@@ -113,9 +113,9 @@ impl Cursor {
     }
 
     /// Processes the response to a fetch at [`Self::offset`], and returns the steps to apply to the local partition.
-    pub(crate) fn advance(&mut self, response: &Read) -> Result<Write, CopyError> {
+    pub(crate) fn advance(&mut self, response: &PartitionResponse) -> Result<PartitionWrite, CopyError> {
         let batches = response.batches().map_err(|error| CopyError::Batch(self.end, error))?;
-        let (mut write, source_start) = (Write::default(), response.start.max(self.source_log_start));
+        let (mut write, source_start) = (PartitionWrite::default(), response.start.max(self.source_log_start));
         // The log start offset may lie inside the first batch, so use whichever is lower.
         let first = batches.first().map(|first| first.batch.header().base_offset.min(source_start));
         let first = first.or((source_start == response.end).then_some(source_start));

@@ -15,10 +15,10 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     Copier,
-    cursor::{Cursor, CopyError, Write},
+    cursor::{Cursor, CopyError, PartitionWrite},
 };
 use crate::{
-    fetch::{Read, PartitionRequest, fetch},
+    fetch::{PartitionResponse, PartitionRequest, fetch},
     source,
 };
 
@@ -48,7 +48,7 @@ struct PartitionState {
 }
 
 /// The writes for one fetch response that are still to be applied, and the size of the response's frame.
-type PendingWrites = (Vec<(PartitionId, Write)>, usize);
+type PendingWrites = (Vec<(PartitionId, PartitionWrite)>, usize);
 
 pub(super) struct Worker {
     copier: Arc<Copier>,
@@ -150,7 +150,7 @@ impl Worker {
         ready.into_iter().unzip()
     }
 
-    async fn fetch(&self, requests: &[PartitionRequest]) -> Result<(Vec<Option<Read>>, usize), Error> {
+    async fn fetch(&self, requests: &[PartitionRequest]) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
         if requests.is_empty() {
             sleep(PARTITION_BACKOFF.initial()).await;
             return Ok(Default::default());
@@ -181,7 +181,7 @@ impl Worker {
     }
 
     /// Turns the partitions' fetch responses into writes, and handles their errors.
-    async fn process_responses(&mut self, ids: Vec<PartitionId>, responses: Vec<Option<Read>>) -> Vec<(PartitionId, Write)> {
+    async fn process_responses(&mut self, ids: Vec<PartitionId>, responses: Vec<Option<PartitionResponse>>) -> Vec<(PartitionId, PartitionWrite)> {
         let (mut writes, mut out_of_range) = (Vec::new(), Vec::new());
         for (id, response) in ids.into_iter().zip(responses) {
             let Some((response, PartitionState { cursor: Some(cursor), request, .. })) = response.zip(self.partition_states.get_mut(&id))

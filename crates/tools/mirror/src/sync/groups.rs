@@ -10,7 +10,7 @@ use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, TopicPa
 use klamm_model::Offset;
 
 use self::committed::Offsets;
-use super::{SYNC_CONCURRENCY, Memory, Outcome, RoundPurpose, SyncRound, summarize_names};
+use super::{SYNC_CONCURRENCY, SyncState, RoundOutcome, RoundPurpose, SyncRound, summarize_names};
 use crate::error::SyncError;
 
 /// The errors with which a commit is rejected if the local group has members, or is of another type.
@@ -37,7 +37,7 @@ fn should_commit(source: Offset, here: Option<Offset>, written: Option<Offset>) 
 
 /// The result of synchronizing one group.
 #[derive(Default)]
-struct Synced {
+struct GroupSyncResult {
     topics: Vec<String>,
     is_active: bool,
     written: BTreeMap<TopicPartition, Offset>,
@@ -52,8 +52,8 @@ impl SyncRound<'_> {
     pub(super) async fn sync_groups(
         &self,
         partitions: &BTreeSet<TopicPartition>,
-        sync_state: &mut Memory,
-        outcome: &mut Outcome,
+        sync_state: &mut SyncState,
+        outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
         let groups = self.source.groups().await.map_err(SyncError::Source)?;
         let mut ends: BTreeMap<_, _> = partitions.iter().map(|topic_partition| (topic_partition.clone(), 0)).collect();
@@ -70,7 +70,7 @@ impl SyncRound<'_> {
             for (ListedGroup { id, .. }, result) in chunk.iter().zip(results) {
                 match result {
                     Ok(synced) if synced.topics.is_empty() => denied.extend(synced.is_denied.then_some(id)),
-                    Ok(Synced { topics, is_active, written, differs, is_clamped, .. }) => {
+                    Ok(GroupSyncResult { topics, is_active, written, differs, is_clamped, .. }) => {
                         outcome.plan.groups += 1;
                         outcome.has_clamped_offsets |= is_clamped;
                         outcome.active_groups.extend(is_active.then(|| (id.clone(), topics)));
@@ -104,19 +104,19 @@ impl SyncRound<'_> {
         group: &ListedGroup,
         ends: &BTreeMap<TopicPartition, Offset>,
         written: Option<&BTreeMap<TopicPartition, Offset>>,
-    ) -> Result<Synced, SyncError> {
+    ) -> Result<GroupSyncResult, SyncError> {
         let (id, is_share) = (group.id.as_str(), group.group_type() == Some(GroupType::Share));
         let fetched = read(self.source, id, is_share, self.purpose == RoundPurpose::BeforePromotion).await;
         if fetched.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) {
-            return Ok(Synced { is_denied: true, ..Synced::default() });
+            return Ok(GroupSyncResult { is_denied: true, ..GroupSyncResult::default() });
         }
         let mut source_offsets = fetched.map_err(SyncError::Source)?;
         let is_clamped = source_offsets.iter().any(|(topic_partition, (offset, _))| ends.get(topic_partition).is_some_and(|end| offset > end));
         source_offsets.retain(|topic_partition, (offset, _)| ends.get(topic_partition).inspect(|end| *offset = (**end).min(*offset)).is_some());
-        let mut synced = Synced {
+        let mut synced = GroupSyncResult {
             topics: source_offsets.keys().map(|topic_partition| topic_partition.topic.clone()).collect(),
             is_clamped,
-            ..Synced::default()
+            ..GroupSyncResult::default()
         };
         synced.topics.dedup();
         if source_offsets.is_empty() || self.is_dry_run() {

@@ -6,13 +6,13 @@ use klamm_client::Metadata;
 use klamm_mirror_api::Registry;
 use klamm_registry_client::{Error, Import, RegistryClient, Report};
 
-use super::{Memory, Outcome, RoundPurpose, SyncRound};
+use super::{SyncState, RoundOutcome, RoundPurpose, SyncRound};
 
 /// The topic in which Confluent's registry stores its schemas.
 const CONFLUENT_SCHEMAS_TOPIC: &str = "_schemas";
 
 impl SyncRound<'_> {
-    pub(super) async fn sync_schemas(&self, metadata: &Metadata, sync_state: &mut Memory, outcome: &mut Outcome) {
+    pub(super) async fn sync_schemas(&self, metadata: &Metadata, sync_state: &mut SyncState, outcome: &mut RoundOutcome) {
         if sync_state.schemas.is_none() || self.purpose != (RoundPurpose::Follow { with_schemas: false }) {
             sync_state.schemas = None;
             match self.import().await {

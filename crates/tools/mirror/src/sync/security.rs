@@ -13,7 +13,7 @@ use klamm_security::{
 };
 use serde_json::json;
 
-use super::{Outcome, SyncRound, summarize_names};
+use super::{RoundOutcome, SyncRound, summarize_names};
 use crate::{error::SyncError, patterns, source};
 
 /// The maximum number of ACLs in one request.
@@ -53,7 +53,7 @@ async fn quotas(client: &Client) -> Result<BTreeMap<String, (QuotaOwner, Quota, 
 
 /// Returns the value of a request to the source. On an error it returns None, and adds a warning or an error to `outcome`, unless the
 /// source simply has security disabled.
-fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut Outcome) -> Option<T> {
+fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut RoundOutcome) -> Option<T> {
     match result {
         Ok(found) => return Some(found),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
@@ -66,7 +66,7 @@ fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut Outcom
 }
 
 impl SyncRound<'_> {
-    pub(super) async fn sync_security(&self, outcome: &mut Outcome) {
+    pub(super) async fn sync_security(&self, outcome: &mut RoundOutcome) {
         if self.stored.copies(Part::Acls)
             && let Some(at_source) = ok_or_report("ACLs", acls(self.source).await, outcome)
             && let Err(reason) = self.sync_acls(at_source, outcome).await
@@ -113,7 +113,7 @@ impl SyncRound<'_> {
         Ok(self.host.change(self.name, changes).await?)
     }
 
-    async fn sync_acls(&self, mut at_source: BTreeMap<String, Acl>, outcome: &mut Outcome) -> Result<(), SyncError> {
+    async fn sync_acls(&self, mut at_source: BTreeMap<String, Acl>, outcome: &mut RoundOutcome) -> Result<(), SyncError> {
         let image = self.host.image();
         let is_mirrored = |name: &str| {
             image.mirrors().get(self.name).is_some_and(|mirror| mirror.topics.contains_key(name))
@@ -167,7 +167,7 @@ impl SyncRound<'_> {
 
     async fn sync_quotas(&self,
         at_source: BTreeMap<String, (QuotaOwner, Quota, f64)>,
-        outcome: &mut Outcome,
+        outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
         let (at_target, imported) =
             (quotas(self.target).await.map_err(SyncError::Target)?, self.imported(QUOTA_KEY_PREFIX));

@@ -11,13 +11,13 @@ use klamm_model::PartitionId;
 use klamm_protocol::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
 use super::{
-    SYNC_CONCURRENCY, Memory, Outcome, SyncRound,
+    SYNC_CONCURRENCY, SyncState, RoundOutcome, SyncRound,
     configs::{self, ConfigEntry},
     summarize_names,
 };
 use crate::{
     error::SyncError,
-    fetch::{Read, PartitionRequest, fetch},
+    fetch::{PartitionResponse, PartitionRequest, fetch},
     patterns, source,
 };
 
@@ -56,8 +56,8 @@ impl SyncRound<'_> {
     pub(super) async fn sync_topics(
         &self,
         metadata: &Metadata,
-        sync_state: &mut Memory,
-        outcome: &mut Outcome,
+        sync_state: &mut SyncState,
+        outcome: &mut RoundOutcome,
     ) -> BTreeSet<TopicPartition> {
         let (image, defaults) = (self.host.image(), self.host.default_configs());
         let selected = self.topics_to_mirror(&image, metadata, outcome);
@@ -117,7 +117,7 @@ impl SyncRound<'_> {
 
     /// Returns the source's topics that are mirrored, or should be. A topic that the patterns no longer select stays mirrored until it is
     /// deleted or promoted.
-    fn topics_to_mirror<'a>(&self, image: &Cluster, metadata: &'a Metadata, outcome: &mut Outcome) -> Vec<&'a Topic> {
+    fn topics_to_mirror<'a>(&self, image: &Cluster, metadata: &'a Metadata, outcome: &mut RoundOutcome) -> Vec<&'a Topic> {
         let (settings, warnings) = (&self.stored.settings, &mut outcome.plan.warnings);
         let public = || metadata.topics.values().filter(|topic| !topic.internal);
         for pattern in &settings.topics {
@@ -229,8 +229,8 @@ impl SyncRound<'_> {
     async fn record_source_offsets(
         &self,
         topics: &[&Topic],
-        sync_state: &mut Memory,
-        outcome: &mut Outcome,
+        sync_state: &mut SyncState,
+        outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
         let planned = |topic: &&Topic| PlannedTopic {
             name: topic.name.clone(),
@@ -281,7 +281,7 @@ impl SyncRound<'_> {
         }
         for (leader, request) in by_leader {
             let (responses, _) = fetch(self.source, leader, &request, 0, 1).await.map_err(SyncError::Source)?;
-            let is_refused = |response: &Option<Read>| {
+            let is_refused = |response: &Option<PartitionResponse>| {
                 response.as_ref().is_some_and(|response| response.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
             };
             refused.extend(
