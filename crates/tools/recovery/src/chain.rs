@@ -1,44 +1,44 @@
-//! The entries that a repair appends to a journal: a Takeover, and what follows it. Pure.
+//! Builds the entries that a repair appends to a journal: a Takeover, and the entries after it. This module does no I/O.
 
 use bytes::Bytes;
 use klamm_machine::{DecideContext, ReplayContext};
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Entry, EntryHash, EntryKind, Header, Key, Nonce, Value, entry::crc32c, value_bytes};
 
-/// An entry is closed once it has so many bytes of records.
+/// The target size of an entry: a new entry starts once the records reach this many bytes.
 const ENTRY_BYTES: usize = 256 << 10;
 
-/// The repair as the owner of journals.
+/// The identity under which a repair owns and writes journals.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Owner {
+pub(crate) struct RepairOwner {
     pub(crate) epoch: Epoch,
     pub(crate) time_ms: i64,
     pub(crate) nonce: Nonce,
 }
 
-impl Owner {
-    /// Machines don't look at the slot.
-    pub(crate) fn at(&self) -> ReplayContext {
+impl RepairOwner {
+    /// Returns the context for replaying the repair's records. Its slot is a placeholder, which the state machines ignore.
+    pub(crate) fn replay_context(&self) -> ReplayContext {
         ReplayContext { slot: Slot(0), epoch: self.epoch, time_ms: self.time_ms }
     }
 
-    pub(crate) fn now(&self) -> DecideContext {
+    pub(crate) fn decide_context(&self) -> DecideContext {
         DecideContext { epoch: self.epoch, wall_ms: self.time_ms }
     }
 }
 
-/// New entries of one journal.
-pub(crate) struct Chain {
+/// A sequence of new, hash-chained entries for one journal.
+pub(crate) struct EntryChain {
     shard: ShardId,
-    owner: Owner,
+    owner: RepairOwner,
     next: Key,
     hash: EntryHash,
     pub(crate) entries: Vec<Entry>,
 }
 
-impl Chain {
-    /// Begins with a Takeover at `next`, which follows the entry with this hash.
-    pub(crate) fn take_over(shard: ShardId, owner: Owner, next: Key, hash: EntryHash) -> Self {
+impl EntryChain {
+    /// Starts a chain with a Takeover entry at key `next`. `hash` is the hash of the journal's previous entry.
+    pub(crate) fn take_over(shard: ShardId, owner: RepairOwner, next: Key, hash: EntryHash) -> Self {
         assert!(owner.epoch > next.epoch, "a takeover raises the epoch");
         let mut chain = Self { shard, owner, next, hash, entries: Vec::new() };
         chain.push(EntryKind::Takeover, Vec::new());
@@ -54,7 +54,7 @@ impl Chain {
             writer: 0,
             nonce: self.owner.nonce,
             previous: self.hash,
-            // The file gets its name only when all of it is durable.
+            // All earlier slots count as durable, because the file is renamed into place only once all of it is durable.
             durable: self.next.slot,
             time_ms: self.owner.time_ms,
             payload_bytes: u32::try_from(value_bytes(&payload)).expect("entries are below 4 GiB"),
@@ -65,7 +65,7 @@ impl Chain {
         self.entries.push(Entry { header, payload });
     }
 
-    /// Appends encoded records.
+    /// Appends encoded state machine records, packed into entries of about `ENTRY_BYTES`.
     pub(crate) fn push_records(&mut self, records: &[Bytes]) {
         let mut payload = Vec::<u8>::new();
         for (number, record) in records.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! A data folder that a repair has locked. Unlike a broker, a repair creates no folder and raises no format when it opens one.
+//! A data directory that a repair has locked. Unlike a broker, a repair neither creates the directory nor upgrades its format when it opens
+//! it.
 
 use std::{
     io,
@@ -11,20 +12,20 @@ use klamm_store_file::{DataFolder, FolderError};
 
 use crate::RecoveryError;
 
-/// The file with the folder's format.
-pub(crate) const FORMAT: &str = "format";
-/// Where a broker of a cluster keeps its replicas.
-pub(crate) const REPLICAS: &str = "replicas";
+/// The name of the file that holds the data directory's format version.
+pub(crate) const FORMAT_FILE: &str = "format";
+/// The name of the subdirectory in which a broker of a cluster stores its replicas.
+pub(crate) const REPLICAS_DIRECTORY: &str = "replicas";
 const FORMAT_1: &[u8] = b"klamm data format 1\n";
 
-/// Which repair it is.
+/// The kind of repair: the salvage of a single broker, or the recovery of a cluster from one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RepairKind {
     Salvage,
     Recover,
 }
 
-impl Kind {
+impl RepairKind {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Salvage => "salvage",
@@ -32,29 +33,30 @@ impl Kind {
         }
     }
 
-    /// The file that exists while files are exchanged.
+    /// Returns the name of the marker file that exists while the repair is replacing files.
     pub(crate) fn marker(self) -> String {
         format!("{}.unfinished", self.name())
     }
 }
 
-/// The command that was interrupted in a data folder with these names, if one was. No broker may use the folder before it has run again.
-pub fn unfinished(names: &[String]) -> Option<&'static str> {
-    let commands = [(Kind::Salvage, "klamm storage salvage"), (Kind::Recover, "klamm cluster recover")];
+/// Returns the repair command that was interrupted in a data directory, given the directory's file names. No broker may use the directory
+/// until that command has run again.
+pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
+    let commands = [(RepairKind::Salvage, "klamm storage salvage"), (RepairKind::Recover, "klamm cluster recover")];
     commands.into_iter().find(|(kind, _)| names.contains(&kind.marker())).map(|(_, command)| command)
 }
 
-/// The name of a shard's folder.
+/// Returns the name of a shard's subdirectory.
 pub(crate) fn shard_name(shard: ShardId) -> String {
     DataFolder::shard_in(Path::new(""), shard).display().to_string()
 }
 
-fn shard_of(name: &str) -> Option<ShardId> {
+fn parse_shard_name(name: &str) -> Option<ShardId> {
     let shard = ShardId(name.strip_prefix("shard-")?.parse().ok()?);
     (shard_name(shard) == name).then_some(shard)
 }
 
-/// The names in a folder; none if it does not exist.
+/// Lists the names in a directory. A missing directory is treated as empty.
 pub(crate) async fn list(disk: &dyn Disk, path: &Path) -> Result<Vec<String>, RecoveryError> {
     match disk.list(path).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
@@ -62,31 +64,31 @@ pub(crate) async fn list(disk: &dyn Disk, path: &Path) -> Result<Vec<String>, Re
     }
 }
 
-/// A data folder.
-pub(crate) struct Folder {
+/// A data directory that was opened for a repair.
+pub(crate) struct DataDirectory {
     pub(crate) path: PathBuf,
     names: Vec<String>,
-    /// The bytes of its format file; None if that is missing or damaged.
+    /// The contents of the format file; None if it is missing or damaged.
     format: Option<Vec<u8>>,
-    /// None if it has nothing of Klamm.
+    /// None if the directory contains no data of Klamm.
     _lock: Option<Box<dyn FolderLock>>,
 }
 
-impl Folder {
-    /// Locks a folder, and refuses one of a later release.
+impl DataDirectory {
+    /// Opens and locks a data directory. Fails if it is in use, or was written by a newer release.
     pub(crate) async fn open(env: &Env, path: &Path) -> Result<Self, RecoveryError> {
         let disk = &env.disk;
         let names = list(&**disk, path).await?;
-        let is_known = |name: &String| name == FORMAT || name == REPLICAS || shard_of(name).is_some();
-        if !names.iter().any(is_known) && unfinished(&names).is_none() {
+        let is_known = |name: &String| name == FORMAT_FILE || name == REPLICAS_DIRECTORY || parse_shard_name(name).is_some();
+        if !names.iter().any(is_known) && interrupted_command(&names).is_none() {
             return Ok(Self { path: path.to_owned(), names, format: None, _lock: None });
         }
-        let file = path.join(FORMAT);
+        let file = path.join(FORMAT_FILE);
         let mut format = match disk.read(&file).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             read => Some(read.map_err(RecoveryError::io("read", &file))?),
         };
-        // This would write the file if it were missing, or of format 1.
+        // Skip `DataFolder::open` if the format file is missing or has format 1, because it would write the file.
         if format.as_deref().is_some_and(|bytes| bytes != FORMAT_1) {
             match DataFolder::open(disk, path).await {
                 Ok(_) => {}
@@ -105,24 +107,25 @@ impl Folder {
         self.names.iter().any(|known| known == name)
     }
 
-    /// The shards that have a folder here.
+    /// Returns the shards that have a subdirectory here.
     pub(crate) fn shards(&self) -> Vec<ShardId> {
-        self.names.iter().filter_map(|name| shard_of(name)).collect()
+        self.names.iter().filter_map(|name| parse_shard_name(name)).collect()
     }
 
-    /// Whether its format file is whole.
+    /// Returns true if the format file exists and is intact.
     pub(crate) fn has_format(&self) -> bool {
         self.format.is_some()
     }
 
-    /// The format level that its format file shows the cluster to have reached.
+    /// Returns the format level that the cluster had reached, according to the format file.
     pub(crate) fn level(&self) -> FormatLevel {
         let mut levels = (FormatLevel::FIRST.0..=FormatLevel::NEWEST.0).map(FormatLevel);
         levels.find(|level| self.format == Some(format_file(*level))).unwrap_or(FormatLevel::FIRST)
     }
 }
 
-/// The format file of a folder at a level (`docs/adr/0025`). Format 2 is the first with merged segments, which a salvage writes.
+/// Returns the contents of the format file for a format level (`docs/adr/0025`). Format 2 is the first with merged segments, which a
+/// salvage writes.
 pub(crate) fn format_file(level: FormatLevel) -> Vec<u8> {
     format!("klamm data format {}\n", level.0 + 1).into_bytes()
 }

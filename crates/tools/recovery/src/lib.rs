@@ -1,16 +1,16 @@
-//! Offline repairs of a data folder (`docs/adr/0027`). [`salvage()`] repairs a single broker's damaged files, and [`recover()`] makes a
-//! cluster of the last disk of one. Both only read, and return a [`Repair`], which has the [`Report`] and can be applied.
+//! Offline repairs of a data directory (`docs/adr/0027`). [`salvage()`] repairs a single broker's damaged files, and [`recover()`] rebuilds
+//! a cluster from its last surviving disk. Both only read, and return a [`Repair`], which has the [`Report`] and can be applied.
 //!
 //! ```text
-//! salvage, recover   read the shards that are left, and plan the new files
-//! replay, shards     the state of each shard, from a journal that may have holes
-//! reconcile          the records that make the shards agree again
-//! chain, segment     new journal entries and segments
-//! folder, repair     the lock of a folder, and the exchange of its files
+//! salvage, recover   read the remaining data of the shards, and plan the new files
+//! replay, shards     rebuild the state of each shard, from a journal that may have holes
+//! reconcile          create the records that make the shards consistent again
+//! chain, segment     build new journal entries and segments
+//! folder, repair     lock a data directory, and replace its files
 //! ```
 //!
-//! Invariants: no file is changed or deleted, only renamed. Only formats that every broker writes are written. Bytes with a good checksum
-//! that this release can't read are refused, and never count as damage.
+//! Invariants: existing files are only renamed, never modified or deleted. A repair writes only formats that brokers write too. Data with a
+//! valid checksum that this release can't decode is an error, and is never treated as damage.
 
 mod chain;
 mod error;
@@ -27,7 +27,7 @@ mod shards;
 mod tests;
 
 pub use error::RecoveryError;
-pub use folder::unfinished;
+pub use folder::interrupted_command;
 pub use recover::recover;
 pub use repair::Repair;
 pub use report::Report;

@@ -1,5 +1,5 @@
-//! Makes the shards agree again after some have lost entries, with the records that brokers write, too. It reports what each loss
-//! means for topics, partitions and groups. Pure.
+//! Makes the shards consistent with each other after some have lost entries, using only record types that brokers write too. It also
+//! reports the effect of each loss on topics, partitions and groups. This module does no I/O.
 
 mod members;
 mod metadata;
@@ -11,14 +11,14 @@ mod transactions;
 use klamm_env::Env;
 use klamm_model::StorageClass;
 
-use crate::{Report, chain::Owner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::Shards};
 
-/// Amends the shards. Those of partitions that the metadata does not know get the storage class `class`.
+/// Adds the records that make the shards consistent. Partition shards that are missing from the metadata get the storage class `class`.
 pub(crate) fn reconcile(
     shards: &mut Shards,
     class: StorageClass,
     env: &Env,
-    owner: &Owner,
+    owner: &RepairOwner,
     report: &mut Report,
 ) {
     if let Some(window) = shards.metadata.loss {
@@ -40,7 +40,7 @@ pub(crate) fn reconcile(
             ));
         }
     }
-    let ends = placement::settle(shards, env, owner, report);
+    let ends = placement::reconcile_partitions(shards, env, owner, report);
     transactions::end_all(shards, owner, report);
     members::remove(shards, owner, report);
     offsets::rewind(shards, &ends, owner, report);

@@ -1,7 +1,8 @@
 //! Plans the recovery of a cluster from one of its disks.
 //!
-//! Each shard is read as far as this disk has it, and may lack its last entries. The records that reconcile the shards and the
-//! snapshots that give all Raft groups to this disk go into one new file of the shared log. The disk also gets a new identity.
+//! Each shard is read from this disk's replica, which may lack the newest entries. One new file of the shared Raft log holds both the
+//! records that reconcile the shards, and the snapshots that make this disk the only member of every Raft group. The disk also gets a new
+//! identity.
 
 mod replica;
 mod shared_log;
@@ -18,30 +19,31 @@ use klamm_store_raft::{LOG_SHARD, Survivor};
 use self::shared_log::SharedLog;
 use crate::{
     RecoveryError, Repair, Report,
-    chain::{Chain, Owner},
-    folder::{Folder, Kind, REPLICAS},
+    chain::{EntryChain, RepairOwner},
+    folder::{DataDirectory, RepairKind, REPLICAS_DIRECTORY},
     reconcile::reconcile,
-    repair::{Content, Exchange},
-    replay::Commits,
+    repair::{FileContents, FileExchange},
+    replay::CommittedTransactions,
     report,
     shards::Shards,
 };
 
 /// The storage classes whose journals are on the disks of the brokers.
-const ON_DISKS: [StorageClass; 2] = [StorageClass::Replicated, StorageClass::Tiered];
+const RAFT_STORAGE_CLASSES: [StorageClass; 2] = [StorageClass::Replicated, StorageClass::Tiered];
 
-/// Plans to make the disk in `data` a cluster of one broker; None if it is the only disk of its cluster already. It changes nothing.
-/// `class` is the storage class of shards that the disk has and its metadata does not know yet.
+/// Plans the conversion of the disk in `data` into a cluster of one broker, without changing any file. Returns None if it already is the
+/// only disk of its cluster. `class` is the storage class for shards that are on the disk but missing from its metadata.
 ///
 /// # Errors
-/// If the folder is in use, a single broker's or a later release's, or the disk is damaged or lacks the metadata.
+/// If the data directory is in use, belongs to a standalone broker or was written by a newer release, or if the disk is damaged or lacks
+/// the metadata.
 #[klamm_env::boxed]
 pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
-    let folder = Folder::open(env, data).await?;
-    if folder.has(&Kind::Recover.marker()) {
-        return Repair::resume(env, Kind::Recover, vec![folder]).await.map(Some);
+    let folder = DataDirectory::open(env, data).await?;
+    if folder.has(&RepairKind::Recover.marker()) {
+        return Repair::resume(env, RepairKind::Recover, vec![folder]).await.map(Some);
     }
-    if !folder.has(REPLICAS) {
+    if !folder.has(REPLICAS_DIRECTORY) {
         let is_empty = folder.shards().is_empty();
         return Err(if is_empty {
             RecoveryError::NoData(data.to_owned())
@@ -49,7 +51,7 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
             RecoveryError::NotReplicated(data.to_owned())
         });
     }
-    let replicas = data.join(REPLICAS);
+    let replicas = data.join(REPLICAS_DIRECTORY);
     let (log, raft_logs) = SharedLog::read(env, data, &replicas.join("log")).await?;
     let (next, hash, is_taken) = (log.next, log.hash, log.has_file(log.next.slot));
     let survivor = Survivor::read(env, &replicas, raft_logs, Arc::new(log)).await;
@@ -59,35 +61,35 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     }
 
     let (mut shards, tails) = Box::pin(read_shards(&survivor, data)).await?;
-    let (owner, mut report) = (shards.next_owner(env), describe(&survivor, &shards));
+    let (owner, mut report) = (shards.next_owner(env), initial_report(&survivor, &shards));
     reconcile(&mut shards, class, env, &owner, &mut report);
     remove_brokers(&mut shards, &survivor, env, &owner, &mut report);
     let mut journals = BTreeMap::new();
     for (shard, tail) in tails {
-        let mut chain = Chain::take_over(shard, owner, tail.next, tail.hash);
+        let mut chain = EntryChain::take_over(shard, owner, tail.next, tail.hash);
         chain.push_records(shards.amendments(shard));
         journals.insert(shard, chain.entries);
     }
 
-    let mut chain = Chain::take_over(LOG_SHARD, Owner { epoch: next.epoch.next(), ..owner }, next, hash);
+    let mut chain = EntryChain::take_over(LOG_SHARD, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
     let forced = survivor.force(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
-    let file = (0, format!("{REPLICAS}/log/{}", journal_path(SegmentId::sealed(next.slot))));
-    let mut exchange = Exchange::default();
-    // A file with this name has no entries.
-    exchange.keep.extend(is_taken.then(|| file.clone()));
-    exchange.install.push((file, Content::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
-    exchange.guard_with((0, format!("{REPLICAS}/{}", Survivor::IDENTITY)), true, forced.identity.to_vec());
-    Repair::plan(env, Kind::Recover, vec![folder], exchange, report).await.map(Some)
+    let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
+    let mut exchange = FileExchange::default();
+    // If a file with the new file's name exists, it has no entries, so move it aside.
+    exchange.move_aside.extend(is_taken.then(|| file.clone()));
+    exchange.install.push((file, FileContents::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
+    exchange.replace_guard_file((0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)), true, forced.identity.to_vec());
+    Repair::plan(env, RepairKind::Recover, vec![folder], exchange, report).await.map(Some)
 }
 
-/// Reads all durable shards, with the ends of their journals. One that this disk has no replica of is empty.
+/// Loads all durable shards, and returns them with the tails of their journals. A shard without a replica on this disk is empty.
 async fn read_shards(
     survivor: &Survivor,
     data: &Path,
 ) -> Result<(Shards, BTreeMap<ShardId, Tail>), RecoveryError> {
     let (metadata, tail) =
-        replica::read::<Cluster>(survivor, data, ShardId::CLUSTER, &mut Commits::new()).await?;
+        replica::read::<Cluster>(survivor, data, ShardId::CLUSTER, &mut CommittedTransactions::new()).await?;
     let cluster = metadata.machine.clone();
     if cluster.id().is_none() {
         let brokers = report::list(survivor.placement(ShardId::CLUSTER));
@@ -106,7 +108,7 @@ async fn read_shards(
     ids.retain(|id| !tails.contains_key(id));
     for (id, shard) in cluster.shards() {
         match shard.role {
-            ShardRole::Partitions(class) if ON_DISKS.contains(&class) => ids.extend([id]),
+            ShardRole::Partitions(class) if RAFT_STORAGE_CLASSES.contains(&class) => ids.extend([id]),
             ShardRole::Partitions(class) if class.is_durable() && shard.partitions > 0 => {
                 return Err(RecoveryError::Stores(format!(
                     "the cluster has topics of the storage class {}; only a cluster whose journals are all on its disks is recovered",
@@ -124,15 +126,15 @@ async fn read_shards(
     Ok((shards, tails))
 }
 
-/// The report's lines about the disks, the shards that this one lacks, and the object store.
-fn describe(survivor: &Survivor, shards: &Shards) -> Report {
+/// Starts the report with the findings about the other disks, the shards that this disk lacks, and the object store.
+fn initial_report(survivor: &Survivor, shards: &Shards) -> Report {
     let (cluster, present, mut report) = (&shards.metadata.machine, survivor.shards(), Report::default());
-    let others =
+    let peers =
         survivor.other_disks().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
     report.found.push(format!(
         "this is the disk of broker {}; the other brokers are {}",
         survivor.broker(),
-        report::list(others)
+        report::list(peers)
     ));
     report
         .at_risk
@@ -158,13 +160,13 @@ fn describe(survivor: &Survivor, shards: &Shards) -> Report {
     report
 }
 
-/// Leaves the metadata with no broker but this one, which registers when it starts.
-fn remove_brokers(shards: &mut Shards, survivor: &Survivor, env: &Env, owner: &Owner, report: &mut Report) {
+/// Unregisters all brokers from the metadata, and makes this one the controller and the only replica. It registers again when it starts.
+fn remove_brokers(shards: &mut Shards, survivor: &Survivor, env: &Env, owner: &RepairOwner, report: &mut Report) {
     let (cluster, broker) = (shards.metadata.machine.clone(), survivor.broker());
     for known in cluster.brokers() {
         shards.metadata.amend(&ClusterRecord::Unregistered(known.registration.id), owner);
     }
-    // The old brokers know the old secret, with which they could call this one.
+    // Replace the cluster secret, because the old brokers could use the old one to call this broker.
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
     shards.metadata.amend(&ClusterRecord::ControllerSet { controller: broker, secret }, owner);

@@ -1,9 +1,9 @@
-//! Exchanges the files of a folder, so that a kill at any moment loses nothing.
+//! Replaces the files of a data directory, in such a way that killing the process at any moment loses nothing.
 //!
-//! 1. Each new file is written as `<name>.tmp`. A broker ignores or removes those.
-//! 2. The marker `<command>.unfinished` is written, with the list of renames. From here on no broker starts, and a second run repeats the
-//!    renames and decides nothing anew.
-//! 3. The old files move to the folder `<command>-<number>`, the new ones get their names, and the marker is removed.
+//! 1. Each new file is written as `<name>.tmp`. A broker ignores or removes such files.
+//! 2. The marker `<command>.unfinished` is written, with the list of renames. From then on no broker starts, and a second run repeats these
+//!    renames instead of planning again.
+//! 3. The old files move to the directory `<command>-<number>`, the new files are renamed into place, and the marker is removed.
 
 use std::{
     io,
@@ -15,66 +15,67 @@ use klamm_env::{Disk, Env, OpenMode};
 
 use crate::{
     RecoveryError, Report,
-    folder::{Folder, Kind, list},
+    folder::{DataDirectory, RepairKind, list},
     report,
     segment::Segment,
 };
 
-const REPORT: &str = "report.txt";
+const REPORT_FILE: &str = "report.txt";
 
-/// A file: the number of its data folder, and its path there.
-pub(crate) type Location = (usize, String);
+/// A file's location: the index of its data directory, and its path relative to that directory.
+pub(crate) type FileLocation = (usize, String);
 
-/// What a new file has.
-pub(crate) enum Content {
+/// The contents of a new file.
+pub(crate) enum FileContents {
     Bytes(Vec<u8>),
-    /// Encoded when it is written, so that one segment at a time is in memory.
+    /// A segment that is encoded only when it is written, so that one segment at a time is in memory.
     Segment(Box<Segment>),
 }
 
-/// The files that a repair exchanges.
+/// The old files that a repair moves aside, and the new files that it installs.
 #[derive(Default)]
-pub(crate) struct Exchange {
-    /// Files that exist, and move away.
-    pub(crate) keep: Vec<Location>,
-    pub(crate) install: Vec<(Location, Content)>,
+pub(crate) struct FileExchange {
+    /// Existing files, which are moved to the repair's backup directory.
+    pub(crate) move_aside: Vec<FileLocation>,
+    pub(crate) install: Vec<(FileLocation, FileContents)>,
 }
 
-impl Exchange {
-    /// Replaces a file without which no broker starts, not even one that knows no marker: it goes first, and comes last.
-    pub(crate) fn guard_with(&mut self, file: Location, exists: bool, bytes: Vec<u8>) {
+impl FileExchange {
+    /// Replaces a file that a broker needs in order to start. It is moved aside first and installed last, so that even a broker that does
+    /// not know the marker can't start during the repair.
+    pub(crate) fn replace_guard_file(&mut self, file: FileLocation, exists: bool, bytes: Vec<u8>) {
         if exists {
-            self.keep.insert(0, file.clone());
+            self.move_aside.insert(0, file.clone());
         }
-        self.install.push((file, Content::Bytes(bytes)));
+        self.install.push((file, FileContents::Bytes(bytes)));
     }
 }
 
-/// The contents of the marker.
+/// The renames of a repair, as stored in its marker file.
 struct Steps {
-    /// The name of the folder that the old files move to.
-    kept: String,
-    keep: Vec<Location>,
-    install: Vec<Location>,
+    /// The name of the directory that the old files are moved to.
+    backup_directory: String,
+    move_aside: Vec<FileLocation>,
+    install: Vec<FileLocation>,
 }
 
 impl Steps {
     fn encode(&self) -> String {
-        let keep = self.keep.iter().map(|(folder, path)| format!("keep {folder} {path}\n"));
+        let move_aside = self.move_aside.iter().map(|(folder, path)| format!("keep {folder} {path}\n"));
         let install = self.install.iter().map(|(folder, path)| format!("install {folder} {path}\n"));
-        std::iter::once(format!("{}\n", self.kept)).chain(keep).chain(install).collect()
+        std::iter::once(format!("{}\n", self.backup_directory)).chain(move_aside).chain(install).collect()
     }
 
     fn decode(text: &str, folders: usize) -> Option<Self> {
         let mut lines = text.lines();
-        let mut steps = Self { kept: lines.next()?.to_owned(), keep: Vec::new(), install: Vec::new() };
+        let mut steps = Self { backup_directory: lines.next()?.to_owned(), move_aside: Vec::new(), install: Vec::new() };
         for line in lines {
             let (step, rest) = line.split_once(' ')?;
             let (folder, path) = rest.split_once(' ')?;
             let location =
                 (folder.parse::<usize>().ok().filter(|folder| *folder < folders)?, path.to_owned());
             match step {
-                "keep" => steps.keep.push(location),
+                "keep" => steps.move_aside.push(location),
                 "install" => steps.install.push(location),
                 _ => return None,
             }
@@ -83,42 +84,42 @@ impl Steps {
     }
 }
 
-/// A planned repair. It holds the locks of its folders; dropping it changes nothing.
+/// A planned repair. It holds the locks of its data directories. Dropping it without applying it changes nothing.
 pub struct Repair {
     disk: Arc<dyn Disk>,
-    /// The first one gets the marker and the report.
-    folders: Vec<Folder>,
+    /// The data directories. The first one gets the marker and the report.
+    folders: Vec<DataDirectory>,
     marker: PathBuf,
     steps: Steps,
     /// The contents of the new files; None if an earlier run has written them and the marker.
-    contents: Option<Vec<Content>>,
+    contents: Option<Vec<FileContents>>,
     report: Report,
 }
 
 impl Repair {
     pub(crate) async fn plan(
         env: &Env,
-        kind: Kind,
-        folders: Vec<Folder>,
-        exchange: Exchange,
+        kind: RepairKind,
+        folders: Vec<DataDirectory>,
+        exchange: FileExchange,
         mut report: Report,
     ) -> Result<Self, RecoveryError> {
-        let kept = free_name(&*env.disk, kind, &folders).await?;
-        let places = folders.iter().map(|folder| folder.path.join(&kept).display().to_string());
-        report.changes.push(format!("the damaged and the replaced files move to {}", report::list(places)));
+        let backup_directory = unused_backup_name(&*env.disk, kind, &folders).await?;
+        let paths = folders.iter().map(|folder| folder.path.join(&backup_directory).display().to_string());
+        report.changes.push(format!("the damaged and the replaced files move to {}", report::list(paths)));
         let (install, contents): (Vec<_>, Vec<_>) = exchange.install.into_iter().unzip();
         let (marker, steps) =
-            (folders[0].path.join(kind.marker()), Steps { kept, keep: exchange.keep, install });
+            (folders[0].path.join(kind.marker()), Steps { backup_directory, move_aside: exchange.move_aside, install });
         Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: Some(contents), report })
     }
 
-    /// The rest of a repair whose marker exists.
-    pub(crate) async fn resume(env: &Env, kind: Kind, folders: Vec<Folder>) -> Result<Self, RecoveryError> {
+    /// Loads an interrupted repair from its marker file, so that it can be finished.
+    pub(crate) async fn resume(env: &Env, kind: RepairKind, folders: Vec<DataDirectory>) -> Result<Self, RecoveryError> {
         let marker = folders[0].path.join(kind.marker());
         let bytes = env.disk.read(&marker).await.map_err(RecoveryError::io("read", &marker))?;
         let steps = Steps::decode(&String::from_utf8_lossy(&bytes), folders.len());
         let steps = steps.ok_or_else(|| RecoveryError::Steps(marker.clone()))?;
-        let earlier = folders[0].path.join(&steps.kept).join(REPORT);
+        let earlier = folders[0].path.join(&steps.backup_directory).join(REPORT_FILE);
         let report = Report {
             found: vec![format!("an earlier run was interrupted; {} says what is lost", earlier.display())],
             changes: vec!["that run is finished".to_owned()],
@@ -127,31 +128,31 @@ impl Repair {
         Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: None, report })
     }
 
-    /// What was found, what is lost, and what [`Self::apply`] does.
+    /// Returns the report: the damage that was found, the data that is lost, and the changes that [`Self::apply`] makes.
     pub fn report(&self) -> &Report {
         &self.report
     }
 
-    /// Changes the folders. Returns the folder with the report and the old files.
+    /// Applies the repair to the data directories. Returns the directory that holds the report and the old files.
     ///
     /// # Errors
-    /// If the disk refuses. A repair of the same kind can be planned and applied again.
+    /// If a disk operation fails. A repair of the same kind can then be planned and applied again.
     pub async fn apply(mut self) -> Result<PathBuf, RecoveryError> {
-        let kept = self.folders[0].path.join(&self.steps.kept);
+        let backup_path = self.folders[0].path.join(&self.steps.backup_directory);
         if let Some(contents) = self.contents.take() {
             for (location, content) in self.steps.install.iter().zip(contents) {
                 let bytes = match content {
-                    Content::Bytes(bytes) => bytes,
-                    Content::Segment(segment) => segment.encode(&*self.disk).await?,
+                    FileContents::Bytes(bytes) => bytes,
+                    FileContents::Segment(segment) => segment.encode(&*self.disk).await?,
                 };
                 self.write(&self.staged(location), &bytes).await?;
             }
-            self.write(&kept.join(REPORT), self.report.to_string().as_bytes()).await?;
+            self.write(&backup_path.join(REPORT_FILE), self.report.to_string().as_bytes()).await?;
             self.write(&self.marker, self.steps.encode().as_bytes()).await?;
         }
-        for location in &self.steps.keep {
-            let target = self.folders[location.0].path.join(&self.steps.kept).join(&location.1);
-            // If it was moved, its name may be the new file's by now.
+        for location in &self.steps.move_aside {
+            let target = self.folders[location.0].path.join(&self.steps.backup_directory).join(&location.1);
+            // Skip a file that an earlier run already moved: its old path may now hold the new file.
             if !self.exists(&target).await? {
                 self.rename(&self.path(location), &target).await?;
             }
@@ -163,14 +164,14 @@ impl Repair {
             }
         }
         self.disk.remove(&self.marker).await.map_err(RecoveryError::io("remove", &self.marker))?;
-        Ok(kept)
+        Ok(backup_path)
     }
 
-    fn path(&self, (folder, path): &Location) -> PathBuf {
+    fn path(&self, (folder, path): &FileLocation) -> PathBuf {
         self.folders[*folder].path.join(path)
     }
 
-    fn staged(&self, (folder, path): &Location) -> PathBuf {
+    fn staged(&self, (folder, path): &FileLocation) -> PathBuf {
         self.folders[*folder].path.join(format!("{path}.tmp"))
     }
 
@@ -198,8 +199,9 @@ impl Repair {
     }
 }
 
-/// The first name that has no files of an earlier repair. A run that ended before its marker left only a report.
-async fn free_name(disk: &dyn Disk, kind: Kind, folders: &[Folder]) -> Result<String, RecoveryError> {
+/// Returns the first name `<command>-<number>` whose directory has no files from an earlier repair. A run that stopped before writing its
+/// marker left only a report there, so its name is reused.
+async fn unused_backup_name(disk: &dyn Disk, kind: RepairKind, folders: &[DataDirectory]) -> Result<String, RecoveryError> {
     let mut number = 1_u64;
     loop {
         let (name, mut is_free) = (format!("{}-{number}", kind.name()), true);

@@ -1,4 +1,5 @@
-//! Replays journals that may have holes. A record after a hole is applied, and what it presupposes is made up for. Pure.
+//! Replays journals that may have holes. A record after a hole is still applied, and any missing state that it depends on is reconstructed.
+//! This module does no I/O.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,67 +15,67 @@ use klamm_partition::{PartitionRecord, Partitions, StoredBatch, layers};
 use klamm_records::{BatchHeader, PatchedHead, ValidBatch};
 use klamm_transaction::{Stage, Transaction, TransactionRecord};
 
-/// Transactions, by producer and number, of which some shard says that they were committed.
-pub(crate) type Commits = BTreeSet<(ProducerId, u64)>;
+/// The transactions whose commit some shard has recorded, as producer id and transaction number.
+pub(crate) type CommittedTransactions = BTreeSet<(ProducerId, u64)>;
 
-/// Merged segments don't have the numbers of transactions. No coordinator gives this one out.
+/// The transaction number for batches from merged segments, which do not store the real number. No coordinator assigns this value.
 const UNNUMBERED: u64 = 0;
-/// As the number of a transaction that ends, it ends whichever its producer id has open, and all later ones.
-pub(crate) const LAST: u64 = u64::MAX;
+/// A wildcard transaction number. A marker with it ends whichever transaction the producer id has open, and all later ones.
+pub(crate) const ANY_TRANSACTION: u64 = u64::MAX;
 
-/// What a replay of partitions notes beside their state.
+/// The information that a lenient replay of partitions collects in addition to their state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Trace {
-    /// The partitions with a batch after the last hole: their end is certain.
+pub(crate) struct ReplayTrace {
+    /// The partitions that have a batch after the journal's last hole, so their end offset is certain.
     pub(crate) complete: BTreeSet<PartitionId>,
-    /// Transactions that were aborted because their marker is lost, with their first offset.
+    /// The transactions that were aborted because their marker is lost, as partition, producer id and first offset.
     pub(crate) aborted: Vec<(PartitionId, ProducerId, Offset)>,
-    /// Offsets that were skipped while transactions were open.
+    /// By partition, the ranges of lost offsets during which transactions were open.
     skipped: BTreeMap<PartitionId, Vec<Range<Offset>>>,
 }
 
-/// A machine that can replay records after a hole.
-pub(crate) trait Lenient: Machine {
-    /// False if the record contradicts the state and was skipped.
+/// A state machine that can replay records after a hole in its journal.
+pub(crate) trait LenientReplay: Machine {
+    /// Replays a record whose predecessors may be lost. Returns false if the record contradicts the state and was skipped.
     fn replay_leniently(
         &mut self,
         record: &Self::Record,
-        at: ReplayContext,
-        trace: &mut Trace,
-        commits: &mut Commits,
+        context: ReplayContext,
+        trace: &mut ReplayTrace,
+        commits: &mut CommittedTransactions,
     ) -> bool;
 
-    /// If the record is a batch: the id under which segments have it, and its header.
+    /// If the record is a batch, returns the partition id under which segments store it, and its header.
     fn stored_batch(&self, _record: &Self::Record) -> Option<(PartitionId, BatchHeader)> {
         None
     }
 
-    /// Replays a batch of a merged segment, in place of a lost snapshot.
+    /// Replays a batch from a merged segment, to rebuild the state of a lost snapshot.
     fn replay_merged(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: ReplayContext) {}
 }
 
-impl Lenient for Cluster {
+impl LenientReplay for Cluster {
     fn replay_leniently(
         &mut self,
         record: &ClusterRecord,
-        at: ReplayContext,
-        _: &mut Trace,
-        _: &mut Commits,
+        context: ReplayContext,
+        _: &mut ReplayTrace,
+        _: &mut CommittedTransactions,
     ) -> bool {
-        self.replay_after_loss(record, at);
+        self.replay_after_loss(record, context);
         true
     }
 }
 
-/// Notes a transaction if its coordinator has decided to commit it.
-pub(crate) fn note_commit(commits: &mut Commits, transaction: &Transaction) {
+/// Adds the transaction to `commits` if its coordinator has decided to commit it.
+pub(crate) fn record_commit(commits: &mut CommittedTransactions, transaction: &Transaction) {
     if matches!(transaction.stage, Stage::PrepareCommit | Stage::CompleteCommit) {
         commits.insert((transaction.marker.id, transaction.number));
     }
 }
 
-/// The group that a record is about, if the state has it as another type. It was deleted in between.
-fn of_another_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r GroupId> {
+/// Returns the record's group if the state has that group with a different type. The group must then have been deleted in a lost entry.
+fn group_of_other_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r GroupId> {
     match record {
         GroupRecord::ShareChanged { group, .. } if groups.share_group(group.as_str()).is_none() => {
             let is_pending = groups.pending_transactions().any(|(pending, _)| pending == group);
@@ -91,25 +92,25 @@ fn of_another_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r G
     }
 }
 
-impl Lenient for Coordinators {
+impl LenientReplay for Coordinators {
     fn replay_leniently(
         &mut self,
         record: &Self::Record,
-        at: ReplayContext,
-        _: &mut Trace,
-        commits: &mut Commits,
+        context: ReplayContext,
+        _: &mut ReplayTrace,
+        commits: &mut CommittedTransactions,
     ) -> bool {
         if let Either::Group(change) = record
-            && let Some(group) = of_another_type(&self.groups, change)
+            && let Some(group) = group_of_other_type(&self.groups, change)
         {
-            self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, at);
+            self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
         }
         match record {
             Either::Group(GroupRecord::Completed { group, generation }) => {
                 let known = self.groups.get(group.as_str()).and_then(|known| known.generation());
-                // Generations rise, so the group was deleted in between.
+                // Generation ids only increase, so a lower one means that the group was deleted in a lost entry.
                 if known.is_some_and(|known| known.id > generation.id) {
-                    self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, at);
+                    self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
                 }
             }
             Either::Group(GroupRecord::TransactionEnded { transaction, commit: true, .. }) => {
@@ -123,28 +124,28 @@ impl Lenient for Coordinators {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
                 let is_join = matches!(record, Either::Transaction(TransactionRecord::ParticipantsAdded { .. }));
                 if is_join && known.stage.is_ending() {
-                    self.transactions.replay(&TransactionRecord::Completed(id.clone()), at);
+                    self.transactions.replay(&TransactionRecord::Completed(id.clone()), context);
                 }
             }
             _ => {}
         }
-        self.replay(record, at);
+        self.replay(record, context);
         if let Either::Transaction(TransactionRecord::EndDecided { id, .. }) = record
             && let Some(transaction) = self.transactions.get(id.as_str())
         {
-            note_commit(commits, transaction);
+            record_commit(commits, transaction);
         }
         true
     }
 }
 
-impl Lenient for Partitions {
+impl LenientReplay for Partitions {
     fn replay_leniently(
         &mut self,
         record: &PartitionRecord,
-        at: ReplayContext,
-        trace: &mut Trace,
-        commits: &mut Commits,
+        context: ReplayContext,
+        trace: &mut ReplayTrace,
+        commits: &mut CommittedTransactions,
     ) -> bool {
         if let PartitionRecord::Batch(batch) = record {
             trace.complete.insert(batch.partition);
@@ -153,9 +154,9 @@ impl Lenient for Partitions {
             {
                 commits.insert((batch.header().producer_id, number));
             }
-            end_unmarked(self, batch, trace, commits);
+            end_transaction_with_lost_marker(self, batch, trace, commits);
         }
-        self.replay_after_loss(record, at)
+        self.replay_after_loss(record, context)
     }
 
     fn stored_batch(&self, record: &PartitionRecord) -> Option<(PartitionId, BatchHeader)> {
@@ -166,10 +167,11 @@ impl Lenient for Partitions {
         Some((all.last().map_or(id, |layer| layer.stored_id), header))
     }
 
-    fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, at: ReplayContext) {
+    fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, context: ReplayContext) {
         let header = batch.header();
         let is_empty = header.record_count == 0;
-        // Compaction has been here. It removes commit markers, and leaves no aborted records.
+        // An empty batch or a gap in the offsets shows that the log was compacted here. Compaction removes commit markers and leaves no
+        // aborted records, so the open transactions were committed.
         if let Some(known) =
             self.get(stored).filter(|known| is_empty || known.next_offset < header.base_offset)
         {
@@ -186,26 +188,27 @@ impl Lenient for Partitions {
             transaction: (header.attributes.is_transactional() && !is_empty).then_some(UNNUMBERED),
             is_mirrored: false,
         };
-        self.replay_after_loss(&PartitionRecord::Batch(batch), at);
+        self.replay_after_loss(&PartitionRecord::Batch(batch), context);
     }
 }
 
-/// Ends a transaction whose marker was lost, before the next one of its producer. Otherwise it would share that one's outcome.
-fn end_unmarked(partitions: &mut Partitions, batch: &StoredBatch, trace: &mut Trace, commits: &Commits) {
+/// Ends a transaction whose marker was lost, before its producer's next transaction is replayed. Otherwise the two would merge, and share
+/// the later one's outcome.
+fn end_transaction_with_lost_marker(partitions: &mut Partitions, batch: &StoredBatch, trace: &mut ReplayTrace, commits: &CommittedTransactions) {
     let (id, header) = (batch.partition, batch.header());
-    let Some(known) = partitions.get(id) else { return };
-    if known.next_offset < header.base_offset && known.transactions.all_open().next().is_some() {
-        trace.skipped.entry(id).or_default().push(known.next_offset..header.base_offset);
+    let Some(partition) = partitions.get(id) else { return };
+    if partition.next_offset < header.base_offset && partition.transactions.all_open().next().is_some() {
+        trace.skipped.entry(id).or_default().push(partition.next_offset..header.base_offset);
     }
     let producer = header.producer_id;
-    let Some(open) = known.transactions.open(producer) else { return };
+    let Some(open) = partition.transactions.open(producer) else { return };
     if open.number == UNNUMBERED
-        || batch.transaction.is_some_and(|number| number == open.number || number == LAST)
+        || batch.transaction.is_some_and(|number| number == open.number || number == ANY_TRANSACTION)
     {
         return;
     }
-    let has_room = |gap: &&mut Range<Offset>| gap.start < gap.end && open.first_offset < gap.start;
-    let Some(gap) = trace.skipped.get_mut(&id).and_then(|gaps| gaps.iter_mut().rfind(has_room)) else {
+    let fits_marker = |gap: &&mut Range<Offset>| gap.start < gap.end && open.first_offset < gap.start;
+    let Some(gap) = trace.skipped.get_mut(&id).and_then(|gaps| gaps.iter_mut().rfind(fits_marker)) else {
         return;
     };
     if commits.contains(&(producer, open.number)) {

@@ -1,4 +1,4 @@
-//! What a repair tells before it changes anything. Pure.
+//! The report that a repair shows to the user before it changes anything.
 
 use std::{fmt, ops::Range};
 
@@ -9,13 +9,13 @@ use klamm_model::Offset;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// What is damaged or missing.
+    /// The files and data that are damaged or missing.
     pub found: Vec<String>,
-    /// Losses that the data proves.
+    /// Losses that the remaining data proves.
     pub lost: Vec<String>,
-    /// Losses that the data can't rule out.
+    /// Possible losses, which the remaining data can't rule out.
     pub at_risk: Vec<String>,
-    /// What the repair does.
+    /// The changes that the repair makes.
     pub changes: Vec<String>,
 }
 
@@ -35,18 +35,18 @@ impl fmt::Display for Report {
     }
 }
 
-/// The time in which a shard's missing entries were written, by its broker's clock.
+/// The period in which a shard's missing entries were written, by its broker's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Window {
-    /// The last entry before the first missing one.
+pub(crate) struct LossWindow {
+    /// The time of the last entry before the first missing one.
     pub(crate) after_ms: Option<i64>,
-    /// The first entry after the last missing one.
+    /// The time of the first entry after the last missing one.
     pub(crate) until_ms: Option<i64>,
 }
 
-impl fmt::Display for Window {
+impl fmt::Display for LossWindow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Rounded outwards.
+        // Round outward to whole seconds.
         let after = self.after_ms.and_then(|ms| DateTime::from_timestamp(ms / 1000, 0));
         let until = self.until_ms.and_then(|ms| DateTime::from_timestamp(ms / 1000 + 1, 0));
         match (after, until) {
@@ -58,12 +58,12 @@ impl fmt::Display for Window {
     }
 }
 
-/// Offsets with the first and the last one, as clients show them.
+/// Formats a range as its first and last offset, both inclusive, as clients show offsets.
 pub(crate) fn offsets(range: &Range<Offset>) -> String {
     format!("offsets {} to {}", range.start, range.end - 1)
 }
 
-/// Items with commas between them.
+/// Joins the items with commas.
 pub(crate) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

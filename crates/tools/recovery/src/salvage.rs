@@ -1,7 +1,8 @@
-//! Plans the salvage of a single broker's folders.
+//! Plans the salvage of a single broker's data directories.
 //!
-//! Every file of every shard is verified. A shard that is damaged, or that has to agree with a damaged one, gets a new snapshot and a new
-//! journal after its last slot. Its whole segments stay, and what is left of its other files becomes merged segments.
+//! Every file of every shard is verified. A shard that is damaged, or that must be reconciled with a damaged one, gets a new snapshot and a
+//! new journal after its last slot. Its intact segments are kept, and the intact batches of its other files are rewritten as merged
+//! segments.
 
 mod gaps;
 mod sealed;
@@ -24,44 +25,44 @@ use klamm_partition::Partitions;
 use self::{gaps::Gap, shard::ShardFiles};
 use crate::{
     RecoveryError, Repair, Report,
-    folder::{FORMAT, Folder, Kind, REPLICAS, format_file},
+    folder::{FORMAT_FILE, DataDirectory, RepairKind, REPLICAS_DIRECTORY, format_file},
     reconcile::reconcile,
-    repair::Exchange,
-    replay::Commits,
+    repair::FileExchange,
+    replay::CommittedTransactions,
     report,
     shards::{ShardState, Shards, partition_name},
 };
 
-/// Where a single broker keeps its data.
+/// The directories in which a single broker stores its data.
 #[derive(Debug, Clone)]
 pub struct Layout {
-    /// The folder of the metadata and the groups.
+    /// The data directory for the metadata and the groups.
     pub meta: PathBuf,
-    /// The folders of the records; none if no topic can be on disk. One of them may be the same one.
+    /// The data directories for topics' records; empty if no topic can be on disk. One of them may be the same as `meta`.
     pub logs: Vec<PathBuf>,
-    /// The storage classes in the order of the configuration. They say what each shard holds if the metadata is lost.
+    /// The storage classes in configuration order. If the metadata is lost, this order determines each shard's class.
     pub classes: Vec<StorageClass>,
 }
 
-/// Plans a salvage; None if nothing is damaged. It changes nothing.
+/// Plans a salvage, without changing any file. Returns None if nothing is damaged.
 ///
 /// # Errors
-/// If a folder is in use, a cluster's or a later release's, or the disk refuses.
+/// If a data directory is in use, belongs to a cluster or was written by a newer release, or if a disk operation fails.
 #[klamm_env::boxed]
 pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, RecoveryError> {
-    let mut folders = vec![Folder::open(env, &layout.meta).await?];
-    // Sorted, because the marker of an interrupted run has their numbers.
+    let mut folders = vec![DataDirectory::open(env, &layout.meta).await?];
+    // Sort the directories, because the marker of an interrupted run refers to them by index.
     let others: BTreeSet<&PathBuf> = layout.logs.iter().filter(|log| **log != layout.meta).collect();
     for log in others {
-        folders.push(Folder::open(env, log).await?);
+        folders.push(DataDirectory::open(env, log).await?);
     }
-    if let Some(folder) = folders.iter().find(|folder| folder.has(REPLICAS)) {
+    if let Some(folder) = folders.iter().find(|folder| folder.has(REPLICAS_DIRECTORY)) {
         return Err(RecoveryError::Replicated(folder.path.clone()));
     }
-    if folders[0].has(&Kind::Salvage.marker()) {
-        return Repair::resume(env, Kind::Salvage, folders).await.map(Some);
+    if folders[0].has(&RepairKind::Salvage.marker()) {
+        return Repair::resume(env, RepairKind::Salvage, folders).await.map(Some);
     }
-    // With the folders in another order, intact metadata would be taken for lost.
+    // Reject directories that are given in the wrong order, because intact metadata would be treated as lost.
     let with_metadata = folders.iter().position(|folder| folder.shards().contains(&ShardId::CLUSTER));
     if let Some(number) = with_metadata.filter(|number| *number > 0 && layout.logs.len() > 1) {
         return Err(RecoveryError::Stores(format!(
@@ -75,73 +76,73 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     }
     let mut report = Report::default();
     for folder in folders.iter().filter(|folder| !folder.has_format() && !folder.shards().is_empty()) {
-        report.found.push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT).display()));
+        report.found.push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT_FILE).display()));
     }
-    let mut survey = Box::pin(Survey::of_metadata(env, layout, &folders, &mut report)).await?;
-    Box::pin(survey.read_others(env, layout, &folders)).await?;
+    let mut survey = Box::pin(SurveyedShards::read_metadata(env, layout, &folders, &mut report)).await?;
+    Box::pin(survey.read_other_shards(env, layout, &folders)).await?;
     report.found.extend(survey.files.values().flat_map(|files| files.found.iter().cloned()));
     if report.found.is_empty() {
         return Ok(None);
     }
-    // The metadata and each format file have the level, and any of them may be lost.
+    // Use the highest format level: both the metadata and each format file record it, and any of them may be lost.
     let level = folders
         .iter()
-        .map(Folder::level)
+        .map(DataDirectory::level)
         .fold(survey.shards.metadata.machine.format_level(), FormatLevel::max);
     let mut exchange = survey.plan(env, level, &mut report);
     for (number, folder) in folders.iter().enumerate() {
-        exchange.guard_with((number, FORMAT.to_owned()), folder.has(FORMAT), format_file(level));
+        exchange.replace_guard_file((number, FORMAT_FILE.to_owned()), folder.has(FORMAT_FILE), format_file(level));
     }
-    Repair::plan(env, Kind::Salvage, folders, exchange, report).await.map(Some)
+    Repair::plan(env, RepairKind::Salvage, folders, exchange, report).await.map(Some)
 }
 
-/// What is left of all shards.
-struct Survey {
+/// The remaining state and files of all shards.
+struct SurveyedShards {
     shards: Shards,
     files: BTreeMap<ShardId, ShardFiles>,
     gaps: Vec<(ShardId, Gap)>,
 }
 
-/// Carries a command out on metadata that goes into a new snapshot.
-fn tell(cluster: &mut Cluster, command: Command) {
+/// Applies a command directly to the metadata. No journal record is needed, because this state goes into a new snapshot.
+fn apply_command(cluster: &mut Cluster, command: Command) {
     if let Some(record) = cluster.decide(command, DecideContext { epoch: Epoch(0), wall_ms: 0 }).record {
         cluster.replay(&record, ReplayContext { slot: Slot(0), epoch: Epoch(0), time_ms: 0 });
     }
 }
 
-/// Only the metadata needs a beginning.
-fn unprepared<M>(_: &mut M) {}
+/// The initializer for shards that need none. Only the metadata shard must be initialized before its replay.
+fn no_initializer<M>(_: &mut M) {}
 
-impl Survey {
-    /// Reads shard 0. If its beginning is lost, the cluster begins as a broker with this layout would begin it.
-    async fn of_metadata(
+impl SurveyedShards {
+    /// Reads shard 0. If its first entries are lost, initializes the cluster as a broker with this layout would.
+    async fn read_metadata(
         env: &Env,
         layout: &Layout,
-        folders: &[Folder],
+        folders: &[DataDirectory],
         report: &mut Report,
     ) -> Result<Self, RecoveryError> {
         let id = env.entropy.bytes16();
-        let begin = |cluster: &mut Cluster| {
-            tell(cluster, Command::Initialize { id, classes: layout.classes.clone(), groups: 1 })
+        let initialize = |cluster: &mut Cluster| {
+            apply_command(cluster, Command::Initialize { id, classes: layout.classes.clone(), groups: 1 })
         };
         let (mut state, mut files) =
-            ShardFiles::read::<Cluster>(env, (0, &folders[0]), ShardId::CLUSTER, &begin, &mut Commits::new())
+            ShardFiles::read::<Cluster>(env, (0, &folders[0]), ShardId::CLUSTER, &initialize, &mut CommittedTransactions::new())
                 .await?;
-        begin(&mut state.machine);
-        let others: Vec<_> =
-            folders.iter().flat_map(Folder::shards).filter(|shard| *shard != ShardId::CLUSTER).collect();
-        if state.machine.id() == Some(id) && (state.loss.is_some() || !others.is_empty()) {
+        initialize(&mut state.machine);
+        let other_shards: Vec<_> =
+            folders.iter().flat_map(DataDirectory::shards).filter(|shard| *shard != ShardId::CLUSTER).collect();
+        if state.machine.id() == Some(id) && (state.loss.is_some() || !other_shards.is_empty()) {
             if state.loss.is_none() {
-                files.note("the metadata is missing, although there are other shards");
-                state.lose();
+                files.add_finding("the metadata is missing, although there are other shards");
+                state.mark_loss();
             }
-            if others.iter().any(|shard| state.machine.class_of(*shard) == Some(StorageClass::Memory)) {
-                let why = "the metadata is lost, and the shards do not fit the configured stores; give the stores in the order of the \
+            if other_shards.iter().any(|shard| state.machine.class_of(*shard) == Some(StorageClass::Memory)) {
+                let reason = "the metadata is lost, and the shards do not fit the configured stores; give the stores in the order of the \
                            broker's first start, or restore a backup";
-                return Err(RecoveryError::Stores(why.to_owned()));
+                return Err(RecoveryError::Stores(reason.to_owned()));
             }
             if let Some(features) = Cluster::default().initial_features() {
-                tell(&mut state.machine, features);
+                apply_command(&mut state.machine, features);
             }
             report.changes.push("the cluster gets a new id".to_owned());
         }
@@ -152,28 +153,28 @@ impl Survey {
         })
     }
 
-    async fn read_others(
+    async fn read_other_shards(
         &mut self,
         env: &Env,
         layout: &Layout,
-        folders: &[Folder],
+        folders: &[DataDirectory],
     ) -> Result<(), RecoveryError> {
         let cluster = self.shards.metadata.machine.clone();
         let known: BTreeMap<ShardId, Shard> = cluster.shards().collect();
         let has_partitions = known.values().any(|shard| shard.partitions > 0);
-        // Such metadata may not know which shards were served, and may have partitions that were deleted.
+        // Metadata that has lost entries may not know which shards were in use, and may list partitions that were deleted.
         let is_behind = self.shards.metadata.loss.is_some();
         for id in cluster.group_shards() {
             let (mut state, mut files) = ShardFiles::read::<Coordinators>(
                 env,
                 (0, &folders[0]),
                 id,
-                &unprepared,
+                &no_initializer,
                 &mut self.shards.commits,
             )
             .await?;
             let recorded = known[&id].epoch;
-            files.compare(&mut state, recorded, is_behind || recorded > Epoch(0) || has_partitions);
+            files.check_against_metadata(&mut state, recorded, is_behind || recorded > Epoch(0) || has_partitions);
             self.shards.add_groups(id, state);
             self.files.insert(id, files);
         }
@@ -217,19 +218,19 @@ impl Survey {
                 env,
                 (number, &folders[number]),
                 id,
-                &unprepared,
+                &no_initializer,
                 &mut self.shards.commits,
             )
             .await?;
             if let Some(shard) = known.get(&id) {
-                // A separate folder of records may be exchanged once it has no partitions.
+                // Users may replace a single, separate log directory once it has no partitions, so its shard need not exist then.
                 let is_fixed = number == 0 || logs.len() > 1;
                 let is_needed = is_behind || shard.partitions > 0 || (is_fixed && shard.epoch > Epoch(0));
-                files.compare(&mut state, shard.epoch, is_needed);
+                files.check_against_metadata(&mut state, shard.epoch, is_needed);
             }
             if state.loss.is_none() && !is_behind && lacks_partitions(&cluster, id, &state) {
-                files.note("it lacks partitions that the metadata says it has");
-                state.lose();
+                files.add_finding("it lacks partitions that the metadata says it has");
+                state.mark_loss();
             }
             self.gaps.extend(files.fill_gaps(&state.machine).into_iter().map(|gap| (id, gap)));
             self.shards.partitions.insert(id, state);
@@ -239,7 +240,7 @@ impl Survey {
     }
 
     /// Reconciles the shards, and plans their files.
-    fn plan(self, env: &Env, level: FormatLevel, report: &mut Report) -> Exchange {
+    fn plan(self, env: &Env, level: FormatLevel, report: &mut Report) -> FileExchange {
         let Self { shards: before, files, gaps } = self;
         let (mut shards, owner) = (before.clone(), before.next_owner(env));
         if shards.has_loss() {
@@ -251,11 +252,11 @@ impl Survey {
         let cluster = &shards.metadata.machine;
         let mut lost = Vec::new();
         for (shard, gap) in gaps {
-            if cluster.partition(gap.partition).is_some_and(|place| place.shard == shard) {
-                let doubt =
+            if cluster.partition(gap.partition).is_some_and(|placement| placement.shard == shard) {
+                let caveat =
                     if gap.is_certain { "" } else { ", unless retention or compaction had removed them" };
                 lost.push(format!(
-                    "{}: {}{doubt}",
+                    "{}: {}{caveat}",
                     partition_name(cluster, gap.partition),
                     report::offsets(&gap.offsets)
                 ));
@@ -269,16 +270,16 @@ impl Survey {
         lost.append(&mut report.lost);
         report.lost = lost;
 
-        let (mut exchange, mut rewritten) = (Exchange::default(), Vec::new());
+        let (mut exchange, mut rewritten) = (FileExchange::default(), Vec::new());
         for (shard, files) in files {
             let amendments = shards.amendments(shard);
             if files.found.is_empty() && amendments.is_empty() {
                 continue;
             }
             match (before.groups.get(&shard), before.partitions.get(&shard)) {
-                (Some(state), _) => files.replace(&state.machine, amendments, owner, &mut exchange),
-                (_, Some(state)) => files.replace(&state.machine, amendments, owner, &mut exchange),
-                (None, None) => files.replace(&before.metadata.machine, amendments, owner, &mut exchange),
+                (Some(state), _) => files.plan_replacement(&state.machine, amendments, owner, &mut exchange),
+                (_, Some(state)) => files.plan_replacement(&state.machine, amendments, owner, &mut exchange),
+                (None, None) => files.plan_replacement(&before.metadata.machine, amendments, owner, &mut exchange),
             }
             rewritten.push(shard);
         }
@@ -292,12 +293,12 @@ impl Survey {
     }
 }
 
-/// Whether a shard lacks a partition whose creation it has confirmed.
+/// Returns true if a shard lacks a partition whose creation it had confirmed to the metadata.
 fn lacks_partitions(cluster: &Cluster, shard: ShardId, state: &ShardState<Partitions>) -> bool {
     let mut settled =
         cluster.topics().filter(|topic| cluster.outbox().all(|(_, effect)| effect.topic != topic.id));
     settled.any(|topic| {
         let is_lacking = |index: i32| state.machine.get(PartitionId { topic: topic.id, index }).is_none();
-        (0..).zip(&topic.partitions).any(|(index, place)| place.shard == shard && is_lacking(index))
+        (0..).zip(&topic.partitions).any(|(index, placement)| placement.shard == shard && is_lacking(index))
     })
 }

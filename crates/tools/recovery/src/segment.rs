@@ -1,4 +1,4 @@
-//! A file of a shard's journal as a salvage leaves it: unchanged, or written anew as a merged segment.
+//! The plan for one file of a shard's journal in a salvage: it is either left unchanged, or rewritten as a merged segment.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -11,67 +11,67 @@ use klamm_store_file::offline::{ListedFile, RawFile, encode_segment};
 
 use crate::RecoveryError;
 
-/// A file of a journal.
+/// One file of a journal, with the batches that a salvage keeps from it or adds to it.
 pub(crate) struct Segment {
     pub(crate) shard: ShardId,
-    /// None for the one after the last file, which can only get fillers.
+    /// The existing file. None for the extra segment after the last file, which can only take filler batches.
     pub(crate) listed: Option<ListedFile>,
     pub(crate) slots: Range<Slot>,
-    /// Whether it, or the journal just before it, may have lost batches.
+    /// True if this file, or the journal just before it, may have lost batches.
     pub(crate) has_loss: bool,
-    /// Its whole batches, by the ids under which segments have them; None if it is sealed and whole.
+    /// The file's intact batches, with the partition ids under which segments store them. None if the file is sealed and entirely intact.
     pub(crate) batches: Option<Vec<(PartitionId, BatchAt)>>,
-    /// Batches of one offset each, which stand for lost ones.
+    /// Filler batches of one offset each, which stand in for lost batches.
     pub(crate) fillers: BTreeMap<(PartitionId, Offset), Bytes>,
 }
 
 impl Segment {
-    /// Whether its file is replaced.
+    /// Returns true if the salvage replaces the file.
     pub(crate) fn is_rewritten(&self) -> bool {
         self.batches.is_some() || !self.fillers.is_empty()
     }
 
-    /// Whether nothing takes the place of its file.
+    /// Returns true if no batches remain, so that no new file replaces the old one.
     pub(crate) fn is_empty(&self) -> bool {
         self.batches.as_ref().is_some_and(Vec::is_empty) && self.fillers.is_empty()
     }
 
-    /// The name of the new file.
+    /// Returns the id of the replacement file, which has the next generation.
     pub(crate) fn new_id(&self) -> SegmentId {
         let generation = self.listed.as_ref().map_or(0, |listed| listed.id.generation);
         SegmentId { first: self.slots.start, generation: generation.saturating_add(1) }
     }
 
-    /// The bytes of the new file.
+    /// Encodes the replacement file.
     pub(crate) async fn encode(&self, disk: &dyn Disk) -> Result<Vec<u8>, RecoveryError> {
         let (id, mut all) = (self.new_id(), Vec::<(PartitionId, BatchAt, Bytes)>::new());
         if let Some(listed) = &self.listed {
             let raw = RawFile::read(disk, listed).await?;
             let mut batches = self.batches.clone().unwrap_or_default();
             if self.batches.is_none() {
-                for (stored, block) in raw.index()?.blocks {
-                    batches.extend(block.into_iter().map(|batch| (stored, batch)));
+                for (stored_id, block) in raw.index()?.blocks {
+                    batches.extend(block.into_iter().map(|batch| (stored_id, batch)));
                 }
             }
-            all.extend(batches.into_iter().map(|(stored, batch)| (stored, batch, bytes_of(&raw, &batch))));
+            all.extend(batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, bytes_of(&raw, &batch))));
         }
-        for ((stored, offset), bytes) in &self.fillers {
+        for ((stored_id, offset), bytes) in &self.fillers {
             let batch = BatchAt {
                 base_offset: *offset,
                 last_offset: *offset,
-                // No search by time finds it, and it holds up no retention.
+                // With time 0, no search by timestamp finds the filler, and it does not delay retention.
                 time: BatchTime::Appended(0),
                 place: Place::Segment { id, position: 0 },
                 bytes: bytes.len() as u32,
             };
-            all.push((*stored, batch, bytes.clone()));
+            all.push((*stored_id, batch, bytes.clone()));
         }
-        all.sort_by_key(|(stored, batch, _)| (*stored, batch.base_offset));
+        all.sort_by_key(|(stored_id, batch, _)| (*stored_id, batch.base_offset));
         Ok(encode_segment(self.shard, id, self.slots.clone(), &all))
     }
 }
 
-/// The index entry of a batch that lies at `position` of a file.
+/// Builds the index entry for a batch at `position` in the file `id`.
 pub(crate) fn locate(header: &BatchHeader, id: SegmentId, position: u64, appended_ms: i64) -> BatchAt {
     BatchAt {
         base_offset: header.base_offset,
@@ -82,7 +82,7 @@ pub(crate) fn locate(header: &BatchHeader, id: SegmentId, position: u64, appende
     }
 }
 
-/// The bytes of a batch of this file; none if the file ends before them.
+/// Returns the bytes of a batch in the file `raw`. They are empty if the file ends before the batch.
 pub(crate) fn bytes_of(raw: &RawFile, batch: &BatchAt) -> Bytes {
     match batch.place {
         Place::Segment { position, .. } => raw.slice(position, u64::from(batch.bytes)),

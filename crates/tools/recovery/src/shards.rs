@@ -1,4 +1,4 @@
-//! The state of all shards as far as it is left, and the records that a repair appends to each. Pure.
+//! The recovered state of all shards, and the records that a repair appends to each. This module does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -12,24 +12,25 @@ use klamm_partition::Partitions;
 use klamm_store::{EntryKind, Header, Nonce};
 
 use crate::{
-    chain::Owner,
-    replay::{Commits, Trace, note_commit},
-    report::Window,
+    chain::RepairOwner,
+    replay::{CommittedTransactions, ReplayTrace, record_commit},
+    report::LossWindow,
 };
 
-/// Takeovers that may be among the lost entries. Clients ignore a leader whose epoch is below one that they have seen.
+/// The number of epochs to skip, because the lost entries may include takeovers. Clients ignore a leader whose epoch is below one that they
+/// have seen.
 const EPOCH_MARGIN: u32 = 1000;
 
-/// One shard.
+/// The recovered state of one shard, and the repair's changes to it.
 #[derive(Clone)]
 pub(crate) struct ShardState<M> {
     pub(crate) machine: M,
-    /// The highest epoch of its entries.
+    /// The highest epoch among the shard's entries.
     pub(crate) epoch: Epoch,
-    /// When the entries were written that its state may lack; None if the state is exact.
-    pub(crate) loss: Option<Window>,
-    pub(crate) trace: Trace,
-    /// The encoded records of the repair, which `machine` includes.
+    /// The period in which the shard's possibly missing entries were written; None if the state is exact.
+    pub(crate) loss: Option<LossWindow>,
+    pub(crate) trace: ReplayTrace,
+    /// The encoded records that the repair appends. They are already applied to `machine`.
     pub(crate) amendments: Vec<Bytes>,
     last_ms: Option<i64>,
 }
@@ -40,21 +41,21 @@ impl<M: Machine> ShardState<M> {
             machine,
             epoch: Epoch(0),
             loss: None,
-            trace: Trace::default(),
+            trace: ReplayTrace::default(),
             amendments: Vec::new(),
             last_ms: None,
         }
     }
 
-    /// Entries may be missing after those that were replayed.
-    pub(crate) fn lose(&mut self) {
+    /// Records that entries may be missing after the last one that was replayed.
+    pub(crate) fn mark_loss(&mut self) {
         let after_ms = self.loss.map_or(self.last_ms, |loss| loss.after_ms);
-        self.loss = Some(Window { after_ms, until_ms: None });
+        self.loss = Some(LossWindow { after_ms, until_ms: None });
         self.trace.complete.clear();
     }
 
-    /// Notes the next entry.
-    pub(crate) fn enter(&mut self, header: &Header) -> ReplayContext {
+    /// Records the epoch and the time of the next entry, and returns the context for replaying it.
+    pub(crate) fn observe_entry(&mut self, header: &Header) -> ReplayContext {
         self.epoch = self.epoch.max(header.epoch);
         self.last_ms = Some(header.time_ms);
         if let Some(loss) = &mut self.loss {
@@ -63,16 +64,16 @@ impl<M: Machine> ShardState<M> {
         ReplayContext { slot: header.key.slot, epoch: header.epoch, time_ms: header.time_ms }
     }
 
-    /// Applies a record of the repair.
-    pub(crate) fn amend(&mut self, record: &M::Record, owner: &Owner) {
-        self.machine.replay(record, owner.at());
+    /// Applies one of the repair's records to the state machine, and adds it to `amendments`.
+    pub(crate) fn amend(&mut self, record: &M::Record, owner: &RepairOwner) {
+        self.machine.replay(record, owner.replay_context());
         let mut out = PayloadWriter::default();
         record.encode(&mut out);
         self.amendments.push(Bytes::from(out.finish().concat()));
     }
 }
 
-/// The records of an entry, each with its position in the payload.
+/// Decodes the records of an entry, each with its position in the payload.
 pub(crate) fn records<R: Record>(header: &Header, payload: &Bytes) -> Result<Vec<(usize, R)>, Corrupt> {
     let (mut input, mut all) = (PayloadReader::new(payload.clone()), Vec::new());
     while header.kind == EntryKind::Records && input.remaining() > 0 {
@@ -82,41 +83,41 @@ pub(crate) fn records<R: Record>(header: &Header, payload: &Bytes) -> Result<Vec
     Ok(all)
 }
 
-/// A partition as users know it.
+/// Formats a partition as `topic-index`, or by its id if the topic is unknown.
 pub(crate) fn partition_name(cluster: &Cluster, id: PartitionId) -> String {
     cluster.topic(id.topic).map_or_else(|| id.to_string(), |topic| format!("{}-{}", topic.name, id.index))
 }
 
-/// All durable shards.
+/// The recovered state of all durable shards.
 #[derive(Clone)]
 pub(crate) struct Shards {
     pub(crate) metadata: ShardState<Cluster>,
     pub(crate) groups: BTreeMap<ShardId, ShardState<Coordinators>>,
     pub(crate) partitions: BTreeMap<ShardId, ShardState<Partitions>>,
-    pub(crate) commits: Commits,
+    pub(crate) commits: CommittedTransactions,
 }
 
 impl Shards {
     pub(crate) fn new(metadata: ShardState<Cluster>) -> Self {
-        Self { metadata, groups: BTreeMap::new(), partitions: BTreeMap::new(), commits: Commits::new() }
+        Self { metadata, groups: BTreeMap::new(), partitions: BTreeMap::new(), commits: CommittedTransactions::new() }
     }
 
-    /// Adds a shard of groups. Add them before partitions are replayed, which need the outcomes of transactions.
+    /// Adds a group shard. Call this before partition shards are replayed, because they need the outcomes of its transactions.
     pub(crate) fn add_groups(&mut self, shard: ShardId, state: ShardState<Coordinators>) {
         for (_, transaction) in state.machine.transactions.iter() {
-            note_commit(&mut self.commits, transaction);
+            record_commit(&mut self.commits, transaction);
         }
         self.groups.insert(shard, state);
     }
 
-    /// Whether the state of a shard may lack entries.
+    /// Returns true if any shard's state may lack entries.
     pub(crate) fn has_loss(&self) -> bool {
         self.metadata.loss.is_some()
             || self.groups.values().any(|state| state.loss.is_some())
             || self.partitions.values().any(|state| state.loss.is_some())
     }
 
-    /// The records that the repair appends to a shard.
+    /// Returns the encoded records that the repair appends to a shard.
     pub(crate) fn amendments(&self, shard: ShardId) -> &[Bytes] {
         match (self.groups.get(&shard), self.partitions.get(&shard)) {
             (Some(state), _) => &state.amendments,
@@ -125,8 +126,8 @@ impl Shards {
         }
     }
 
-    /// An owner whose epoch is above every leader epoch that a client can have seen.
-    pub(crate) fn next_owner(&self, env: &Env) -> Owner {
+    /// Returns an owner for the repair, whose epoch is above every leader epoch that a client can have seen.
+    pub(crate) fn next_owner(&self, env: &Env) -> RepairOwner {
         let cluster = &self.metadata.machine;
         let mut epochs = vec![self.metadata.epoch, cluster.memory_epoch()];
         epochs.extend(cluster.shards().map(|(_, shard)| shard.epoch));
@@ -140,7 +141,7 @@ impl Shards {
             }
         }
         let highest = epochs.into_iter().max().unwrap_or_default();
-        Owner {
+        RepairOwner {
             epoch: Epoch(highest.0 + lead + EPOCH_MARGIN),
             time_ms: env.clock.wall_ms(),
             nonce: Nonce(env.entropy.bytes16()),

@@ -1,4 +1,5 @@
-//! Repairs of small states that are built without a broker. The tests with the binary are in `crates/klamm/tests/all/recovery`.
+//! Tests of repairs on small states that are built without a broker. The tests that run the binary are in
+//! `crates/klamm/tests/all/recovery`.
 
 mod interrupted;
 mod reconciled;
@@ -11,17 +12,17 @@ use klamm_partition::{Command as PartitionCommand, Partitions, Produce};
 use klamm_records::{BatchBuilder, Compression, Limits, single, validate};
 use klamm_store::Nonce;
 
-use crate::{chain::Owner, shards::ShardState};
+use crate::{chain::RepairOwner, shards::ShardState};
 
-const OWNER: Owner = Owner { epoch: Epoch(1), time_ms: 1_700_000_000_000, nonce: Nonce([1; 16]) };
+const OWNER: RepairOwner = RepairOwner { epoch: Epoch(1), time_ms: 1_700_000_000_000, nonce: Nonce([1; 16]) };
 const CLASSES: [StorageClass; 2] = [StorageClass::Disk, StorageClass::Memory];
 const RECORDS: ShardId = ShardId(1);
 const GROUPS: ShardId = ShardId(3);
 const ORDERS: PartitionId = PartitionId { topic: TopicId([7; 16]), index: 0 };
 
-/// Carries a command out. Its record is the last of the amendments, and is returned.
+/// Executes a command on a shard. Appends its record to the shard's amendments, and returns the record.
 fn tell<M: Machine>(state: &mut ShardState<M>, command: M::Command) -> M::Record {
-    let record = state.machine.decide(command, OWNER.now()).record.expect("the command changes the state");
+    let record = state.machine.decide(command, OWNER.decide_context()).record.expect("the command changes the state");
     state.amend(&record, &OWNER);
     record
 }
@@ -30,16 +31,16 @@ fn orders() -> TopicName {
     TopicName::parse("orders").unwrap()
 }
 
-/// A cluster without topics.
-fn begun() -> ShardState<Cluster> {
+/// Returns the metadata of an initialized cluster without topics.
+fn empty_cluster() -> ShardState<Cluster> {
     let mut state = ShardState::new(Cluster::default());
     tell(&mut state, Command::Initialize { id: [1; 16], classes: CLASSES.to_vec(), groups: 1 });
     state
 }
 
-/// A cluster with the topic `orders`, whose creation is done.
+/// Returns the metadata of a cluster with the fully created topic `orders`.
 fn metadata() -> ShardState<Cluster> {
-    let (mut state, class) = (begun(), StorageClass::Disk);
+    let (mut state, class) = (empty_cluster(), StorageClass::Disk);
     let topic =
         NewTopic { name: orders(), id: ORDERS.topic, partitions: 1, class, configs: Default::default() };
     tell(&mut state, Command::CreateTopic(topic));
@@ -47,8 +48,8 @@ fn metadata() -> ShardState<Cluster> {
     state
 }
 
-/// A shard with the empty partition of `orders`.
-fn created() -> ShardState<Partitions> {
+/// Returns a partition shard that holds the empty partition of `orders`.
+fn empty_orders_shard() -> ShardState<Partitions> {
     let (mut state, partitions) = (ShardState::new(Partitions::default()), vec![(0, 0, i64::MAX)]);
     tell(
         &mut state,
@@ -57,7 +58,7 @@ fn created() -> ShardState<Partitions> {
     state
 }
 
-/// A batch of one record for `orders`; in a transaction with its producer, its sequence and its number.
+/// Builds a command that produces one record to `orders`. `transaction` is the producer id, the sequence number and the transaction number.
 fn produce(value: &str, transaction: Option<(ProducerId, i32, u64)>) -> PartitionCommand {
     let mut builder = BatchBuilder::new(Compression::default());
     if let Some((producer, sequence, _)) = transaction {

@@ -132,7 +132,7 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
     for folder in data_directories(plan) {
         // Opening the directory later creates it, or reports why it can't be listed.
         let Ok(names) = disk.list(folder).await else { continue };
-        if let Some(command) = klamm_recovery::unfinished(&names) {
+        if let Some(command) = klamm_recovery::interrupted_command(&names) {
             return Err(LayoutError::Unfinished { folder: folder.to_owned(), command }.into());
         }
         check_not_foreign(folder, &names)?;

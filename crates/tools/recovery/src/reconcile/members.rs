@@ -1,12 +1,12 @@
-//! Removes the members of consumer groups and share groups in shards that have lost entries. Their records are differences, so after
-//! a gap partitions may have no owner, or two, and a share group may lack the topic of a member.
+//! Removes the members of consumer groups and share groups in shards that have lost entries. Membership records are deltas, so after a hole
+//! in the journal a partition may be assigned to no member or to two, and a share group may lack a member's topic.
 
 use klamm_broker::Either;
 use klamm_group::GroupRecord;
 
-use crate::{Report, chain::Owner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::Shards};
 
-pub(super) fn remove(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+pub(super) fn remove(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     for state in shards.groups.values_mut().filter(|state| state.loss.is_some()) {
         let groups = state.machine.groups.clone();
         let mut removals = Vec::new();

@@ -1,4 +1,5 @@
-//! Brings metadata that has lost entries up to what the other shards have, and skips the ids that it may have given out.
+//! Repairs metadata that has lost entries: adds the topics and partitions that the other shards have, and skips the producer ids and
+//! offsets that the lost entries may have allocated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,31 +9,32 @@ use klamm_cluster::{
 use klamm_machine::Machine as _;
 use klamm_model::{Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, TopicName};
 
-use crate::{Report, chain::Owner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::Shards};
 
-/// Producer ids that may have been given out in lost entries: a thousand blocks.
+/// The number of producer ids to skip, because lost entries may have allocated them. It equals a thousand blocks of ids.
 const PRODUCER_IDS_MARGIN: ProducerId = 1_000_000;
-/// No cluster gives out higher ids, but a client can send any.
+/// Producer ids from this value on are ignored: no cluster allocates them, although a client can send any id.
 const PRODUCER_IDS_END: ProducerId = 1 << 49;
-/// Offsets of a partition in memory that may have been reserved in lost entries.
+/// The number of offsets to skip in each in-memory partition, because lost entries may have reserved them.
 const OFFSETS_MARGIN: Offset = 1000 * OFFSETS_RESERVED;
-/// The configuration of an adopted topic is unknown, so nothing of it is deleted.
+/// The configuration of a topic that is recreated from its shards' data. The original is unknown, so retention is unlimited and nothing is
+/// deleted.
 const ADOPTED_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-pub(super) fn catch_up(shards: &mut Shards, class: StorageClass, owner: &Owner, report: &mut Report) {
+pub(super) fn catch_up(shards: &mut Shards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
     for shard in shards.partitions.keys() {
         if shards.metadata.machine.class_of(*shard).is_none() {
             shards.metadata.amend(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);
         }
     }
-    adopt(shards, owner, report);
+    adopt_orphaned_partitions(shards, owner, report);
     skip_producer_ids(shards, owner);
     skip_memory_offsets(shards, owner);
 }
 
-/// Adds the topics and partitions that only their shards know.
-fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+/// Adds to the metadata the topics and partitions that exist only in partition shards.
+fn adopt_orphaned_partitions(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     let dropped = cluster.outbox().filter(|(_, effect)| effect.kind == EffectKind::DropTopic);
     let dropped: BTreeSet<TopicId> = dropped.map(|(_, effect)| effect.topic).collect();
@@ -46,18 +48,18 @@ fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
             }
         }
     }
-    for (id, homes) in unknown {
-        let Some((&last, &fallback)) = homes.last_key_value() else { continue };
-        let place = |index: i32| TopicPartition {
-            shard: homes.get(&index).copied().unwrap_or(fallback),
+    for (id, shard_by_index) in unknown {
+        let Some((&last, &fallback)) = shard_by_index.last_key_value() else { continue };
+        let placement = |index: i32| TopicPartition {
+            shard: shard_by_index.get(&index).copied().unwrap_or(fallback),
             reserved_end: Offset::MAX,
         };
         if let Some(topic) = cluster.topic(id) {
-            let partitions = (topic.partitions.len() as i32..=last).map(place).collect();
+            let partitions = (topic.partitions.len() as i32..=last).map(placement).collect();
             shards.metadata.amend(&ClusterRecord::PartitionsAdded { topic: id, partitions }, owner);
             report.changes.push(format!("topic {} has {} partitions again", topic.name, last + 1));
         } else if with_records.contains(&id) {
-            let name = name_for(shards, id);
+            let name = guess_topic_name(shards, id);
             let lost = if name.as_str() == format!("recovered-{id}") {
                 "name and configuration"
             } else {
@@ -71,7 +73,7 @@ fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
                 name,
                 id,
                 class: cluster.class_of(fallback).expect("all shards were added"),
-                partitions: (0..=last).map(place).collect(),
+                partitions: (0..=last).map(placement).collect(),
                 configs: ADOPTED_CONFIGS
                     .iter()
                     .map(|(key, value)| (key.to_string(), value.to_string()))
@@ -82,9 +84,9 @@ fn adopt(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     }
 }
 
-/// The name under which a group has committed offsets of a topic, or by which a member of a share group has subscribed to it alone, if
-/// that is free. Otherwise one with the topic's id.
-fn name_for(shards: &Shards, id: TopicId) -> TopicName {
+/// Guesses the name of a topic that the metadata has lost, from a group's committed offsets or from a share group member that subscribes
+/// only to that topic. Falls back to `recovered-ID` if no such name is free.
+fn guess_topic_name(shards: &Shards, id: TopicId) -> TopicName {
     for groups in shards.groups.values().map(|state| &state.machine.groups) {
         for (group, _) in groups.iter() {
             for (name, _, committed) in groups.offsets(group.as_str()) {
@@ -108,28 +110,29 @@ fn name_for(shards: &Shards, id: TopicId) -> TopicName {
     TopicName::parse(&format!("recovered-{id}")).expect("hexadecimal digits are legal")
 }
 
-/// A second producer with the same id would have its batches taken for duplicates.
-fn skip_producer_ids(shards: &mut Shards, owner: &Owner) {
-    let asked = shards.metadata.machine.decide(Command::ReserveProducerIds { count: 1 }, owner.now());
-    let Reply::ProducerIds(first) = asked.reply else { unreachable!("a reservation is never refused") };
-    let mut seen = vec![first];
+/// Advances the next producer id beyond all that may be in use. If an id were reused, the new producer's batches would be dropped as
+/// duplicates.
+fn skip_producer_ids(shards: &mut Shards, owner: &RepairOwner) {
+    let decision = shards.metadata.machine.decide(Command::ReserveProducerIds { count: 1 }, owner.decide_context());
+    let Reply::ProducerIds(first) = decision.reply else { unreachable!("a reservation is never refused") };
+    let mut ids_in_use = vec![first];
     for state in shards.partitions.values() {
-        seen.extend(state.machine.iter().flat_map(|(_, partition)| partition.own_producer_ids()));
+        ids_in_use.extend(state.machine.iter().flat_map(|(_, partition)| partition.own_producer_ids()));
     }
     for state in shards.groups.values() {
-        seen.extend(state.machine.transactions.iter().map(|(_, transaction)| transaction.producer.id));
+        ids_in_use.extend(state.machine.transactions.iter().map(|(_, transaction)| transaction.producer.id));
     }
-    let highest = seen.into_iter().filter(|id| *id < PRODUCER_IDS_END).fold(first, ProducerId::max);
+    let highest = ids_in_use.into_iter().filter(|id| *id < PRODUCER_IDS_END).fold(first, ProducerId::max);
     shards.metadata.amend(&ClusterRecord::ProducerIdsReserved(highest + PRODUCER_IDS_MARGIN), owner);
 }
 
-fn skip_memory_offsets(shards: &mut Shards, owner: &Owner) {
+fn skip_memory_offsets(shards: &mut Shards, owner: &RepairOwner) {
     let cluster = shards.metadata.machine.clone();
     for topic in cluster.topics() {
-        for (index, place) in (0..).zip(&topic.partitions) {
-            if cluster.class_of(place.shard) == Some(StorageClass::Memory) {
+        for (index, placement) in (0..).zip(&topic.partitions) {
+            if cluster.class_of(placement.shard) == Some(StorageClass::Memory) {
                 let partition = PartitionId { topic: topic.id, index };
-                let end = place.reserved_end.saturating_add(OFFSETS_MARGIN);
+                let end = placement.reserved_end.saturating_add(OFFSETS_MARGIN);
                 shards.metadata.amend(&ClusterRecord::OffsetsReserved { partition, end }, owner);
             }
         }

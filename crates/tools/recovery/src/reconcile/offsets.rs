@@ -1,13 +1,14 @@
-//! Sets committed offsets back that lie beyond the end of their log. Their groups would skip the records that get those offsets next.
+//! Rewinds committed offsets that are beyond the end of their log. Otherwise the groups would skip the new records that reuse those
+//! offsets.
 
 use klamm_broker::Either;
 use klamm_group::{CommittedOffset, GroupRecord};
 use klamm_model::PartitionId;
 
-use super::placement::Ends;
-use crate::{Report, chain::Owner, report, shards::Shards};
+use super::placement::UncertainEnds;
+use crate::{Report, chain::RepairOwner, report, shards::Shards};
 
-pub(super) fn rewind(shards: &mut Shards, ends: &Ends, owner: &Owner, report: &mut Report) {
+pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for (shard, state) in &mut shards.groups {
         let groups = state.machine.groups.clone();

@@ -1,4 +1,5 @@
-//! Gives each durable partition of the metadata one copy that serves, in the shard that the metadata names, and removes all others.
+//! Ensures that each durable partition in the metadata has exactly one serving copy, in the shard that the metadata names, and removes its
+//! copies in other shards.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,29 +10,29 @@ use klamm_partition::{Fork, MovePhase, PartitionRecord};
 
 use crate::{
     Report,
-    chain::Owner,
+    chain::RepairOwner,
     shards::{Shards, partition_name},
 };
 
 /// The log end offsets of the partitions that may have lost their last records.
-pub(super) type Ends = BTreeMap<PartitionId, Offset>;
+pub(super) type UncertainEnds = BTreeMap<PartitionId, Offset>;
 
-pub(super) fn settle(shards: &mut Shards, env: &Env, owner: &Owner, report: &mut Report) -> Ends {
+pub(super) fn reconcile_partitions(shards: &mut Shards, env: &Env, owner: &RepairOwner, report: &mut Report) -> UncertainEnds {
     cancel_moves(shards, owner, report);
     finish_forks(shards, owner);
-    let (cluster, mut ends) = (shards.metadata.machine.clone(), Ends::new());
+    let (cluster, mut ends) = (shards.metadata.machine.clone(), UncertainEnds::new());
     for topic in cluster.topics() {
-        for (index, place) in (0..).zip(&topic.partitions) {
-            let (id, home) = (PartitionId { topic: topic.id, index }, place.shard);
+        for (index, placement) in (0..).zip(&topic.partitions) {
+            let (id, home) = (PartitionId { topic: topic.id, index }, placement.shard);
             let name = format!("{}-{index}", topic.name);
             let Some(shard) = best_copy(shards, id, home) else {
                 if shards.partitions.contains_key(&home) {
-                    if !is_owed(shards, id) {
+                    if !is_creation_pending(shards, id) {
                         report
                             .lost
                             .push(format!("{name}: all records; offsets from 0 on will be assigned again"));
                     }
-                    create(shards, id, home, env, owner);
+                    create_empty(shards, id, home, env, owner);
                     ends.insert(id, 0);
                 }
                 continue;
@@ -59,28 +60,29 @@ pub(super) fn settle(shards: &mut Shards, env: &Env, owner: &Owner, report: &mut
             if shard != home {
                 relocate(shards, id, shard, owner);
             }
-            serve(shards, id, shard, owner);
+            mark_serving(shards, id, shard, owner);
         }
     }
     remove_strays(shards, owner, report);
     ends
 }
 
-/// The two shards of a move may have stopped at different steps. The controller begins moves to another storage class anew.
-fn cancel_moves(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+/// Cancels all partition moves, because the two shards of a move may have stopped at different steps. The controller restarts moves to
+/// another storage class by itself.
+fn cancel_moves(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (id, _) in cluster.moves() {
-        let Some(place) = cluster.partition(id) else { continue };
+        let Some(placement) = cluster.partition(id) else { continue };
         shards.metadata.amend(
-            &ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, place.shard)] },
+            &ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, placement.shard)] },
             owner,
         );
         report.changes.push(format!("the move of {} is cancelled", partition_name(&cluster, id)));
     }
 }
 
-/// Carries out the pending forks whose sources have the records, before those are removed or appended to.
-fn finish_forks(shards: &mut Shards, owner: &Owner) {
+/// Completes the pending forks whose source partitions still have the records, before those sources are removed or appended to.
+fn finish_forks(shards: &mut Shards, owner: &RepairOwner) {
     let cluster = &shards.metadata.machine;
     for (_, effect) in cluster.outbox().filter(|(_, effect)| cluster.topic(effect.topic).is_some()) {
         let EffectKind::Fork { source, partitions } = &effect.kind else { continue };
@@ -97,8 +99,8 @@ fn finish_forks(shards: &mut Shards, owner: &Owner) {
     }
 }
 
-/// Whether the metadata still waits for the creation of a partition.
-fn is_owed(shards: &Shards, id: PartitionId) -> bool {
+/// Returns true if the metadata still has a pending effect that creates the partition.
+fn is_creation_pending(shards: &Shards, id: PartitionId) -> bool {
     shards.metadata.machine.outbox().any(|(_, effect)| match &effect.kind {
         EffectKind::Create(partitions) => {
             effect.topic == id.topic && partitions.iter().any(|new| new.0 == id.index)
@@ -107,20 +109,21 @@ fn is_owed(shards: &Shards, id: PartitionId) -> bool {
     })
 }
 
-/// The shard whose copy of a partition reaches furthest.
+/// Returns the shard whose copy of the partition has the highest end offset.
 fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId> {
     let is_durable = shards.partitions.contains_key(&home);
     let ranked = shards.partitions.iter().filter_map(|(shard, state)| {
         let copy = state.machine.get(id)?;
-        // A partition in memory has a durable copy only while it moves, unless the end of that move is lost.
+        // An in-memory partition has a durable copy only during a move. That copy counts only if it is serving, and the metadata may have
+        // lost the end of the move.
         let counts = is_durable || (shards.metadata.loss.is_some() && copy.phase == MovePhase::Serving);
         counts.then_some((copy.next_offset, copy.phase != MovePhase::Arriving, *shard == home, *shard))
     });
     ranked.max().map(|(.., shard)| shard)
 }
 
-/// Tells the metadata that a partition is in another shard.
-fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
+/// Records in the metadata that the partition is now in shard `to`.
+fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &RepairOwner) {
     let metadata = &mut shards.metadata;
     metadata
         .amend(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
@@ -128,7 +131,7 @@ fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
         &ClusterRecord::Moved { partition: id, reserved_end: Offset::MAX, leader_epoch: Epoch(0) },
         owner,
     );
-    // Otherwise the controller would move its records into memory.
+    // Make an in-memory topic durable, or else the controller would move its records back into memory.
     let in_memory = metadata.machine.topic(id.topic).filter(|topic| !topic.class.is_durable()).cloned();
     if let Some((topic, class)) = in_memory.zip(metadata.machine.class_of(to)) {
         let mut configs = topic.configs.clone();
@@ -137,27 +140,27 @@ fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &Owner) {
     }
 }
 
-/// Begins an empty partition. Its batches get a new id in segments, so that none of an earlier copy is taken for them.
-fn create(shards: &mut Shards, id: PartitionId, shard: ShardId, env: &Env, owner: &Owner) {
+/// Creates an empty partition. It gets a new stored id, so that batches of an earlier copy in the segments are not mistaken for its own.
+fn create_empty(shards: &mut Shards, id: PartitionId, shard: ShardId, env: &Env, owner: &RepairOwner) {
     let stored_id = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
     state.amend(&PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 }, owner);
-    serve(shards, id, shard, owner);
+    mark_serving(shards, id, shard, owner);
 }
 
-/// Makes a copy serve, with the leader epoch that the metadata tells clients.
-fn serve(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Owner) {
+/// Puts a shard's copy of a partition into the serving phase, with the leader epoch that the metadata reports to clients.
+fn mark_serving(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &RepairOwner) {
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
     let before = state.machine.get(id).expect("the shard has a copy");
     let mut after = before.clone();
     if after.phase == MovePhase::Arriving {
-        // It remembers no producer, so each may go on with its sequence.
+        // A copy from an unfinished move has no producer state, so let every producer continue with its current sequence number.
         after.forgotten_below = ProducerId::MAX;
     }
     after.phase = MovePhase::Serving;
     after.epoch_lead = shards.metadata.machine.epoch_lead(id);
     if shards.metadata.loss.is_some() {
-        // The metadata will give out the numbers of lost moves again.
+        // Reset the move number, because the metadata will reuse the numbers of the moves that it has lost.
         after.move_number = 0;
     }
     if after != *before {
@@ -165,11 +168,12 @@ fn serve(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Owner) {
     }
 }
 
-/// Removes the copies that the metadata does not name, which is all that the pending effects of moves would do.
-fn remove_strays(shards: &mut Shards, owner: &Owner, report: &mut Report) {
+/// Removes the copies of partitions that the metadata does not place in their shard. The pending effects of moves would do only that, so
+/// they are marked as done.
+fn remove_strays(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (shard, state) in &mut shards.partitions {
-        let is_stray = |id: &PartitionId| cluster.partition(*id).is_none_or(|place| place.shard != *shard);
+        let is_stray = |id: &PartitionId| cluster.partition(*id).is_none_or(|placement| placement.shard != *shard);
         let strays: Vec<_> = state.machine.iter().map(|(id, _)| id).filter(is_stray).collect();
         for id in strays {
             state.amend(&PartitionRecord::Forgotten(id), owner);

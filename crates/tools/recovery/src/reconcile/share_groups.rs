@@ -1,19 +1,20 @@
-//! Fits share groups to the topics and logs that are left. A group would pass over new records at offsets that it has as done.
+//! Truncates the state of share groups to the topics and logs that remain. Otherwise a group would skip new records at offsets that it has
+//! marked as done.
 
 use klamm_broker::Either;
 use klamm_cluster::Cluster;
 use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
 use klamm_model::{PartitionId, TopicId};
 
-use super::placement::Ends;
+use super::placement::UncertainEnds;
 use crate::{
     Report,
-    chain::Owner,
+    chain::RepairOwner,
     report,
     shards::{Shards, partition_name},
 };
 
-pub(super) fn rewind(shards: &mut Shards, ends: &Ends, owner: &Owner, report: &mut Report) {
+pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for state in shards.groups.values_mut() {
         let groups = state.machine.groups.clone();
@@ -37,28 +38,29 @@ fn truncations(
     id: &GroupId,
     group: &ShareGroup,
     cluster: &Cluster,
-    ends: &Ends,
+    ends: &UncertainEnds,
     report: &mut Report,
 ) -> Vec<ShareChange> {
     let (name, mut changes) = (id.as_str().escape_debug().to_string(), Vec::new());
-    for (topic, known) in group.topics() {
-        for (index, _) in known.windows() {
+    for (topic, topic_state) in group.topics() {
+        for (index, _) in topic_state.windows() {
             let partition = PartitionId { topic, index };
             let Some(&end) = ends.get(&partition) else { continue };
             let Some(change) = group.truncation(partition, end) else { continue };
             let lost = report::offsets(&(end..group.first_new_offset(partition).unwrap_or(end)));
-            let of = partition_name(cluster, partition);
-            report.lost.push(format!("{of}: {lost}, which share group {name} has taken"));
+            let label = partition_name(cluster, partition);
+            report.lost.push(format!("{label}: {lost}, which share group {name} has taken"));
             report
                 .changes
-                .push(format!("share group {name} takes the records of {of} from offset {end} on as new"));
+                .push(format!("share group {name} takes the records of {label} from offset {end} on as new"));
             changes.push(change);
         }
     }
     changes
 }
 
-/// Unlike committed offsets, start offsets never expire.
+/// Returns the change that drops a group's state for deleted topics. It is needed because start offsets, unlike committed offsets, never
+/// expire.
 fn without_deleted_topics(group: &ShareGroup, cluster: &Cluster) -> Option<ShareChange> {
     let deleted: Vec<TopicId> =
         group.topics().map(|(id, _)| id).filter(|id| cluster.topic(*id).is_none()).collect();

@@ -1,5 +1,5 @@
-//! Ends every open transaction, in partitions and in groups: no coordinator could, if it or a participant has lost entries. A transaction
-//! is committed if any shard says that it was, and aborted otherwise.
+//! Ends every open transaction, in partitions and in groups, because a coordinator can't end one after it or a participant has lost
+//! entries. A transaction is committed if any shard has recorded its commit, and aborted otherwise.
 
 use std::collections::BTreeMap;
 
@@ -12,16 +12,16 @@ use klamm_transaction::{Transaction, TransactionRecord, TransactionalId};
 
 use crate::{
     Report,
-    chain::Owner,
-    replay::LAST,
+    chain::RepairOwner,
+    replay::ANY_TRANSACTION,
     shards::{Shards, partition_name},
 };
 
-/// The transactional ids, by the producer id of their last transaction.
-type Coordinated = BTreeMap<ProducerId, (TransactionalId, Transaction)>;
+/// Each transactional id with its state, by the producer id of its last transaction.
+type TransactionsByProducer = BTreeMap<ProducerId, (TransactionalId, Transaction)>;
 
-pub(super) fn end_all(shards: &mut Shards, owner: &Owner, report: &mut Report) {
-    let mut coordinated = Coordinated::new();
+pub(super) fn end_all(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+    let mut coordinated = TransactionsByProducer::new();
     for state in shards.groups.values() {
         for (id, transaction) in state.machine.transactions.iter() {
             for producer in [transaction.producer.id, transaction.marker.id] {
@@ -31,7 +31,8 @@ pub(super) fn end_all(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     }
     end_in_partitions(shards, &coordinated, owner, report);
     end_in_groups(shards, &coordinated, owner, report);
-    // Their epochs may have been given out already. A producer that starts anew gets a new producer id.
+    // Remove all transactional ids, because lost entries may have issued later epochs for them. A restarted producer gets a new producer
+    // id.
     for state in shards.groups.values_mut() {
         let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {
@@ -43,31 +44,31 @@ pub(super) fn end_all(shards: &mut Shards, owner: &Owner, report: &mut Report) {
     }
 }
 
-fn producer_name(coordinated: &Coordinated, producer: ProducerId) -> String {
+fn producer_name(coordinated: &TransactionsByProducer, producer: ProducerId) -> String {
     match coordinated.get(&producer) {
         Some((id, _)) => id.as_str().escape_debug().to_string(),
         None => format!("producer {producer}"),
     }
 }
 
-fn end_in_partitions(shards: &mut Shards, coordinated: &Coordinated, owner: &Owner, report: &mut Report) {
+fn end_in_partitions(shards: &mut Shards, coordinated: &TransactionsByProducer, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for state in shards.partitions.values_mut() {
         let mut aborted = state.trace.aborted.clone();
         let mut open = Vec::new();
         for (id, partition) in state.machine.iter() {
-            open.extend(partition.transactions.all_open().map(|(producer, one)| (id, producer, one)));
+            open.extend(partition.transactions.all_open().map(|(producer, transaction)| (id, producer, transaction)));
         }
-        for (partition, producer_id, one) in open {
-            let commit = shards.commits.contains(&(producer_id, one.number));
+        for (partition, producer_id, transaction) in open {
+            let commit = shards.commits.contains(&(producer_id, transaction.number));
             let ending = TransactionEnd {
                 producer_id,
-                producer_epoch: one.epoch,
-                number: Some(LAST),
+                producer_epoch: transaction.epoch,
+                number: Some(ANY_TRANSACTION),
                 commit,
                 coordinator_epoch: owner.epoch.leader_epoch(),
             };
-            if let Some(marker) = state.machine.decide(Command::End { partition, ending }, owner.now()).record
+            if let Some(marker) = state.machine.decide(Command::End { partition, ending }, owner.decide_context()).record
             {
                 state.amend(&marker, owner);
             }
@@ -78,11 +79,11 @@ fn end_in_partitions(shards: &mut Shards, coordinated: &Coordinated, owner: &Own
                     .changes
                     .push(format!("{name}: the transaction of {producer} is committed, as other shards say"));
             } else {
-                aborted.push((partition, producer_id, one.first_offset));
+                aborted.push((partition, producer_id, transaction.first_offset));
             }
         }
         for (partition, producer, first) in
-            aborted.into_iter().filter(|one| cluster.partition(one.0).is_some())
+            aborted.into_iter().filter(|transaction| cluster.partition(transaction.0).is_some())
         {
             let (name, producer) = (partition_name(cluster, partition), producer_name(coordinated, producer));
             report.lost.push(format!(
@@ -92,8 +93,9 @@ fn end_in_partitions(shards: &mut Shards, coordinated: &Coordinated, owner: &Own
     }
 }
 
-/// A group does not know the number of the transaction that its pending offsets belong to. An abort only makes it read records again.
-fn end_in_groups(shards: &mut Shards, coordinated: &Coordinated, owner: &Owner, report: &mut Report) {
+/// Ends the transactions that have pending offsets in groups. A group does not store the transaction's number, so the coordinator's current
+/// transaction decides. In doubt it aborts, which only makes the group read records again.
+fn end_in_groups(shards: &mut Shards, coordinated: &TransactionsByProducer, owner: &RepairOwner, report: &mut Report) {
     for state in shards.groups.values_mut() {
         let pending: Vec<_> = state.machine.groups.pending_transactions().cloned().collect();
         for (group, producer) in pending {
@@ -105,7 +107,7 @@ fn end_in_groups(shards: &mut Shards, coordinated: &Coordinated, owner: &Owner, 
                 let (group, producer) = (group.as_str().escape_debug(), producer_name(coordinated, producer));
                 report.lost.push(format!("group {group}: the offsets in the open transaction of {producer}"));
             }
-            let transaction = GroupTransaction { producer, number: LAST };
+            let transaction = GroupTransaction { producer, number: ANY_TRANSACTION };
             state.amend(&Either::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
         }
     }

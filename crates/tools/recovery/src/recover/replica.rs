@@ -11,21 +11,21 @@ use klamm_store_raft::Survivor;
 use crate::{
     RecoveryError,
     folder::shard_name,
-    replay::{Commits, Lenient},
+    replay::{CommittedTransactions, LenientReplay},
     shards::{ShardState, records},
 };
 
-/// How much of a journal is read at a time.
+/// The number of bytes of a journal that are read at a time.
 const READ_BYTES: usize = 4 << 20;
 
-/// The state of a shard, which may lack entries that only other disks had, and the end of its journal.
-pub(super) async fn read<M: Lenient>(
+/// Returns a shard's state from this disk's replica, and the tail of its journal. The state may lack entries that only other disks had.
+pub(super) async fn read<M: LenientReplay>(
     survivor: &Survivor,
     data: &Path,
     shard: ShardId,
-    commits: &mut Commits,
+    commits: &mut CommittedTransactions,
 ) -> Result<(ShardState<M>, Tail), RecoveryError> {
-    let failed = |why: String| RecoveryError::survivor(data, format!("shard {shard}: {why}"));
+    let failed = |reason: String| RecoveryError::survivor(data, format!("shard {shard}: {reason}"));
     let unreadable =
         |corrupt: Corrupt| RecoveryError::unreadable(format!("shard {shard} in {}", data.display()), corrupt);
     let replica = Arc::new(survivor.replica(shard));
@@ -51,12 +51,12 @@ pub(super) async fn read<M: Lenient>(
         let last = entries.last().ok_or_else(|| failed(format!("slot {slot} is missing")))?;
         slot = last.header.key.slot.next();
         for Entry { header, payload } in entries {
-            let at = state.enter(&header);
+            let context = state.observe_entry(&header);
             for (_, record) in records::<M::Record>(&header, &flatten(payload)).map_err(unreadable)? {
-                state.machine.replay_leniently(&record, at, &mut state.trace, commits);
+                state.machine.replay_leniently(&record, context, &mut state.trace, commits);
             }
         }
     }
-    state.lose();
+    state.mark_loss();
     Ok((state, tail))
 }

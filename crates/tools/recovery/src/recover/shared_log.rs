@@ -1,4 +1,4 @@
-//! Reads the log that all Raft groups of a disk share. Any damage is refused: a hole may hide a truncation of a Raft log.
+//! Reads the log that all Raft groups of a disk share. Any damage is an error, because a hole may hide the truncation of a Raft log.
 
 use std::{
     collections::BTreeMap,
@@ -20,22 +20,23 @@ use klamm_store_raft::{LOG_SHARD, LogFiles, RaftLogs};
 
 use crate::RecoveryError;
 
-/// Where the entries of the shared log are.
+/// An index of the entries in a disk's shared Raft log, with the log's open files.
 pub(super) struct SharedLog {
-    /// Where the next entry goes.
+    /// The key of the next entry to append.
     pub(super) next: Key,
     /// The hash of the last entry.
     pub(super) hash: EntryHash,
     disk: Arc<dyn Disk>,
     folder: PathBuf,
-    /// The files from the head on, by their first slot. Earlier ones, of which there may be thousands, are opened for each read.
+    /// The open files from the log's head on, by their first slot. There may be thousands of earlier files, so those are opened for each
+    /// read.
     files: BTreeMap<Slot, Arc<dyn File>>,
-    /// The file of each entry, and the position of its payload there.
+    /// For each entry's slot, the first slot of its file, and the position of its payload in that file.
     payloads: BTreeMap<Slot, (Slot, u64)>,
 }
 
 impl SharedLog {
-    /// Reads the log in `folder`, of the data folder `data`.
+    /// Reads and verifies the log in `folder`. `data` is the enclosing data directory, which errors name.
     pub(super) async fn read(
         env: &Env,
         data: &Path,
@@ -75,7 +76,8 @@ impl SharedLog {
             }
             for entry in raw.entries(following.is_none())? {
                 let header = entry.header;
-                // What a crash left after the end of an earlier recovery's last file.
+                // Ignore entries that overlap the next file: a crash left them behind, and an earlier recovery continued the log before
+                // them.
                 if following.is_some_and(|following| header.key.slot >= following) {
                     break;
                 }
@@ -106,7 +108,7 @@ impl SharedLog {
         Ok((log, raft_logs))
     }
 
-    /// Whether a file begins with this slot.
+    /// Returns true if one of the log's files starts at slot `first`.
     pub(super) fn has_file(&self, first: Slot) -> bool {
         self.files.contains_key(&first)
     }

@@ -1,7 +1,7 @@
-//! Finds the offsets of a log that no file has any more, and the batches that stand in for them. Pure.
+//! Finds the offsets of a log that are missing from all files, and creates filler batches for them. This module does no I/O.
 //!
-//! A gap gets a batch without records at its first and its last offset, as compaction leaves them. So a consumer reaches the end of the
-//! log, and the gap does not look like a missing segment. An abort marker in a gap is written anew.
+//! Each gap gets an empty batch at its first and at its last offset, like those that compaction leaves. Consumers can then reach the end of
+//! the log, and the gap does not look like a missing segment. An abort marker that was in a gap is recreated.
 
 use std::{
     collections::BTreeMap,
@@ -15,45 +15,47 @@ use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
 use crate::segment::Segment;
 
-/// Lost offsets within a log.
+/// A range of lost offsets within a partition's log.
 pub(super) struct Gap {
     pub(super) partition: PartitionId,
     pub(super) offsets: Range<Offset>,
-    /// Whether the log had all of them.
+    /// True if the offsets are certainly lost. Otherwise retention or compaction may already have removed them.
     pub(super) is_certain: bool,
-    /// Whether a damaged file explains it.
+    /// True if a damaged file next to the gap explains it.
     pub(super) is_near_damage: bool,
 }
 
-/// The offsets that the files have, in order, each with the number of its file; by the id under which segments have them.
+/// The offset ranges that a shard's files contain, by the partition id under which segments store them. The ranges are in order, each with
+/// the index of its file.
 #[derive(Default)]
 pub(super) struct Coverage(BTreeMap<PartitionId, Vec<(Range<Offset>, usize)>>);
 
 impl Coverage {
-    /// The offset after the last one so far.
-    pub(super) fn end(&self, stored: PartitionId) -> Offset {
-        self.0.get(&stored).and_then(|spans| spans.last()).map_or(Offset::MIN, |(offsets, _)| offsets.end)
+    /// Returns the end of the last offset range that was added for a partition.
+    pub(super) fn end(&self, stored_id: PartitionId) -> Offset {
+        self.0.get(&stored_id).and_then(|spans| spans.last()).map_or(Offset::MIN, |(offsets, _)| offsets.end)
     }
 
-    pub(super) fn add(&mut self, stored: PartitionId, offsets: Range<Offset>, file: usize) {
-        let spans = self.0.entry(stored).or_default();
+    pub(super) fn add(&mut self, stored_id: PartitionId, offsets: Range<Offset>, file: usize) {
+        let spans = self.0.entry(stored_id).or_default();
         match spans.last_mut() {
-            Some((last, of)) if *of == file && last.end == offsets.start => last.end = offsets.end,
+            Some((last, last_file)) if *last_file == file && last.end == offsets.start => last.end = offsets.end,
             _ => spans.push((offsets, file)),
         }
     }
 
-    /// The gaps in `wanted`, each with the files that may get batches for it without breaking the order of offsets.
+    /// Returns the gaps within `range`. Each comes with the indexes of the files that can take its filler batches without breaking the
+    /// offset order.
     fn gaps(
         &self,
-        stored: PartitionId,
-        wanted: Range<Offset>,
+        stored_id: PartitionId,
+        range: Range<Offset>,
         last_file: usize,
     ) -> Vec<(Range<Offset>, RangeInclusive<usize>)> {
-        let (mut gaps, mut start, mut first_file) = (Vec::new(), wanted.start, 0);
+        let (mut gaps, mut start, mut first_file) = (Vec::new(), range.start, 0);
         let end = (Offset::MAX..Offset::MAX, last_file);
-        for (offsets, file) in self.0.get(&stored).into_iter().flatten().chain([&end]) {
-            let gap = start..offsets.start.min(wanted.end);
+        for (offsets, file) in self.0.get(&stored_id).into_iter().flatten().chain([&end]) {
+            let gap = start..offsets.start.min(range.end);
             if !gap.is_empty() {
                 gaps.push((gap, first_file..=*file));
             }
@@ -62,16 +64,16 @@ impl Coverage {
         gaps
     }
 
-    /// Finds the gaps of all partitions, and adds their fillers to the files. Without `has_log_starts`, the state may not know of
-    /// retention and compaction.
+    /// Finds the gaps of all partitions, and adds their filler batches to `files`. If `has_log_starts` is false, the state may not reflect
+    /// what retention and compaction removed.
     pub(super) fn fill(&self, machine: &Partitions, has_log_starts: bool, files: &mut [Segment]) -> Vec<Gap> {
         let mut found = Vec::new();
         for (id, partition) in machine.iter() {
             let all = layers::all(&partition.layers, id);
-            // A fork or a moved partition may have the gaps of a compaction that it does not know of.
+            // A forked or moved partition may have inherited gaps from a compaction that its state does not record.
             let is_original =
                 partition.phase == MovePhase::Serving && all.iter().all(|layer| layer.stored_id == id);
-            // A mirror copies the gaps of its source.
+            // A mirror copies the gaps of its source, so only offsets after the mirrored and compacted ranges must be contiguous.
             let dense_from = partition.compacted.max(partition.mirrored.end);
             let mut from = partition.log_start_offset;
             for layer in all {
@@ -84,7 +86,7 @@ impl Coverage {
                     if offsets.is_empty() {
                         continue;
                     }
-                    // The choice depends only on the files, so a fork and its source agree on it.
+                    // The choice depends only on the files, so a fork and its source choose the same file.
                     let chosen =
                         between.clone().find(|file| files[*file].batches.is_some()).unwrap_or(*between.end());
                     add_fillers(&mut files[chosen], layer.stored_id, partition, &offsets);
@@ -98,25 +100,25 @@ impl Coverage {
     }
 }
 
-fn add_fillers(file: &mut Segment, stored: PartitionId, partition: &Partition, gap: &Range<Offset>) {
+fn add_fillers(file: &mut Segment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
     for offset in [gap.start, gap.end - 1] {
         file.fillers
-            .entry((stored, offset))
+            .entry((stored_id, offset))
             .or_insert_with(|| empty_batch(offset, leader_epoch(partition, offset)));
     }
-    // A `read_committed` consumer skips a producer's records until it meets the marker.
+    // Recreate lost abort markers, because a `read_committed` consumer skips a producer's records until it reads the marker.
     for aborted in partition.transactions.aborted(gap.start, gap.end) {
         let offset = aborted.last_offset;
         if gap.contains(&offset) {
             let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 }.batch(aborted.producer, 0, 0);
             let marker = marker.expect("a transaction has a producer");
             let (head, rest) = PatchedHead::assign_offset(&marker, offset, leader_epoch(partition, offset));
-            file.fillers.insert((stored, offset), head.join(&rest));
+            file.fillers.insert((stored_id, offset), head.join(&rest));
         }
     }
 }
 
-/// An epoch that is neither below that of the batch before this offset, nor above that of the one after it.
+/// Returns a leader epoch for a filler at `offset`: at least that of the previous batch, and at most that of the next.
 fn leader_epoch(partition: &Partition, offset: Offset) -> i32 {
     let current = partition.epochs.iter().rfind(|epoch| epoch.start_offset <= offset);
     current.or(partition.epochs.first()).map_or(0, |start| start.epoch.leader_epoch())

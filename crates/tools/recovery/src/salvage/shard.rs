@@ -1,4 +1,4 @@
-//! The files of one shard: what is wrong with them, and the files that replace them.
+//! Inspects the files of one shard for damage, and plans the files that replace them.
 
 use std::path::PathBuf;
 
@@ -16,48 +16,49 @@ use klamm_store_file::offline::{
 
 use super::{
     gaps::{Coverage, Gap},
-    start::Start,
-    walk::Walk,
+    start::ReplayStart,
+    walk::JournalWalk,
 };
 use crate::{
     RecoveryError,
-    chain::{Chain, Owner},
-    folder::{Folder, list, shard_name},
-    repair::{Content, Exchange},
-    replay::{Commits, Lenient},
+    chain::{EntryChain, RepairOwner},
+    folder::{DataDirectory, list, shard_name},
+    repair::{FileContents, FileExchange},
+    replay::{CommittedTransactions, LenientReplay},
     segment::Segment,
     shards::ShardState,
 };
 
 const HEAD: &str = "head";
 
-/// The files of a shard.
+/// The files of one shard, and the damage that was found in them.
 pub(super) struct ShardFiles {
-    /// What is wrong with them.
+    /// The report's lines about damaged or missing files.
     pub(super) found: Vec<String>,
     shard: ShardId,
-    /// The number of its data folder.
+    /// The index of the shard's data directory.
     folder: usize,
     path: PathBuf,
-    /// The journal's files, and one more after them.
+    /// The journal's files in order, plus an empty segment at the end that can take filler batches.
     segments: Vec<Segment>,
     coverage: Coverage,
-    /// The head, the snapshots, and the segments that merged ones replaced; as paths in the shard's folder.
+    /// The files that a rewrite of the shard makes obsolete, relative to its directory: the head, the snapshots, and segments that merged
+    /// segments replaced.
     obsolete: Vec<String>,
     /// The slot of the new head.
     end: Slot,
-    /// Whether its state knows what retention and compaction have removed. A lost snapshot takes that with it.
+    /// True if the shard's state records what retention and compaction have removed. That information is lost with the snapshot.
     has_log_starts: bool,
 }
 
 impl ShardFiles {
-    /// Reads a shard in the data folder with this number. `begin` prepares the state that the replay begins with.
-    pub(super) async fn read<M: Lenient>(
+    /// Reads and replays a shard in the data directory with index `number`. `initialize` prepares the state before the replay.
+    pub(super) async fn read<M: LenientReplay>(
         env: &Env,
-        (number, folder): (usize, &Folder),
+        (number, folder): (usize, &DataDirectory),
         shard: ShardId,
-        begin: &impl Fn(&mut M),
-        commits: &mut Commits,
+        initialize: &impl Fn(&mut M),
+        commits: &mut CommittedTransactions,
     ) -> Result<(ShardState<M>, Self), RecoveryError> {
         let (disk, path) = (&*env.disk, folder.path.join(shard_name(shard)));
         let all = list_files(disk, &path, shard).await?;
@@ -67,15 +68,15 @@ impl ShardFiles {
         obsolete.extend(list_chunks(disk, &path).await?.iter().map(|name| chunk_path(name)));
         obsolete.extend(list(disk, &path).await?.into_iter().filter(|name| name == HEAD));
 
-        let start = Start::read(disk, &path, &files).await?;
+        let start = ReplayStart::read(disk, &path, &files).await?;
         let lost_snapshot = start.base.is_none() && (start.overlay.is_some() || !start.found.is_empty());
-        let mut walk = Walk::<M>::new(&path, start, begin)?;
-        for (at, listed) in files.iter().enumerate() {
-            let following = files.get(at + 1).map(|next| next.id.first);
-            walk.file(&RawFile::read(disk, listed).await?, following, commits)?;
+        let mut walk = JournalWalk::<M>::new(&path, start, initialize)?;
+        for (index, listed) in files.iter().enumerate() {
+            let following = files.get(index + 1).map(|next| next.id.first);
+            walk.visit_file(&RawFile::read(disk, listed).await?, following, commits)?;
         }
         let (last, has_loss) = walk.finish(&path)?;
-        let Walk { state, mut segments, coverage, found, .. } = walk;
+        let JournalWalk { state, mut segments, coverage, found, .. } = walk;
         let (end, batches) = (last.next(), Some(Vec::new()));
         segments.push(Segment {
             shard,
@@ -91,59 +92,59 @@ impl ShardFiles {
         Ok((state, files))
     }
 
-    /// Notes damage that is in no single file.
-    pub(super) fn note(&mut self, what: &str) {
-        self.found.push(format!("{}: {what}", self.path.display()));
+    /// Reports damage that concerns the shard as a whole, rather than a single file.
+    pub(super) fn add_finding(&mut self, finding: &str) {
+        self.found.push(format!("{}: {finding}", self.path.display()));
     }
 
-    /// Compares the shard with what the metadata has recorded: its epoch, and whether it must exist.
-    pub(super) fn compare<M: Machine>(&mut self, state: &mut ShardState<M>, epoch: Epoch, is_needed: bool) {
+    /// Marks the shard as having lost entries if the metadata requires it (`is_needed`), and its journal is missing or ends before `epoch`.
+    pub(super) fn check_against_metadata<M: Machine>(&mut self, state: &mut ShardState<M>, epoch: Epoch, is_needed: bool) {
         let has_files = self.segments.iter().any(|segment| segment.listed.is_some());
         if !is_needed || (has_files && state.epoch >= epoch) {
             return;
         }
         if self.found.is_empty() {
-            self.note(if has_files {
+            self.add_finding(if has_files {
                 "its journal ends before its last start"
             } else {
                 "its journal is missing (if the broker runs with --meta or --log, stop here and give the same flags)"
             });
         }
-        state.lose();
+        state.mark_loss();
     }
 
-    /// Finds the lost offsets within logs, and plans the batches that stand in for them.
+    /// Finds the lost offsets within the partitions' logs, and plans filler batches for them.
     pub(super) fn fill_gaps(&mut self, machine: &Partitions) -> Vec<Gap> {
         let gaps = self.coverage.fill(machine, self.has_log_starts, &mut self.segments);
         if self.has_log_starts && gaps.iter().any(|gap| !gap.is_near_damage) {
-            self.note("a segment is missing");
+            self.add_finding("a segment is missing");
         }
         gaps
     }
 
-    /// Plans a snapshot of `machine`, and a journal after it with the amendments.
-    pub(super) fn replace<M: Machine>(
+    /// Adds the shard's new files to `exchange`: rewritten segments, a snapshot of `machine`, and a new journal with the `amendments`.
+    pub(super) fn plan_replacement<M: Machine>(
         self,
         machine: &M,
         amendments: &[Bytes],
-        owner: Owner,
-        exchange: &mut Exchange,
+        owner: RepairOwner,
+        exchange: &mut FileExchange,
     ) {
         let Self { shard, folder, segments, obsolete, end, .. } = self;
-        let at = |path: &str| (folder, format!("{}/{path}", shard_name(shard)));
-        exchange.keep.extend(obsolete.iter().map(|path| at(path)));
+        let location = |path: &str| (folder, format!("{}/{path}", shard_name(shard)));
+        exchange.move_aside.extend(obsolete.iter().map(|path| location(path)));
         for segment in segments.into_iter().filter(Segment::is_rewritten) {
-            exchange.keep.extend(segment.listed.as_ref().map(|listed| at(&journal_path(listed.id))));
+            exchange.move_aside.extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));
             if !segment.is_empty() {
                 exchange
                     .install
-                    .push((at(&journal_path(segment.new_id())), Content::Segment(Box::new(segment))));
+                    .push((location(&journal_path(segment.new_id())), FileContents::Segment(Box::new(segment))));
             }
         }
-        // The snapshot is that of an owner just before this one.
+        // Write the snapshot in the epoch just before the repair's, because a Takeover must raise the epoch.
         let key = Key { epoch: Epoch(owner.epoch.0 - 1), slot: end };
         let (checkpoint, chunks) = Checkpoint::of_state(machine, end, key.epoch);
-        let mut chain = Chain::take_over(shard, owner, key, EntryHash::default());
+        let mut chain = EntryChain::take_over(shard, owner, key, EntryHash::default());
         chain.push(EntryKind::Checkpoint, vec![checkpoint.encode()]);
         chain.push_records(amendments);
         let head = Head {
@@ -157,11 +158,11 @@ impl ShardFiles {
             chunks.iter().map(|(name, bytes)| (chunk_path(name), encode_chunk(bytes))).collect();
         files.push((journal_path(SegmentId::sealed(end)), encode_journal(shard, end, &chain.entries)));
         files.push((HEAD.to_owned(), encode_head(&head)));
-        exchange.install.extend(files.into_iter().map(|(path, bytes)| (at(&path), Content::Bytes(bytes))));
+        exchange.install.extend(files.into_iter().map(|(path, bytes)| (location(&path), FileContents::Bytes(bytes))));
     }
 }
 
-/// Whether a merged segment took the place of a file, which a crash then left behind.
+/// Returns true if a merged segment covers `file`, which a crash then left behind.
 fn is_replaced(file: &ListedFile, all: &[ListedFile]) -> bool {
     all.iter().filter(|other| other.id.generation > file.id.generation).any(|merged| {
         let end = merged.sealed_end().unwrap_or(merged.id.first.next());

@@ -1,4 +1,4 @@
-//! Where the replay of a shard begins: its head marker and its snapshots, as far as they are left.
+//! Finds the starting point of a shard's replay, from whatever remains of its head marker and its snapshots.
 
 use std::{collections::BTreeMap, path::Path};
 
@@ -15,15 +15,16 @@ use klamm_store_file::{
 
 use crate::RecoveryError;
 
-/// A Checkpoint entry follows its snapshot's last file closely, so only so many files at the end are searched for one.
+/// The number of files at the end of the journal that are searched for Checkpoint entries. A Checkpoint entry closely follows the last file
+/// that its snapshot covers.
 const SEARCHED_FILES: usize = 3;
 
-/// The chunks of a snapshot that are whole.
+/// The contents of a snapshot's intact chunks.
 pub(super) struct Snapshot {
-    /// It covers the slots below.
+    /// The snapshot covers all slots below this one.
     pub(super) slot: Slot,
     pairs: Vec<SnapshotPair>,
-    /// A line for each of its other chunks.
+    /// One report line for each damaged or missing chunk.
     faults: Vec<String>,
 }
 
@@ -47,20 +48,21 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// The state of a complete snapshot.
+    /// Restores a state machine from a complete snapshot.
     pub(super) fn restore<M: Machine>(self) -> Result<M, Corrupt> {
         let mut machine = M::default();
         self.pairs.into_iter().try_for_each(|(key, value)| machine.restore(key, value))?;
         Ok(machine)
     }
 
-    /// A state that was replayed up to this snapshot's slot, with the pairs that are left of the snapshot in place of its own.
+    /// Merges an incomplete snapshot into a state that was replayed up to the snapshot's slot. The snapshot's surviving key-value pairs
+    /// override the replayed ones.
     pub(super) fn overlay<M: Machine>(self, replayed: &M) -> Result<M, Corrupt> {
         let pairs: BTreeMap<Bytes, Bytes> = replayed.snapshot().into_iter().chain(self.pairs).collect();
         let mut machine = M::default();
         for (key, value) in pairs {
             match machine.restore(key, value) {
-                // The pair refers to a lost pair, or contradicts a replayed one.
+                // Skip a pair that refers to a lost pair, or contradicts a replayed one.
                 Err(Corrupt::MissingReferent(_) | Corrupt::Duplicate(_)) => {}
                 restored => restored?,
             }
@@ -69,17 +71,17 @@ impl Snapshot {
     }
 }
 
-/// What a shard has beside its journal's entries.
-pub(super) struct Start {
+/// The starting point of a shard's replay: its head marker and its snapshots.
+pub(super) struct ReplayStart {
     pub(super) head: Option<Head>,
     /// The newest complete snapshot.
     pub(super) base: Option<Snapshot>,
-    /// An incomplete snapshot after that one.
+    /// An incomplete snapshot that is newer than `base`.
     pub(super) overlay: Option<Snapshot>,
     pub(super) found: Vec<String>,
 }
 
-impl Start {
+impl ReplayStart {
     pub(super) async fn read(
         disk: &dyn Disk,
         folder: &Path,
@@ -93,7 +95,7 @@ impl Start {
             }
             read => start.head = read?,
         }
-        let mut checkpoints = search(disk, files).await?;
+        let mut checkpoints = find_checkpoints(disk, files).await?;
         if let Some(head) = &start.head {
             let own = Checkpoint::decode(head.checkpoint.clone());
             checkpoints.retain(|slot, _| *slot > head.slot);
@@ -114,7 +116,7 @@ impl Start {
                 start.overlay = Some(snapshot);
             }
         }
-        // Only what is below the head is merged or deleted.
+        // Only files below the head are merged or deleted, so a merge or deletion above it means that the head file is missing or outdated.
         let is_merged_above =
             files.iter().any(|file| file.id.generation > 0 && file.sealed_end() > head_slot);
         let is_deleted_below = head_slot.is_none() && sealed_from_zero(files) < start.replay_from();
@@ -126,19 +128,19 @@ impl Start {
         Ok(start)
     }
 
-    /// The first slot that is replayed.
+    /// Returns the first slot that must be replayed.
     pub(super) fn replay_from(&self) -> Slot {
         self.base.as_ref().map_or(Slot(0), |base| base.slot)
     }
 
-    /// From here on a broker needs every entry.
-    pub(super) fn needed(&self) -> Slot {
+    /// Returns the slot from which a broker needs every entry in order to start.
+    pub(super) fn needed_from(&self) -> Slot {
         self.head.as_ref().map_or(self.replay_from(), |head| head.slot)
     }
 }
 
-/// The checkpoints in the last files of a journal, by their slot.
-async fn search(disk: &dyn Disk, files: &[ListedFile]) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
+/// Returns the checkpoints in the last files of a journal, by the slot that each covers up to.
+async fn find_checkpoints(disk: &dyn Disk, files: &[ListedFile]) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
     let mut checkpoints = BTreeMap::new();
     for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(SEARCHED_FILES)) {
         if listed.id.generation > 0 {
@@ -156,7 +158,7 @@ async fn search(disk: &dyn Disk, files: &[ListedFile]) -> Result<BTreeMap<Slot, 
     Ok(checkpoints)
 }
 
-/// Where the sealed files end that follow each other from slot 0 on.
+/// Returns the end slot of the unbroken sequence of sealed files that starts at slot 0.
 fn sealed_from_zero(files: &[ListedFile]) -> Slot {
     files.iter().fold(Slot(0), |end, file| {
         file.sealed_end().filter(|_| file.id == SegmentId::sealed(end)).unwrap_or(end)

@@ -1,4 +1,5 @@
-//! Walks through the files of a shard in order: verifies them, replays their entries, and notes which batches are left. Pure.
+//! Walks through the files of a shard in order: verifies them, replays their entries, and records which batches are intact. This module
+//! does no I/O.
 
 use std::{ops::Range, path::Path};
 
@@ -9,49 +10,49 @@ use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};
 
 use super::{
     gaps::Coverage,
-    sealed::{Run, Sealed, valid},
-    start::{Snapshot, Start},
+    sealed::{BatchRun, SealedFileScan, read_valid_batch},
+    start::{Snapshot, ReplayStart},
 };
 use crate::{
     RecoveryError,
-    replay::{Commits, Lenient},
+    replay::{CommittedTransactions, LenientReplay},
     segment::{Segment, locate},
     shards::{ShardState, records},
 };
 
-/// What a file has left, and what is wrong with it.
-struct Contents {
+/// The result of scanning one file: its end slot, its intact batches, and its damage.
+struct FileScan {
     end: Slot,
-    runs: Vec<Run>,
+    runs: Vec<BatchRun>,
     faults: Vec<String>,
 }
 
-/// A walk through the files of one shard.
-pub(super) struct Walk<M> {
+/// The state of a walk through the journal files of one shard.
+pub(super) struct JournalWalk<M> {
     pub(super) state: ShardState<M>,
     pub(super) segments: Vec<Segment>,
     pub(super) coverage: Coverage,
     pub(super) found: Vec<String>,
     head: Option<(Slot, EntryHash)>,
     overlay: Option<Snapshot>,
-    /// A missing entry from here on is damage.
-    needed: Slot,
-    /// A missing entry from here on is a loss of state.
+    /// A missing entry at or after this slot is reported as damage.
+    needed_from: Slot,
+    /// A missing entry at or after this slot means that the shard's state is incomplete.
     replay_from: Slot,
-    /// The slot that is expected next, and the hash of the entry before it if that is known.
+    /// The slot that is expected next. `hash` is the hash of the entry before it, if that is known.
     next: Slot,
     hash: Option<EntryHash>,
 }
 
-impl<M: Lenient> Walk<M> {
-    /// Begins with the newest complete snapshot, or with nothing. `begin` prepares that state.
-    pub(super) fn new(folder: &Path, start: Start, begin: impl Fn(&mut M)) -> Result<Self, RecoveryError> {
-        let (needed, replay_from) = (start.needed(), start.replay_from());
+impl<M: LenientReplay> JournalWalk<M> {
+    /// Starts from the newest complete snapshot, or from an empty state. `initialize` prepares that state.
+    pub(super) fn new(folder: &Path, start: ReplayStart, initialize: impl Fn(&mut M)) -> Result<Self, RecoveryError> {
+        let (needed_from, replay_from) = (start.needed_from(), start.replay_from());
         let restored = start.base.map(Snapshot::restore::<M>).transpose();
         let restored = restored
             .map_err(|corrupt| RecoveryError::unreadable(folder.join("snapshots").display(), corrupt))?;
         let mut machine = restored.unwrap_or_default();
-        begin(&mut machine);
+        initialize(&mut machine);
         Ok(Self {
             state: ShardState::new(machine),
             segments: Vec::new(),
@@ -59,19 +60,19 @@ impl<M: Lenient> Walk<M> {
             found: start.found,
             head: start.head.map(|head| (head.slot, head.hash)),
             overlay: start.overlay,
-            needed,
+            needed_from,
             replay_from,
-            next: needed.min(replay_from),
+            next: needed_from.min(replay_from),
             hash: None,
         })
     }
 
-    /// Takes in the next file. `following` is the first slot of the one after it.
-    pub(super) fn file(
+    /// Verifies and replays the next file. `following` is the first slot of the file after it.
+    pub(super) fn visit_file(
         &mut self,
         raw: &RawFile,
         following: Option<Slot>,
-        commits: &mut Commits,
+        commits: &mut CommittedTransactions,
     ) -> Result<(), RecoveryError> {
         let ListedFile { id, path, shard, .. } = &raw.listed;
         let skipped = self.skip_to(id.first);
@@ -81,20 +82,20 @@ impl<M: Lenient> Walk<M> {
                 "{file}: the entries before it, slots {first} to {last}, are damaged or missing"
             ));
         }
-        let Contents { end, runs, mut faults } = match id.generation {
-            0 => self.journal_file(raw, following, commits)?,
-            _ => self.merged_segment(raw)?,
+        let FileScan { end, runs, mut faults } = match id.generation {
+            0 => self.scan_journal_file(raw, following, commits)?,
+            _ => self.scan_merged_segment(raw)?,
         };
         let mut overlaps = following.is_some_and(|following| end > following);
         let mut batches = Vec::new();
-        for (stored, mut run) in runs {
-            let (count, covered) = (run.len(), self.coverage.end(stored));
+        for (stored_id, mut run) in runs {
+            let (count, covered) = (run.len(), self.coverage.end(stored_id));
             run.retain(|batch| batch.base_offset >= covered);
             overlaps |= run.len() < count;
             if let Some((first, last)) = run.first().zip(run.last()) {
-                self.coverage.add(stored, first.base_offset..last.last_offset + 1, self.segments.len());
+                self.coverage.add(stored_id, first.base_offset..last.last_offset + 1, self.segments.len());
             }
-            batches.extend(run.into_iter().map(|batch| (stored, batch)));
+            batches.extend(run.into_iter().map(|batch| (stored_id, batch)));
         }
         if overlaps {
             faults.push("it overlaps another file".to_owned());
@@ -102,100 +103,101 @@ impl<M: Lenient> Walk<M> {
         if !faults.is_empty() {
             self.found.push(format!("{}: {}", path.display(), faults.join("; ")));
         }
-        let is_whole = faults.is_empty() && raw.listed.sealed_end().is_some();
+        let is_intact = faults.is_empty() && raw.listed.sealed_end().is_some();
         self.segments.push(Segment {
             shard: *shard,
             listed: Some(raw.listed.clone()),
             slots: id.first..following.unwrap_or(end).min(end).max(id.first.next()),
             has_loss: skipped.is_some() || !faults.is_empty(),
-            batches: (!is_whole).then_some(batches),
+            batches: (!is_intact).then_some(batches),
             fillers: Default::default(),
         });
         Ok(())
     }
 
-    /// Ends the walk. Returns the first slot that nothing has used, and whether the journal ends before its head.
+    /// Finishes the walk. Returns the first unused slot, and whether the journal ends before its head, which means that it was truncated.
     pub(super) fn finish(&mut self, folder: &Path) -> Result<(Slot, bool), RecoveryError> {
-        let is_cut = self.head.is_some_and(|(slot, _)| self.next <= slot);
-        if is_cut {
+        let is_truncated = self.head.is_some_and(|(slot, _)| self.next <= slot);
+        if is_truncated {
             self.found
                 .push(format!("{}: its last files are missing or empty", folder.join("journal").display()));
-            self.state.lose();
+            self.state.mark_loss();
         }
         self.apply_overlay(Slot(u64::MAX), folder)?;
         let end = self.segments.last().map_or(Slot(0), |last| last.slots.end);
-        Ok((end.max(self.needed).max(self.replay_from), is_cut))
+        Ok((end.max(self.needed_from).max(self.replay_from), is_truncated))
     }
 
-    /// Goes on at a slot. Returns the slots before it that are needed and missing.
+    /// Advances to `slot`. Returns the skipped slots that a broker would need.
     fn skip_to(&mut self, slot: Slot) -> Option<Range<Slot>> {
         if slot <= self.next {
             return None;
         }
         if slot > self.replay_from {
-            self.state.lose();
+            self.state.mark_loss();
         }
-        let missing = self.next.max(self.needed)..slot;
+        let missing = self.next.max(self.needed_from)..slot;
         (self.next, self.hash) = (slot, None);
         (!missing.is_empty()).then_some(missing)
     }
 
-    fn apply_overlay(&mut self, reached: Slot, place: &Path) -> Result<(), RecoveryError> {
+    fn apply_overlay(&mut self, reached: Slot, path: &Path) -> Result<(), RecoveryError> {
         if let Some(snapshot) = self.overlay.take_if(|snapshot| snapshot.slot <= reached)
             && self.state.loss.is_some()
         {
             let overlaid = snapshot.overlay(&self.state.machine);
             self.state.machine =
-                overlaid.map_err(|corrupt| RecoveryError::unreadable(place.display(), corrupt))?;
+                overlaid.map_err(|corrupt| RecoveryError::unreadable(path.display(), corrupt))?;
         }
         Ok(())
     }
 
-    fn journal_file(
+    fn scan_journal_file(
         &mut self,
         raw: &RawFile,
         following: Option<Slot>,
-        commits: &mut Commits,
-    ) -> Result<Contents, RecoveryError> {
+        commits: &mut CommittedTransactions,
+    ) -> Result<FileScan, RecoveryError> {
         let (first, sealed_end) = (raw.listed.id.first, raw.listed.sealed_end());
         let mut entries = raw.entries(following.is_none())?;
         entries
             .retain(|entry| sealed_end.into_iter().chain(following).all(|end| entry.header.key.slot < end));
         let end = sealed_end.or(entries.last().map(|last| last.header.key.slot.next())).unwrap_or(first);
         let (has_header, missing) = (raw.has_header()?, end.0 - first.0 - entries.len() as u64);
-        let sealed = sealed_end.map(|_| Sealed::read(raw)).transpose()?;
+        let sealed = sealed_end.map(|_| SealedFileScan::read(raw)).transpose()?;
         let mut faults = sealed.as_ref().map(faults_of).unwrap_or_default();
         faults.extend((!has_header).then(|| "its header is damaged".to_owned()));
         faults.extend((missing > 0).then(|| format!("damaged entries: {missing}")));
         faults.extend(
-            (sealed.is_none() && first < self.needed).then(|| "its trailer is damaged or cut off".to_owned()),
+            (sealed.is_none() && first < self.needed_from).then(|| "its trailer is damaged or cut off".to_owned()),
         );
 
         let is_replayed = first >= self.replay_from;
-        let needs_records = is_replayed || sealed.as_ref().is_none_or(|sealed| !sealed.is_index_whole);
-        let (mut runs, mut is_chained) = (Vec::<Run>::new(), true);
+        let needs_records = is_replayed || sealed.as_ref().is_none_or(|sealed| !sealed.is_index_intact);
+        let (mut runs, mut is_chained) = (Vec::<BatchRun>::new(), true);
         for entry in &entries {
-            is_chained &= self.link(&entry.header);
-            let at = self.state.enter(&entry.header);
+            is_chained &= self.follow_chain(&entry.header);
+            let context = self.state.observe_entry(&entry.header);
             if needs_records {
-                runs.extend(self.entry(&raw.listed, entry, at, commits)?);
+                runs.extend(self.replay_entry(&raw.listed, entry, context, commits)?);
             }
         }
         faults.extend((!is_chained).then(|| "an entry does not follow the one before it".to_owned()));
         self.skip_to(end);
         if following.is_none() && entries.is_empty() && !has_header {
-            self.state.lose();
+            self.state.mark_loss();
         }
-        // The state has only the batches that were replayed. A snapshot has all, so the index may also lead into damaged entries.
+        // A replayed state knows only the batches of intact entries. A snapshot knows all batches, so for a file that it covers, the index
+        // may also recover batches from damaged entries.
         if let Some(sealed) = sealed.filter(|_| faults.is_empty() || !is_replayed) {
-            runs.retain(|(stored, _)| !sealed.is_index_whole && !sealed.indexed.contains(stored));
+            runs.retain(|(stored_id, _)| !sealed.is_index_intact && !sealed.indexed.contains(stored_id));
             runs.extend(sealed.runs);
         }
-        Ok(Contents { end, runs, faults })
+        Ok(FileScan { end, runs, faults })
     }
 
-    /// Moves on to an entry. False if it is of another history than the one before it.
-    fn link(&mut self, header: &Header) -> bool {
+    /// Advances to an entry. Returns false if its hash does not chain to the previous entry, or does not match the head.
+    fn follow_chain(&mut self, header: &Header) -> bool {
         let slot = header.key.slot;
         if slot < self.next {
             return true;
@@ -207,20 +209,20 @@ impl<M: Lenient> Walk<M> {
             _ => self.hash.is_none_or(|previous| previous == header.previous),
         };
         if !fits && slot >= self.replay_from {
-            self.state.lose();
+            self.state.mark_loss();
         }
         (self.next, self.hash) = (slot.next(), Some(hash));
         fits
     }
 
-    /// Replays an entry unless the snapshot covers it. Returns its batches.
-    fn entry(
+    /// Replays an entry, unless the snapshot covers it. Returns the locations of its batches.
+    fn replay_entry(
         &mut self,
         listed: &ListedFile,
         entry: &RawEntry,
-        at: ReplayContext,
-        commits: &mut Commits,
-    ) -> Result<Vec<Run>, RecoveryError> {
+        context: ReplayContext,
+        commits: &mut CommittedTransactions,
+    ) -> Result<Vec<BatchRun>, RecoveryError> {
         let RawEntry { header, payload, position } = entry;
         let all = records::<M::Record>(header, payload);
         let all = all.map_err(|corrupt| RecoveryError::unreadable(listed.path.display(), corrupt))?;
@@ -228,37 +230,37 @@ impl<M: Lenient> Walk<M> {
         let is_covered = header.key.slot < self.replay_from;
         let (ShardState { machine, trace, .. }, mut runs) = (&mut self.state, Vec::new());
         for (start, record) in all {
-            let counts = is_covered || machine.replay_leniently(&record, at, trace, commits);
-            if let Some(((stored, batch), served)) =
+            let counts = is_covered || machine.replay_leniently(&record, context, trace, commits);
+            if let Some(((stored_id, batch), served)) =
                 machine.stored_batch(&record).zip(record.served()).filter(|_| counts)
             {
                 let position = (position + start + served.start) as u64;
-                runs.push((stored, vec![locate(&batch, listed.id, position, header.time_ms)]));
+                runs.push((stored_id, vec![locate(&batch, listed.id, position, header.time_ms)]));
             }
         }
         Ok(runs)
     }
 
-    fn merged_segment(&mut self, raw: &RawFile) -> Result<Contents, RecoveryError> {
-        let sealed = Sealed::read(raw)?;
+    fn scan_merged_segment(&mut self, raw: &RawFile) -> Result<FileScan, RecoveryError> {
+        let sealed = SealedFileScan::read(raw)?;
         let end = raw.listed.sealed_end().unwrap_or(raw.listed.id.first.next());
         if end > self.replay_from {
-            let at = ReplayContext { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
-            self.apply_overlay(at.slot, &raw.listed.path)?;
-            for (stored, run) in &sealed.runs {
-                for batch in run.iter().filter_map(|batch| valid(raw, batch)) {
-                    self.state.machine.replay_merged(*stored, &batch, at);
+            let context = ReplayContext { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
+            self.apply_overlay(context.slot, &raw.listed.path)?;
+            for (stored_id, run) in &sealed.runs {
+                for batch in run.iter().filter_map(|batch| read_valid_batch(raw, batch)) {
+                    self.state.machine.replay_merged(*stored_id, &batch, context);
                 }
             }
         }
-        // It has no entries.
+        // A merged segment has no entries to advance through, so skip to its end.
         self.skip_to(end);
-        Ok(Contents { end, faults: faults_of(&sealed), runs: sealed.runs })
+        Ok(FileScan { end, faults: faults_of(&sealed), runs: sealed.runs })
     }
 }
 
-fn faults_of(sealed: &Sealed) -> Vec<String> {
-    let index = (!sealed.is_index_whole).then(|| "its index is damaged".to_owned());
+fn faults_of(sealed: &SealedFileScan) -> Vec<String> {
+    let index = (!sealed.is_index_intact).then(|| "its index is damaged".to_owned());
     let batches =
         (sealed.damaged_batches > 0).then(|| format!("damaged batches: {}", sealed.damaged_batches));
     index.into_iter().chain(batches).collect()

@@ -1,4 +1,4 @@
-//! A salvage that ends after any of its writes is finished by the next run.
+//! Tests that a salvage that is interrupted after any of its writes is finished by the next run.
 
 use std::{
     io,
@@ -17,20 +17,20 @@ use klamm_store::{EntryHash, EntryKind, Key};
 use klamm_store_file::offline::encode_journal;
 use klamm_testing::TempDir;
 
-use super::{CLASSES, GROUPS, OWNER, RECORDS, created, metadata, produce, tell};
-use crate::{Layout, chain::Chain, folder::shard_name, salvage::salvage, unfinished};
+use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, metadata, produce, tell};
+use crate::{Layout, chain::EntryChain, folder::shard_name, salvage::salvage, interrupted_command};
 
 const JOURNAL: &str = "journal/00000000000000000000.log";
 
-/// A disk that refuses all changes after so many.
-struct Failing {
+/// A disk that fails all modifications once `changes_left` of them have succeeded.
+struct FailingDisk {
     disk: OsDisk,
-    left: AtomicI64,
+    changes_left: AtomicI64,
 }
 
-impl Failing {
+impl FailingDisk {
     fn change(&self) -> io::Result<()> {
-        if self.left.fetch_sub(1, Ordering::Relaxed) > 0 {
+        if self.changes_left.fetch_sub(1, Ordering::Relaxed) > 0 {
             Ok(())
         } else {
             Err(io::Error::other("interrupted"))
@@ -39,7 +39,7 @@ impl Failing {
 }
 
 #[async_trait]
-impl Disk for Failing {
+impl Disk for FailingDisk {
     async fn create_folder(&self, path: &Path) -> io::Result<()> {
         self.disk.create_folder(path).await
     }
@@ -76,17 +76,17 @@ impl Disk for Failing {
     }
 }
 
-/// A journal file with one entry for each record.
+/// Encodes a journal file with one entry for each record.
 fn journal(shard: ShardId, records: &[Bytes]) -> Vec<u8> {
     let mut chain =
-        Chain::take_over(shard, OWNER, Key { epoch: Epoch(0), slot: Slot(0) }, EntryHash::default());
+        EntryChain::take_over(shard, OWNER, Key { epoch: Epoch(0), slot: Slot(0) }, EntryHash::default());
     records.iter().for_each(|record| chain.push(EntryKind::Records, vec![record.clone()]));
     encode_journal(shard, Slot(0), &chain.entries)
 }
 
-/// Writes a data folder in which the second of three records is damaged. Returns the damaged file.
+/// Writes a data directory in which the second of three records is damaged. Returns the contents of the damaged file.
 async fn write_damaged(disk: &dyn Disk, data: &Path) -> Vec<u8> {
-    let mut partitions = created();
+    let mut partitions = empty_orders_shard();
     for value in ["first", "second", "third"] {
         tell(&mut partitions, produce(value, None));
     }
@@ -111,13 +111,13 @@ async fn an_interrupted_salvage_is_finished_by_the_next_run() {
         let data = temp.path();
         let damaged = write_damaged(&*env.disk, data).await;
         let layout = Layout { meta: data.to_owned(), logs: vec![data.to_owned()], classes: CLASSES.to_vec() };
-        let disk = Arc::new(Failing { disk: OsDisk::default(), left: AtomicI64::new(changes) });
+        let disk = Arc::new(FailingDisk { disk: OsDisk::default(), changes_left: AtomicI64::new(changes) });
         let failing = Env { disk, ..env.clone() };
         let repair = Box::pin(salvage(&failing, &layout)).await.unwrap().expect("it is damaged");
         assert_eq!(repair.report().lost, ["orders-0: offsets 1 to 1"]);
         let is_done = repair.apply().await.is_ok();
 
-        let is_marked = unfinished(&env.disk.list(data).await.unwrap()).is_some();
+        let is_marked = interrupted_command(&env.disk.list(data).await.unwrap()).is_some();
         if !is_done {
             let is_unchanged = env
                 .disk

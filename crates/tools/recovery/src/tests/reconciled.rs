@@ -1,4 +1,4 @@
-//! Shards whose journals end at different points agree after a repair.
+//! Tests that shards whose journals end at different points are consistent after a repair.
 
 use klamm_broker::{Coordinators, Either};
 use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
@@ -11,11 +11,11 @@ use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
 use klamm_partition::{Command, MovePhase, Partition, Partitions, TransactionEnd};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
-use super::{GROUPS, ORDERS, OWNER, RECORDS, begun, created, metadata, orders, produce, tell};
+use super::{GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, tell};
 use crate::{
     Report,
     reconcile::reconcile,
-    replay::{Commits, Lenient as _},
+    replay::{CommittedTransactions, LenientReplay as _},
     shards::{ShardState, Shards},
 };
 
@@ -25,9 +25,9 @@ pub(super) fn reconciled(
     mut partitions: ShardState<Partitions>,
     mut groups: ShardState<Coordinators>,
 ) -> (Shards, Report) {
-    metadata.lose();
-    partitions.lose();
-    groups.lose();
+    metadata.mark_loss();
+    partitions.mark_loss();
+    groups.mark_loss();
     let (mut shards, mut report, env) = (Shards::new(metadata), Report::default(), Env::os());
     shards.add_groups(GROUPS, groups);
     shards.partitions.insert(RECORDS, partitions);
@@ -51,7 +51,7 @@ pub(super) fn committed(offset: Offset) -> CommittedOffset {
     }
 }
 
-/// A shard in which the group `billing` has committed this offset of `orders`.
+/// Returns a group shard in which the group `billing` has committed `offset` for `orders`.
 pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     let offsets = vec![(orders(), 0, committed(offset))];
@@ -67,8 +67,8 @@ fn offset_of(shards: &Shards, group: &str) -> Option<Offset> {
         .map(|committed| committed.offset)
 }
 
-/// Begins the first transaction of an id, which commits offset 1 for the group of the same name.
-fn begin(state: &mut ShardState<Coordinators>, name: &str, producer: Producer) {
+/// Starts the first transaction of the transactional id `name`, which commits offset 1 for the group of the same name.
+fn begin_transaction(state: &mut ShardState<Coordinators>, name: &str, producer: Producer) {
     let participants = Participants { partitions: [ORDERS].into(), groups: [name.into()].into() };
     let offsets = vec![(orders(), 0, committed(1))];
     let records = [
@@ -96,9 +96,9 @@ fn aborted(partition: &Partition) -> Vec<(ProducerId, Offset, Offset)> {
 #[test]
 fn open_transactions_end_as_their_coordinator_decided() {
     let (decided, open) = (Producer { id: 10, epoch: 0 }, Producer { id: 11, epoch: 0 });
-    let (mut partitions, mut groups) = (created(), ShardState::new(Coordinators::default()));
+    let (mut partitions, mut groups) = (empty_orders_shard(), ShardState::new(Coordinators::default()));
     for (name, producer) in [("decided", decided), ("open", open)] {
-        begin(&mut groups, name, producer);
+        begin_transaction(&mut groups, name, producer);
         tell(&mut partitions, produce(name, Some((producer.id, 0, 1))));
     }
     let ending = TransactionRecord::EndDecided {
@@ -127,7 +127,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
 }
 
 #[test]
-fn a_lost_marker_does_not_join_two_transactions() {
+fn a_lost_marker_does_not_merge_two_transactions() {
     let end = |number, commit| Command::End {
         partition: ORDERS,
         ending: TransactionEnd {
@@ -140,20 +140,20 @@ fn a_lost_marker_does_not_join_two_transactions() {
     };
     let commands =
         [produce("a", Some((10, 0, 1))), end(1, false), produce("b", Some((10, 1, 2))), end(2, true)];
-    let mut whole = created();
-    let mut records = Vec::from(commands.map(|command| tell(&mut whole, command)));
+    let mut complete = empty_orders_shard();
+    let mut records = Vec::from(commands.map(|command| tell(&mut complete, command)));
     records.remove(1);
-    let mut state = created();
+    let mut state = empty_orders_shard();
     for record in &records {
-        assert!(state.machine.replay_leniently(record, OWNER.at(), &mut state.trace, &mut Commits::new()));
+        assert!(state.machine.replay_leniently(record, OWNER.replay_context(), &mut state.trace, &mut CommittedTransactions::new()));
     }
     let partition = state.machine.get(ORDERS).unwrap();
     assert_eq!((partition.next_offset, aborted(partition)), (4, vec![(10, 0, 1)]));
 }
 
 #[test]
-fn an_offset_beyond_its_log_goes_back() {
-    let mut partitions = created();
+fn rewinds_a_committed_offset_beyond_the_log_end() {
+    let mut partitions = empty_orders_shard();
     tell(&mut partitions, produce("a", None));
     let (shards, report) = reconciled(metadata(), partitions, billing_at(5));
     assert_eq!(offset_of(&shards, "billing"), Some(1));
@@ -161,7 +161,7 @@ fn an_offset_beyond_its_log_goes_back() {
 }
 
 #[test]
-fn a_partition_that_its_shard_lacks_begins_empty() {
+fn recreates_a_lost_partition_empty() {
     let (shards, report) = reconciled(metadata(), ShardState::new(Partitions::default()), billing_at(0));
     assert_eq!((partition(&shards).phase, partition(&shards).next_offset), (MovePhase::Serving, 0));
     assert_eq!(report.lost, ["orders-0: all records; offsets from 0 on will be assigned again"]);
@@ -169,19 +169,19 @@ fn a_partition_that_its_shard_lacks_begins_empty() {
 
 #[test]
 fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
-    let (mut partitions, producer) = (created(), 1 << 45);
+    let (mut partitions, producer) = (empty_orders_shard(), 1 << 45);
     tell(&mut partitions, produce("a", Some((producer, 0, 1))));
-    let (shards, _) = reconciled(begun(), partitions, billing_at(0));
+    let (shards, _) = reconciled(empty_cluster(), partitions, billing_at(0));
     let cluster = &shards.metadata.machine;
     assert_eq!(cluster.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));
     assert_eq!(cluster.partition(ORDERS).map(|place| place.shard), Some(RECORDS));
-    let reserved = cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.now()).reply;
+    let reserved = cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.decide_context()).reply;
     assert!(matches!(reserved, Reply::ProducerIds(next) if next > producer), "{reserved:?}");
 }
 
 #[test]
 fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
-    let (mut groups, now) = (billing_at(0), DecideContext { epoch: OWNER.at().epoch, wall_ms: 0 });
+    let (mut groups, now) = (billing_at(0), DecideContext { epoch: OWNER.replay_context().epoch, wall_ms: 0 });
     let heartbeat = ConsumerHeartbeat {
         group: "billing".into(),
         member: "a".into(),
@@ -206,7 +206,7 @@ fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
     let record = groups.machine.groups.decide(join.clone(), now).record.unwrap();
     groups.amend(&Either::Group(record), &OWNER);
 
-    let (shards, report) = reconciled(metadata(), created(), groups);
+    let (shards, report) = reconciled(metadata(), empty_orders_shard(), groups);
     assert!(!shards.groups[&GROUPS].machine.groups.get("billing").unwrap().has_members());
     assert_eq!(offset_of(&shards, "billing"), Some(0));
     assert!(report.changes.contains(&"the members of group billing join again".to_owned()));

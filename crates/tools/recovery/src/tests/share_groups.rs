@@ -1,4 +1,4 @@
-//! Share groups agree with the other shards after a repair, and with the later entries of their own.
+//! Tests that after a repair, share groups are consistent with the other shards, and with their own shard's later entries.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,12 +12,12 @@ use klamm_partition::Partitions;
 use klamm_transaction::TransactionRecord;
 
 use super::{
-    GROUPS, ORDERS, OWNER, begun, created, metadata, orders, produce,
+    GROUPS, ORDERS, OWNER, empty_cluster, empty_orders_shard, metadata, orders, produce,
     reconciled::{billing_at, committed, reconciled},
     tell,
 };
 use crate::{
-    replay::{Commits, Lenient as _},
+    replay::{CommittedTransactions, LenientReplay as _},
     shards::{ShardState, Shards},
 };
 
@@ -33,7 +33,7 @@ impl TopicLookup for OnlyOrders {
     }
 }
 
-/// Carries out an operation of the share group `billing`, and returns its record.
+/// Executes an operation of the share group `billing`, and returns its record.
 fn operate(
     state: &mut ShardState<Coordinators>,
     operation: ShareOperation,
@@ -63,7 +63,7 @@ fn join() -> ShareOperation {
     })
 }
 
-fn after(operations: Vec<ShareOperation>) -> ShardState<Coordinators> {
+fn state_after(operations: Vec<ShareOperation>) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     for operation in operations {
         operate(&mut state, operation);
@@ -72,7 +72,7 @@ fn after(operations: Vec<ShareOperation>) -> ShardState<Coordinators> {
 }
 
 fn with_records(count: usize) -> ShardState<Partitions> {
-    let mut state = created();
+    let mut state = empty_orders_shard();
     for _ in 0..count {
         tell(&mut state, produce("a", None));
     }
@@ -83,20 +83,20 @@ fn billing(shards: &Shards) -> &ShareGroup {
     shards.groups[&GROUPS].machine.groups.share_group("billing").expect("the group is there")
 }
 
-/// The start offset, and the ranges that are done.
+/// Returns the share group's start offset for `orders`, and the offset ranges that are done.
 fn position(shards: &Shards) -> (Offset, Vec<(Offset, Offset)>) {
     let window = billing(shards).window(ORDERS).expect("it has a start offset");
     (window.start(), window.done().map(|done| (done.start, done.end)).collect())
 }
 
 #[test]
-fn offsets_that_are_assigned_again_are_new() {
-    let groups = after(vec![set_offsets(1, &[(2, 3), (4, 7), (8, 9)])]);
+fn reused_offsets_are_not_marked_as_done() {
+    let groups = state_after(vec![set_offsets(1, &[(2, 3), (4, 7), (8, 9)])]);
     let (shards, report) = reconciled(metadata(), with_records(5), groups.clone());
     assert_eq!(position(&shards), (1, vec![(2, 3), (4, 5)]));
     assert_eq!(report.lost, ["orders-0: offsets 5 to 8, which share group billing has taken"]);
 
-    let (shards, _) = reconciled(metadata(), created(), groups.clone());
+    let (shards, _) = reconciled(metadata(), empty_orders_shard(), groups.clone());
     assert_eq!(position(&shards), (0, Vec::new()));
 
     let (shards, report) = reconciled(metadata(), with_records(9), groups);
@@ -106,7 +106,7 @@ fn offsets_that_are_assigned_again_are_new() {
 
 #[test]
 fn members_join_again_and_the_offsets_stay() {
-    let (shards, report) = reconciled(metadata(), with_records(3), after(vec![set_offsets(2, &[]), join()]));
+    let (shards, report) = reconciled(metadata(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
     assert_eq!((billing(&shards).members().len(), position(&shards).0), (0, 2));
     assert!(report.changes.contains(&"the members of group billing join again".to_owned()), "{report}");
     assert!(
@@ -116,27 +116,27 @@ fn members_join_again_and_the_offsets_stay() {
 }
 
 #[test]
-fn a_topic_that_is_gone_is_forgotten() {
+fn drops_the_state_of_a_deleted_topic() {
     let (shards, _) =
-        reconciled(begun(), ShardState::new(Partitions::default()), after(vec![set_offsets(2, &[])]));
+        reconciled(empty_cluster(), ShardState::new(Partitions::default()), state_after(vec![set_offsets(2, &[])]));
     assert_eq!(billing(&shards).topics().count(), 0);
 }
 
 #[test]
 fn an_adopted_topic_gets_the_name_that_a_member_subscribes_to() {
-    let (shards, _) = reconciled(begun(), with_records(3), after(vec![set_offsets(2, &[]), join()]));
+    let (shards, _) = reconciled(empty_cluster(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
     assert_eq!(shards.metadata.machine.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));
     assert_eq!(position(&shards).0, 2);
 }
 
 #[test]
-fn a_name_has_one_type_after_a_lost_deletion() {
+fn a_group_has_one_type_after_its_deletion_is_lost() {
     let shared = operate(&mut ShardState::new(Coordinators::default()), set_offsets(2, &[]));
     let offsets = vec![(orders(), 0, committed(1))];
     let classic = Either::Group(GroupRecord::Committed { group: "billing".into(), offsets });
     let mut state = billing_at(0);
     for (record, is_shared) in [(shared, true), (classic, false)] {
-        assert!(state.machine.replay_leniently(&record, OWNER.at(), &mut state.trace, &mut Commits::new()));
+        assert!(state.machine.replay_leniently(&record, OWNER.replay_context(), &mut state.trace, &mut CommittedTransactions::new()));
         let groups = &state.machine.groups;
         assert_eq!((groups.share_group("billing").is_some(), groups.count()), (is_shared, 1));
     }
