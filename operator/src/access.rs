@@ -11,10 +11,10 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
+use self::plan::{AclRule, QuotaLimits};
 pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
-use self::plan::{QuotaLimits, AclRule};
 pub use self::spec::{Acl, Quotas};
-use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
+use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
 use crate::rest::{RestClient, RestError, encode, list};
 
 /// A custom resource that manages a principal: KlammUser or KlammRole.

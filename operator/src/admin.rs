@@ -47,7 +47,8 @@ impl Schedule {
     }
 
     fn due_at(&self) -> Option<Instant> {
-        (!self.is_running).then(|| self.requested_pass_at.map_or(self.resync_at, |time| time.min(self.resync_at)))
+        (!self.is_running)
+            .then(|| self.requested_pass_at.map_or(self.resync_at, |time| time.min(self.resync_at)))
     }
 }
 

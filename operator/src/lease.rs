@@ -48,7 +48,8 @@ impl LeaderElection {
     /// Keeps renewing the lease, and returns when this process must step down as the leader.
     pub async fn hold(&mut self, mut renewed_at: Instant) {
         loop {
-            let (deadline, interval) = (renewed_at + self.duration * 2 / 3, ATTEMPT_INTERVAL.min(self.duration / 7));
+            let (deadline, interval) =
+                (renewed_at + self.duration * 2 / 3, ATTEMPT_INTERVAL.min(self.duration / 7));
             let renewal = async {
                 sleep(interval).await;
                 (Instant::now(), self.try_acquire_or_renew().await)

@@ -87,7 +87,8 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
         format!("process-{}-{}", std::process::id(), k8s_openapi::jiff::Timestamp::now().as_nanosecond())
     });
     let leases = kube::Api::default_namespaced(client.clone());
-    let mut election = LeaderElection::new(leases, identity.clone(), Duration::from_secs(arguments.lease_seconds));
+    let mut election =
+        LeaderElection::new(leases, identity.clone(), Duration::from_secs(arguments.lease_seconds));
     let namespace = arguments.namespace.filter(|name| !name.is_empty());
     let context = Arc::new(Context::new(client, namespace, identity.clone()));
     let resync = Duration::from_secs(arguments.resync_seconds);

@@ -58,7 +58,11 @@ pub struct RestClient {
 }
 
 impl RestClient {
-    pub fn new(base_url: String, ca_pem: Option<&[u8]>, login: Option<Login>) -> Result<Self, InvalidCaCertificate> {
+    pub fn new(
+        base_url: String,
+        ca_pem: Option<&[u8]>,
+        login: Option<Login>,
+    ) -> Result<Self, InvalidCaCertificate> {
         let mut roots = rustls::RootCertStore::empty();
         if let Some(pem) = ca_pem
             && roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem).flatten()).0 == 0

@@ -9,8 +9,10 @@ use http::Method;
 #[cfg(test)]
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
-use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, execute, plan};
-use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
+use crate::access::{
+    AccessResource, AccessState, PasswordAction, Principal, PrincipalSettings, execute, plan,
+};
+use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
 use crate::rest::{RestClient, RestError};
 
 /// The format level that introduced roles.

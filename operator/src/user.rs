@@ -9,9 +9,11 @@ use serde::Deserialize;
 
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
-use crate::access::{AccessState, AccessResource, PasswordAction, Principal, PrincipalSettings, Step, execute, plan};
+use crate::access::{
+    AccessResource, AccessState, PasswordAction, Principal, PrincipalSettings, Step, execute, plan,
+};
 use crate::cluster::connection::ADMIN_USER;
-use crate::managed::{ManagedResource, Ledger, Problem, Reporter};
+use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
 use crate::rest::{Login, RestClient, RestError};
 
 /// The number of SCRAM mechanisms for which the REST API sets a password: SCRAM-SHA-256 and SCRAM-SHA-512.
@@ -54,8 +56,11 @@ impl AccessResource for KlammUser {
             return Ok(());
         }
         let user = Principal::User(name);
-        let password_action =
-            if access.mechanism_counts.contains_key(name) { PasswordAction::Delete } else { PasswordAction::Keep };
+        let password_action = if access.mechanism_counts.contains_key(name) {
+            PasswordAction::Delete
+        } else {
+            PasswordAction::Keep
+        };
         for step in plan(&PrincipalSettings::default(), &access.settings_of(user), password_action) {
             execute(rest, user, &step, None).await?;
         }
@@ -88,10 +93,12 @@ async fn apply(
     let mechanism_count = access.mechanism_counts.get(name).copied().unwrap_or(0);
     let password_action = match &stored {
         Some(_) if mechanism_count < SCRAM_MECHANISM_COUNT => PasswordAction::Set,
-        Some(stored) => match verify_password(rest, name, &stored.password).await?.unwrap_or(is_same_secret) {
-            true => PasswordAction::Keep,
-            false => PasswordAction::Set,
-        },
+        Some(stored) => {
+            match verify_password(rest, name, &stored.password).await?.unwrap_or(is_same_secret) {
+                true => PasswordAction::Keep,
+                false => PasswordAction::Set,
+            }
+        }
         // The user has switched to External authentication, and still has the password that the operator set.
         None if secret_problem.is_none() && status.secret_version.is_some() && mechanism_count > 0 => {
             PasswordAction::Delete

@@ -66,7 +66,12 @@ pub enum Step {
 }
 
 impl PrincipalSettings {
-    pub fn from_spec(principal: Principal, acls: &[Acl], quotas: Option<&Quotas>, members: &[String]) -> Self {
+    pub fn from_spec(
+        principal: Principal,
+        acls: &[Acl],
+        quotas: Option<&Quotas>,
+        members: &[String],
+    ) -> Self {
         let quotas = quotas.cloned().unwrap_or_default();
         let limits = QuotaLimits {
             produce: quotas.producer_byte_rate.map(|rate| rate as f64),
@@ -104,7 +109,11 @@ fn rules(principal: Principal, acl: &Acl) -> Vec<AclRule> {
 /// A password is deleted first and set last, so that nobody can log in with it before the user's ACLs and quotas apply. Likewise, old
 /// members are removed before the rules change and new ones are added afterwards, so that a member only gets the rules of the spec that
 /// lists it.
-pub fn plan(desired: &PrincipalSettings, actual: &PrincipalSettings, password_action: PasswordAction) -> Vec<Step> {
+pub fn plan(
+    desired: &PrincipalSettings,
+    actual: &PrincipalSettings,
+    password_action: PasswordAction,
+) -> Vec<Step> {
     let mut missing: Vec<_> = desired.rules.difference(&actual.rules).cloned().collect();
     missing.sort_by_key(|rule| rule.permission != "deny");
     // A deny rule may restrict an allow rule, so deny rules are removed last.
@@ -114,7 +123,8 @@ pub fn plan(desired: &PrincipalSettings, actual: &PrincipalSettings, password_ac
     let leaving: Vec<_> = actual.members.difference(&desired.members).cloned().collect();
     let remove_members = (!leaving.is_empty()).then_some(Step::RemoveMembers(leaving));
     // If the rules do not change, remove members last, so that a user who is replaced by its group never loses the role.
-    let (remove_members_first, remove_members_last) = if desired.rules == actual.rules { (None, remove_members) } else { (remove_members, None) };
+    let (remove_members_first, remove_members_last) =
+        if desired.rules == actual.rules { (None, remove_members) } else { (remove_members, None) };
     let steps = [
         (password_action == PasswordAction::Delete).then_some(Step::DeletePassword),
         remove_members_first,

@@ -13,14 +13,14 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::triggers::{ClusterKey, Trigger};
-use crate::access::{AccessState, AccessResource};
+use crate::access::{AccessResource, AccessState};
 use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
-use crate::managed::{ManagedResource, Ledger, Problem, Reporter, is_namespace_deleted, managers};
+use crate::managed::{Ledger, ManagedResource, Problem, Reporter, is_namespace_deleted, managers};
 use crate::rest::RestClient;
 use crate::role::KlammRole;
-use crate::topic::{self, DeleteOutcome, DeletionPolicy, DeletionDecision, KlammTopic};
+use crate::topic::{self, DeleteOutcome, DeletionDecision, DeletionPolicy, KlammTopic};
 use crate::user::KlammUser;
 
 /// A deleted resource can vanish from a list before the watch reports the deletion. After this time, the watch event is assumed lost.
@@ -96,7 +96,11 @@ pub async fn run(context: &Context, key: ClusterKey, mut work: PendingWork) -> P
 }
 
 /// Reconciles the roles, users and topics of one cluster. Returns `(needs_retry, is_idle)`.
-async fn reconcile(context: &Context, key: &ClusterKey, work: &mut PendingWork) -> kube::Result<(bool, bool)> {
+async fn reconcile(
+    context: &Context,
+    key: &ClusterKey,
+    work: &mut PendingWork,
+) -> kube::Result<(bool, bool)> {
     let cluster = context.api::<KlammCluster>(&key.namespace).get_opt(&key.name).await?;
     let users = list::<KlammUser>(context, key).await?;
     let roles = list::<KlammRole>(context, key).await?;
@@ -254,7 +258,8 @@ impl Pass<'_> {
         drop(self.ledger.save().await);
         let due: Vec<_> = topics.iter().filter(|topic| self.work.should_reconcile(*topic)).collect();
         for resource in due {
-            let rest = check_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
+            let rest =
+                check_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
             let problem = topic::reconcile(self.context, resource, rest).await?;
             self.handle_problem(problem).await;
         }
@@ -267,7 +272,10 @@ impl Pass<'_> {
         let decision = topic::decide_deletion(last_states);
         let is_cluster_gone =
             self.cluster.as_ref().is_none_or(|one| one.metadata.deletion_timestamp.is_some());
-        if decision == DeletionDecision::Retain || is_cluster_gone || self.ledger.is_namespace_terminating().await? {
+        if decision == DeletionDecision::Retain
+            || is_cluster_gone
+            || self.ledger.is_namespace_terminating().await?
+        {
             return Ok(true);
         }
         let since = *self.work.unclaimed_since.entry(name.to_owned()).or_insert_with(Instant::now);
@@ -282,11 +290,16 @@ impl Pass<'_> {
                 DeleteOutcome::Refused { message } => message,
             },
             DeletionDecision::FinalStateUnknown if since.elapsed() < WATCH_LAG_MAX => return Ok(false),
-            DeletionDecision::FinalStateUnknown => "its KlammTopic was deleted while the operator was not watching".to_owned(),
-            DeletionDecision::NeverReady | DeletionDecision::Retain => "its KlammTopic was never ready".to_owned(),
+            DeletionDecision::FinalStateUnknown => {
+                "its KlammTopic was deleted while the operator was not watching".to_owned()
+            }
+            DeletionDecision::NeverReady | DeletionDecision::Retain => {
+                "its KlammTopic was never ready".to_owned()
+            }
         };
         if topic::exists(rest, name).await? {
-            let note = format!("kept the topic {name}: {cause}. To delete it, run: klamm topic delete {name}");
+            let note =
+                format!("kept the topic {name}: {cause}. To delete it, run: klamm topic delete {name}");
             self.record_cluster_event(EventType::Warning, "TopicKept", &note).await;
         }
         Ok(true)

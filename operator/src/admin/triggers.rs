@@ -96,7 +96,9 @@ impl TriggerTracker {
             WatchEvent::Topic(event) => {
                 track(&mut self.topics, *event, |_| None, |topic| Trigger::TopicDeleted(Box::new(topic)))
             }
-            WatchEvent::User(event) => track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other),
+            WatchEvent::User(event) => {
+                track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other)
+            }
             WatchEvent::Role(event) => track(&mut self.roles, *event, |_| None, |_| Trigger::Other),
             WatchEvent::Cluster(cluster) => {
                 let (namespace, name) =

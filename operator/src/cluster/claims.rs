@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
-use super::names::{CLUSTER_LABEL, MEMBERSHIP_ANNOTATION, ClusterNames};
+use super::names::{CLUSTER_LABEL, ClusterNames, MEMBERSHIP_ANNOTATION};
 use super::spec::{BrokerId, Storage};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -58,7 +58,11 @@ pub fn belongs_to_cluster(names: &ClusterNames, claim: &PersistentVolumeClaim) -
 }
 
 /// Returns the merge patch that adds or removes the cluster as the claim's owner to match `deleteClaims`, if one is needed.
-pub fn ownership_patch(names: &ClusterNames, storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
+pub fn ownership_patch(
+    names: &ClusterNames,
+    storage: &Storage,
+    claim: &PersistentVolumeClaim,
+) -> Option<Value> {
     let (own, others): (Vec<_>, Vec<_>) =
         claim.owner_references().iter().partition(|owner| owner.uid == names.uid);
     let mut owners: Vec<_> = others.iter().map(|owner| json!(owner)).collect();
@@ -71,8 +75,10 @@ pub fn ownership_patch(names: &ClusterNames, storage: &Storage, claim: &Persiste
 pub fn expansion_patch(storage: &Storage, claim: &PersistentVolumeClaim) -> Option<Value> {
     let requested = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?.get("storage")?;
     let is_bound = claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-    (is_bound && is_undersized(storage, claim) && parse_quantity(&requested.0)? < parse_quantity(&storage.size)?)
-        .then(|| json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }))
+    (is_bound
+        && is_undersized(storage, claim)
+        && parse_quantity(&requested.0)? < parse_quantity(&storage.size)?)
+    .then(|| json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }))
 }
 
 /// Returns true if the volume's capacity is below the size in the spec.

@@ -30,9 +30,8 @@ pub async fn connect(context: &Context, namespace: &str, cluster: &str) -> Resul
             Some(Login { user: ADMIN_USER.to_owned(), password: String::from_utf8_lossy(&password).into() });
     }
     let Some(tls) = &spec.tls else {
-        return Ok(
-            RestClient::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login).expect("no authority")
-        );
+        return Ok(RestClient::new(format!("http://{cluster}.{namespace}.svc:8080"), None, login)
+            .expect("no authority"));
     };
     let ca = secret_value(context, namespace, &tls.secret_name, "ca.crt").await?;
     RestClient::new(format!("https://{cluster}.{namespace}.svc:8080"), Some(&ca), login).map_err(|error| {

@@ -112,6 +112,7 @@ fn by_broker<K: Namespaced>(
     objects: Vec<K>,
     name: impl Fn(BrokerId) -> String,
 ) -> impl Iterator<Item = (BrokerId, K)> {
-    objects.into_iter()
-        .filter_map(move |object| Some((broker_of(&object).filter(|id| name(*id) == object.name_any())?, object)))
+    objects.into_iter().filter_map(move |object| {
+        Some((broker_of(&object).filter(|id| name(*id) == object.name_any())?, object))
+    })
 }

@@ -119,7 +119,8 @@ impl Broker {
 
     /// Returns true if the broker runs the current spec, or will once its pod starts.
     pub fn is_current(&self) -> bool {
-        self.set.is_some_and(|set| set != StatefulSetState::Outdated) && self.pod.as_ref().is_none_or(|pod| pod.is_current)
+        self.set.is_some_and(|set| set != StatefulSetState::Outdated)
+            && self.pod.as_ref().is_none_or(|pod| pod.is_current)
     }
 
     pub fn state(&self) -> Option<&PodState> {

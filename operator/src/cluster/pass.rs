@@ -104,13 +104,18 @@ pub async fn run(
     };
     status.format_level = levels.as_ref().map(|levels| levels.level).ok().or(status.format_level);
 
-    let decision =
-        plan(names, spec, &ObservedCluster { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() });
+    let decision = plan(
+        names,
+        spec,
+        &ObservedCluster { brokers, overview, levels, has_cluster_id: status.cluster_id.is_some() },
+    );
     match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
             Executor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?
         }
-        (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(expansion_error)) => return Err(expansion_error),
+        (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(expansion_error)) => {
+            return Err(expansion_error);
+        }
         _ => {}
     }
     Ok(decision)

@@ -80,7 +80,12 @@ struct Planner<'a> {
 
 impl Planner<'_> {
     fn filter_brokers(&self, predicate: impl Fn(BrokerId, &Broker) -> bool) -> Vec<BrokerId> {
-        self.observed.brokers.iter().filter(|(id, broker)| predicate(**id, broker)).map(|(id, _)| *id).collect()
+        self.observed
+            .brokers
+            .iter()
+            .filter(|(id, broker)| predicate(**id, broker))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     fn find_broker(&self, predicate: impl Fn(BrokerId, &Broker) -> bool) -> Option<BrokerId> {
@@ -170,7 +175,8 @@ impl Planner<'_> {
         let lacks_majority =
             self.has_disks() && self.filter_brokers(|_, broker| broker.is_ready()).len() * 2 <= running.len();
         let may_recover = self.is_bootstrapped() && broken.iter().any(|id| !self.broker(*id).is_stuck());
-        let new_spec_works = self.observed.brokers.values().any(|broker| broker.is_current() && broker.is_alive());
+        let new_spec_works =
+            self.observed.brokers.values().any(|broker| broker.is_current() && broker.is_alive());
         (canaries.is_empty() || (lacks_majority && new_spec_works && !may_recover)).then(|| self.restart(id))
     }
 
@@ -192,7 +198,9 @@ impl Planner<'_> {
             return Some(Take(Step::DeleteStatefulSet(id)));
         }
         let awaited =
-            self.filter_brokers(|id, broker| if self.is_in_spec(id) { !broker.is_alive() } else { broker.pod.is_some() });
+            self.filter_brokers(
+                |id, broker| if self.is_in_spec(id) { !broker.is_alive() } else { broker.pod.is_some() },
+            );
         Some(self.await_brokers(&awaited).unwrap_or(Take(Step::Bootstrap)))
     }
 
@@ -203,7 +211,9 @@ impl Planner<'_> {
         }
         let lost = self.filter_brokers(|id, broker| {
             let is_known = match self.observed.overview {
-                Ok(_) => self.registered_state(id).is_some_and(|state| state == "gone" || broker.set.is_some()),
+                Ok(_) => {
+                    self.registered_state(id).is_some_and(|state| state == "gone" || broker.set.is_some())
+                }
                 Err(_) => broker.set.is_some(),
             };
             broker.claim.is_none() && is_known
@@ -224,8 +234,8 @@ impl Planner<'_> {
         }
         if let Some(&id) = lost.first() {
             // Do not wait for brokers that are being scaled away.
-            let unready =
-                self.filter_brokers(|id, broker| self.is_in_spec(id) && is_member(broker) && !broker.is_ready());
+            let unready = self
+                .filter_brokers(|id, broker| self.is_in_spec(id) && is_member(broker) && !broker.is_ready());
             let step = if self.is_in_spec(id) { Step::ReplaceDisk(id) } else { Step::RemoveWithoutDisk(id) };
             return self.await_brokers(&unready).or_else(|| self.await_overview()).or(Some(Take(step)));
         }
@@ -248,7 +258,8 @@ impl Planner<'_> {
         // If the broker to remove is down, its replicas are out of sync until it is removed, so do not wait for full health.
         let blocker = match broker.is_ready() {
             true => self.await_health(),
-            false => self.await_brokers(&self.filter_brokers(|id, broker| self.is_in_spec(id) && !broker.is_ready())),
+            false => self
+                .await_brokers(&self.filter_brokers(|id, broker| self.is_in_spec(id) && !broker.is_ready())),
         };
         blocker.or_else(|| self.await_overview()).or(Some(Take(match broker.claim {
             Some(_) => Step::MarkClaim(id, Membership::Leaving),
@@ -354,7 +365,9 @@ impl Planner<'_> {
     fn rolling_restart(&self) -> Option<Decision> {
         let controller = self.observed.overview.as_ref().ok()?.controller;
         let outdated = self.filter_brokers(|id, broker| self.is_in_spec(id) && !broker.is_current());
-        let rank = |id: &BrokerId| (self.broker(*id).set != Some(StatefulSetState::Outdated), *id != controller, *id);
+        let rank = |id: &BrokerId| {
+            (self.broker(*id).set != Some(StatefulSetState::Outdated), *id != controller, *id)
+        };
         outdated.into_iter().max_by_key(rank).map(|id| self.restart(id))
     }
 
@@ -368,8 +381,9 @@ impl Planner<'_> {
                 ));
             }
         };
-        let unregister = self
-            .ids(|id, _| !self.has_disks() && !self.is_in_spec(id) && self.registered_state(id) == Some("gone"));
+        let unregister = self.ids(|id, _| {
+            !self.has_disks() && !self.is_in_spec(id) && self.registered_state(id) == Some("gone")
+        });
         let target = levels.target_level;
         match self.spec.format_level.filter(|requested| *requested > levels.level) {
             Some(level) if level <= target => Some(Take(Step::Upgrade { level, unregister })),

@@ -88,11 +88,7 @@ impl KlammCli<'_> {
     }
 
     /// Runs a command with the CA certificate on its standard input, so that the operator does not have to write a file.
-    async fn run(
-        &self,
-        name: &'static str,
-        mut command: Command,
-    ) -> Result<std::process::Output, CliError> {
+    async fn run(&self, name: &'static str, mut command: Command) -> Result<std::process::Output, CliError> {
         let run = async {
             let mut child = command.spawn()?;
             if let (Some(mut input), Some(tls)) = (child.stdin.take(), &self.secrets.tls) {
@@ -103,9 +99,7 @@ impl KlammCli<'_> {
         };
         let output =
             tokio::time::timeout(COMMAND_TIMEOUT, run).await.map_err(|_| CliError::TimedOut(name))?;
-        output.map_err(|error| {
-            CliError::Failed(name, format!("can't run the program of KLAMM_BIN: {error}"))
-        })
+        output.map_err(|error| CliError::Failed(name, format!("can't run the program of KLAMM_BIN: {error}")))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::Service;
 use serde_json::{Value, json};
 
-use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT};
+use super::names::{ClusterNames, HTTP_PORT, KAFKA_PORT, PEER_PORT};
 use super::spec::{BrokerId, ClusterSpec, Listener, ServiceType};
 
 /// Returns the manifests of all Services for a cluster with the given brokers.
@@ -31,7 +31,8 @@ pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -
                 "publishNotReadyAddresses": broker.is_some(),
             });
             let mut manifest = service(&names.listener_service(&listener.name, broker), broker, spec);
-            let annotations = listener.annotations.iter().map(|(key, value)| (key, substitute_id(value, broker)));
+            let annotations =
+                listener.annotations.iter().map(|(key, value)| (key, substitute_id(value, broker)));
             manifest["metadata"]["annotations"] = json!(annotations.collect::<BTreeMap<_, _>>());
             services.push(manifest);
         }

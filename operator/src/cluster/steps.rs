@@ -113,7 +113,9 @@ pub fn describe(step: &Step) -> (&'static str, String) {
         Step::Drain(id) => {
             ("Drained", format!("broker {id} has left the cluster; the others have its replicas"))
         }
-        Step::RemoveWithoutDisk(id) => ("Drained", format!("broker {id} has left the cluster without its disk")),
+        Step::RemoveWithoutDisk(id) => {
+            ("Drained", format!("broker {id} has left the cluster without its disk"))
+        }
         Step::Upgrade { level, unregister } if unregister.is_empty() => {
             ("FormatLevelRaised", format!("the format level is raised to {level}"))
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::connection::ADMIN_USER;
-use super::names::{HTTP_PORT, KAFKA_PORT, ClusterNames, PEER_PORT, REVISION_ANNOTATION};
+use super::names::{ClusterNames, HTTP_PORT, KAFKA_PORT, PEER_PORT, REVISION_ANNOTATION};
 use super::spec::{BrokerId, ClusterSpec};
 
 const TLS_DIRECTORY: &str = "/etc/klamm/tls";

@@ -29,7 +29,9 @@ pub trait ManagedResource: Namespaced {
 /// Maps each claimed name to the one resource that manages it.
 pub fn managers<K: ManagedResource>(resources: &[K]) -> BTreeMap<&str, &K> {
     let mut ranked: Vec<_> = resources.iter().collect();
-    ranked.sort_by_cached_key(|resource| (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any()));
+    ranked.sort_by_cached_key(|resource| {
+        (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any())
+    });
     // Insert in reverse order: for equal keys the last insert wins, which must be the highest-ranked resource.
     let mut managers = BTreeMap::new();
     managers.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));

@@ -79,7 +79,11 @@ impl<K: ManagedResource> Reporter<'_, K> {
     }
 
     /// Sets the `Ready` condition from `result`, and records an event for a new problem that is not temporary.
-    pub async fn set_ready_condition(&self, conditions: &mut Vec<Condition>, result: &Result<String, Problem>) {
+    pub async fn set_ready_condition(
+        &self,
+        conditions: &mut Vec<Condition>,
+        result: &Result<String, Problem>,
+    ) {
         let (reason, message) = match result {
             Ok(message) => ("Reconciled", message),
             Err(problem) => (problem.reason, &problem.message),

@@ -26,7 +26,11 @@ pub struct StoredPassword {
 }
 
 /// Reads the password from the Secret `name`. For a generated password, first creates or updates that Secret.
-pub async fn load_password(context: &Context, user: &KlammUser, name: &str) -> Result<StoredPassword, Problem> {
+pub async fn load_password(
+    context: &Context,
+    user: &KlammUser,
+    name: &str,
+) -> Result<StoredPassword, Problem> {
     let api = context.api::<Secret>(&user.namespace().unwrap_or_default());
     let found = api.get_opt(name).await?;
     if let Some(key_ref) = user.spec.password.as_ref().and_then(|password| password.secret_key_ref.as_ref()) {
@@ -86,7 +90,9 @@ fn desired_secret(
     found: Option<&Secret>,
     new_password: &str,
 ) -> Result<Secret, Problem> {
-    if found.is_some_and(|secret| secret.annotations().get(GENERATED_FOR_ANNOTATION) != user.metadata.name.as_ref()) {
+    if found.is_some_and(|secret| {
+        secret.annotations().get(GENERATED_FOR_ANNOTATION) != user.metadata.name.as_ref()
+    }) {
         let message = format!(
             "the Secret {name} was not generated for this KlammUser, and is left alone; choose another \
              spec.password.secretName, or use its password with spec.password.secretKeyRef"
@@ -119,7 +125,9 @@ fn desired_secret(
         .get_or_insert_default()
         .extend(entries.map(|(key, text)| (key.into(), ByteString(text.into()))));
     secret.annotations_mut().insert(GENERATED_FOR_ANNOTATION.to_owned(), user.name_any());
-    secret.annotations_mut().extend(rotation.map(|rotation| (ROTATION_ANNOTATION.to_owned(), rotation.clone())));
+    secret
+        .annotations_mut()
+        .extend(rotation.map(|rotation| (ROTATION_ANNOTATION.to_owned(), rotation.clone())));
     secret.labels_mut().insert("app.kubernetes.io/managed-by".to_owned(), MANAGER.to_owned());
     if !secret.owner_references().contains(&owner) {
         secret.owner_references_mut().retain(|old| old.kind != owner.kind);
@@ -142,10 +150,7 @@ mod tests {
     #[test]
     fn password_is_regenerated_only_when_needed() {
         let first = desired_secret(&user("a", "1", Some("may")), "s", None, "old").unwrap();
-        assert_eq!(
-            desired_secret(&user("a", "1", Some("may")), "s", Some(&first), "new"),
-            Ok(first.clone())
-        );
+        assert_eq!(desired_secret(&user("a", "1", Some("may")), "s", Some(&first), "new"), Ok(first.clone()));
         let mut restored = first.clone();
         restored.metadata.owner_references = None;
         let foreign = Secret::default();
@@ -158,8 +163,8 @@ mod tests {
             ("another user's", user("b", "3", None), Some(&first), Err("SecretConflict")),
             ("unrelated", user("a", "1", None), Some(&foreign), Err("SecretConflict")),
         ] {
-            let stored =
-                desired_secret(&user, "s", found, "new").and_then(|secret| read_password(&secret, PASSWORD_KEY));
+            let stored = desired_secret(&user, "s", found, "new")
+                .and_then(|secret| read_password(&secret, PASSWORD_KEY));
             let actual =
                 stored.as_ref().map(|stored| stored.password.as_str()).map_err(|problem| problem.reason);
             assert_eq!(actual, expected, "{case}");

@@ -11,8 +11,8 @@ use std::{
 use clap::{ArgGroup, Args, Subcommand};
 use klamm::{Env, config::Kind};
 use klamm_backup::{
-    Archive, InvalidEncryptionKey, EncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary, TopicChoice,
-    TopicRestoreOptions,
+    Archive, EncryptionKey, InvalidEncryptionKey, Progress, PrunePolicy, RestoreOptions, Summary,
+    TopicChoice, TopicRestoreOptions,
 };
 use klamm_env::OpenMode;
 use rustix::{fs::Mode, process::umask};
@@ -127,7 +127,10 @@ impl Location {
         let Some(path) = &self.encryption_key_file else { return Ok(None) };
         let failed = |cause: &dyn Display| CliError::failed(format!("{}: {cause}", path.display()));
         let bytes = read_key_file(env, path).await.map_err(|error| failed(&error))?;
-        let text = text::decode(&bytes).ok().filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX).ok_or(InvalidEncryptionKey);
+        let text = text::decode(&bytes)
+            .ok()
+            .filter(|_| bytes.len() <= KEY_FILE_BYTES_MAX)
+            .ok_or(InvalidEncryptionKey);
         text.and_then(|text| text.parse()).map(Some).map_err(|error| failed(&error))
     }
 }

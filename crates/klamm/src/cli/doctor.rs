@@ -214,7 +214,7 @@ async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
     }
     match sync_time(env, folder).await {
         Ok(took) if took > SYNC_LATENCY_MAX => {
-            let advice_text = "each answer to acks=all waits for it; a local SSD takes 0.1 to 5 ms";
+            let advice_text = "each response to acks=all waits for it; a local SSD takes 0.1 to 5 ms";
             report("a synced write in", Severity::Advice, format!("{}; {advice_text}", format_ms(took)));
         }
         Ok(took) => report("a synced write in", Severity::Good, format_ms(took)),

@@ -202,7 +202,8 @@ fn json_round_trips() {
     let line =
         r#"{"key":"k","value":"é","headers":[["h","1"],["h",null]],"timestamp":1790000000000,"partition":1}"#;
     broker.run_ok("topic|create|json|-p|2", "");
-    broker.run_ok("produce|json|--json|-q", format!("{line}\n{{\"value_base64\":\"/w==\",\"partition\":0}}\n"));
+    broker
+        .run_ok("produce|json|--json|-q", format!("{line}\n{{\"value_base64\":\"/w==\",\"partition\":0}}\n"));
     let all = broker.run_ok("consume|json|-e|--json", "");
     assert!(all.contains("\"value_base64\":\"/w==\"") && all.contains("\"value\":\"é\""), "{all}");
     broker.run_ok("topic|create|again|-p|2", "");
@@ -215,8 +216,12 @@ fn json_round_trips() {
     let again = broker.run_ok("consume|again|-e|--json", "").replace("\"again\"", "\"json\"");
     assert_eq!(sorted(again), sorted(all));
 
-    let (_, message, succeeded) = broker.run("produce|json|--json", b"{\"value\":1}\nnonsense\n{\"valeu\":1}\n");
-    assert!(!succeeded && message.contains("line 2: not JSON") && message.contains("line 3: unknown field"), "{message}");
+    let (_, message, succeeded) =
+        broker.run("produce|json|--json", b"{\"value\":1}\nnonsense\n{\"valeu\":1}\n");
+    assert!(
+        !succeeded && message.contains("line 2: not JSON") && message.contains("line 3: unknown field"),
+        "{message}"
+    );
     assert!(
         message.contains("1 record to json") && message.ends_with("klamm: 1 record sent, 2 failed\n"),
         "{message}"
@@ -247,7 +252,9 @@ fn reports_connection_and_produce_errors() {
     let long = "x".repeat(2_000_000);
     let (_, message, succeeded) = broker.run("produce|t", long.as_bytes());
     assert!(
-        !succeeded && message.contains("MESSAGE_TOO_LARGE") && message.ends_with("klamm: 0 records sent, 1 failed\n"),
+        !succeeded
+            && message.contains("MESSAGE_TOO_LARGE")
+            && message.ends_with("klamm: 0 records sent, 1 failed\n"),
         "{message}"
     );
 }
@@ -268,7 +275,10 @@ fn an_unreachable_advertised_address_is_named_as_the_cause() {
     let broker = Broker::with(&["-c", "advertised.address=127.0.0.1:1"]);
     let message = broker.run_err("group|list");
     let hint = format!("the broker at {} sends clients there: check its advertised.address", broker.address);
-    assert!(message.starts_with("klamm: can't connect to 127.0.0.1:1: ") && message.contains(&hint), "{message}");
+    assert!(
+        message.starts_with("klamm: can't connect to 127.0.0.1:1: ") && message.contains(&hint),
+        "{message}"
+    );
 }
 
 #[test]
@@ -344,8 +354,10 @@ fn max_connections_is_fitted_to_the_open_file_limit() {
 
     let folder = TempDir::new();
     let log = folder.path().join("said");
-    let mut serve =
-        with_few_files(&format!("serve --listen 127.0.0.1:0 --data {}", folder.path().join("data").display()));
+    let mut serve = with_few_files(&format!(
+        "serve --listen 127.0.0.1:0 --data {}",
+        folder.path().join("data").display()
+    ));
     let mut process = Process::spawn(serve.stderr(std::fs::File::create(&log).unwrap())).unwrap();
     process.ready(LIMIT).expect("it serves");
     let log = std::fs::read_to_string(log).unwrap();
@@ -384,7 +396,10 @@ fn groups_resume_from_committed_offsets() {
     broker.run_ok("group|reset|readers|--topic|read|--to|earliest|--execute", "");
     assert!(broker.run_ok("group|lag|readers", "").lines().last().is_some_and(|line| line.ends_with("201")));
     let (_, message, succeeded) = broker.run("group|reset|readers|--topic|read|--to|offset|500", b"");
-    assert!(succeeded && message.starts_with("offset 500 is beyond the end of read[0]; using 201\n"), "{message}");
+    assert!(
+        succeeded && message.starts_with("offset 500 is beyond the end of read[0]; using 201\n"),
+        "{message}"
+    );
     broker.run_ok("group|delete|readers", "");
     assert!(!broker.run_ok("group|list", "").contains("readers"));
     assert!(broker.run_err("group|lag|readers").contains("there is no group readers"));
@@ -460,14 +475,16 @@ fn a_broker_starts_like_a_kafka_image_under_testcontainers() {
     start.env("KAFKA_NUM_PARTITIONS", "3").env("KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS", "0");
     let _process = Process::spawn(&mut start).expect("it starts");
     let started_at = Instant::now();
-    while !fs::read_to_string(&stdout).is_ok_and(|stdout| stdout.contains("Transitioning from RECOVERY to RUNNING"))
+    while !fs::read_to_string(&stdout)
+        .is_ok_and(|stdout| stdout.contains("Transitioning from RECOVERY to RUNNING"))
     {
         assert!(started_at.elapsed() < LIMIT, "it is not ready");
         sleep(Duration::from_millis(20));
     }
     let address = format!("localhost:{}", ports[0]);
     let run = |line: &str| {
-        let (out, err, succeeded) = run(klamm().env("KLAMM_BOOTSTRAP", &address).args(line.split(' ')), b"hello");
+        let (out, err, succeeded) =
+            run(klamm().env("KLAMM_BOOTSTRAP", &address).args(line.split(' ')), b"hello");
         assert!(succeeded, "{line}: {err}");
         out
     };

@@ -121,7 +121,9 @@ async fn uncommitted_transactions_are_aborted() {
     let too_large = Record::new(vec![0; 2 << 20]);
     producer.send(TOPIC, Some(0), &Record::new("b"), Origin::default()).await.unwrap();
     producer.send(TOPIC, Some(0), &too_large, Origin::default()).await.unwrap();
-    assert!(matches!(producer.commit().await, Err(Error::Other(message)) if message.contains("can only be aborted")));
+    assert!(
+        matches!(producer.commit().await, Err(Error::Other(message)) if message.contains("can only be aborted"))
+    );
     producer.abort().await.unwrap();
     producer.send(TOPIC, Some(0), &Record::new("c"), Origin::default()).await.unwrap();
     producer.commit().await.unwrap();

@@ -555,8 +555,9 @@ fn run_together(examples: &[Example], bucket: Option<String>) -> Result<(), Stri
         sandbox.set("BUCKET", &url);
     }
     let prepared = sandbox.start(servers).and_then(|()| sandbox.run(script));
-    let result =
-        prepared.map_err(|reason| format!("the fixture of `{}`: {reason}", examples[0].line)).and_then(|_| {
+    let result = prepared
+        .map_err(|reason| format!("the fixture of `{}`: {reason}", examples[0].line))
+        .and_then(|_| {
             examples
                 .iter()
                 .try_for_each(|one| sandbox.check(one).map_err(|reason| format!("$ {}\n{reason}", one.line)))

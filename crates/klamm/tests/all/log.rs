@@ -104,10 +104,19 @@ fn delete(topic: &str) -> DeleteTopicsRequest<'_> {
 fn logs_broker_topic_and_group_events() {
     let settings = ["group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=100"];
     let mut broker = Broker::start(&settings);
-    broker.wait_for_line(&[" INFO ", "shard taken over shard=0 holds=metadata epoch=1 entries_replayed=1 took_ms="]);
+    broker.wait_for_line(&[
+        " INFO ",
+        "shard taken over shard=0 holds=metadata epoch=1 entries_replayed=1 took_ms=",
+    ]);
     let version = concat!("broker started version=", env!("CARGO_PKG_VERSION"), " address=");
     // The line also has the default HTTP address, unless another process uses that port.
-    broker.wait_for_line(&[" INFO ", version, &broker.address, " topics=0 partitions=0 groups=0 ", " took_ms="]);
+    broker.wait_for_line(&[
+        " INFO ",
+        version,
+        &broker.address,
+        " topics=0 partitions=0 groups=0 ",
+        " took_ms=",
+    ]);
 
     let by = " principal=User:ANONYMOUS client=klamm address=127.0.0.1:";
     broker.run("topic create orders -p 3 -c retention.ms=5000", "");
@@ -116,7 +125,8 @@ fn logs_broker_topic_and_group_events() {
     broker.run("topic alter orders -p 4", "");
     broker.wait_for_line(&["partitions added topic=orders partitions=4 had=3", by]);
     broker.run("topic alter orders -c max.message.bytes=2000", "");
-    broker.wait_for_line(&["topic configuration changed topic=orders configs=\"max.message.bytes=2000\"", by]);
+    broker
+        .wait_for_line(&["topic configuration changed topic=orders configs=\"max.message.bytes=2000\"", by]);
     broker.run("produce made -q", "a\nb\n");
     broker.wait_for_line(&["topic created topic=made partitions=1", by, " api=Metadata"]);
     broker.run("produce orders -q", &"x".repeat(3000));
@@ -141,7 +151,10 @@ fn logs_broker_topic_and_group_events() {
     };
     broker.send_request("dies", 3, &join);
     let removed = "member removed from its group group=short member=dies-";
-    broker.wait_for_line(&[removed, " why=\"no heartbeat within the session timeout\" client=dies address=127.0.0.1"]);
+    broker.wait_for_line(&[
+        removed,
+        " why=\"no heartbeat within the session timeout\" client=dies address=127.0.0.1",
+    ]);
 
     broker.run("topic delete made", "");
     broker.wait_for_line(&["topic deleted topic=made partitions=1", by]);

@@ -241,15 +241,18 @@ impl Checkpoint {
             .into_iter()
             .flat_map(Self::all_chunks)
             .filter(|chunk| stored_names.contains(&name(epoch, *chunk)));
-        let previous_chunks: BTreeMap<u128, Slot> = previous_chunks.map(|chunk| (chunk.hash, chunk.saved_at)).collect();
+        let previous_chunks: BTreeMap<u128, Slot> =
+            previous_chunks.map(|chunk| (chunk.hash, chunk.saved_at)).collect();
         let state = chunks(machine.snapshot());
         let hashes = state.iter().map(|chunk| hash(chunk));
-        let chunks =
-            hashes.map(|hash| Chunk { hash, saved_at: previous_chunks.get(&hash).copied().unwrap_or(slot) }).collect();
+        let chunks = hashes
+            .map(|hash| Chunk { hash, saved_at: previous_chunks.get(&hash).copied().unwrap_or(slot) })
+            .collect();
         let checkpoint = Self { slot, epoch, chunks, segments: Vec::new() };
         let new: Vec<(String, Bytes)> =
             checkpoint.names().zip(state).filter(|(name, _)| !stored_names.contains(name)).collect();
-        let target = SaveTarget { store, epoch, slot, stored_names: &stored_names, previous_chunks: &previous_chunks };
+        let target =
+            SaveTarget { store, epoch, slot, stored_names: &stored_names, previous_chunks: &previous_chunks };
         let ((), segments) = try_join(put_all(store, new), manifest.save(&target)).await?;
         Ok(Self { segments, ..checkpoint })
     }

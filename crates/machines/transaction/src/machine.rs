@@ -60,23 +60,42 @@ impl Transaction {
                 Decision::record(self.abort(id, None), refused)
             }
             _ if is_retry && self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
-            _ => match self.producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 })) {
-                None => Decision::reply(Reply::NeedsProducerId),
-                Some(producer) => Decision::record(
-                    TransactionRecord::ProducerInitialized { id, producer, previous_producer: current_producer, timeout_ms },
-                    Reply::Producer(producer),
-                ),
-            },
+            _ => {
+                match self.producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 }))
+                {
+                    None => Decision::reply(Reply::NeedsProducerId),
+                    Some(producer) => Decision::record(
+                        TransactionRecord::ProducerInitialized {
+                            id,
+                            producer,
+                            previous_producer: current_producer,
+                            timeout_ms,
+                        },
+                        Reply::Producer(producer),
+                    ),
+                }
+            }
         }
     }
 
     /// Returns the record that aborts an open transaction on the coordinator's initiative, and fences its producer.
     fn abort(&self, id: TransactionalId, previous_producer: Option<Producer>) -> TransactionRecord {
         let fenced = if planted(Bug::KeepEpoch) { self.producer } else { self.producer.fence() };
-        TransactionRecord::EndDecided { id, commit: false, producer: fenced, previous_producer, marker: fenced }
+        TransactionRecord::EndDecided {
+            id,
+            commit: false,
+            producer: fenced,
+            previous_producer,
+            marker: fenced,
+        }
     }
 
-    fn add_participants(&self, id: TransactionalId, producer: Producer, mut participants: Participants) -> TransactionDecision {
+    fn add_participants(
+        &self,
+        id: TransactionalId,
+        producer: Producer,
+        mut participants: Participants,
+    ) -> TransactionDecision {
         if let Err(error) = self.check_producer(producer) {
             return refuse(error);
         }
@@ -124,8 +143,12 @@ impl Transaction {
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(new_producer_id) => {
                     let (next, timeout_ms) = (Producer { id: new_producer_id, epoch: 0 }, self.timeout_ms);
-                    let initialized =
-                        TransactionRecord::ProducerInitialized { id, producer: next, previous_producer: Some(producer), timeout_ms };
+                    let initialized = TransactionRecord::ProducerInitialized {
+                        id,
+                        producer: next,
+                        previous_producer: Some(producer),
+                        timeout_ms,
+                    };
                     Decision::record(initialized, Reply::Producer(next))
                 }
             };
@@ -167,10 +190,17 @@ impl Machine for Transactions {
         let Command { id, request } = command;
         let Some(transaction) = self.get(id.as_str()) else {
             return match request {
-                Request::InitProducer { new_producer_id: None, .. } => Decision::reply(Reply::NeedsProducerId),
+                Request::InitProducer { new_producer_id: None, .. } => {
+                    Decision::reply(Reply::NeedsProducerId)
+                }
                 Request::InitProducer { timeout_ms, new_producer_id: Some(new_producer_id), .. } => {
                     let producer = Producer { id: new_producer_id, epoch: 0 };
-                    let record = TransactionRecord::ProducerInitialized { id, producer, previous_producer: None, timeout_ms };
+                    let record = TransactionRecord::ProducerInitialized {
+                        id,
+                        producer,
+                        previous_producer: None,
+                        timeout_ms,
+                    };
                     Decision::record(record, Reply::Producer(producer))
                 }
                 Request::AddParticipants { .. } | Request::Verify { .. } | Request::End { .. } => {
@@ -182,8 +212,12 @@ impl Machine for Transactions {
             };
         };
         match request {
-            Request::InitProducer { timeout_ms, current_producer, new_producer_id } => transaction.init_producer(id, timeout_ms, current_producer, new_producer_id),
-            Request::AddParticipants { producer, participants } => transaction.add_participants(id, producer, participants),
+            Request::InitProducer { timeout_ms, current_producer, new_producer_id } => {
+                transaction.init_producer(id, timeout_ms, current_producer, new_producer_id)
+            }
+            Request::AddParticipants { producer, participants } => {
+                transaction.add_participants(id, producer, participants)
+            }
             Request::Verify { producer, participants } => transaction.verify(producer, &participants),
             Request::End { producer, commit, raises_epoch, new_producer_id } => {
                 transaction.end(id, producer, commit, raises_epoch, new_producer_id)
@@ -191,7 +225,9 @@ impl Machine for Transactions {
             Request::Complete { number } if transaction.number == number && transaction.stage.is_ending() => {
                 Decision::record(TransactionRecord::Completed(id), Reply::Done)
             }
-            Request::TimeOut { number } if transaction.number == number && transaction.stage == Stage::Ongoing => {
+            Request::TimeOut { number }
+                if transaction.number == number && transaction.stage == Stage::Ongoing =>
+            {
                 // The producer may recover with its old epoch, unless another producer takes the id first (KIP-588).
                 Decision::record(transaction.abort(id, Some(transaction.producer)), Reply::Done)
             }
@@ -248,7 +284,10 @@ impl Machine for Transactions {
             }
             TransactionRecord::ParticipantsAdded { id, participants } => self.update(id, at, |transaction| {
                 if transaction.stage != Stage::Ongoing {
-                    assert!(!transaction.stage.is_ending(), "no participant is added to a transaction that is ending");
+                    assert!(
+                        !transaction.stage.is_ending(),
+                        "no participant is added to a transaction that is ending"
+                    );
                     transaction.stage = Stage::Ongoing;
                     transaction.number += 1;
                     transaction.started_ms = at.time_ms;

@@ -154,7 +154,9 @@ impl Record for TransactionRecord {
                 previous_producer: read_optional_producer(input)?,
                 timeout_ms: input.i32()?,
             },
-            PARTICIPANTS_ADDED => Self::ParticipantsAdded { id: read_id(input)?, participants: Participants::decode(input)? },
+            PARTICIPANTS_ADDED => {
+                Self::ParticipantsAdded { id: read_id(input)?, participants: Participants::decode(input)? }
+            }
             END_DECIDED => Self::EndDecided {
                 id: read_id(input)?,
                 commit: read_flag(input)?,

@@ -5,7 +5,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
 
 use crate::{
     Participants, Stage, Transaction, Transactions,
-    record::{put_optional_producer, put_id, put_producer, read_id, read_optional_producer, read_producer},
+    record::{put_id, put_optional_producer, put_producer, read_id, read_optional_producer, read_producer},
 };
 
 const VERSION: u8 = 1;

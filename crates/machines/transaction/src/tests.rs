@@ -49,7 +49,11 @@ impl Harness {
     }
 
     fn init_producer(&mut self, current_producer: Option<Producer>) -> Reply {
-        let request = |new_producer_id| Request::InitProducer { timeout_ms: TIMEOUT_MS, current_producer, new_producer_id };
+        let request = |new_producer_id| Request::InitProducer {
+            timeout_ms: TIMEOUT_MS,
+            current_producer,
+            new_producer_id,
+        };
         match self.apply(request(None)) {
             Reply::NeedsProducerId => self.apply(request(Some(1000 + self.now_ms))),
             reply => reply,
@@ -127,7 +131,11 @@ fn serves_a_client_that_raises_its_epoch() {
     assert_eq!(harness.add_partition(client, 0), Reply::Refused(Error::ProducerFenced));
     assert_eq!(harness.end(next, true, true), Reply::Refused(Error::InvalidTxnState));
     let later = producer(1000, 2);
-    assert_eq!(harness.end(next, false, true), Reply::Producer(later), "an abort is allowed without an open transaction");
+    assert_eq!(
+        harness.end(next, false, true),
+        Reply::Producer(later),
+        "an abort is allowed without an open transaction"
+    );
     assert_eq!(harness.stage(), Stage::CompleteAbort);
     assert_eq!(harness.add_partition(later, 3), Reply::Joined(2));
     assert_eq!(harness.end(next, false, true), Reply::Refused(Error::ProducerFenced), "a late repetition");
@@ -146,7 +154,11 @@ fn epoch_exhaustion_assigns_a_new_producer_id() {
     harness.add_partition(client, 0);
     assert_eq!(harness.end(client, true, true), Reply::Producer(producer(2005, 0)));
     assert_eq!(harness.machine.get("t").unwrap().marker, producer(1000, i16::MAX));
-    assert_eq!(harness.end(client, true, true), Reply::Producer(producer(2005, 0)), "a retry after a lost response");
+    assert_eq!(
+        harness.end(client, true, true),
+        Reply::Producer(producer(2005, 0)),
+        "a retry after a lost response"
+    );
 }
 
 /// An abort by the broker may raise the epoch to its maximum. A producer that wrote with that epoch could never be fenced.
@@ -163,8 +175,9 @@ fn never_assigns_the_maximum_epoch_to_a_producer() {
         harness.add_partition(client, 0);
         harness.now_ms = i64::from(TIMEOUT_MS);
         harness.apply(Request::TimeOut { number: 1 });
-        let send =
-            |harness: &mut Harness| if sends_end_txn { harness.end(client, false, true) } else { harness.init_producer(Some(client)) };
+        let send = |harness: &mut Harness| {
+            if sends_end_txn { harness.end(client, false, true) } else { harness.init_producer(Some(client)) }
+        };
         assert_eq!(send(&mut harness), Reply::Refused(Error::ConcurrentTransactions));
         harness.complete();
         let fresh = if sends_end_txn { 62_000 } else { 61_000 };
@@ -217,7 +230,11 @@ fn a_transaction_that_takes_too_long_is_aborted() {
     assert_eq!(harness.stage(), Stage::PrepareAbort);
     assert_eq!(harness.add_partition(client, 1), Reply::Refused(Error::ProducerFenced));
     harness.complete();
-    assert_eq!(harness.init_producer(Some(client)), Reply::Producer(producer(1000, 1)), "the producer may recover");
+    assert_eq!(
+        harness.init_producer(Some(client)),
+        Reply::Producer(producer(1000, 1)),
+        "the producer may recover"
+    );
 }
 
 #[test]

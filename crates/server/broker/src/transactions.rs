@@ -53,7 +53,9 @@ pub(crate) fn downgrade_error_code(code: ErrorCode, knows_fenced: bool, knows_ab
 
 fn with_producer_id(request: Request, id: i64) -> Request {
     match request {
-        Request::InitProducer { timeout_ms, current_producer, .. } => Request::InitProducer { timeout_ms, current_producer, new_producer_id: Some(id) },
+        Request::InitProducer { timeout_ms, current_producer, .. } => {
+            Request::InitProducer { timeout_ms, current_producer, new_producer_id: Some(id) }
+        }
         Request::End { producer, commit, raises_epoch, .. } => {
             Request::End { producer, commit, raises_epoch, new_producer_id: Some(id) }
         }

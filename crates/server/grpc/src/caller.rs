@@ -59,13 +59,15 @@ impl Service {
     ) -> Result<(Identity, Client), Status> {
         let mut login = peer.login.lock().await;
         let now = self.clock.monotonic();
-        if let Some(login) =
-            login.as_ref().filter(|login| login.authorization.as_deref() == authorization && login.expires_at > now)
+        if let Some(login) = login
+            .as_ref()
+            .filter(|login| login.authorization.as_deref() == authorization && login.expires_at > now)
             && let Some(identity) = self.broker.reauthenticate(&login.identity)
         {
             return Ok((identity, login.client.clone()));
         }
-        let identity = self.broker.authenticate_header(authorization, peer.address).await.map_err(unauthenticated)?;
+        let identity =
+            self.broker.authenticate_header(authorization, peer.address).await.map_err(unauthenticated)?;
         peer.mark_called();
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],

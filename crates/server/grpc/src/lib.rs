@@ -185,7 +185,9 @@ async fn serve_connection(
     let mut serving = pin!(server.serve_connection(TokioIo::new(connection), authenticating));
     let served = match timeout(FIRST_CALL_TIMEOUT, &mut serving).await {
         Ok(served) => served,
-        Err(_) if !peer.has_called() => return tracing::debug!(peer = %address, "closing a gRPC connection that made no call"),
+        Err(_) if !peer.has_called() => {
+            return tracing::debug!(peer = %address, "closing a gRPC connection that made no call");
+        }
         Err(_) => serving.await,
     };
     if let Err(error) = served {

@@ -112,7 +112,11 @@ fn is_scripted(headers: &HeaderMap) -> bool {
 }
 
 /// Middleware that strips the path prefix and serves the console's files. All other requests go on to the routes.
-pub(crate) async fn middleware(State(console): State<Arc<Console>>, mut request: Request, next: Next) -> Response {
+pub(crate) async fn middleware(
+    State(console): State<Arc<Console>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
     let path = request.uri().path();
     if path == console.prefix.0
         && let Some((_, last)) = path.rsplit_once('/')
@@ -135,7 +139,8 @@ pub(crate) async fn middleware(State(console): State<Arc<Console>>, mut request:
 }
 
 async fn run_route(console: &Console, request: Request, next: Next) -> Response {
-    let (is_scripted, is_from_console) = (is_scripted(request.headers()), console.is_from_console(request.headers()));
+    let (is_scripted, is_from_console) =
+        (is_scripted(request.headers()), console.is_from_console(request.headers()));
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
     if is_scripted {

@@ -74,7 +74,8 @@ mod tests {
         let check = |hosts: &str, expected: [bool; 2]| {
             for host in hosts.split(' ') {
                 assert_eq!(
-                    [false, true].map(|saturating_i64| AllowedHosts::new(patterns, saturating_i64).allows(host)),
+                    [false, true]
+                        .map(|saturating_i64| AllowedHosts::new(patterns, saturating_i64).allows(host)),
                     expected,
                     "{host}"
                 );

@@ -135,7 +135,8 @@ impl AppState {
     fn memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (mut all, requests) = (self.host_metrics.memory(), self.server.request_memory());
         all.push(("requests", requests.used() as u64, requests.limit() as u64));
-        let series = |name: &str, bytes: u64| ([("component", name.to_owned())], saturating_i64(bytes as usize));
+        let series =
+            |name: &str, bytes: u64| ([("component", name.to_owned())], saturating_i64(bytes as usize));
         let used = all.iter().map(|(name, bytes, _)| series(name, *bytes));
         gauges(out, "klamm_memory_used_bytes", "Memory in use, by component", used)?;
         let limits = all.iter().map(|(name, _, limit)| series(name, *limit));
@@ -210,7 +211,8 @@ impl AppState {
 }
 
 fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Result {
-    let counts = topics.iter().map(|topic| ([("topic", topic.name.clone())], saturating_i64(topic.partition_count)));
+    let counts =
+        topics.iter().map(|topic| ([("topic", topic.name.clone())], saturating_i64(topic.partition_count)));
     gauges(out, "kafka_topic_partitions", "Partitions of a topic", counts)?;
     type Getter = fn(&klamm_broker::PartitionMetrics) -> i64;
     let each: [(&str, &str, Getter); 8] = [
@@ -220,7 +222,9 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
         }),
         ("kafka_topic_partition_oldest_offset", "A partition's first offset", |one| one.log_start),
         ("kafka_topic_partition_replicas", "Replicas of a partition", |one| saturating_i64(one.replicas)),
-        ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| saturating_i64(one.in_sync)),
+        ("kafka_topic_partition_in_sync_replica", "In-sync replicas of a partition", |one| {
+            saturating_i64(one.in_sync)
+        }),
         (
             "kafka_topic_partition_under_replicated_partition",
             "Whether a partition is under-replicated",
@@ -231,7 +235,9 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
             "Last stable offset: read_committed consumers read below it",
             |one| one.last_stable_offset,
         ),
-        ("klamm_partition_size_bytes", "Size of a partition in its store", |one| saturating_i64(one.bytes as usize)),
+        ("klamm_partition_size_bytes", "Size of a partition in its store", |one| {
+            saturating_i64(one.bytes as usize)
+        }),
     ];
     for (name, help, getter) in each {
         let values = topics.iter().flat_map(|topic| {
@@ -311,7 +317,11 @@ fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
     for (client, instance, metrics) in caller.app.broker.client_metrics() {
         for ClientMetric { name, labels, value } in metrics {
-            if !labels.iter().filter_map(label_resource).all(|resource| caller.may(Operation::Describe, resource)) {
+            if !labels
+                .iter()
+                .filter_map(label_resource)
+                .all(|resource| caller.may(Operation::Describe, resource))
+            {
                 continue;
             }
             let own =
@@ -343,7 +353,8 @@ fn states(
 }
 
 fn groups(out: &mut DescriptorEncoder<'_>, groups: &[GroupMetrics]) -> fmt::Result {
-    let members = groups.iter().map(|group| ([("consumergroup", group.name.clone())], saturating_i64(group.members)));
+    let members =
+        groups.iter().map(|group| ([("consumergroup", group.name.clone())], saturating_i64(group.members)));
     gauges(out, "kafka_consumergroup_members", "Members of a group", members)?;
     let labels = |group: &GroupMetrics, topic: &str, partition: i32| {
         [

@@ -41,8 +41,9 @@ impl Peer {
     ) -> Result<Identity, LoginError> {
         let Some(presented) = authorization else { return broker.authenticate_header(None, address).await };
         let mut cached = self.login.lock().await;
-        if let Some(cached) =
-            cached.as_ref().filter(|cached| now < cached.expires_at && constant_time_eq(&cached.authorization, presented))
+        if let Some(cached) = cached
+            .as_ref()
+            .filter(|cached| now < cached.expires_at && constant_time_eq(&cached.authorization, presented))
             && cached.identity.address.ip() == address.ip()
             && let Some(identity) = broker.reauthenticate(&cached.identity)
         {

@@ -24,7 +24,7 @@ pub(crate) const CHALLENGE: &str = "Basic realm=\"klamm\"";
 
 /// The body of an error response.
 #[derive(Debug, Serialize, ToSchema)]
-struct Told {
+struct ErrorBody {
     /// A description of the error, and of how to fix it.
     error: String,
     /// The name of Kafka's error code, if the cluster refused the request.
@@ -35,7 +35,7 @@ struct Told {
 #[derive(Debug)]
 pub(crate) struct Problem {
     status: StatusCode,
-    body: Told,
+    body: ErrorBody,
 }
 
 /// The error statuses, with their descriptions for OpenAPI.
@@ -57,7 +57,7 @@ const STATUSES: [(StatusCode, &str); 10] = [
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, body: Told { error: error.into(), code: None } }
+        Self { status, body: ErrorBody { error: error.into(), code: None } }
     }
 
     /// Returns the status and the error message.
@@ -115,7 +115,7 @@ impl From<Error> for Problem {
             other => other.to_string(),
         };
         let code = error.code().map(ErrorCode::name);
-        Self { status: status(&error), body: Told { error: message, code } }
+        Self { status: status(&error), body: ErrorBody { error: message, code } }
     }
 }
 
@@ -163,7 +163,7 @@ impl From<AccessFailure> for Problem {
             AccessFailure::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         };
         let code = (failure == AccessFailure::NoAuthorizer).then(|| ErrorCode::SECURITY_DISABLED.name());
-        Self { status, body: Told { error: failure.to_string(), code } }
+        Self { status, body: ErrorBody { error: failure.to_string(), code } }
     }
 }
 
@@ -210,7 +210,7 @@ impl IntoResponse for Problem {
 }
 
 fn describe((status, meaning): (StatusCode, &str)) -> (String, RefOr<utoipa::openapi::Response>) {
-    let content = ContentBuilder::new().schema(Some(Told::schema())).build();
+    let content = ContentBuilder::new().schema(Some(ErrorBody::schema())).build();
     let response = ResponseBuilder::new().description(meaning).content("application/json", content);
     (status.as_str().to_owned(), response.build().into())
 }

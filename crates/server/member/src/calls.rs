@@ -321,7 +321,8 @@ mod tests {
             let unknown = HeartbeatResponse { status: HeartbeatStatus::Unknown, time };
             assert_eq!(decode::<HeartbeatResponse>(&encode(&unknown)), Ok(unknown));
         }
-        let plain = HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClusterTime::Unchecked };
+        let plain =
+            HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClusterTime::Unchecked };
         assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));

@@ -58,5 +58,8 @@ fn a_majority_outvotes_clocks_on_both_sides() {
     assert_eq!(agreed_time(&[5, 900, DAY_MS], 2), Some(5));
     assert_eq!(agreed_time(&[-DAY_MS, 5, 900], 2), Some(5));
     assert_eq!(agreed_time(&[-DAY_MS, 5, 7, 900, DAY_MS], 3), Some(5));
-    assert_eq!([agreed_time(&[5, DAY_MS], 2), agreed_time(&[5], 2), agreed_time(&[-DAY_MS, 5, DAY_MS], 2)], [None; 3]);
+    assert_eq!(
+        [agreed_time(&[5, DAY_MS], 2), agreed_time(&[5], 2), agreed_time(&[-DAY_MS, 5, DAY_MS], 2)],
+        [None; 3]
+    );
 }

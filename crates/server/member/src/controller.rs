@@ -25,13 +25,16 @@ use tokio::{
 };
 
 use crate::{
-    calls::{CheckStores, HeartbeatStatus, Heartbeat, Prepare, Release, ServedShard, ShardLoad},
+    calls::{CheckStores, Heartbeat, HeartbeatStatus, Prepare, Release, ServedShard, ShardLoad},
     clocks::Clocks,
     common::MemberContext,
     error::ServeError,
     fenced::Fenced,
     removal::remove_shards,
-    timing::{KEEPALIVE_INTERVAL, PERIOD, SUSPECT_AFTER, TICK, Urgency, keepalive_interval, may_be_replaced, until_check},
+    timing::{
+        KEEPALIVE_INTERVAL, PERIOD, SUSPECT_AFTER, TICK, Urgency, keepalive_interval, may_be_replaced,
+        until_check,
+    },
 };
 
 /// A broker that sends no heartbeat for this long is fenced. If its peer port refuses connections, it is already fenced after [`SUSPECT_AFTER`].
@@ -51,7 +54,10 @@ const STORE_SILENCE_MAX: Duration = Duration::from_secs(3);
 const CHECK_STORES_TIMEOUT: Duration = Duration::from_secs(4);
 
 // The controller switches to frequent checks before any of these limits is reached.
-const _: () = assert!(SUSPECT_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis() && SUSPECT_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis());
+const _: () = assert!(
+    SUSPECT_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis()
+        && SUSPECT_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis()
+);
 const _: () = assert!(SUSPECT_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
 
 fn is_alone(common: &MemberContext) -> bool {
@@ -83,7 +89,8 @@ pub(crate) struct Controller {
 
 impl Controller {
     pub(crate) fn new(cluster: Shard<Cluster>) -> Self {
-        let (last_heard, store_waits, hold_times, heartbeats, fenced, balancer, balanced) = Default::default();
+        let (last_heard, store_waits, hold_times, heartbeats, fenced, balancer, balanced) =
+            Default::default();
         Self {
             cluster,
             last_heard,
@@ -224,8 +231,11 @@ impl Controller {
         let image = common.local_shards.image.load();
         let reported = self.store_waits.lock();
         let waits = |registration: &Registration| {
-            let waited =
-                if registration.id == common.id { own } else { reported.get(&registration.id).copied().unwrap_or_default() };
+            let waited = if registration.id == common.id {
+                own
+            } else {
+                reported.get(&registration.id).copied().unwrap_or_default()
+            };
             waited > STORE_SILENCE_MAX
         };
         let live = image.brokers().filter(|broker| broker.is_live()).map(|broker| &broker.registration);
@@ -259,9 +269,12 @@ impl Controller {
             if silence <= KEEPALIVE_INTERVAL && !self.may_be_replaced.load(Ordering::Relaxed) {
                 common.confirm_membership(now);
             }
-            if interval.is_some_and(|interval| now >= last_written + interval) && now >= last_attempt + KEEPALIVE_INTERVAL {
+            if interval.is_some_and(|interval| now >= last_written + interval)
+                && now >= last_attempt + KEEPALIVE_INTERVAL
+            {
                 last_attempt = now;
-                if let Ok(Ok(_)) = timeout(KEEPALIVE_INTERVAL, self.cluster.submit_one(Command::ControllerHeartbeat)).await
+                if let Ok(Ok(_)) =
+                    timeout(KEEPALIVE_INTERVAL, self.cluster.submit_one(Command::ControllerHeartbeat)).await
                 {
                     last_written = now;
                 }
@@ -290,8 +303,11 @@ impl Controller {
         for broker in image.brokers().filter(|broker| broker.is_live()) {
             let registration = &broker.registration;
             let heard = *self.last_heard.lock().entry(registration.id).or_insert(now);
-            let silence = if registration.id == common.id { Duration::ZERO } else { now.saturating_sub(heard) };
-            if silence > SESSION_TIMEOUT || silence > SUSPECT_AFTER && common.refuses_connections(registration).await {
+            let silence =
+                if registration.id == common.id { Duration::ZERO } else { now.saturating_sub(heard) };
+            if silence > SESSION_TIMEOUT
+                || silence > SUSPECT_AFTER && common.refuses_connections(registration).await
+            {
                 tracing::warn!(broker = registration.id, "a broker does not answer; others get its shards");
                 self.fence(common, registration).await?;
             }
@@ -366,7 +382,11 @@ impl Controller {
     }
 
     /// Unregisters brokers that have been fenced for a long time, or whose disk was removed.
-    async fn unregister_expired(&self, common: &MemberContext, now: Duration) -> Result<(), klamm_shard::ShardError> {
+    async fn unregister_expired(
+        &self,
+        common: &MemberContext,
+        now: Duration,
+    ) -> Result<(), klamm_shard::ShardError> {
         let image = common.local_shards.image.load();
         let fenced = image.brokers().filter(|broker| !broker.is_live());
         let fenced: Vec<_> = fenced.map(|broker| broker.registration.id).collect();
@@ -416,7 +436,11 @@ impl Controller {
         }
     }
 
-    async fn fence(&self, common: &MemberContext, broker: &Registration) -> Result<(), klamm_shard::ShardError> {
+    async fn fence(
+        &self,
+        common: &MemberContext,
+        broker: &Registration,
+    ) -> Result<(), klamm_shard::ShardError> {
         let (id, incarnation) = (broker.id, broker.incarnation);
         self.cluster
             .submit_one(Command::SetBrokerStatus { id, incarnation, status: BrokerStatus::Fenced })
@@ -429,7 +453,12 @@ impl Controller {
         Ok(())
     }
 
-    pub(crate) async fn heartbeat(&self, common: &MemberContext, from: BrokerId, heartbeat: &Heartbeat) -> HeartbeatStatus {
+    pub(crate) async fn heartbeat(
+        &self,
+        common: &MemberContext,
+        from: BrokerId,
+        heartbeat: &Heartbeat,
+    ) -> HeartbeatStatus {
         self.has_followers.store(true, Ordering::Relaxed);
         let mut changes = common.local_shards.image.changes();
         let is_known = |image: &Cluster| {
@@ -457,7 +486,8 @@ impl Controller {
         // The followers of a controller that may have been replaced verify with the store that they still own their shards. At format level
         // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
         let supports_unconfirmed = heartbeat.fields.is_some();
-        let hold = if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_AFTER } else { hold };
+        let hold =
+            if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_AFTER } else { hold };
         let _ = timeout(hold, new_metadata).await;
         self.hold_times.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         let is_in_doubt = common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);

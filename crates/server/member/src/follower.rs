@@ -11,7 +11,7 @@ use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{HeartbeatStatus, Heartbeat, HeartbeatFields, HeartbeatResponse, Register, SendHeartbeat},
+    calls::{Heartbeat, HeartbeatFields, HeartbeatResponse, HeartbeatStatus, Register, SendHeartbeat},
     common::MemberContext,
     error::FatalError,
     fenced::ABSENT_AFTER,
@@ -57,8 +57,13 @@ pub(crate) async fn run(
             loads: common.loads(),
             reads_fields: true,
         });
-        let heartbeat =
-            Heartbeat { incarnation, next: follower.next(), silence, store_wait: common.store_wait(), fields };
+        let heartbeat = Heartbeat {
+            incarnation,
+            next: follower.next(),
+            silence,
+            store_wait: common.store_wait(),
+            fields,
+        };
         let request = async {
             match controller {
                 Some(id) => common.call(SendHeartbeat, id, &heartbeat, HEARTBEAT_TIMEOUT).await,
@@ -71,7 +76,10 @@ pub(crate) async fn run(
         };
         let now = common.env.clock.monotonic();
         match response {
-            Ok(HeartbeatResponse { status: status @ (HeartbeatStatus::State(slot) | HeartbeatStatus::Unconfirmed(slot)), time }) => {
+            Ok(HeartbeatResponse {
+                status: status @ (HeartbeatStatus::State(slot) | HeartbeatStatus::Unconfirmed(slot)),
+                time,
+            }) => {
                 // The time in a response is stale if this process was paused meanwhile.
                 if now <= sent + HEARTBEAT_TIMEOUT {
                     common.settings.clock.set_cluster_time(time);
@@ -129,13 +137,18 @@ pub(crate) async fn run(
         }
         let election_timeout = match follower.machine().broker(common.id) {
             None => ELECTION_TIMEOUT_LONG_FENCED,
-            Some(own) if !own.is_live() && common.time_since_confirmed() + ELECTION_TIMEOUT > ABSENT_AFTER => ELECTION_TIMEOUT_LONG_FENCED,
+            Some(own)
+                if !own.is_live() && common.time_since_confirmed() + ELECTION_TIMEOUT > ABSENT_AFTER =>
+            {
+                ELECTION_TIMEOUT_LONG_FENCED
+            }
             Some(_) if is_port_closed => ELECTION_TIMEOUT_PORT_CLOSED,
             Some(_) => ELECTION_TIMEOUT,
         };
         // A takeover becomes visible in the store after about three times the duration of that read.
         let takeover = ELECTION_TURN_MAX.min(3 * read_at.saturating_sub(now));
-        let election_timeout = election_timeout + ELECTION_TURN.max(takeover) * election_rank(common, follower.machine(), controller);
+        let election_timeout = election_timeout
+            + ELECTION_TURN.max(takeover) * election_rank(common, follower.machine(), controller);
         if now > last_contact + election_timeout && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
                 return take_over(common, controller, None).await;
@@ -256,7 +269,8 @@ async fn take_over(
         status: BrokerStatus::Fenced,
     });
     let register = Command::Register(common.registration.clone());
-    let commands = fence.into_iter().chain([register, set_controller_command(&common.env, common.id)]).collect();
+    let commands =
+        fence.into_iter().chain([register, set_controller_command(&common.env, common.id)]).collect();
     match cluster.submit(commands, Ack::Durable).await {
         Ok(_) => tracing::info!("this broker is the controller now"),
         Err(error) => tracing::info!(%error, "another broker took the metadata over at the same time"),

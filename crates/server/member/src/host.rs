@@ -204,7 +204,8 @@ impl ShardHost {
             return HostStatus::default();
         }
         let now = self.env.clock.monotonic();
-        let assigned: BTreeMap<_, _> = image.shards().filter(|(_, shard)| shard.owner == Some(self.id)).collect();
+        let assigned: BTreeMap<_, _> =
+            image.shards().filter(|(_, shard)| shard.owner == Some(self.id)).collect();
         let must_stop = |(id, running): (&ShardId, &RunningShard)| {
             let is_replaced = running.state() == ShardState::Replaced;
             // If the handover count differs, another broker may have owned the shard in the meantime.
@@ -226,8 +227,12 @@ impl ShardHost {
             }
             match self.open(id, shard, image).await {
                 Ok(handle) => {
-                    let running =
-                        RunningShard { handle, handovers: shard.handovers, is_served: false, excused_at: None };
+                    let running = RunningShard {
+                        handle,
+                        handovers: shard.handovers,
+                        is_served: false,
+                        excused_at: None,
+                    };
                     state.running.insert(id, running);
                 }
                 // A store that is not configured is not an error as long as its shard has no partitions.
@@ -321,7 +326,9 @@ impl ShardHost {
             None => self.open_store(id, shard.role).await?,
         };
         match (shard.role, store) {
-            (ShardRole::Partitions(class), Some(store)) => Ok(self.start_partition_shard(id, class, store, image)),
+            (ShardRole::Partitions(class), Some(store)) => {
+                Ok(self.start_partition_shard(id, class, store, image))
+            }
             (ShardRole::Partitions(class), None) => {
                 Err(HostError::NoStore { class: class.name(), partitions: shard.partitions })
             }
@@ -329,7 +336,13 @@ impl ShardHost {
         }
     }
 
-    fn start_partition_shard(&self, id: ShardId, class: StorageClass, store: ShardStore, image: &Cluster) -> ShardHandle {
+    fn start_partition_shard(
+        &self,
+        id: ShardId,
+        class: StorageClass,
+        store: ShardStore,
+        image: &Cluster,
+    ) -> ShardHandle {
         let (view, filler) = Partitions::new(Arc::clone(&store.segments), self.settings.tail_bytes);
         let cluster = Arc::clone(&self.local_shards.image);
         let filler = filler

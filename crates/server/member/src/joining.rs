@@ -205,7 +205,11 @@ struct PreviousController {
 }
 
 /// Registers with the controller, if there is one.
-async fn find_controller(env: &Env, stores: &dyn Stores, registration: &Registration) -> Result<ControllerSearch, JoinFailure> {
+async fn find_controller(
+    env: &Env,
+    stores: &dyn Stores,
+    registration: &Registration,
+) -> Result<ControllerSearch, JoinFailure> {
     if !stores.are_shared() {
         return Ok(ControllerSearch::NotFound { last: PreviousController::default() });
     }
@@ -226,7 +230,9 @@ async fn find_controller(env: &Env, stores: &dyn Stores, registration: &Registra
         // Check this before anything is written, because a takeover would depose the controller.
         cluster.check_support(&registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
-        let nobody = |incarnation| Ok(ControllerSearch::NotFound { last: PreviousController { incarnation, seen: Some(seen) } });
+        let nobody = |incarnation| {
+            Ok(ControllerSearch::NotFound { last: PreviousController { incarnation, seen: Some(seen) } })
+        };
         let (Some(controller), Some(secret)) = (controller, cluster.secret()) else { return nobody(None) };
         let current = &controller.registration;
         let incarnation = Some(current.incarnation);

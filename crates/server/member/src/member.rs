@@ -38,7 +38,7 @@ use crate::{
     controller::Controller,
     error::{FatalError, LoadError, ServeError, is_peer_stopping},
     follower,
-    host::{ShardHost, HostError},
+    host::{HostError, ShardHost},
     joining::Role,
     timing::KEEPALIVE_INTERVAL,
 };
@@ -145,25 +145,30 @@ impl State {
         let image = self.common.local_shards.image.load();
         let status = self.common.host.reconcile(&image).await;
         // Find the served shards that the metadata does not list as served yet.
-        let is_unreported = |served: &ServedShard| image.owner(served.shard) != Some((self.common.id, served.epoch));
+        let is_unreported =
+            |served: &ServedShard| image.owner(served.shard) != Some((self.common.id, served.epoch));
         let unreported: Vec<_> = status.serving.into_iter().filter(is_unreported).collect();
         if !unreported.is_empty() {
-            let reported: Result<(), Box<dyn Error + Send + Sync>> = match (self.controller(), image.controller())
-            {
-                (Some(controller), _) => {
-                    let reported =
-                        timeout(CALL_TIMEOUT, controller.record_serving(&self.common, self.common.id, unreported)).await;
-                    match reported {
-                        Ok(result) => result.map_err(Into::into),
-                        Err(elapsed) => Err(elapsed.into()),
+            let reported: Result<(), Box<dyn Error + Send + Sync>> =
+                match (self.controller(), image.controller()) {
+                    (Some(controller), _) => {
+                        let reported = timeout(
+                            CALL_TIMEOUT,
+                            controller.record_serving(&self.common, self.common.id, unreported),
+                        )
+                        .await;
+                        match reported {
+                            Ok(result) => result.map_err(Into::into),
+                            Err(elapsed) => Err(elapsed.into()),
+                        }
                     }
-                }
-                (None, Some(id)) => {
-                    let call = self.common.call(ReportServing, id, &Repeated(unreported), CALL_TIMEOUT).await;
-                    call.map_err(Into::into)
-                }
-                (None, None) => Ok(()),
-            };
+                    (None, Some(id)) => {
+                        let call =
+                            self.common.call(ReportServing, id, &Repeated(unreported), CALL_TIMEOUT).await;
+                        call.map_err(Into::into)
+                    }
+                    (None, None) => Ok(()),
+                };
             if let Err(error) = reported {
                 tracing::debug!(%error, "the controller does not know yet what is served here");
             }
@@ -207,7 +212,8 @@ impl Member {
     pub async fn start(joined: Joined, broker: Arc<Broker>) -> Result<Self, StartError> {
         let Joined { id, local_shards, env, stores, settings, registration, listener, me, role } = joined;
         let peers = Arc::new(Peers::new(env.clone(), me.clone()));
-        let host = ShardHost::new(id, env.clone(), Arc::clone(&stores), settings.clone(), local_shards.clone());
+        let host =
+            ShardHost::new(id, env.clone(), Arc::clone(&stores), settings.clone(), local_shards.clone());
         if listener.is_some() {
             // Use separate connections, so that large bodies do not delay heartbeats.
             local_shards.set_peers(PeerClient::new(Arc::new(Peers::new(env.clone(), me.clone()))));
@@ -384,7 +390,9 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
             Err((_, error)) => return Err(StartError::Store(error)),
         }
         let now = common.env.clock.monotonic();
-        if now > started + INITIAL_LOAD_TIME_MAX && state.controller().is_some_and(|controller| controller.has_followers()) {
+        if now > started + INITIAL_LOAD_TIME_MAX
+            && state.controller().is_some_and(|controller| controller.has_followers())
+        {
             break;
         }
         // Only a write shows whether another broker has taken shard 0.
@@ -431,7 +439,11 @@ async fn reconcile_shards(state: Arc<State>) {
 }
 
 /// Runs the member's current role, and switches between controller and follower.
-async fn run_roles(state: Arc<State>, mut role: Role, mut first: Option<(Arc<Controller>, Option<BrokerId>)>) {
+async fn run_roles(
+    state: Arc<State>,
+    mut role: Role,
+    mut first: Option<(Arc<Controller>, Option<BrokerId>)>,
+) {
     let common = &state.common;
     loop {
         role = match role {
@@ -522,7 +534,10 @@ impl CallHandler {
             }
             Kind::ReportServing => {
                 let controller = self.controller()?;
-                serve(ReportServing, input, |Repeated(shards)| controller.record_serving(common, from, shards)).await
+                serve(ReportServing, input, |Repeated(shards)| {
+                    controller.record_serving(common, from, shards)
+                })
+                .await
             }
             Kind::Leave => {
                 let controller = self.controller()?;

@@ -16,7 +16,10 @@ use crate::common::MemberContext;
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Takes the next removal step for each single-replica shard whose disk is leaving or lost.
-pub(crate) async fn remove_shards(common: &MemberContext, cluster: &Shard<Cluster>) -> Result<(), ShardError> {
+pub(crate) async fn remove_shards(
+    common: &MemberContext,
+    cluster: &Shard<Cluster>,
+) -> Result<(), ShardError> {
     let image = common.local_shards.image.load();
     let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single()).collect();
     for id in singles {
@@ -72,7 +75,11 @@ fn will_never_start(common: &MemberContext, image: &Cluster, id: ShardId) -> boo
     is_gone && image.shard(id).is_some_and(|shard| shard.epoch == Epoch(0))
 }
 
-async fn remove_lost(common: &MemberContext, cluster: &Shard<Cluster>, id: ShardId) -> Result<(), ShardError> {
+async fn remove_lost(
+    common: &MemberContext,
+    cluster: &Shard<Cluster>,
+    id: ShardId,
+) -> Result<(), ShardError> {
     let before = common.local_shards.image.load();
     cluster.submit_one(Command::RemoveShard { shard: id, is_lost: true }).await?;
     if common.local_shards.image.load().shard(id).is_some() {

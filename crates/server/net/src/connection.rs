@@ -190,7 +190,8 @@ impl<S: Session> Driver<S> {
     /// Handles the end of the peer's stream, or an I/O error. Requests that were already received get a grace period to complete.
     fn on_peer_closed(&mut self, error: Option<io::Error>) {
         self.read_closed = true;
-        let only_parked = self.calls.has_exclusive_call() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
+        let only_parked =
+            self.calls.has_exclusive_call() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
         let grace = if only_parked { PARKED_AFTER_CLOSE_MAX } else { DRAIN_MAX };
         self.limit_close_deadline(Some(grace));
         if let Some(error) = error {

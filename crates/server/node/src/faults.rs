@@ -170,7 +170,9 @@ pub(crate) struct Injector {
 impl Injector {
     /// Passes a request to `handle`, unless a fault replaces its handling. A request that is failed has no effect on the broker.
     pub(crate) fn call(&self, frame: Bytes, handle: impl FnOnce(Bytes) -> Call) -> Call {
-        let Some((delay, injection)) = self.faults.match_request(self.broker, &frame) else { return handle(frame) };
+        let Some((delay, injection)) = self.faults.match_request(self.broker, &frame) else {
+            return handle(frame);
+        };
         let ready = |response| -> klamm_net::ResponseFuture { Box::pin(std::future::ready(response)) };
         let response = match injection {
             Injection::Handle => handle(frame).response,

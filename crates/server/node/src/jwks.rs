@@ -71,8 +71,12 @@ impl Issuer {
             Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
             audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
         );
-        let validator =
-            Arc::new(JwksValidator { env: env.clone(), rules, keys: ArcSwapOption::empty(), stale: Notify::new() });
+        let validator = Arc::new(JwksValidator {
+            env: env.clone(),
+            rules,
+            keys: ArcSwapOption::empty(),
+            stale: Notify::new(),
+        });
         let refresh = Duration::from_millis(config.sasl_oauthbearer_jwks_endpoint_refresh_ms);
         let task = tokio::spawn(refresh_keys_forever(Arc::clone(&validator), url, refresh));
         Ok(Some(Self { validator, task }))

@@ -40,9 +40,14 @@ pub(crate) struct Verifiers {
 }
 
 /// Returns the name and effective configuration of each listener that offers `mechanism`.
-fn listeners_offering<'a>(config: &Config, listener_configs: &[&'a Door], mechanism: &str) -> Vec<(&'a str, Config)> {
+fn listeners_offering<'a>(
+    config: &Config,
+    listener_configs: &[&'a Door],
+    mechanism: &str,
+) -> Vec<(&'a str, Config)> {
     let with_sasl = listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl());
-    let all = with_sasl.map(|listener_config| (listener_config.name.as_str(), config.of_listener(&listener_config.name)));
+    let all = with_sasl
+        .map(|listener_config| (listener_config.name.as_str(), config.of_listener(&listener_config.name)));
     all.filter(|(_, effective_config)| effective_config.sasl_enabled_mechanisms.contains(mechanism)).collect()
 }
 
@@ -80,7 +85,9 @@ pub(crate) async fn plain_users(
         users.transpose().map_err(|error| bad_value(error.to_string()))
     };
     // Reject an unsupported login module, whichever mechanisms the listener offers.
-    for listener_config in listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl()) {
+    for listener_config in
+        listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl())
+    {
         if users_in(&own_section(&listener_config.name))?.is_none() {
             users_in(JAAS_SERVER_SECTION)?;
         }
@@ -91,7 +98,9 @@ pub(crate) async fn plain_users(
             Some(users) => users,
             None if path.is_empty() => continue,
             None => {
-                let missing = || bad_value(format!("a section {JAAS_SERVER_SECTION} or {}, for PLAIN", own_section(name)));
+                let missing = || {
+                    bad_value(format!("a section {JAAS_SERVER_SECTION} or {}, for PLAIN", own_section(name)))
+                };
                 let users = users_in(JAAS_SERVER_SECTION)?.ok_or_else(missing)?;
                 other_protocols.get_or_insert_with(|| users.clone());
                 users
@@ -129,12 +138,14 @@ pub(crate) fn issuers(
         }
         Ok(started.get(&settings).map(Issuer::validator))
     };
-    let (offering, mut listeners) = (listeners_offering(config, listener_configs, "OAUTHBEARER"), BTreeMap::new());
+    let (offering, mut listeners) =
+        (listeners_offering(config, listener_configs, "OAUTHBEARER"), BTreeMap::new());
     for (name, effective_config) in &offering {
         listeners.extend(tokens_of(effective_config)?.map(|tokens| ((*name).to_owned(), tokens)));
     }
     // If every listener overrides the broker-wide rules, those rules may be incomplete, and would accept tokens that no listener accepts.
-    let is_in_use = offering.is_empty() || offering.iter().any(|(_, effective_config)| settings(effective_config) == settings(config));
+    let is_in_use = offering.is_empty()
+        || offering.iter().any(|(_, effective_config)| settings(effective_config) == settings(config));
     let has_keys = !config.sasl_oauthbearer_jwks_endpoint_url.is_empty();
     let has_sasl = listener_configs.iter().any(|listener_config| listener_config.protocol.has_sasl());
     let other_protocols = if is_in_use && (has_keys || !has_sasl) { tokens_of(config)? } else { None };

@@ -49,8 +49,8 @@ impl MemoryBudget {
             config.klamm_cache_bytes as usize,
             default.klamm_cache_bytes as usize,
         );
-        let segments_max =
-            (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1)).clamp(1, CONCURRENT_SEGMENTS_MAX) as usize;
+        let segments_max = (sixteenths(2) as u64 / config.klamm_journal_file_bytes.max(1))
+            .clamp(1, CONCURRENT_SEGMENTS_MAX) as usize;
         Self {
             records: RecordsMemory {
                 pool: MemoryPool::new(sixteenths(3)),

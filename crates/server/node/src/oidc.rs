@@ -147,8 +147,9 @@ impl Provider {
         let redirect_uri = RedirectUrl::new(redirect_uri.to_owned()).map_err(|_| {
             SignOnError::Refused("the console's URL is not known; set http.oidc.console.url".to_owned())
         })?;
-        let offers =
-            |method: &str| metadata.token_endpoint_auth_methods_supported.iter().any(|supported| supported == method);
+        let offers = |method: &str| {
+            metadata.token_endpoint_auth_methods_supported.iter().any(|supported| supported == method)
+        };
         let is_in_body = offers("client_secret_post") && !offers("client_secret_basic");
         let client = Client::<EndpointNotSet>::new(ClientId::new(self.settings.client_id.clone()))
             .set_auth_uri(AuthUrl::from_url(metadata.authorization_endpoint.clone()))

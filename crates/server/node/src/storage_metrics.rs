@@ -52,11 +52,12 @@ pub(crate) fn host_info_source(
     disk_space: &LatestDiskSpace,
     listener_config: Option<&Door>,
 ) -> impl Fn() -> HostInfo + Send + Sync + use<> {
-    let listener = listener_config.zip(server.local_addresses().first()).map(|(listener_config, local)| FirstListener {
-        address: listener_config.advertised.clone().unwrap_or_else(|| local.to_string()),
-        has_tls: listener_config.protocol.has_tls(),
-        has_sasl: listener_config.protocol.has_sasl(),
-    });
+    let listener =
+        listener_config.zip(server.local_addresses().first()).map(|(listener_config, local)| FirstListener {
+            address: listener_config.advertised.clone().unwrap_or_else(|| local.to_string()),
+            has_tls: listener_config.protocol.has_tls(),
+            has_sasl: listener_config.protocol.has_sasl(),
+        });
     let listener = listener.unwrap_or_default();
     let (server, disk_space) = (Arc::downgrade(server), Arc::clone(disk_space));
     move || HostInfo {

@@ -156,7 +156,11 @@ pub(crate) enum OnUnreachable {
 }
 
 /// Checks that a store is usable. If it is unreachable, retries or fails according to `on_unreachable`.
-async fn wait_until_ready(url: &str, backend: &dyn Backend, on_unreachable: OnUnreachable) -> Result<(), StoreError> {
+async fn wait_until_ready(
+    url: &str,
+    backend: &dyn Backend,
+    on_unreachable: OnUnreachable,
+) -> Result<(), StoreError> {
     loop {
         match backend.check().await {
             Ok(()) => return Ok(()),
@@ -217,10 +221,13 @@ async fn open_replicas(
     };
     let shard = klamm_store_raft::LOG_SHARD;
     let log =
-        FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure)).await?;
+        FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure))
+            .await?;
     let peer_listen = &cluster.listen;
     let listener = env.net.listen(peer_listen).await.map_err(|error| {
-        StoreError::Refused(format!("can't listen for the other brokers of the cluster on {peer_listen}: {error}"))
+        StoreError::Refused(format!(
+            "can't listen for the other brokers of the cluster on {peer_listen}: {error}"
+        ))
     })?;
     let settings = klamm_store_raft::Settings {
         address: cluster.address.clone(),
@@ -296,7 +303,8 @@ impl Stores {
                 && !folders.contains_key(path)
             {
                 let folder = DataFolder::open(&env.disk, path).await?;
-                if env.disk.list(path).await.unwrap_or_default().iter().any(|name| name == REPLICAS_DIRECTORY) {
+                if env.disk.list(path).await.unwrap_or_default().iter().any(|name| name == REPLICAS_DIRECTORY)
+                {
                     return Err(StoreError::Refused(format!(
                         "{} belongs to a broker of a cluster; start it with --cluster, or choose another directory with --data",
                         path.display()
@@ -326,7 +334,9 @@ impl Stores {
                         own_replicas = Some(Arc::clone(&backend));
                         backend
                     }
-                    StorageClass::Tiered => connect(&plan::tiered_object_url(vacant.key())?).map_err(refused)?,
+                    StorageClass::Tiered => {
+                        connect(&plan::tiered_object_url(vacant.key())?).map_err(refused)?
+                    }
                     _ => connect(vacant.key()).map_err(refused)?,
                 };
                 if location.class() == StorageClass::Tiered {
@@ -389,7 +399,9 @@ impl Stores {
         let locations = self.plan.logs.iter().chain([&self.plan.meta, &self.plan.index]);
         let mut all: Vec<_> = locations
             .filter_map(|location| match location {
-                StoreLocation::Remote(_, url) => Some((location.to_string(), self.backends.get(url)?.usage()?)),
+                StoreLocation::Remote(_, url) => {
+                    Some((location.to_string(), self.backends.get(url)?.usage()?))
+                }
                 StoreLocation::Folder(_) | StoreLocation::Memory => None,
             })
             .collect();
@@ -492,7 +504,15 @@ impl Stores {
                 let index = self.index_blobs().unwrap_or_else(|| replicas.blobs());
                 let (cache, remote_blobs) = (Arc::clone(&self.cache), self.backends[url].blobs());
                 let (driver, local_blobs, pace) = (replicas.driver(shard), replicas.blobs(), replicas.pace());
-                let store = klamm_store_blobs::open_tiered(shard, driver, local_blobs, remote_blobs, index, cache, pace);
+                let store = klamm_store_blobs::open_tiered(
+                    shard,
+                    driver,
+                    local_blobs,
+                    remote_blobs,
+                    index,
+                    cache,
+                    pace,
+                );
                 Ok(ShardStore { replication: replicas.replication(shard), ..store })
             }
             StoreLocation::Remote(_, url) => {
@@ -532,7 +552,8 @@ impl Stores {
         let space = self.monitors.get(folder.path()).map(SpaceMonitor::space);
         let options = Options { file_bytes: self.file_bytes, space, ..Options::default() };
         let folder = folder.shard(shard);
-        let opened = FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal_handler).await?;
+        let opened =
+            FileStore::open(Arc::clone(&self.env.disk), &folder, shard, options, fatal_handler).await?;
         self.opened.lock().unwrap_or_else(PoisonError::into_inner).push(opened.files);
         Ok(opened.store)
     }
@@ -617,6 +638,9 @@ impl klamm_member::Stores for Stores {
             async move { matches!(timeout(CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
         };
         let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
-        join_all(needed.map(|(_, backend)| is_reachable(backend))).await.into_iter().all(|reachable| reachable)
+        join_all(needed.map(|(_, backend)| is_reachable(backend)))
+            .await
+            .into_iter()
+            .all(|reachable| reachable)
     }
 }

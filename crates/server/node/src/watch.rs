@@ -48,8 +48,10 @@ impl Watchdog {
         latest_space: LatestDiskSpace,
     ) -> Self {
         Self(tokio::spawn(async move {
-            let mut folders: Vec<_> =
-                folders.into_iter().map(|folder| (folder, WarningLevel::default(), FillTrend::default())).collect();
+            let mut folders: Vec<_> = folders
+                .into_iter()
+                .map(|folder| (folder, WarningLevel::default(), FillTrend::default()))
+                .collect();
             let clock_log_limit = LogLimit::once_per_minute();
             let mut could_expire = true;
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
@@ -208,7 +210,9 @@ impl WarningLevel {
                     (time_left.map(|left| left.as_secs() / 60), largest_topics(broker).await);
                 warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
-            Some(WarningChange::SpaceRecovered) => info!(%data, used_percent, free_bytes, "the disk has space again"),
+            Some(WarningChange::SpaceRecovered) => {
+                info!(%data, used_percent, free_bytes, "the disk has space again")
+            }
             None => {}
         }
     }
@@ -223,7 +227,10 @@ mod tests {
         let mut fullness = WarningLevel::default();
         let mut update = |percent| fullness.update(percent);
         let full = || Some(WarningChange::NearlyFull);
-        assert_eq!([update(0), update(89), update(90), update(91), update(94)], [None, None, full(), None, None]);
+        assert_eq!(
+            [update(0), update(89), update(90), update(91), update(94)],
+            [None, None, full(), None, None]
+        );
         assert_eq!([update(95), update(100), update(100)], [full(), full(), None]);
         assert_eq!([update(98), update(99), update(96), update(99)], [None, None, None, full()]);
         assert_eq!([update(89), update(90), update(88)], [None, None, None], "there is a slack");

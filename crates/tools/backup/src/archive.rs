@@ -25,7 +25,7 @@ use url::Url;
 use crate::{
     EncryptionKey, Error, Result,
     encryption::{OVERHEAD_BYTES, SALT_BYTES},
-    manifest::{Manifest, Summary, ManifestError, frame_encrypted},
+    manifest::{Manifest, ManifestError, Summary, frame_encrypted},
     part::Part,
 };
 
@@ -75,7 +75,8 @@ impl Archive {
     pub async fn open(env: &Env, location: &str) -> Result<Self> {
         // An error about a URL already names the URL, without its parameters and credentials, so the raw location is not shown.
         let shown = if is_url(location) { "the archive" } else { location };
-        let failed = |reason: &dyn Display| Error::Archive { location: shown.to_owned(), reason: reason.to_string() };
+        let failed =
+            |reason: &dyn Display| Error::Archive { location: shown.to_owned(), reason: reason.to_string() };
         let mut url = location.to_owned();
         if !is_url(location) {
             let folder = std::path::absolute(location).map_err(|error| failed(&error))?;
@@ -105,8 +106,10 @@ impl Archive {
     pub async fn open_or_create(env: &Env, location: &str) -> Result<Self> {
         if !is_url(location) {
             let created = env.disk.create_folder(std::path::Path::new(location)).await;
-            created
-                .map_err(|error| Error::Archive { location: location.to_owned(), reason: error.to_string() })?;
+            created.map_err(|error| Error::Archive {
+                location: location.to_owned(),
+                reason: error.to_string(),
+            })?;
         }
         let archive = Self::open(env, location).await?;
         if let Some(url) = &archive.folder_url {
@@ -210,7 +213,9 @@ impl Archive {
         match self.blobs.get_at_most(name, bytes_max).await.map_err(|error| self.error(error))? {
             Small::Value(Some(contents)) => Ok(flatten(contents)),
             Small::Value(None) => Err(self.damaged_error(name, &format!("is missing{context}"))),
-            Small::Larger => Err(self.damaged_error(name, &format!("has more than {bytes_max} bytes{context}"))),
+            Small::Larger => {
+                Err(self.damaged_error(name, &format!("has more than {bytes_max} bytes{context}")))
+            }
         }
     }
 

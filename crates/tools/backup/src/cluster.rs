@@ -85,7 +85,8 @@ impl Cluster {
                 outcome => return outcome,
             }
             failures += 1;
-            let delay = (clock.monotonic() - attempt_started_at).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
+            let delay =
+                (clock.monotonic() - attempt_started_at).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
             tokio::time::sleep(delay).await;
             // Ignore a failed metadata refresh: the next attempt fails for the same reason.
             let _ = self.refresh().await;
@@ -93,7 +94,11 @@ impl Cluster {
     }
 
     /// Calls the controller, with retries.
-    pub(crate) async fn call_controller<C: Call>(&self, request: &C, payload: Bytes) -> Result<(C::Reply, Bytes)> {
+    pub(crate) async fn call_controller<C: Call>(
+        &self,
+        request: &C,
+        payload: Bytes,
+    ) -> Result<(C::Reply, Bytes)> {
         self.retry(async || self.call(self.controller(), request, payload.clone()).await).await
     }
 

@@ -25,7 +25,7 @@ use crate::{
     archive::MANIFESTS,
     cluster::Cluster,
     concurrently,
-    manifest::{PartitionBackup, Manifest, topic_names},
+    manifest::{Manifest, PartitionBackup, topic_names},
     prune, tables,
 };
 
@@ -172,7 +172,10 @@ impl BackupRun<'_> {
         let registry = registry::copy(self).await?;
 
         let logs = copies.values().zip(cut.ends.values());
-        let logs = logs.map(|(copy, offsets)| PartitionBackup { offsets: offsets.clone(), parts: copy.parts().to_vec() });
+        let logs = logs.map(|(copy, offsets)| PartitionBackup {
+            offsets: offsets.clone(),
+            parts: copy.parts().to_vec(),
+        });
         Ok(Manifest {
             id: new_backup_id(cut.created_ms, self.cluster.env().entropy.u64()),
             created_ms: cut.created_ms,

@@ -26,12 +26,12 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 pub use archive::Archive;
 pub use create::create;
-pub use encryption::{InvalidEncryptionKey, EncryptionKey};
+pub use encryption::{EncryptionKey, InvalidEncryptionKey};
 pub use error::{Error, KeyMismatch, Result};
 pub use klamm_backup_api::{CheckPage, check_page};
 pub use manifest::Summary;
 pub use progress::Progress;
-pub use prune::{PrunePolicy, PruneOutcome, prune};
+pub use prune::{PruneOutcome, PrunePolicy, prune};
 pub use restore::{
     RestoreOptions, restore,
     topics::{TopicChoice, TopicRestoreOptions, restore_topics},

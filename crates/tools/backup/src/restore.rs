@@ -21,7 +21,7 @@ use crate::{
     Archive, Error, Progress, Result, Summary,
     cluster::Cluster,
     concurrently,
-    manifest::{SqlCatalogEntry, Manifest, TableFile, registry_folder, table_folder, topic_names},
+    manifest::{Manifest, SqlCatalogEntry, TableFile, registry_folder, table_folder, topic_names},
     verify::check_parts,
 };
 
@@ -146,17 +146,21 @@ impl RestoreRun<'_> {
         let mut ends = BTreeMap::<&[u8], Vec<i64>>::new();
         // The manifest lists each topic's logs in partition order.
         for partition in &manifest.logs {
-            ends.entry(partition.offsets.partition.topic_id.as_slice()).or_default().push(log::restored_end(&partition.offsets));
+            ends.entry(partition.offsets.partition.topic_id.as_slice())
+                .or_default()
+                .push(log::restored_end(&partition.offsets));
         }
         let topics = manifest.catalog.topics.iter();
-        let topics =
-            topics.map(|topic| self.create_topic(topic, ends.get(topic.id.as_slice()).cloned().unwrap_or_default()));
+        let topics = topics.map(|topic| {
+            self.create_topic(topic, ends.get(topic.id.as_slice()).cloned().unwrap_or_default())
+        });
         concurrently(topics).await?;
         self.cluster.retry(async || self.cluster.refresh().await).await?;
 
         let names = topic_names(&manifest.catalog);
         let logs = manifest.logs.iter().map(|partition| {
-            let topic = names.get(partition.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+            let topic =
+                names.get(partition.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
             log::import(
                 self,
                 partition,
@@ -164,7 +168,8 @@ impl RestoreRun<'_> {
             )
         });
         concurrently(logs).await?;
-        concurrently(manifest.groups.chunks(GROUPS_PER_CALL).map(|groups| self.import_groups(groups))).await?;
+        concurrently(manifest.groups.chunks(GROUPS_PER_CALL).map(|groups| self.import_groups(groups)))
+            .await?;
         // A SQL table becomes visible when its catalog entry is written, so write all its files first.
         concurrently(manifest.files.iter().map(|file| self.import_table_file(file))).await?;
         concurrently(manifest.entries.iter().map(|entry| self.import_catalog_entry(entry))).await?;

@@ -69,15 +69,18 @@ pub(crate) fn from_entries(entries: &[SqlCatalogEntry]) -> Vec<Table> {
 /// Splits the name of a file in the table's transaction log into its version and its suffix, such as `.json`. Returns None for a file
 /// outside the log.
 fn parse_log_file_name<'a>(folder: &str, file: &'a File) -> Option<(Option<u64>, &'a str)> {
-    let name = file.path.strip_prefix(folder)?.strip_prefix('/')?.strip_prefix(LOG_FOLDER)?.strip_prefix('/')?;
+    let name =
+        file.path.strip_prefix(folder)?.strip_prefix('/')?.strip_prefix(LOG_FOLDER)?.strip_prefix('/')?;
     Some(name.split_at_checked(20).map_or((None, name), |(number, suffix)| (number.parse().ok(), suffix)))
 }
 
 /// Returns a table's newest version.
 pub(crate) async fn version(cluster: &Cluster, folder: &str) -> Result<u64> {
     let files = list(cluster, &format!("{folder}/{LOG_FOLDER}")).await?;
-    let commits =
-        files.iter().filter_map(|file| parse_log_file_name(folder, file)).filter(|(_, suffix)| *suffix == ".json");
+    let commits = files
+        .iter()
+        .filter_map(|file| parse_log_file_name(folder, file))
+        .filter(|(_, suffix)| *suffix == ".json");
     let newest = commits.filter_map(|(version, _)| version).max();
     newest.ok_or_else(|| Error::Changed(format!("the SQL table in {folder} has no log")))
 }
@@ -97,10 +100,15 @@ pub(crate) async fn files(cluster: &Cluster, table: &Table) -> Result<Vec<File>>
 /// Removes from `files` the log files that are newer than `version`. Returns None if the version can't be rebuilt, because its log was
 /// cleaned up. `_last_checkpoint` is removed too, since it is only a hint and may name a later checkpoint.
 fn files_at_version(mut files: Vec<File>, folder: &str, version: u64) -> Option<Vec<File>> {
-    files.retain(|file| parse_log_file_name(folder, file).is_none_or(|(file_version, _)| file_version.is_some_and(|file_version| file_version <= version)));
+    files.retain(|file| {
+        parse_log_file_name(folder, file)
+            .is_none_or(|(file_version, _)| file_version.is_some_and(|file_version| file_version <= version))
+    });
     let versions = |wanted_suffix: &str| -> Vec<u64> {
         let log = files.iter().filter_map(|file| parse_log_file_name(folder, file));
-        log.filter(|(_, suffix)| *suffix == wanted_suffix).filter_map(|(file_version, _)| file_version).collect()
+        log.filter(|(_, suffix)| *suffix == wanted_suffix)
+            .filter_map(|(file_version, _)| file_version)
+            .collect()
     };
     let first = versions(".checkpoint.parquet").into_iter().max().unwrap_or(0);
     let commits = versions(".json").into_iter().filter(|file_version| *file_version >= first).count() as u64;

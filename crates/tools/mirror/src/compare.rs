@@ -81,7 +81,9 @@ pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -
         (header.base_offset, header.last_offset_delta, header.producer_id, header.attributes.is_control())
     };
     let hasher = RandomState::new();
-    let (Ok(left_records), Ok(right_records)) = (digests(left, &hasher), digests(right, &hasher)) else { return false };
+    let (Ok(left_records), Ok(right_records)) = (digests(left, &hasher), digests(right, &hasher)) else {
+        return false;
+    };
     let agrees = |left: &RecordDigest| {
         let right = right_records.binary_search_by_key(&left.offset, |right| right.offset);
         right.is_err() || right.is_ok_and(|at| right_records[at] == *left)
@@ -104,19 +106,29 @@ impl Comparison {
     }
 
     /// Compares two batches with overlapping offsets, or one batch that the other side lacks. Returns a difference as the error.
-    pub(crate) fn add(&mut self, source: Option<&FetchedBatch>, here: Option<&FetchedBatch>) -> Result<(), Mismatch> {
+    pub(crate) fn add(
+        &mut self,
+        source: Option<&FetchedBatch>,
+        here: Option<&FetchedBatch>,
+    ) -> Result<(), Mismatch> {
         let Some(first) = source.or(here) else { return Ok(()) };
         let offset = first.batch.header().base_offset;
         let is_compacted = self.keys.is_some();
         match (source, here) {
             (Some(source), Some(here)) if is_placeholder(&source.batch) && is_placeholder(&here.batch) => {}
-            (Some(FetchedBatch { batch: source_batch, .. }), Some(FetchedBatch { batch: local_batch, .. }))
-                if !(is_identical(source_batch, local_batch) || (is_compacted && is_same_modulo_compaction(source_batch, local_batch))) =>
+            (
+                Some(FetchedBatch { batch: source_batch, .. }),
+                Some(FetchedBatch { batch: local_batch, .. }),
+            ) if !(is_identical(source_batch, local_batch)
+                || (is_compacted && is_same_modulo_compaction(source_batch, local_batch))) =>
             {
                 return Err(Mismatch::Differs { offset });
             }
             (Some(source), Some(here)) => {
-                if source.is_aborted != here.is_aborted && !is_placeholder(&source.batch) && !is_placeholder(&here.batch) {
+                if source.is_aborted != here.is_aborted
+                    && !is_placeholder(&source.batch)
+                    && !is_placeholder(&here.batch)
+                {
                     return Err(Mismatch::AbortedOnOneSide { offset });
                 }
             }
@@ -126,7 +138,9 @@ impl Comparison {
         }
         let Some(keys) = &mut self.keys else { return Ok(()) };
         for (side, fetched_batch) in [source, here].into_iter().enumerate() {
-            let counts = |source_batch: &&FetchedBatch| !source_batch.is_aborted && !source_batch.batch.header().attributes.is_control();
+            let counts = |source_batch: &&FetchedBatch| {
+                !source_batch.is_aborted && !source_batch.batch.header().attributes.is_control()
+            };
             let Some(FetchedBatch { batch, .. }) = fetched_batch.filter(counts) else { continue };
             let unreadable = |error| Mismatch::Unreadable { offset, error };
             for record in digests(batch, &self.hasher).map_err(unreadable)? {
@@ -161,7 +175,8 @@ mod tests {
     fn compare(is_compacted: bool, pairs: &[(Option<Bytes>, Option<Bytes>)]) -> Option<String> {
         let mut comparison = Comparison::new(is_compacted);
         for (source, here) in pairs.iter().cloned() {
-            if let Err(difference) = comparison.add(source.map(fetched_batch).as_ref(), here.map(fetched_batch).as_ref())
+            if let Err(difference) =
+                comparison.add(source.map(fetched_batch).as_ref(), here.map(fetched_batch).as_ref())
             {
                 return Some(difference.to_string());
             }
@@ -178,7 +193,8 @@ mod tests {
             assert!(compare(is_compacted, &[(a.clone(), None)]).is_some());
             assert!(compare(is_compacted, &[(None, a.clone())]).is_some());
         }
-        let (mut aborted, committed) = (fetched_batch(single_record(0, "k", "a")), fetched_batch(single_record(0, "k", "a")));
+        let (mut aborted, committed) =
+            (fetched_batch(single_record(0, "k", "a")), fetched_batch(single_record(0, "k", "a")));
         aborted.is_aborted = true;
         assert!(
             Comparison::new(false)
@@ -196,7 +212,10 @@ mod tests {
         let new = Some(single_record(2, "k", "new"));
         assert_eq!(compare(true, &[(compacted.clone(), complete.clone()), (new.clone(), new)]), None);
         // The source has compacted away both the key and its tombstone.
-        assert_eq!(compare(true, &[(compacted.clone(), complete.clone()), (None, Some(single_record(2, "k", "-")))]), None);
+        assert_eq!(
+            compare(true, &[(compacted.clone(), complete.clone()), (None, Some(single_record(2, "k", "-")))]),
+            None
+        );
         // The key's tombstone was never copied to this cluster.
         assert!(compare(true, &[(compacted, complete)]).unwrap().contains("1 keys"));
     }

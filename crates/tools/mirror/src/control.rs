@@ -30,7 +30,7 @@ use crate::{
     peer::Peers,
     source,
     stored::StoredMirror,
-    sync::{SyncState, RoundOutcome, RoundPurpose, SyncRound},
+    sync::{RoundOutcome, RoundPurpose, SyncRound, SyncState},
     task::ScopedTask,
 };
 
@@ -97,12 +97,18 @@ impl MirrorControl {
         self.sync_state.lock().await
     }
 
-    fn round<'a>(&'a self, stored: &'a StoredMirror, source: &'a Client, purpose: RoundPurpose) -> SyncRound<'a> {
+    fn round<'a>(
+        &'a self,
+        stored: &'a StoredMirror,
+        source: &'a Client,
+        purpose: RoundPurpose,
+    ) -> SyncRound<'a> {
         SyncRound { name: &self.name, stored, host: &self.host, source, target: &self.target, purpose }
     }
 
     fn source(&self, stored: &StoredMirror) -> Result<Client, Failure> {
-        source::client(&self.env, &stored.settings.source).map_err(|reason| FailureKind::Invalid.because(reason))
+        source::client(&self.env, &stored.settings.source)
+            .map_err(|reason| FailureKind::Invalid.because(reason))
     }
 
     async fn run_sync_rounds(&self) {
@@ -153,7 +159,8 @@ impl MirrorControl {
         };
         match self.record_round(started_ms, &result) {
             true if result.is_ok_and(|outcome| outcome.has_clamped_offsets) => {
-                let elapsed = Duration::from_millis((self.env.clock.wall_ms() - started_ms).max(0).unsigned_abs());
+                let elapsed =
+                    Duration::from_millis((self.env.clock.wall_ms() - started_ms).max(0).unsigned_abs());
                 stored.sync_interval().min(CATCH_UP_DELAY + 4 * elapsed)
             }
             true => stored.sync_interval(),
@@ -184,7 +191,8 @@ impl MirrorControl {
 
     pub(crate) async fn start(&self, settings: Settings, dry_run: bool) -> Result<Plan, Failure> {
         let conflict = |reason: String| FailureKind::Conflict.because(reason);
-        let mut stored = StoredMirror::new(settings).map_err(|reason| FailureKind::Invalid.because(reason))?;
+        let mut stored =
+            StoredMirror::new(settings).map_err(|reason| FailureKind::Invalid.because(reason))?;
         if let Some(registry) = &stored.settings.registry {
             klamm_registry_client::check_url(&registry.url.0)
                 .map_err(|reason| FailureKind::Invalid.because(reason))?;
@@ -205,7 +213,8 @@ impl MirrorControl {
             ));
         }
         let planned = self.round(&stored, &source, RoundPurpose::Plan).run(&mut SyncState::default()).await;
-        let RoundOutcome { mut plan, errors, .. } = planned.map_err(|reason| FailureKind::Source.because(reason))?;
+        let RoundOutcome { mut plan, errors, .. } =
+            planned.map_err(|reason| FailureKind::Source.because(reason))?;
         plan.warnings.extend(errors);
 
         let guard = if dry_run { None } else { Some(self.lock_for_call().await) };
@@ -249,8 +258,12 @@ impl MirrorControl {
         let (mirror, stored) = StoredMirror::find(&image, &self.name)?;
         let is_read_only =
             |topic: &MirroredTopic| topic.phase != MirrorPhase::Promoted && image.topic(topic.id).is_some();
-        let read_only: Vec<_> =
-            mirror.topics.iter().filter(|(_, topic)| is_read_only(topic)).map(|(name, _)| name.clone()).collect();
+        let read_only: Vec<_> = mirror
+            .topics
+            .iter()
+            .filter(|(_, topic)| is_read_only(topic))
+            .map(|(name, _)| name.clone())
+            .collect();
         let change = if read_only.is_empty() { MirrorChange::Remove } else { stored.stopped().change() };
         self.host.change(&self.name, vec![change]).await.map_err(unavailable)?;
         self.verification

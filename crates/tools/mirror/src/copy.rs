@@ -51,7 +51,12 @@ type LedPartitions = BTreeMap<PartitionId, (String, [u8; 16])>;
 impl Copier {
     /// Starts the copy task. Until the controller assigns this broker its share of the throttle, the rate is divided equally among the live
     /// brokers.
-    pub(crate) fn start(name: &str, host: Host, source: Client, stored: &StoredMirror) -> (Arc<Self>, ScopedTask) {
+    pub(crate) fn start(
+        name: &str,
+        host: Host,
+        source: Client,
+        stored: &StoredMirror,
+    ) -> (Arc<Self>, ScopedTask) {
         let brokers = host.image().brokers().filter(|broker| broker.is_live()).count().max(1);
         let throttle = Throttle::new(stored.settings.throttle.map(|rate| rate / brokers as u64));
         let (name, progress, stale) = (name.to_owned(), Progress::default(), Notify::new());
@@ -121,7 +126,9 @@ impl Copier {
         if !metadata.brokers.is_empty()
             && let Err(reason) = source::check_cluster(&metadata, &self.cluster_id)
         {
-            led.keys().for_each(|id| self.progress.update(*id, |progress| progress.error = Some(reason.to_string())));
+            led.keys().for_each(|id| {
+                self.progress.update(*id, |progress| progress.error = Some(reason.to_string()))
+            });
             return (assignments, false);
         }
         for (id, (name, source_id)) in led {
@@ -161,7 +168,8 @@ enum LeaderError {
 
 /// Returns a partition's leader at the source, and the parameters to fetch the partition from it.
 fn find_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, PartitionRequest), LeaderError> {
-    let topic = metadata.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let topic =
+        metadata.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     let topic = topic.ok_or(LeaderError::TopicDeleted)?;
     if topic.error.is_err() {
         return Err(LeaderError::Refused(topic.error));
@@ -172,5 +180,8 @@ fn find_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, Part
         return Err(LeaderError::Offline);
     }
     let (topic_id, leader_epoch) = (topic.id, partition.leader_epoch);
-    Ok((partition.leader, PartitionRequest { topic: name.to_owned(), topic_id, index, leader_epoch, offset: 0 }))
+    Ok((
+        partition.leader,
+        PartitionRequest { topic: name.to_owned(), topic_id, index, leader_epoch, offset: 0 },
+    ))
 }

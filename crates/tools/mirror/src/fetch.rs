@@ -83,7 +83,11 @@ pub(crate) async fn fetch(
         topics: topics.collect(),
         ..Default::default()
     };
-    let version_max = if requests.iter().any(|item| item.topic_id == Uuid::ZERO) { LAST_VERSION_WITH_NAMES } else { i16::MAX };
+    let version_max = if requests.iter().any(|item| item.topic_id == Uuid::ZERO) {
+        LAST_VERSION_WITH_NAMES
+    } else {
+        i16::MAX
+    };
     let raw_response = client.call(Some(broker), &request, version_max).await?;
     let response = raw_response.get()?;
     if response.error_code.is_err() {
@@ -91,13 +95,17 @@ pub(crate) async fn fetch(
     }
     // A response identifies a topic either by name or by id, so index the requests under both keys.
     let keys = requests.iter().enumerate().flat_map(|(position, item)| {
-        [((item.topic.as_str(), [0; 16], item.index), position), (("", item.topic_id.0, item.index), position)]
+        [
+            ((item.topic.as_str(), [0; 16], item.index), position),
+            (("", item.topic_id.0, item.index), position),
+        ]
     });
     let positions: HashMap<_, _> = keys.collect();
     let mut results = vec![None; requests.len()];
     for topic in &response.responses {
         for data in &topic.partitions {
-            let Some(position) = positions.get(&(&*topic.topic, topic.topic_id.0, data.partition_index)) else {
+            let Some(position) = positions.get(&(&*topic.topic, topic.topic_id.0, data.partition_index))
+            else {
                 continue;
             };
             let aborted = data.aborted_transactions.iter().flatten();

@@ -72,7 +72,8 @@ impl Peers {
         let request = Request::Peer(serde_json::to_value(call).expect("calls are JSON"));
         let metadata = self.client.refresh(Some(&[]), false).await.unwrap_or_else(|_| self.client.known());
         let call_one = |broker: i32| {
-            let response = tokio::time::timeout(timeout * 2, self.calls.call_broker(broker, &request, timeout));
+            let response =
+                tokio::time::timeout(timeout * 2, self.calls.call_broker(broker, &request, timeout));
             async move { Some((broker, response.await.ok()?.ok()?)) }
         };
         join_all(metadata.brokers.keys().copied().map(call_one)).await.into_iter().flatten().collect()

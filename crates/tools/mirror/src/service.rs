@@ -148,7 +148,8 @@ impl Service {
     }
 
     fn get_or_create_control(&self, name: &str) -> Arc<MirrorControl> {
-        let new = || (Arc::new(MirrorControl::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
+        let new =
+            || (Arc::new(MirrorControl::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
         let mut controls = self.controls.lock();
         // Evict the entries left by finished calls that named a mirror that does not exist.
         controls.retain(|_, (control, task)| task.is_some() || Arc::strong_count(control) > 1);
@@ -173,7 +174,9 @@ impl Service {
             |_| FailureKind::Invalid.because("this broker does not know the call about mirrors; upgrade it");
         let request: Request = serde_json::from_slice(request).map_err(malformed)?;
         if !request.is_read_only() && !caller.may_change {
-            return Err(FailureKind::Denied.because("the call was declared read-only, but would change a mirror"));
+            return Err(
+                FailureKind::Denied.because("the call was declared read-only, but would change a mirror")
+            );
         }
         let audit = |change, name: &str, detail: &str| self.host.audit(caller, change, name, detail);
         Ok(match request {
@@ -214,7 +217,9 @@ impl Service {
                 audit(if read_only.is_empty() { "removed" } else { "stopped" }, &name, "");
                 json(read_only)
             }
-            Request::Peer(call) => self.handle_peer_call(serde_json::from_value(call).map_err(malformed)?).await,
+            Request::Peer(call) => {
+                self.handle_peer_call(serde_json::from_value(call).map_err(malformed)?).await
+            }
         })
     }
 

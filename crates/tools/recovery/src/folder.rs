@@ -42,7 +42,8 @@ impl RepairKind {
 /// Returns the repair command that was interrupted in a data directory, given the directory's file names. No broker may use the directory
 /// until that command has run again.
 pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
-    let commands = [(RepairKind::Salvage, "klamm storage salvage"), (RepairKind::Recover, "klamm cluster recover")];
+    let commands =
+        [(RepairKind::Salvage, "klamm storage salvage"), (RepairKind::Recover, "klamm cluster recover")];
     commands.into_iter().find(|(kind, _)| names.contains(&kind.marker())).map(|(_, command)| command)
 }
 
@@ -79,7 +80,9 @@ impl DataDirectory {
     pub(crate) async fn open(env: &Env, path: &Path) -> Result<Self, RecoveryError> {
         let disk = &env.disk;
         let names = list(&**disk, path).await?;
-        let is_known = |name: &String| name == FORMAT_FILE || name == REPLICAS_DIRECTORY || parse_shard_name(name).is_some();
+        let is_known = |name: &String| {
+            name == FORMAT_FILE || name == REPLICAS_DIRECTORY || parse_shard_name(name).is_some()
+        };
         if !names.iter().any(is_known) && interrupted_command(&names).is_none() {
             return Ok(Self { path: path.to_owned(), names, format: None, _lock: None });
         }

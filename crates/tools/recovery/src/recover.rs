@@ -20,7 +20,7 @@ use self::shared_log::SharedLog;
 use crate::{
     RecoveryError, Repair, Report,
     chain::{EntryChain, RepairOwner},
-    folder::{DataDirectory, RepairKind, REPLICAS_DIRECTORY},
+    folder::{DataDirectory, REPLICAS_DIRECTORY, RepairKind},
     reconcile::reconcile,
     repair::{FileContents, FileExchange},
     replay::CommittedTransactions,
@@ -71,7 +71,8 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
         journals.insert(shard, chain.entries);
     }
 
-    let mut chain = EntryChain::take_over(LOG_SHARD, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
+    let mut chain =
+        EntryChain::take_over(LOG_SHARD, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
     let forced = survivor.force(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
     let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
@@ -79,7 +80,11 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     // If a file with the new file's name exists, it has no entries, so move it aside.
     exchange.move_aside.extend(is_taken.then(|| file.clone()));
     exchange.install.push((file, FileContents::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
-    exchange.replace_guard_file((0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)), true, forced.identity.to_vec());
+    exchange.replace_guard_file(
+        (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)),
+        true,
+        forced.identity.to_vec(),
+    );
     Repair::plan(env, RepairKind::Recover, vec![folder], exchange, report).await.map(Some)
 }
 
@@ -161,7 +166,13 @@ fn initial_report(survivor: &Survivor, shards: &Shards) -> Report {
 }
 
 /// Unregisters all brokers from the metadata, and makes this one the controller and the only replica. It registers again when it starts.
-fn remove_brokers(shards: &mut Shards, survivor: &Survivor, env: &Env, owner: &RepairOwner, report: &mut Report) {
+fn remove_brokers(
+    shards: &mut Shards,
+    survivor: &Survivor,
+    env: &Env,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     let (cluster, broker) = (shards.metadata.machine.clone(), survivor.broker());
     for known in cluster.brokers() {
         shards.metadata.amend(&ClusterRecord::Unregistered(known.registration.id), owner);

@@ -68,7 +68,8 @@ impl Steps {
 
     fn decode(text: &str, folders: usize) -> Option<Self> {
         let mut lines = text.lines();
-        let mut steps = Self { backup_directory: lines.next()?.to_owned(), move_aside: Vec::new(), install: Vec::new() };
+        let mut steps =
+            Self { backup_directory: lines.next()?.to_owned(), move_aside: Vec::new(), install: Vec::new() };
         for line in lines {
             let (step, rest) = line.split_once(' ')?;
             let (folder, path) = rest.split_once(' ')?;
@@ -108,13 +109,19 @@ impl Repair {
         let paths = folders.iter().map(|folder| folder.path.join(&backup_directory).display().to_string());
         report.changes.push(format!("the damaged and the replaced files move to {}", report::list(paths)));
         let (install, contents): (Vec<_>, Vec<_>) = exchange.install.into_iter().unzip();
-        let (marker, steps) =
-            (folders[0].path.join(kind.marker()), Steps { backup_directory, move_aside: exchange.move_aside, install });
+        let (marker, steps) = (
+            folders[0].path.join(kind.marker()),
+            Steps { backup_directory, move_aside: exchange.move_aside, install },
+        );
         Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: Some(contents), report })
     }
 
     /// Loads an interrupted repair from its marker file, so that it can be finished.
-    pub(crate) async fn resume(env: &Env, kind: RepairKind, folders: Vec<DataDirectory>) -> Result<Self, RecoveryError> {
+    pub(crate) async fn resume(
+        env: &Env,
+        kind: RepairKind,
+        folders: Vec<DataDirectory>,
+    ) -> Result<Self, RecoveryError> {
         let marker = folders[0].path.join(kind.marker());
         let bytes = env.disk.read(&marker).await.map_err(RecoveryError::io("read", &marker))?;
         let steps = Steps::decode(&String::from_utf8_lossy(&bytes), folders.len());
@@ -201,7 +208,11 @@ impl Repair {
 
 /// Returns the first name `<command>-<number>` whose directory has no files from an earlier repair. A run that stopped before writing its
 /// marker left only a report there, so its name is reused.
-async fn unused_backup_name(disk: &dyn Disk, kind: RepairKind, folders: &[DataDirectory]) -> Result<String, RecoveryError> {
+async fn unused_backup_name(
+    disk: &dyn Disk,
+    kind: RepairKind,
+    folders: &[DataDirectory],
+) -> Result<String, RecoveryError> {
     let mut number = 1_u64;
     loop {
         let (name, mut is_free) = (format!("{}-{number}", kind.name()), true);

@@ -122,7 +122,8 @@ impl LenientReplay for Coordinators {
                 | TransactionRecord::Completed(id),
             ) => {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
-                let is_join = matches!(record, Either::Transaction(TransactionRecord::ParticipantsAdded { .. }));
+                let is_join =
+                    matches!(record, Either::Transaction(TransactionRecord::ParticipantsAdded { .. }));
                 if is_join && known.stage.is_ending() {
                     self.transactions.replay(&TransactionRecord::Completed(id.clone()), context);
                 }
@@ -194,7 +195,12 @@ impl LenientReplay for Partitions {
 
 /// Ends a transaction whose marker was lost, before its producer's next transaction is replayed. Otherwise the two would merge, and share
 /// the later one's outcome.
-fn end_transaction_with_lost_marker(partitions: &mut Partitions, batch: &StoredBatch, trace: &mut ReplayTrace, commits: &CommittedTransactions) {
+fn end_transaction_with_lost_marker(
+    partitions: &mut Partitions,
+    batch: &StoredBatch,
+    trace: &mut ReplayTrace,
+    commits: &CommittedTransactions,
+) {
     let (id, header) = (batch.partition, batch.header());
     let Some(partition) = partitions.get(id) else { return };
     if partition.next_offset < header.base_offset && partition.transactions.all_open().next().is_some() {

@@ -25,7 +25,7 @@ use klamm_partition::Partitions;
 use self::{gaps::Gap, shard::ShardFiles};
 use crate::{
     RecoveryError, Repair, Report,
-    folder::{FORMAT_FILE, DataDirectory, RepairKind, REPLICAS_DIRECTORY, format_file},
+    folder::{DataDirectory, FORMAT_FILE, REPLICAS_DIRECTORY, RepairKind, format_file},
     reconcile::reconcile,
     repair::FileExchange,
     replay::CommittedTransactions,
@@ -76,7 +76,9 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     }
     let mut report = Report::default();
     for folder in folders.iter().filter(|folder| !folder.has_format() && !folder.shards().is_empty()) {
-        report.found.push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT_FILE).display()));
+        report
+            .found
+            .push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT_FILE).display()));
     }
     let mut survey = Box::pin(SurveyedShards::read_metadata(env, layout, &folders, &mut report)).await?;
     Box::pin(survey.read_other_shards(env, layout, &folders)).await?;
@@ -91,7 +93,11 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
         .fold(survey.shards.metadata.machine.format_level(), FormatLevel::max);
     let mut exchange = survey.plan(env, level, &mut report);
     for (number, folder) in folders.iter().enumerate() {
-        exchange.replace_guard_file((number, FORMAT_FILE.to_owned()), folder.has(FORMAT_FILE), format_file(level));
+        exchange.replace_guard_file(
+            (number, FORMAT_FILE.to_owned()),
+            folder.has(FORMAT_FILE),
+            format_file(level),
+        );
     }
     Repair::plan(env, RepairKind::Salvage, folders, exchange, report).await.map(Some)
 }
@@ -125,12 +131,20 @@ impl SurveyedShards {
         let initialize = |cluster: &mut Cluster| {
             apply_command(cluster, Command::Initialize { id, classes: layout.classes.clone(), groups: 1 })
         };
-        let (mut state, mut files) =
-            ShardFiles::read::<Cluster>(env, (0, &folders[0]), ShardId::CLUSTER, &initialize, &mut CommittedTransactions::new())
-                .await?;
+        let (mut state, mut files) = ShardFiles::read::<Cluster>(
+            env,
+            (0, &folders[0]),
+            ShardId::CLUSTER,
+            &initialize,
+            &mut CommittedTransactions::new(),
+        )
+        .await?;
         initialize(&mut state.machine);
-        let other_shards: Vec<_> =
-            folders.iter().flat_map(DataDirectory::shards).filter(|shard| *shard != ShardId::CLUSTER).collect();
+        let other_shards: Vec<_> = folders
+            .iter()
+            .flat_map(DataDirectory::shards)
+            .filter(|shard| *shard != ShardId::CLUSTER)
+            .collect();
         if state.machine.id() == Some(id) && (state.loss.is_some() || !other_shards.is_empty()) {
             if state.loss.is_none() {
                 files.add_finding("the metadata is missing, although there are other shards");
@@ -174,7 +188,11 @@ impl SurveyedShards {
             )
             .await?;
             let recorded = known[&id].epoch;
-            files.check_against_metadata(&mut state, recorded, is_behind || recorded > Epoch(0) || has_partitions);
+            files.check_against_metadata(
+                &mut state,
+                recorded,
+                is_behind || recorded > Epoch(0) || has_partitions,
+            );
             self.shards.add_groups(id, state);
             self.files.insert(id, files);
         }
@@ -279,7 +297,9 @@ impl SurveyedShards {
             match (before.groups.get(&shard), before.partitions.get(&shard)) {
                 (Some(state), _) => files.plan_replacement(&state.machine, amendments, owner, &mut exchange),
                 (_, Some(state)) => files.plan_replacement(&state.machine, amendments, owner, &mut exchange),
-                (None, None) => files.plan_replacement(&before.metadata.machine, amendments, owner, &mut exchange),
+                (None, None) => {
+                    files.plan_replacement(&before.metadata.machine, amendments, owner, &mut exchange)
+                }
             }
             rewritten.push(shard);
         }

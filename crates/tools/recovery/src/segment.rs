@@ -53,7 +53,9 @@ impl Segment {
                     batches.extend(block.into_iter().map(|batch| (stored_id, batch)));
                 }
             }
-            all.extend(batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, bytes_of(&raw, &batch))));
+            all.extend(
+                batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, bytes_of(&raw, &batch))),
+            );
         }
         for ((stored_id, offset), bytes) in &self.fillers {
             let batch = BatchAt {

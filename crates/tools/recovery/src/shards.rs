@@ -99,7 +99,12 @@ pub(crate) struct Shards {
 
 impl Shards {
     pub(crate) fn new(metadata: ShardState<Cluster>) -> Self {
-        Self { metadata, groups: BTreeMap::new(), partitions: BTreeMap::new(), commits: CommittedTransactions::new() }
+        Self {
+            metadata,
+            groups: BTreeMap::new(),
+            partitions: BTreeMap::new(),
+            commits: CommittedTransactions::new(),
+        }
     }
 
     /// Adds a group shard. Call this before partition shards are replayed, because they need the outcomes of its transactions.

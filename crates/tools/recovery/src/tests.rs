@@ -22,7 +22,8 @@ const ORDERS: PartitionId = PartitionId { topic: TopicId([7; 16]), index: 0 };
 
 /// Executes a command on a shard. Appends its record to the shard's amendments, and returns the record.
 fn tell<M: Machine>(state: &mut ShardState<M>, command: M::Command) -> M::Record {
-    let record = state.machine.decide(command, OWNER.decide_context()).record.expect("the command changes the state");
+    let record =
+        state.machine.decide(command, OWNER.decide_context()).record.expect("the command changes the state");
     state.amend(&record, &OWNER);
     record
 }

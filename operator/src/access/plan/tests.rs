@@ -43,7 +43,12 @@ fn rules_have_the_form_of_the_rest_api() {
 #[test]
 fn equal_settings_need_no_steps() {
     let desired = json!({ "acls": [read_acl("a", "Allow"), read_acl("b", "Allow")], "quotas": {} });
-    check(desired, json!({ "acls": [read_acl("b", "Allow"), read_acl("a", "Allow")] }), PasswordAction::Keep, "");
+    check(
+        desired,
+        json!({ "acls": [read_acl("b", "Allow"), read_acl("a", "Allow")] }),
+        PasswordAction::Keep,
+        "",
+    );
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::cluster::error::ObserveError;
-use crate::cluster::observed::{ClaimState, FormatLevels, Overview, Pod, BrokerRegistration};
+use crate::cluster::observed::{BrokerRegistration, ClaimState, FormatLevels, Overview, Pod};
 
 /// Runs the planner on a cluster described as `FACTS: BROKER, BROKER, …`, where each part is a list of keywords.
 ///

@@ -190,7 +190,8 @@ fn transactions() -> Vec<klamm_transaction::Command> {
     let participants =
         || Participants { partitions: [PARTITION, ARRIVING].into(), groups: ["g".into()].into() };
     let join = |epoch| AddParticipants { producer: producer(epoch), participants: participants() };
-    let end = |epoch, commit| End { producer: producer(epoch), commit, raises_epoch: true, new_producer_id: None };
+    let end =
+        |epoch, commit| End { producer: producer(epoch), commit, raises_epoch: true, new_producer_id: None };
     let begin = |new_producer_id| InitProducer { timeout_ms: 0, current_producer: None, new_producer_id };
     let requests = [
         ("a", begin(Some(9))),

@@ -44,8 +44,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
     }
     let features = client.feature_levels(FormatLevel::FEATURE).await?;
     let before = features.finalized.unwrap_or(FormatLevel::FIRST.0);
-    let highest =
-        features.brokers.iter().filter_map(supported_levels).map(|levels| *levels.end());
+    let highest = features.brokers.iter().filter_map(supported_levels).map(|levels| *levels.end());
     let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
     let target = args.level.unwrap_or(newest);
     let refusal =
@@ -83,9 +82,8 @@ async fn raise(
 ) -> Result<Option<String>, CliError> {
     // A controller that does not know the feature can't list the brokers that lack it, so list them here.
     if features.controller_supports.is_none() {
-        let is_behind = |broker: &&BrokerFeature| {
-            supported_levels(broker).is_some_and(|levels| *levels.end() < level)
-        };
+        let is_behind =
+            |broker: &&BrokerFeature| supported_levels(broker).is_some_and(|levels| *levels.end() < level);
         let behind =
             features.brokers.iter().filter(is_behind).map(|broker| format!("broker {}", broker.broker));
         let behind = behind.collect::<Vec<_>>().join(", ");

@@ -15,7 +15,8 @@ use klamm_testing::{
 };
 
 use super::{
-    BackupFixture, ask, assert_noted, assert_same, client, delete_records, json, launch, ready, records, wait_until,
+    BackupFixture, ask, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
+    wait_until,
 };
 use crate::common::stores::Broker;
 

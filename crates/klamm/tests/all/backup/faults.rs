@@ -47,7 +47,11 @@ fn damaged_files_are_rejected_and_named() {
     let flipped = format!("{} does not match its checksum (numbers[0])", name(&parts[0]));
     let missing = format!("{} is missing (numbers[0])", name(&parts[2]));
     for command in ["backup verify", "restore"] {
-        fails(&target, &format!("klamm {command} {}", fixture.archive), &[flipped.as_str(), missing.as_str()]);
+        fails(
+            &target,
+            &format!("klamm {command} {}", fixture.archive),
+            &[flipped.as_str(), missing.as_str()],
+        );
     }
     flip(&manifests[2]);
     for command in ["backup list", "backup verify", "restore"] {
@@ -59,7 +63,11 @@ fn damaged_files_are_rejected_and_named() {
         (&parts[1], format!("backup verify --backup {}", name(&manifests[1])), "bytes (numbers[0])"),
     ] {
         fs::OpenOptions::new().write(true).open(file).unwrap().set_len(1 << 36).unwrap();
-        fails(&target, &format!("klamm {command} {}", fixture.archive), &[name(file), "has more than", ending]);
+        fails(
+            &target,
+            &format!("klamm {command} {}", fixture.archive),
+            &[name(file), "has more than", ending],
+        );
     }
     assert!(topic_count(&target) == 0 && is_open_to_clients(&target));
 }
@@ -80,7 +88,11 @@ fn an_unfinished_restore_blocks_clients_and_can_resume() {
     let another = format!("klamm restore {} --backup {}", fixture.archive, name(&manifests[0]));
     fails(&target, &another, &["unfinished", name(&manifests[2])]);
     fails(&target, &format!("klamm backup create {}", fixture.archive), &["unfinished"]);
-    fails(&target, &format!("klamm restore {} --no-retention", fixture.archive), &["without retention.ms=-1"]);
+    fails(
+        &target,
+        &format!("klamm restore {} --no-retention", fixture.archive),
+        &["without retention.ms=-1"],
+    );
 
     flip(&parts[2]);
     assert_noted(&fixture.restore(&target, ""), "an earlier run");

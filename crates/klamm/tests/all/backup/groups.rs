@@ -11,7 +11,9 @@ use klamm::protocol::{
     offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
-use super::{BackupFixture, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until};
+use super::{
+    BackupFixture, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until,
+};
 use crate::{
     common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},

@@ -21,7 +21,10 @@ fn only_new_records_are_copied() {
     assert_eq!(number_field(&fixture.back_up(&source), "copied_bytes"), 0);
     source.run("seq 5001 5010 | klamm produce numbers -q");
     let third = fixture.back_up(&source);
-    assert_eq!(number_field(&third, "copied_bytes"), number_field(&third, "bytes") - number_field(&first, "bytes"));
+    assert_eq!(
+        number_field(&third, "copied_bytes"),
+        number_field(&third, "bytes") - number_field(&first, "bytes")
+    );
 
     // Delete records, and recreate a topic with the same name and the same offsets.
     delete_records(&source, "numbers", 5003);
@@ -85,7 +88,8 @@ fn reused_offsets_are_copied_again() {
     let mut source = fixture.broker("source", "");
     source.run("seq 10 | klamm produce numbers -q");
     drop(source); // Kills the broker.
-    let copy = command("cp").arg("-a").args(["source", "copy"].map(|name| fixture.folder.file(name))).status();
+    let copy =
+        command("cp").arg("-a").args(["source", "copy"].map(|name| fixture.folder.file(name))).status();
     assert!(copy.unwrap().success());
     source = fixture.broker("source", "");
     source.run("seq 11 20 | klamm produce numbers -q");

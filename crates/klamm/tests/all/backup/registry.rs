@@ -91,7 +91,11 @@ async fn a_restore_needs_an_unused_registry_and_can_resume() {
     let [of_records, of_schemas] = &parts[..] else { panic!("{parts:?}") };
     let (records, schemas) = (fs::read(of_records).unwrap(), fs::read(of_schemas).unwrap());
     fs::remove_file(of_schemas).unwrap();
-    fails(&target, &format!("klamm backup verify {}", fixture.archive), &["is missing (the schema registry)"]);
+    fails(
+        &target,
+        &format!("klamm backup verify {}", fixture.archive),
+        &["is missing (the schema registry)"],
+    );
     fs::write(of_schemas, schemas).unwrap();
     fs::remove_file(of_records).unwrap();
     fails(&target, &format!("{restore} --no-verify"), &["is missing (numbers["]);

@@ -133,7 +133,9 @@ fn a_single_brokers_data_cannot_join_a_cluster() {
     let several = format!("{single} KAFKA_CONTROLLER_QUORUM_VOTERS=1@{peer},2@{}", address());
     let (_, err, succeeded) = run(&mut node(&folder, "data", &several), b"");
     assert!(
-        !succeeded && err.contains("has the topics of a single broker") && err.contains("KLAMM_CLUSTER_SEEDS="),
+        !succeeded
+            && err.contains("has the topics of a single broker")
+            && err.contains("KLAMM_CLUSTER_SEEDS="),
         "{err}"
     );
 

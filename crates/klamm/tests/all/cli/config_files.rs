@@ -27,7 +27,10 @@ fn brokers_start_from_each_format() {
     }
     let (out, err, succeeded) =
         run(klamm().args(["config", "check"]).env("KLAMM_CONFIG", folder.file("server.properties")), b"");
-    assert!(succeeded && out.contains("is good") && err.contains("num.io.threads has no effect"), "{out}{err}");
+    assert!(
+        succeeded && out.contains("is good") && err.contains("num.io.threads has no effect"),
+        "{out}{err}"
+    );
 }
 
 #[test]
@@ -73,7 +76,8 @@ fn a_contexts_parse_error_does_not_quote_the_file() {
     let folder = TempDir::new();
     fs::create_dir(folder.file("klamm")).unwrap();
     fs::write(folder.file("klamm/contexts.toml"), "[contexts.a]\nas = \"alice:hunter2\n").unwrap();
-    let (_, err, succeeded) = run(klamm().args(["context", "list"]).env("XDG_CONFIG_HOME", folder.path()), b"");
+    let (_, err, succeeded) =
+        run(klamm().args(["context", "list"]).env("XDG_CONFIG_HOME", folder.path()), b"");
     assert!(!succeeded && err.contains("line 2") && !err.contains("hunter2"), "{err}");
 }
 

@@ -127,7 +127,8 @@ fn missing_one_of_two_folders_is_refused() {
 
 #[test]
 fn missing_parts_of_replicas_are_refused() {
-    let work_dir = WorkDir::used(&format!("--data d --bootstrap-expect 1 -c peer.listen=127.0.0.1:{}", free_port()));
+    let work_dir =
+        WorkDir::used(&format!("--data d --bootstrap-expect 1 -c peer.listen=127.0.0.1:{}", free_port()));
     work_dir.check_each_is_required(&[
         "d/replicas/log",
         "d/replicas/log/journal",

@@ -42,7 +42,8 @@ fn a_share_group_redelivers_unread_records() {
     broker.run_ok("produce|t|-q", "1\n2\n3\n4\n5\n");
     assert!(broker.run_err("consume|t|--share-group|g|--from-beginning").contains("group reset g --share"));
     broker.run_ok("group|reset|g|--share|-t|t|--to|earliest|--execute", "");
-    let (out, err, succeeded) = broker.shell("klamm consume t --share-group g --max-records 4 | head -2", b"");
+    let (out, err, succeeded) =
+        broker.shell("klamm consume t --share-group g --max-records 4 | head -2", b"");
     assert!(succeeded && out == "1\n2\n", "{out} {err}");
     assert_eq!(broker.run_ok("consume|t|--share-group|g|-e", ""), "3\n4\n5\n");
     let group = json_of(&broker, "group|describe|g");

@@ -45,7 +45,8 @@ fn unsupported_security_settings_stop_the_start() {
         assert!(fs::read_to_string(folder.file("stderr")).unwrap().contains("KAFKA_OPTS"));
     }
     fs::write(folder.file("server.properties"), "authorizer.class.name=com.example.Own").unwrap();
-    let (_, err, succeeded) = run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
+    let (_, err, succeeded) =
+        run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
     assert!(!succeeded && err.contains("authorizer.class.name"), "{err}");
 }
 

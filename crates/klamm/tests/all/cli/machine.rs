@@ -12,7 +12,10 @@ fn doctor_reports_findings_and_remedies() {
     let data = folder.file("data").display().to_string();
     let doctor = |flags: &[&str]| run(klamm().args(["doctor", "--data", &data]).args(flags), b"");
     let (out, err, succeeded) = doctor(&["--listen", &broker.address]);
-    assert!(succeeded && out.contains("a broker runs there") && out.contains("a synced write in"), "{out}{err}");
+    assert!(
+        succeeded && out.contains("a broker runs there") && out.contains("a synced write in"),
+        "{out}{err}"
+    );
     assert_eq!(fs::read_dir(&data).unwrap().count(), 0, "it cleans up");
     let (out, err, succeeded) = doctor(&["--listen", "127.0.0.1:0", "--store", "redis://127.0.0.1:1/0"]);
     let bad_line = out.lines().find(|line| line.starts_with("BAD")).expect("the store is not there");
@@ -26,7 +29,8 @@ fn top_lists_busy_topics_first() {
     broker.run_ok("produce|busy|-q", "a\n");
     // Keep producing while `top` takes its sample.
     let write = "(while seq 50 | klamm produce busy -q; do sleep 0.1; done) > /dev/null 2>&1 &";
-    let (out, err, succeeded) = broker.shell(&format!("{write} klamm top --once --every 10; kill $!; wait"), b"");
+    let (out, err, succeeded) =
+        broker.shell(&format!("{write} klamm top --once --every 10; kill $!; wait"), b"");
     let busy = out.lines().position(|line| line.starts_with("busy "));
     let quiet = out.lines().position(|line| line.starts_with("quiet ") && line.ends_with(" 0"));
     assert!(succeeded && busy.is_some() && busy < quiet, "{out}{err}");
@@ -36,7 +40,8 @@ fn top_lists_busy_topics_first() {
 fn config_check_translates_server_properties_to_toml() {
     let folder = TempDir::new();
     let (properties, toml_file) = (folder.file("server.properties"), folder.file("klamm.toml"));
-    fs::write(&properties, "listeners=PLAINTEXT://localhost:0\nnum.partitions=7\nnum.io.threads=8\n").unwrap();
+    fs::write(&properties, "listeners=PLAINTEXT://localhost:0\nnum.partitions=7\nnum.io.threads=8\n")
+        .unwrap();
     let (out, err, succeeded) = run(klamm().args(["config", "check"]).arg(&properties), b"");
     assert!(succeeded && err == "3 settings: 2 applied, 1 harmless, 0 blocking\n", "{err}");
     fs::write(&toml_file, out).unwrap();

@@ -4,7 +4,7 @@ use std::fs;
 
 use klamm_testing::TempDir;
 
-use super::{non_kafka_server, klamm, run};
+use super::{klamm, non_kafka_server, run};
 
 /// Each command line, with a part of its expected error. `SOURCE` stands for the address of the test's server.
 const REFUSALS: &[(&str, &str)] = &[

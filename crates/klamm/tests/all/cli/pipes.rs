@@ -38,7 +38,8 @@ fn a_group_commits_a_long_record_only_once_it_is_fully_read() {
     let broker = Broker::start();
     let long = |letter: &str| letter.repeat(100_000) + "\n";
     broker.run_ok("produce|t|-q", [long("a"), long("b"), long("c")].concat());
-    let (out, err, succeeded) = broker.shell("klamm consume t --group g --from-beginning | head -c 100002", b"");
+    let (out, err, succeeded) =
+        broker.shell("klamm consume t --group g --from-beginning | head -c 100002", b"");
     assert!(succeeded && out == long("a") + "b", "{err}");
     assert_eq!(broker.run_ok("consume|t|--group|g|-c|1", ""), long("b"));
 }

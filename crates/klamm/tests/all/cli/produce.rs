@@ -35,9 +35,11 @@ fn a_rejected_record_does_not_block_the_others() {
 fn only_the_records_that_the_broker_rejects_fail() {
     let broker = Broker::start();
     broker.run_ok("topic|create|users|-c|cleanup.policy=compact", "");
-    let (_, stderr, succeeded) = broker.run("produce|users|-K|:", b"ann:1\nnobody\nbob:2\n\nnobody else\neve:3\n");
+    let (_, stderr, succeeded) =
+        broker.run("produce|users|-K|:", b"ann:1\nnobody\nbob:2\n\nnobody else\neve:3\n");
     assert!(
-        !succeeded && stderr.contains("INVALID_RECORD (87): Compacted topic cannot accept message without key"),
+        !succeeded
+            && stderr.contains("INVALID_RECORD (87): Compacted topic cannot accept message without key"),
         "{stderr}"
     );
     assert_eq!(failed(&stderr), ["line 2", "line 5"], "{stderr}");
@@ -49,7 +51,10 @@ fn a_line_with_an_unknown_partition_fails_alone() {
     let broker = Broker::start();
     let (_, stderr, succeeded) =
         broker.run("produce|t|--json", b"{\"value\":1}\n{\"value\":2,\"partition\":7}\n{\"value\":3}\n");
-    assert!(!succeeded && stderr.starts_with("klamm: line 2: topic t has no partition 7; it has 1"), "{stderr}");
+    assert!(
+        !succeeded && stderr.starts_with("klamm: line 2: topic t has no partition 7; it has 1"),
+        "{stderr}"
+    );
     assert_eq!(broker.run_ok("consume|t|-e", ""), "1\n3\n");
 }
 
@@ -57,7 +62,10 @@ fn a_line_with_an_unknown_partition_fails_alone() {
 fn handles_windows_line_endings_and_byte_order_marks() {
     let broker = Broker::start();
     let (_, stderr, succeeded) = broker.run("produce|t", b"a\r\nb\r\n");
-    assert!(succeeded && stderr.starts_with("the lines end with CR LF") && stderr.lines().count() == 2, "{stderr}");
+    assert!(
+        succeeded && stderr.starts_with("the lines end with CR LF") && stderr.lines().count() == 2,
+        "{stderr}"
+    );
     let (_, stderr, succeeded) = broker.run("produce|t|-D|\\r\\n", b"c\r\nd");
     assert!(succeeded && stderr.lines().count() == 1, "{stderr}");
     let (_, stderr, succeeded) =
@@ -80,5 +88,8 @@ fn inputs_are_files_pipes_and_standard_input() {
     let (_, stderr, _) = broker.run(&format!("produce|t|--json|{}|{}", one.display(), two.display()), b"");
     assert!(stderr.contains(&format!("klamm: {}, line 2: not JSON", two.display())), "{stderr}");
     let stderr = broker.run_err("produce|t|/no/such/file");
-    assert!(stderr.starts_with("klamm: can't read /no/such/file: ") && stderr.lines().count() == 1, "{stderr}");
+    assert!(
+        stderr.starts_with("klamm: can't read /no/such/file: ") && stderr.lines().count() == 1,
+        "{stderr}"
+    );
 }

@@ -94,7 +94,9 @@ fn schemas_are_managed() {
     let all = broker.json("schema|list|--deleted");
     assert_eq!((&all[0]["deleted"], &all[1]["deleted"]), (&json!(true), &json!(false)));
     broker.run_ok("schema|delete|orders-value|--permanent", "");
-    assert!(broker.run_err("schema|list|orders-value|--deleted").contains("there is no subject orders-value"));
+    assert!(
+        broker.run_err("schema|list|orders-value|--deleted").contains("there is no subject orders-value")
+    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use klamm::client::{
 };
 use tokio::time::timeout;
 
-use super::{LIMIT, TOPIC, wait_for_assignment, member, start};
+use super::{LIMIT, TOPIC, member, start, wait_for_assignment};
 
 const GROUP: &str = "billing";
 
@@ -68,7 +68,9 @@ async fn a_static_member_stays_in_the_group_after_leaving() {
         let mut ids = BTreeSet::new();
         for _ in 0..2 {
             let mut incarnation = member(&client).with_protocol(protocol).with_instance_id("host-1");
-            timeout(LIMIT, Box::pin(wait_for_assignment(&mut incarnation, 2))).await.expect("it gets its partitions");
+            timeout(LIMIT, Box::pin(wait_for_assignment(&mut incarnation, 2)))
+                .await
+                .expect("it gets its partitions");
             ids.insert(incarnation.metadata().member);
             incarnation.leave().await.unwrap();
             let members = client.group_details(GROUP).await.unwrap().unwrap().members;

@@ -13,7 +13,7 @@ use klamm::{
 use klamm_testing::{TempDir, servers::free_port};
 use tokio::time::{Instant, sleep};
 
-use super::{LIMIT, TOPIC, wait_for_markers, start, transactional};
+use super::{LIMIT, TOPIC, start, transactional, wait_for_markers};
 
 const GROUP: &str = "workers";
 

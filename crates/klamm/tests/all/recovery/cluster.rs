@@ -96,7 +96,8 @@ fn partitions_that_the_disk_lacks_are_reported_and_start_empty() {
 
     // Each shard is on three of the four disks.
     let lacks = |id: &usize| {
-        work_dir.klamm(&format!("cluster recover --data data-{id} --dry-run"))
+        work_dir
+            .klamm(&format!("cluster recover --data data-{id} --dry-run"))
             .is_ok_and(|report| report.contains(": all records"))
     };
     let id = (1..=4).find(lacks).expect("some disk lacks a partition");

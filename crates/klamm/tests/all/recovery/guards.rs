@@ -78,7 +78,8 @@ fn no_broker_starts_on_an_interrupted_salvage() {
     work_dir.salvage();
     // Simulate a command that was killed before its last rename.
     fs::rename(work_dir.path("data/format"), work_dir.path("data/format.tmp")).unwrap();
-    fs::write(work_dir.path("data/salvage.unfinished"), "salvage-1\nkeep 0 format\ninstall 0 format\n").unwrap();
+    fs::write(work_dir.path("data/salvage.unfinished"), "salvage-1\nkeep 0 format\ninstall 0 format\n")
+        .unwrap();
     let error = work_dir.refusal("data", work_dir.launch("data", &[]));
     assert!(error.contains("`klamm storage salvage` was interrupted"), "{error}");
     assert!(work_dir.klamm("storage salvage --data data --yes").unwrap().contains("was interrupted"));

@@ -12,8 +12,9 @@ use crate::common::{
 
 #[test]
 fn recovery_page_examples_match_the_real_output() {
-    let work_dir =
-        WorkDir::after("for value in first second third; do echo order-$value | klamm produce orders -q; done");
+    let work_dir = WorkDir::after(
+        "for value in first second third; do echo order-$value | klamm produce orders -q; done",
+    );
     flip_text(&work_dir.path(FIRST_FILE), "order-second");
     let brokers = DiskCluster::new(&work_dir, 3).start(&[1, 2, 3]);
     create_on_all(&brokers[0], "orders", 1);

@@ -27,17 +27,21 @@ fn transferable_shards(harness: &Harness, leaders: &[(i32, BrokerId)]) -> Vec<(u
 #[test]
 fn whole_shards_are_transferred() {
     let mut harness = with_three_brokers();
-    assert_eq!(transfers(&harness, &[(0, 2), (3, 2)]), [(1, 2)]);
-    assert_eq!(transfers(&harness, &[(0, 2), (3, 2), (1, 1), (4, 1)]), [(1, 2), (4, 1)], "a swap");
-    assert_eq!(transfers(&harness, &[(0, 2)]), [], "a part of a shard");
-    assert_eq!(transfers(&harness, &[(0, 2), (3, 3)]), [], "two leaders");
-    assert_eq!(transfers(&harness, &[(0, 9), (3, 9)]), [], "an unknown broker");
-    assert_eq!(transfers(&harness, &[(0, 2), (3, 2), (2, 1)]), [], "broker 1 needs its shard for a copy");
+    assert_eq!(transferable_shards(&harness, &[(0, 2), (3, 2)]), [(1, 2)]);
+    assert_eq!(transferable_shards(&harness, &[(0, 2), (3, 2), (1, 1), (4, 1)]), [(1, 2), (4, 1)], "a swap");
+    assert_eq!(transferable_shards(&harness, &[(0, 2)]), [], "a part of a shard");
+    assert_eq!(transferable_shards(&harness, &[(0, 2), (3, 3)]), [], "two leaders");
+    assert_eq!(transferable_shards(&harness, &[(0, 9), (3, 9)]), [], "an unknown broker");
+    assert_eq!(
+        transferable_shards(&harness, &[(0, 2), (3, 2), (2, 1)]),
+        [],
+        "broker 1 needs its shard for a copy"
+    );
     let replicas =
         [(1, true), (2, false), (3, true)].map(|(broker, is_in_sync)| Replica { broker, is_in_sync });
     harness.submit(Command::SetReplicas(vec![(ShardId(1), replicas.to_vec())]));
-    assert_eq!(transfers(&harness, &[(0, 2), (3, 2)]), [], "a replica that is behind");
-    assert_eq!(transfers(&harness, &[(0, 3), (3, 3)]), [(1, 3)]);
+    assert_eq!(transferable_shards(&harness, &[(0, 2), (3, 2)]), [], "a replica that is behind");
+    assert_eq!(transferable_shards(&harness, &[(0, 3), (3, 3)]), [(1, 3)]);
 }
 
 #[test]

@@ -34,7 +34,10 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             return;
         }
         let (payload, placed) = draft.finish();
-        assert!(payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX, "a draft fits into one entry");
+        assert!(
+            payload.iter().map(Bytes::len).sum::<usize>() <= PAYLOAD_BYTES_MAX,
+            "a draft fits into one entry"
+        );
         self.file_first_write.get_or_insert_with(|| self.context.env.clock.monotonic());
         self.append(EntryKind::Records, payload, EntryContent::Records(placed), waiting, time_ms).await;
     }

@@ -146,7 +146,10 @@ mod tests {
         gathering.add(3 << 20);
         gathering.on_batch_written(ms(1000));
         gathering.expedite();
-        assert_eq!([false, true].map(|is_idle| gathering.remaining_linger(ms(1060), is_idle)), [ms(190), ms(0)]);
+        assert_eq!(
+            [false, true].map(|is_idle| gathering.remaining_linger(ms(1060), is_idle)),
+            [ms(190), ms(0)]
+        );
         gathering.on_batch_written(ms(1060));
         assert_eq!(gathering.remaining_linger(ms(1100), true), ms(210), "the next one gathers again");
     }

@@ -198,7 +198,10 @@ async fn retention_skips_the_gap_at_the_end_of_a_fork() {
     delete_before(&running, 2, 2).await;
     let nothing = crate::Keep { since_ms: Some(i64::MAX), bytes: None };
     for start in [9, 10] {
-        assert_eq!(running.partitions.retention_start_offset(&running.view(2), &nothing).await.unwrap(), start);
+        assert_eq!(
+            running.partitions.retention_start_offset(&running.view(2), &nothing).await.unwrap(),
+            start
+        );
         delete_before(&running, 2, start).await;
     }
 }

@@ -19,8 +19,8 @@ use klamm_store::{
 use tokio::sync::{Notify, Semaphore};
 
 use super::{
-    SHARD, RunningShard, batch, config, eventually, full::sealed_without_head, journal::GatedJournal, merging::FaultySegments,
-    serve,
+    RunningShard, SHARD, batch, config, eventually, full::sealed_without_head, journal::GatedJournal,
+    merging::FaultySegments, serve,
 };
 use crate::{Partitions, Shard, ShardError, ShardState};
 

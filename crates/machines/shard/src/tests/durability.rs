@@ -24,7 +24,11 @@ fn gated() -> (ShardStore, Arc<GatedJournal>) {
 
 fn gated_after(write_time: Duration) -> (ShardStore, Arc<GatedJournal>) {
     let store = memory_store();
-    let gate = Arc::new(GatedJournal { appends: Semaphore::new(1), write_time, ..GatedJournal::over(&store.journal) });
+    let gate = Arc::new(GatedJournal {
+        appends: Semaphore::new(1),
+        write_time,
+        ..GatedJournal::over(&store.journal)
+    });
     (ShardStore { journal: Arc::clone(&gate) as Arc<dyn Journal>, ..store }, gate)
 }
 

@@ -77,7 +77,8 @@ async fn a_small_part_of_a_frame_is_copied_out_of_it() {
         let before = running.view(0).watermarks().high_watermark;
         let replies = running.shard.submit_shared(commands, Ack::Durable, pinned_bytes).await.unwrap();
         assert!(
-            is_produced(&replies[0]) && second_partition.is_none_or(|_| is_produced(&replies[1]) == (second_partition == other))
+            is_produced(&replies[0])
+                && second_partition.is_none_or(|_| is_produced(&replies[1]) == (second_partition == other))
         );
         let fetched = running.partitions.read(&running.view(0), before, usize::MAX, true).await.unwrap();
         let shares = fetched.pieces.iter().any(|piece| addresses.contains(&piece.as_ptr()));

@@ -16,7 +16,7 @@ use klamm_store_file::{FileStore, Options};
 use klamm_testing::TempDir;
 use parking_lot::Mutex;
 
-use super::{SHARD, RunningShard, batch, eventually, memory_store, produce, serve};
+use super::{RunningShard, SHARD, batch, eventually, memory_store, produce, serve};
 use crate::{Ack, Fetched, PartitionRead, ReadError, read_partitions};
 
 const PARTITIONS: usize = 12;
@@ -247,5 +247,8 @@ async fn a_store_that_does_not_interleave_fills_partitions_in_order() {
     let running = serve(&memory_store(), 1 << 30, 0).await;
     fill(&running, 3).await;
     let batch_bytes = batch(&value(0, 0), 0, None).bytes().len();
-    assert_eq!(counts(&fetch(&running, &[0, 0, 0], 4 * batch_bytes, 1 << 20).await), [Some(3), Some(1), Some(0)]);
+    assert_eq!(
+        counts(&fetch(&running, &[0, 0, 0], 4 * batch_bytes, 1 << 20).await),
+        [Some(3), Some(1), Some(0)]
+    );
 }

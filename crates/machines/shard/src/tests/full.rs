@@ -13,7 +13,8 @@ use klamm_partition::{Command, ProduceError, Reply, SequenceError};
 use klamm_store::{EntryKind, Head, Journal, ShardStore, SnapshotError, Snapshots, flatten};
 
 use super::{
-    RunningShard, TOPIC, batch, eventually, journal::GatedJournal, memory_store, merging::FaultySegments, partition, produce, serve,
+    RunningShard, TOPIC, batch, eventually, journal::GatedJournal, memory_store, merging::FaultySegments,
+    partition, produce, serve,
 };
 use crate::{Ack, ShardState, checkpoint::Checkpoint};
 
@@ -142,7 +143,9 @@ async fn promised_work_is_limited_to_the_reserve() {
     let replies = running.shard.submit(commands, Ack::Durable).await.unwrap();
     assert!(matches!(replies[..], [Reply::Done, Reply::Full, Reply::Full]), "{replies:?}");
     assert_eq!(running.shard.state(), ShardState::Serving(running.epoch));
-    assert!(running.partitions.get(partition(9)).is_some() && running.partitions.get(partition(10)).is_none());
+    assert!(
+        running.partitions.get(partition(9)).is_some() && running.partitions.get(partition(10)).is_none()
+    );
     segments.room_owed.store(u64::MAX, Ordering::Relaxed);
     assert!(matches!(running.shard.submit_one(create(0..21)).await, Ok(Reply::Done)));
 }
@@ -150,7 +153,10 @@ async fn promised_work_is_limited_to_the_reserve() {
 /// Starts a shard with one sealed file, on a journal whose next `failures` trims fail. The head must later move without a second file.
 pub(super) async fn sealed_without_head(failures: u32) -> (ShardStore, Arc<GatedJournal>, RunningShard) {
     let memory_store = memory_store();
-    let journal = Arc::new(GatedJournal { trim_failures_left: failures.into(), ..GatedJournal::over(&memory_store.journal) });
+    let journal = Arc::new(GatedJournal {
+        trim_failures_left: failures.into(),
+        ..GatedJournal::over(&memory_store.journal)
+    });
     let store = ShardStore { journal: Arc::clone(&journal) as Arc<dyn Journal>, ..memory_store };
     let running = serve(&store, 4000, 0).await;
     running.create(1).await;
@@ -208,7 +214,8 @@ impl Snapshots for LimitedSnapshots {
 #[tokio::test(start_paused = true)]
 async fn each_restart_sweeps_the_incomplete_snapshot() {
     let memory_store = memory_store();
-    let snapshots = Arc::new(LimitedSnapshots { inner: Arc::clone(&memory_store.snapshots), remaining_puts: 2.into() });
+    let snapshots =
+        Arc::new(LimitedSnapshots { inner: Arc::clone(&memory_store.snapshots), remaining_puts: 2.into() });
     let store = ShardStore { snapshots: Arc::clone(&snapshots) as _, ..memory_store };
     let mut running = serve(&store, 4000, 0).await;
     running.create(2000).await;

@@ -108,7 +108,8 @@ impl klamm_store::Snapshots for FailingSnapshots {
 #[tokio::test]
 async fn crash_between_seal_and_checkpoint_loses_nothing() {
     let store = memory_store();
-    let broken = klamm_store::ShardStore { snapshots: std::sync::Arc::new(FailingSnapshots), ..store.clone() };
+    let broken =
+        klamm_store::ShardStore { snapshots: std::sync::Arc::new(FailingSnapshots), ..store.clone() };
     let running = serve(&broken, 2000, 0).await;
     running.create(1).await;
     let expected: Vec<String> = (0..30).map(|number| format!("{number:0>100}")).collect();

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
-    SHARD, RunningShard, batch, eventually,
+    RunningShard, SHARD, batch, eventually,
     journal::GatedJournal,
     memory_store, partition, produce,
     read_replica::{checkpoint, reader},
@@ -206,7 +206,8 @@ async fn a_read_replica_loads_only_the_chunks_that_changed() {
     const ROUNDS: usize = 30;
     let (entries, blobs) = (Arc::<MemoryStore>::default(), Arc::<RecordingBlobs>::default());
     let store = open(&entries, &blobs);
-    let journal = Arc::new(GatedJournal { trims: Semaphore::new(ROUNDS), ..GatedJournal::over(&store.journal) });
+    let journal =
+        Arc::new(GatedJournal { trims: Semaphore::new(ROUNDS), ..GatedJournal::over(&store.journal) });
     let owner =
         serve(&ShardStore { journal: Arc::clone(&journal) as _, ..store.clone() }, 512 << 10, 0).await;
     owner.create(PARTITIONS).await;

@@ -23,7 +23,7 @@ use klamm_testing::TempDir;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use super::{SHARD, RunningShard, batch, eventually, memory_store, serve};
+use super::{RunningShard, SHARD, batch, eventually, memory_store, serve};
 use crate::{Ack, PartitionView, TimestampQuery};
 
 const FILE_BYTES: u64 = 256 << 10;
@@ -189,7 +189,8 @@ async fn mixed_retention_keeps_the_disk_free() {
             }
         }
         let known: Vec<_> = model.keys().copied().collect();
-        let some: Vec<_> = (0..16).map(|_| known[next_random(&mut seed, known.len() as u64) as usize]).collect();
+        let some: Vec<_> =
+            (0..16).map(|_| known[next_random(&mut seed, known.len() as u64) as usize]).collect();
         produced += write(&running, &mut model, &some).await;
         if round.is_multiple_of(5) {
             for (topic, kept) in [(2, 30), (3, 400)] {

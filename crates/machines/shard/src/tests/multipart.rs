@@ -148,7 +148,11 @@ async fn erasure_writes_only_the_parts_with_deleted_batches() {
     settle(&running).await;
     let after = remote.names("segments").await;
     assert_eq!(before.difference(&after).count(), 6);
-    assert_eq!(after.difference(&before).count(), 2, "four small remainders are joined, up to the size of a part");
+    assert_eq!(
+        after.difference(&before).count(),
+        2,
+        "four small remainders are joined, up to the size of a part"
+    );
     for name in &after {
         let bytes = remote.blobs.get(name).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&bytes);

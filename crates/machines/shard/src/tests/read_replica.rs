@@ -31,7 +31,11 @@ pub(super) fn reader(replica: &ReadReplica) -> RunningShard {
 }
 
 /// Makes a checkpoint, and holds the owner's trim back until the replica has replayed it.
-pub(super) async fn checkpoint(owner: &RunningShard, journal: &journal::GatedJournal, replica: &mut ReadReplica) {
+pub(super) async fn checkpoint(
+    owner: &RunningShard,
+    journal: &journal::GatedJournal,
+    replica: &mut ReadReplica,
+) {
     let requested = || journal.trims_requested.load(std::sync::atomic::Ordering::Relaxed);
     let before = requested();
     let follow = async {

@@ -83,7 +83,8 @@ async fn records_are_found_by_time() {
         }
         let view = running.view(0);
         let find = async |query| {
-            let found = running.partitions.find_by_time(&view, query, DecompressCap::default()).await.unwrap();
+            let found =
+                running.partitions.find_by_time(&view, query, DecompressCap::default()).await.unwrap();
             found.map(|(found, _)| (found.offset, found.timestamp))
         };
         assert_eq!(find(TimestampQuery::AtOrAfter(0)).await, Some((0, 10)));

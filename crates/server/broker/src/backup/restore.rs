@@ -315,7 +315,7 @@ pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Resu
         has_acls |= matches!(change, SecurityChange::AddAcl(_));
         match change {
             SecurityChange::SetCredential { user, .. } if users.contains(&user) => {
-                drop(existing_users.insert(user))
+                existing_users.insert(user);
             }
             change => changes.push(change),
         }

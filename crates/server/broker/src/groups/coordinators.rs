@@ -9,7 +9,8 @@ use klamm_machine::{
 };
 use klamm_shard::{Shard, ShardError};
 use klamm_transaction::{
-    Command as TransactionCommand, SNAPSHOT_KEY_PREFIX, Reply as TransactionReply, TransactionRecord, Transactions,
+    Command as TransactionCommand, Reply as TransactionReply, SNAPSHOT_KEY_PREFIX, TransactionRecord,
+    Transactions,
 };
 
 /// The combined state of the group coordinator and the transaction coordinator of one shard.

@@ -67,7 +67,10 @@ async fn init_transactional_id(
     let previous = (previous.id >= 0).then_some(previous);
     match incoming
         .broker
-        .call_transaction_coordinator(id, Request::InitProducer { timeout_ms, current_producer: previous, new_producer_id: None })
+        .call_transaction_coordinator(
+            id,
+            Request::InitProducer { timeout_ms, current_producer: previous, new_producer_id: None },
+        )
         .await?
     {
         Reply::Producer(producer) => Ok(producer),

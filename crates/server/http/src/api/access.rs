@@ -213,7 +213,8 @@ impl Rule {
     }
 
     fn acl(&self) -> Result<Acl, Problem> {
-        let bad = |field: &str, value: &str| Problem::bad_request(format!("{value:?} is not a valid {field}"));
+        let bad =
+            |field: &str, value: &str| Problem::bad_request(format!("{value:?} is not a valid {field}"));
         let (resource, pattern, name) =
             resource(&self.resource).ok_or_else(|| bad("resource", &self.resource))?;
         let (pattern, name) = match pattern {

@@ -91,8 +91,9 @@ pub(super) async fn scan_records(
     let mut stored = readable_ranges(&client, &partitions, uncommitted).await?;
     let before = if let Some(mut cursor) = cursor {
         for (partition, range) in &mut cursor.unread {
-            let unknown =
-                || Problem::bad_request(format!("the cursor names partition {partition}, which is not scanned"));
+            let unknown = || {
+                Problem::bad_request(format!("the cursor names partition {partition}, which is not scanned"))
+            };
             *range = clamp(range, stored.get(partition).ok_or_else(unknown)?);
         }
         cursor
@@ -241,11 +242,14 @@ fn isolation(uncommitted: bool) -> Isolation {
 }
 
 fn parse_filter(text: Option<String>) -> Result<Option<Filter>, Problem> {
-    text.map(|text| text.parse::<Filter>()).transpose().map_err(|error| Problem::bad_request(error.to_string()))
+    text.map(|text| text.parse::<Filter>())
+        .transpose()
+        .map_err(|error| Problem::bad_request(error.to_string()))
 }
 
 fn parse_cursor(text: Option<String>) -> Result<Option<Cursor>, Problem> {
-    let invalid = |_| Problem::bad_request("the cursor is invalid; pass the one of the response before, unchanged");
+    let invalid =
+        |_| Problem::bad_request("the cursor is invalid; pass the one of the response before, unchanged");
     text.map(|text| text.parse()).transpose().map_err(invalid)
 }
 

@@ -225,7 +225,9 @@ pub(super) async fn list(
         None => client.groups().await?,
         Some(kind) => {
             let Some(group_type) = GroupType::named(&kind) else {
-                return Err(Problem::bad_request(format!("kind is {kind:?}; expected classic, consumer or share")));
+                return Err(Problem::bad_request(format!(
+                    "kind is {kind:?}; expected classic, consumer or share"
+                )));
             };
             client.groups_of_type(group_type).await?
         }

@@ -309,7 +309,8 @@ async fn parse_all(
         let mut parse_slice = || {
             let started = now();
             for text in texts.by_ref() {
-                let refuse = |reason: String| Problem::bad_request(format!("record {}: {reason}", records.len()));
+                let refuse =
+                    |reason: String| Problem::bad_request(format!("record {}: {reason}", records.len()));
                 let (record, partition) =
                     encoders.parse(text.get().as_bytes()).map_err(|error| refuse(error.to_string()))?;
                 bytes += record.bytes_max();

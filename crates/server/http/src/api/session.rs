@@ -85,8 +85,8 @@ pub(super) async fn begin_session(
     let identity = broker.authenticate(proof, address).await?;
     let (cookie, session) = (&app.console.cookie, broker.issue_session(&identity).unwrap_or_default());
     let set_cookies = cookie.replace(&session, &head.headers, is_https(app.has_tls, &head.headers));
-    let set_cookies =
-        set_cookies.ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
+    let set_cookies = set_cookies
+        .ok_or_else(|| Problem::bad_request("the user's name and groups do not fit into cookies"))?;
     for replaced in cookie.read(&head.headers) {
         // Ignore a failure, because a login must work without a controller. The browser drops the replaced session in any case.
         let _ = broker.end_session(&replaced, address).await;

@@ -35,7 +35,7 @@ pub struct Sql {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = SqlStatement)]
-pub(super) struct Asked {
+pub(super) struct SqlRequest {
     /// One statement.
     #[schema(example = "SELECT 1")]
     sql: String,
@@ -50,7 +50,7 @@ pub(super) struct Asked {
 }
 
 /// Run a SQL statement
-#[utoipa::path(post, path = "/api/v1/sql", tag = "sql", request_body = Asked, responses(
+#[utoipa::path(post, path = "/api/v1/sql", tag = "sql", request_body = SqlRequest, responses(
     (status = 200, description = "The rows", content(("application/json"), ("application/x-ndjson"), ("application/vnd.apache.arrow.stream"), ("text/csv"), ("text/plain"))),
     (status = 422, description = "The statement exceeds its time or memory limit"),
     Problem))]
@@ -58,10 +58,9 @@ pub(super) async fn run(
     State(app): State<AppState>,
     Extension(identity): Extension<Identity>,
     Extension(guard): Extension<Guard>,
-    Body(request): Body<Asked>,
+    Body(request): Body<SqlRequest>,
 ) -> Result<Response, Problem> {
-    let sql =
-        app.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
+    let sql = app.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
     let format = request
         .format
         .map_or(Ok(ResultFormat::Json), |name| name.parse())
@@ -72,7 +71,8 @@ pub(super) async fn run(
         .session(Caller { principal: Some(identity.principal.to_text()), from: identity.address.ip() }, None);
     session.limit_time(request.timeout_ms.map(Duration::from_millis));
     let parameters = request.parameters.iter().zip(1..).map(|(value, number)| {
-        klamm_sql::raw_parameter(value).map_err(|error| Problem::bad_request(format!("the parameter ${number}: {error}")))
+        klamm_sql::raw_parameter(value)
+            .map_err(|error| Problem::bad_request(format!("the parameter ${number}: {error}")))
     });
     let parameters = parameters.collect::<Result<Vec<_>, _>>()?;
     if guard.is_read_only {
@@ -103,10 +103,7 @@ pub(super) async fn page(app: State<AppState>) -> Result<Response, Problem> {
 }
 
 /// Serves a file of the SQL engine for browsers. The files are stored compressed, because every browser that can run them accepts gzip.
-pub(super) async fn file(
-    State(app): State<AppState>,
-    Path(name): Path<String>,
-) -> Result<Response, Problem> {
+pub(super) async fn file(State(app): State<AppState>, Path(name): Path<String>) -> Result<Response, Problem> {
     let hint =
         "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
     let folder = app.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;

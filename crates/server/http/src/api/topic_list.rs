@@ -97,7 +97,9 @@ pub(super) async fn list(
 ) -> Result<Json<Topics>, Problem> {
     let Selection { after, limit, search, details } = selection;
     if let Some(limit) = limit.filter(|limit| details && *limit > DETAILS_MAX) {
-        return Err(Problem::bad_request(format!("limit is {limit}; expected 1 to {DETAILS_MAX} with details")));
+        return Err(Problem::bad_request(format!(
+            "limit is {limit}; expected 1 to {DETAILS_MAX} with details"
+        )));
     }
     let metadata = caller.client().refresh(None, false).await?;
     let search = search.unwrap_or_default().to_ascii_lowercase();

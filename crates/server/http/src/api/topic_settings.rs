@@ -110,10 +110,7 @@ pub(super) fn storage_client(caller: &Caller) -> Client {
         timeout: STORAGE_TIMEOUT,
         ..Options::default()
     };
-    Client::new(
-        caller.app.broker.in_process_env(Principal::program(), caller.identity.address.ip()),
-        options,
-    )
+    Client::new(caller.app.broker.in_process_env(Principal::program(), caller.identity.address.ip()), options)
 }
 
 /// List the storage classes that a topic may have on this broker

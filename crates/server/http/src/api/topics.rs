@@ -120,7 +120,12 @@ async fn describe_after_change(caller: &Caller, client: &Client, name: String) -
     }
 }
 
-async fn describe_topic(caller: &Caller, client: &Client, name: &str, defaults: bool) -> Result<Topic, Problem> {
+async fn describe_topic(
+    caller: &Caller,
+    client: &Client,
+    name: &str,
+    defaults: bool,
+) -> Result<Topic, Problem> {
     let metadata = client.refresh(Some(&[name.to_owned()]), false).await?;
     let topic = metadata.topics.get(name).filter(|topic| !topic.partitions.is_empty());
     let Some(topic) = topic else {

@@ -97,7 +97,13 @@ impl MessageBroker {
         group: &str,
     ) -> Result<Option<i64>, Error> {
         let topic_partition = TopicPartition::new(topic, partition);
-        Ok(self.client().await?.committed(group, Some(std::slice::from_ref(&topic_partition))).await?.get(&topic_partition).copied())
+        Ok(self
+            .client()
+            .await?
+            .committed(group, Some(std::slice::from_ref(&topic_partition)))
+            .await?
+            .get(&topic_partition)
+            .copied())
     }
 
     /// Returns the offset that the next message will get.
@@ -114,7 +120,12 @@ async fn offset(client: &Client, topic_partition: &TopicPartition, at: At) -> Re
     Ok(client.offsets(&all, at, false).await?[topic_partition])
 }
 
-async fn fetch(client: &Client, topic_partition: &TopicPartition, offset: i64, max: usize) -> Result<Vec<Record>, Error> {
+async fn fetch(
+    client: &Client,
+    topic_partition: &TopicPartition,
+    offset: i64,
+    max: usize,
+) -> Result<Vec<Record>, Error> {
     let (mut next, mut messages) = (offset, Vec::new());
     while messages.len() < max {
         let fetched = match client.read(topic_partition, next, Isolation::ReadCommitted).await {

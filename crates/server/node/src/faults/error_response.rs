@@ -96,7 +96,8 @@ pub(super) fn injection_for(
         }
         ApiKey::Fetch => {
             let request: protocol::FetchRequest<'_> = request!();
-            let session_errors = [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
+            let session_errors =
+                [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
             if session_errors.contains(&error_code) {
                 encode(header, &with!(FetchResponse { error_code }))
             } else if request.session_epoch > 0 {

@@ -41,8 +41,8 @@ fn faults_apply_in_order_to_their_broker() {
     add(&faults, json!({"api": "Heartbeat", "delay_ms": 9})).unwrap();
     let heartbeat = frame(4, &klamm_protocol::HeartbeatRequest::default());
     assert!(faults.match_request(2, &frame(4, &klamm_protocol::SyncGroupRequest::default())).is_none());
-    let delays =
-        [2, 1, 1, 2, 2].map(|broker| faults.match_request(broker, &heartbeat).map(|(delay, _)| delay.as_millis()));
+    let delays = [2, 1, 1, 2, 2]
+        .map(|broker| faults.match_request(broker, &heartbeat).map(|(delay, _)| delay.as_millis()));
     assert_eq!(delays, [Some(5), Some(9), None, Some(5), None]);
 }
 

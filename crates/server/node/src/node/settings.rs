@@ -35,8 +35,10 @@ impl StartContext<'_> {
         clock: Arc<SteadyClock>,
     ) -> Settings {
         let config = self.config;
-        let mut endpoints: Vec<_> =
-            listeners.iter().map(|(listener_config, listener)| endpoint(listener_config, &**listener)).collect();
+        let mut endpoints: Vec<_> = listeners
+            .iter()
+            .map(|(listener_config, listener)| endpoint(listener_config, &**listener))
+            .collect();
         let Endpoint { host, port, .. } = endpoints[0].clone();
         if endpoints.len() == 1 {
             endpoints.clear();
@@ -100,7 +102,8 @@ impl StartContext<'_> {
         parts: &LocalShards,
     ) -> Arc<dyn Authorizer> {
         let config = self.config;
-        let authenticates_clients = listeners.iter().any(|(listener_config, _)| config.authenticates_clients(listener_config));
+        let authenticates_clients =
+            listeners.iter().any(|(listener_config, _)| config.authenticates_clients(listener_config));
         if config.authorization == "none" || config.authorization == "auto" && !authenticates_clients {
             if parts.image.load().acls().iter().next().is_some() {
                 tracing::warn!(
@@ -121,7 +124,9 @@ impl StartContext<'_> {
         listener_configs: &[&Door],
         verifiers: &Verifiers,
     ) -> Result<BrokerConfig, ConfigError> {
-        let listeners = listener_configs.iter().map(|listener_config| broker_listener(self.config, listener_config, verifiers));
+        let listeners = listener_configs
+            .iter()
+            .map(|listener_config| broker_listener(self.config, listener_config, verifiers));
         let listeners = listeners.collect::<Result<_, _>>()?;
         let logins = self.config.logins(
             listener_configs,

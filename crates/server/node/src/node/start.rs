@@ -4,14 +4,14 @@ use std::{io, sync::Arc, time::Duration};
 
 use klamm_broker::{Broker, Compaction, Retention, Scrub, Tiering};
 use klamm_env::{Env, Listener, LogLimit, SteadyClock};
-use klamm_http::{Console, Http, IdentityProvider, AppState};
+use klamm_http::{AppState, Console, Http, IdentityProvider};
 use klamm_member::{JoinFailure, Member};
 use klamm_mirror::Mirroring;
 use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
 use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, store_failure, folder_format, readiness, settings::StartContext};
+use super::{Klamm, error::StartError, folder_format, readiness, settings::StartContext, store_failure};
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     oidc::Provider,
     service::KafkaService,
     storage_metrics::{self, StorageMetrics},
-    stores::{Connect, OnUnreachable, StorePlan, ReadOnlyStores, StoreError, Stores, connect},
+    stores::{Connect, OnUnreachable, ReadOnlyStores, StoreError, StorePlan, Stores, connect},
     watch::{LatestDiskSpace, Watchdog},
 };
 
@@ -77,8 +77,8 @@ impl Klamm {
         let mut listeners = Vec::with_capacity(listener_configs.len());
         for listener_config in listener_configs {
             let listener = env.net.listen(&listener_config.address).await;
-            let listener =
-                listener.map_err(|error| StartError::Listen { address: listener_config.address.clone(), error })?;
+            let listener = listener
+                .map_err(|error| StartError::Listen { address: listener_config.address.clone(), error })?;
             listeners.push((listener_config, listener));
         }
         let plan = StorePlan::of(&config).map_err(StoreError::from)?;
@@ -189,7 +189,10 @@ impl Klamm {
             };
             let broker_listener = broker.listener(&listener_config.name);
             let injector = faults.clone().map(|faults| Injector { faults, broker: id });
-            (listener, Arc::new(KafkaService { broker: Arc::clone(&broker), listener: broker_listener, injector }))
+            (
+                listener,
+                Arc::new(KafkaService { broker: Arc::clone(&broker), listener: broker_listener, injector }),
+            )
         });
         let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
         let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;

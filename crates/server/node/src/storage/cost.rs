@@ -147,7 +147,8 @@ struct MeasuredStores {
 
 /// Appends `folder` to the path of a URL, and keeps the URL's options.
 fn join_url(url: &str, folder: &str) -> String {
-    let (base_url, options) = url.split_once('?').map_or((url, None), |(base_url, options)| (base_url, Some(options)));
+    let (base_url, options) =
+        url.split_once('?').map_or((url, None), |(base_url, options)| (base_url, Some(options)));
     let options = options.map(|options| format!("?{options}")).unwrap_or_default();
     format!("{}/{folder}{options}", base_url.trim_end_matches('/'))
 }
@@ -185,7 +186,10 @@ impl MeasuredStores {
     async fn remove(&self) -> Result<(), StoreError> {
         match &self.url {
             Some(url) => stores::remove(url).await.map_err(|error| {
-                StoreError::Refused(format!("{} was not removed; remove it manually: {error}", self.description))
+                StoreError::Refused(format!(
+                    "{} was not removed; remove it manually: {error}",
+                    self.description
+                ))
             }),
             None => Ok(()),
         }
@@ -256,7 +260,12 @@ impl MeasuredStores {
 }
 
 /// Writes records at the requested rate, or as fast as the broker accepts them. Returns the number of bytes written.
-async fn write(client: &Client, load: &Load, env: &Env, on_progress: &impl Fn(Step)) -> Result<u64, CostError> {
+async fn write(
+    client: &Client,
+    load: &Load,
+    env: &Env,
+    on_progress: &impl Fn(Step),
+) -> Result<u64, CostError> {
     let producers = (load.bytes_per_s / PRODUCER_BYTES_PER_S).clamp(1, PRODUCERS_MAX);
     let written = Arc::<AtomicU64>::default();
     let mut all = JoinSet::new();

@@ -15,7 +15,7 @@ use klamm_env::{Disk, OpenMode};
 use klamm_model::{Epoch, ShardId, StorageClass};
 use klamm_store_file::{DataFolder, FolderError};
 
-use super::{StoreLocation, StorePlan, REPLICAS_DIRECTORY, StoreError, shard_folders::ShardFolders};
+use super::{REPLICAS_DIRECTORY, StoreError, StoreLocation, StorePlan, shard_folders::ShardFolders};
 
 /// File names that identify the data directories of other programs.
 const FOREIGN_SIGNATURES: &[(&str, &[&str])] = &[
@@ -148,9 +148,14 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
             .find(|name| *name == "sql" || shard_of(name).is_some_and(|id| id != ShardId::CLUSTER));
         if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
             let evidence = format!("{} exists", folder.join(later).display());
-            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY).await?;
+            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY)
+                .await?;
         }
-        if Some(folder) == folder_of(&plan.meta) && has("format") && !has(FIRST_START_MARKER) && !has_data(&names) {
+        if Some(folder) == folder_of(&plan.meta)
+            && has("format")
+            && !has(FIRST_START_MARKER)
+            && !has_data(&names)
+        {
             return Err(LayoutError::Emptied(folder.to_owned()).into());
         }
     }
@@ -226,7 +231,8 @@ pub(super) async fn find_shards(
             }
         }
     }
-    shards.retain(|id, _| cluster.class_of(*id) == Some(StorageClass::Disk) || is_unknown_shard(cluster, *id));
+    shards
+        .retain(|id, _| cluster.class_of(*id) == Some(StorageClass::Disk) || is_unknown_shard(cluster, *id));
     Ok(ShardFolders::new(folders, shards))
 }
 
@@ -254,7 +260,9 @@ pub(super) async fn check_shards(
                 let is_needed = shard.partitions > 0 || was_served;
                 if is_needed && found.get(*id).is_none() {
                     let names: Vec<_> = folders.iter().map(|folder| folder.display().to_string()).collect();
-                    return Err(LayoutError::ShardNotFound { shard: *id, folders: names.join(" and ") }.into());
+                    return Err(
+                        LayoutError::ShardNotFound { shard: *id, folders: names.join(" and ") }.into()
+                    );
                 }
                 (found.get(*id), is_needed, "partitions")
             }
@@ -314,7 +322,9 @@ async fn check_replicas(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreErr
     for (earlier, later) in [("log", "identity"), ("identity", "values")] {
         if has(later) && !has(earlier) {
             let part = replicas.join(earlier);
-            return Err(LayoutError::Missing { part, evidence: exists(later), remedy: REPLACE_DISK_REMEDY }.into());
+            return Err(
+                LayoutError::Missing { part, evidence: exists(later), remedy: REPLACE_DISK_REMEDY }.into()
+            );
         }
     }
     if has("values") {

@@ -77,7 +77,9 @@ pub(super) fn tiered_object_url(url: &str) -> Result<String, PlanError> {
     let object_url = url.strip_prefix(TIERED_PREFIX).unwrap_or_default();
     match StoreLocation::parse(object_url) {
         Ok(StoreLocation::Folder(folder)) => Ok(folder_url(&folder)),
-        Ok(StoreLocation::Remote(StorageClass::Object, _)) if !is_slatedb(object_url) => Ok(object_url.to_owned()),
+        Ok(StoreLocation::Remote(StorageClass::Object, _)) if !is_slatedb(object_url) => {
+            Ok(object_url.to_owned())
+        }
         _ => Err(PlanError(format!(
             "{TIERED_PREFIX} must be followed by an object store, such as {TIERED_PREFIX}s3://BUCKET/PREFIX"
         ))),
@@ -282,7 +284,8 @@ impl StorePlan {
             return refuse(format!("store.log names {} twice; keep one of them", twice.display()));
         }
         let mut classes = BTreeSet::new();
-        let is_twice = |log: &&StoreLocation| log.class() != StorageClass::Disk && !classes.insert(log.class());
+        let is_twice =
+            |log: &&StoreLocation| log.class() != StorageClass::Disk && !classes.insert(log.class());
         if let Some(twice) = self.logs.iter().find(is_twice) {
             let class = twice.class().name();
             return refuse(format!("store.log names two stores for storage class {class}; keep one of them"));
@@ -329,7 +332,9 @@ impl StorePlan {
     pub(crate) fn remote_urls(&self) -> BTreeSet<String> {
         let locations = self.logs.iter().chain([&self.meta, &self.index]);
         let url = |location: &StoreLocation| match location {
-            StoreLocation::Remote(StorageClass::Replicated, _) | StoreLocation::Folder(_) | StoreLocation::Memory => None,
+            StoreLocation::Remote(StorageClass::Replicated, _)
+            | StoreLocation::Folder(_)
+            | StoreLocation::Memory => None,
             StoreLocation::Remote(StorageClass::Tiered, url) => tiered_object_url(url).ok(),
             StoreLocation::Remote(_, url) => Some(url.clone()),
         };

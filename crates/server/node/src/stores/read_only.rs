@@ -27,7 +27,8 @@ impl ReplicaStores for ReadOnlyStores {
             _ => (Arc::clone(configured), JournalSource::Shared(configured.driver(shard))),
         };
         let (driver, log, pace) = (Arc::new(ReadOnlyDriver(source)), backend.blobs(), backend.pace());
-        let (index, cache) = (stores.index_blobs().unwrap_or_else(|| backend.blobs()), Arc::clone(&stores.cache));
+        let (index, cache) =
+            (stores.index_blobs().unwrap_or_else(|| backend.blobs()), Arc::clone(&stores.cache));
         Some(match class {
             StorageClass::Tiered => {
                 klamm_store_blobs::open_tiered(shard, driver, log, configured.blobs(), index, cache, pace)

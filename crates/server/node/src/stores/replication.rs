@@ -43,8 +43,9 @@ impl RaftCluster {
             return Ok(());
         }
         // `insecure` does not suffice if clients authenticate, because an attacker could join as a broker and read all records.
-        let has_logins =
-            config.listeners().is_ok_and(|listeners| listeners.iter().any(|listener| config.authenticates_clients(listener)));
+        let has_logins = config
+            .listeners()
+            .is_ok_and(|listeners| listeners.iter().any(|listener| config.authenticates_clients(listener)));
         if config.insecure && !has_logins {
             return Ok(());
         }
@@ -102,7 +103,9 @@ impl RaftCluster {
         let own = [config.first_advertised().unwrap_or_default(), config.first_address()].map(host);
         let is_own = |broker: &str| own.contains(&host(broker));
         let broker_id = match config.node_id {
-            Some(id) => all().find(|(broker_id, _)| i64::from(*broker_id) == id).map(|(broker_id, _)| broker_id),
+            Some(id) => {
+                all().find(|(broker_id, _)| i64::from(*broker_id) == id).map(|(broker_id, _)| broker_id)
+            }
             None => match all().filter(|(_, broker)| is_own(broker)).collect::<Vec<_>>()[..] {
                 [(broker_id, _)] => Some(broker_id),
                 _ => None,

@@ -20,7 +20,9 @@ pub(crate) fn per_broker(config: &Config, class: StorageClass) -> usize {
     let follows_cores = matches!(class, StorageClass::Disk | StorageClass::Replicated);
     let count = match (config.klamm_shards_per_broker, config.klamm_cores) {
         (Some(count), _) => count.clamp(1, 64),
-        (None, Some(cores)) if follows_cores => (cores / CORES_PER_SHARD).clamp(1, DEFAULT_SHARDS_PER_BROKER_MAX),
+        (None, Some(cores)) if follows_cores => {
+            (cores / CORES_PER_SHARD).clamp(1, DEFAULT_SHARDS_PER_BROKER_MAX)
+        }
         (None, _) => 1,
     };
     count as usize

@@ -24,7 +24,12 @@ pub(super) async fn copy(run: &BackupRun<'_>, table: &str, files: &[File]) -> Re
     Ok(copied)
 }
 
-async fn copy_file(run: &BackupRun<'_>, folder: &str, stored: &StoredChunks, file: &File) -> Result<TableFile> {
+async fn copy_file(
+    run: &BackupRun<'_>,
+    folder: &str,
+    stored: &StoredChunks,
+    file: &File,
+) -> Result<TableFile> {
     let identity = hash(format!("{} {} {}", file.bytes, file.modified_ms, file.path).as_bytes());
     let identity = blind(run.archive.key(), identity);
     let (mut chunks, mut from) = (Vec::<Part>::new(), 0_i64);

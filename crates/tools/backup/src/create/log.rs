@@ -48,7 +48,8 @@ impl ChainOrigin {
     fn tombstones_retained(&self, read: &Batches, now: Duration) -> bool {
         let is_unchanged = (self.compacted, self.leader_epoch) == (read.compacted, read.leader_epoch);
         is_unchanged
-            || now - self.started_at < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
+            || now - self.started_at
+                < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
     }
 }
 
@@ -97,7 +98,12 @@ impl LogCopy {
     }
 
     /// Copies the records up to the last stable offset. This runs before the cut.
-    pub(super) async fn catch_up(&mut self, run: &BackupRun<'_>, topic: &str, offsets: &LogEnd) -> Result<()> {
+    pub(super) async fn catch_up(
+        &mut self,
+        run: &BackupRun<'_>,
+        topic: &str,
+        offsets: &LogEnd,
+    ) -> Result<()> {
         self.trim(offsets);
         if !self.has_searched_archive && self.parts.is_empty() && offsets.start < offsets.stable {
             (self.parts, self.origin) = (stored_chain(run, topic, offsets).await?, None);
@@ -146,12 +152,19 @@ impl LogCopy {
 
     /// Appends parts to the chain up to offset `until`. Reads the next part from the broker while it writes the previous one to the
     /// archive.
-    async fn extend(&mut self, run: &BackupRun<'_>, topic: &str, offsets: &LogEnd, until: i64) -> Result<CopyOutcome> {
+    async fn extend(
+        &mut self,
+        run: &BackupRun<'_>,
+        topic: &str,
+        offsets: &LogEnd,
+        until: i64,
+    ) -> Result<CopyOutcome> {
         let (folder, clock) = (log_folder(&run.cluster_id, &offsets.partition), &run.cluster.env().clock);
         let target = if until == UNTIL_STABLE { offsets.stable } else { until };
         let (mut outcome, mut unwritten) = (CopyOutcome::Complete, None);
         loop {
-            let (next, started_at) = (self.parts.last().map_or(offsets.start, |last| last.end), clock.monotonic());
+            let (next, started_at) =
+                (self.parts.last().map_or(offsets.start, |last| last.end), clock.monotonic());
             let writing = write(run, &folder, unwritten.take());
             if next >= target {
                 return writing.await.map(|()| outcome);
@@ -167,9 +180,14 @@ impl LogCopy {
                 return Ok(CopyOutcome::RecordsMissing);
             };
             if self.parts.is_empty() {
-                self.origin =
-                    Some(ChainOrigin { compacted: read.compacted, leader_epoch: read.leader_epoch, started_at });
-            } else if !is_dense && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read, clock.monotonic())) {
+                self.origin = Some(ChainOrigin {
+                    compacted: read.compacted,
+                    leader_epoch: read.leader_epoch,
+                    started_at,
+                });
+            } else if !is_dense
+                && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read, clock.monotonic()))
+            {
                 self.parts.clear();
                 return Ok(CopyOutcome::Restart);
             }

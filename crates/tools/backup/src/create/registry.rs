@@ -32,8 +32,9 @@ pub(super) async fn copy(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> 
         if exported.count == 0 {
             return Ok(None);
         }
-        let pieces = split(payload, &exported.lengths)
-            .ok_or_else(|| Error::Malformed("the lengths of the registry's pieces do not match the payload".to_owned()))?;
+        let pieces = split(payload, &exported.lengths).ok_or_else(|| {
+            Error::Malformed("the lengths of the registry's pieces do not match the payload".to_owned())
+        })?;
         parts.extend(store(run, &folder, pieces).await?);
         if parts.len() as u64 >= exported.count {
             return Ok(Some(RegistryBackup { schemas: exported.schemas, parts }));

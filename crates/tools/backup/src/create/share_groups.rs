@@ -31,8 +31,10 @@ fn clamp_topic(
     topic: &Topic,
     ends: &BTreeMap<PartitionKey, LogEnd>,
 ) -> Vec<String> {
-    let mut by_index: BTreeMap<i32, SharePartition> =
-        std::mem::take(&mut share_topic.partitions).into_iter().map(|partition| (partition.index, partition)).collect();
+    let mut by_index: BTreeMap<i32, SharePartition> = std::mem::take(&mut share_topic.partitions)
+        .into_iter()
+        .map(|partition| (partition.index, partition))
+        .collect();
     let mut notes = Vec::new();
     for index in 0..topic.partitions {
         let Some(log) = ends.get(&PartitionKey { topic_id: topic.id.clone(), index }) else { continue };
@@ -95,15 +97,21 @@ mod tests {
 
     #[test]
     fn clamps_start_and_done_ranges_to_the_log_end() {
-        let (partitions, notes) =
-            clamped(1, 3, vec![share_partition(0, 3, &[(4, 5), (8, 12), (13, 14)]), share_partition(1, 11, &[(12, 13)])]);
+        let (partitions, notes) = clamped(
+            1,
+            3,
+            vec![share_partition(0, 3, &[(4, 5), (8, 12), (13, 14)]), share_partition(1, 11, &[(12, 13)])],
+        );
         assert_eq!(partitions, [share_partition(0, 3, &[(4, 5), (8, 10)]), share_partition(1, 10, &[])]);
         assert_eq!(notes, ["share group g starts at 11, beyond the end of t[1]; the backup has 10"]);
     }
 
     #[test]
     fn an_added_partition_starts_at_the_log_start() {
-        assert_eq!(clamped(1, 1, vec![share_partition(1, 5, &[])]).0, [share_partition(1, 5, &[]), share_partition(2, 2, &[])]);
+        assert_eq!(
+            clamped(1, 1, vec![share_partition(1, 5, &[])]).0,
+            [share_partition(1, 5, &[]), share_partition(2, 2, &[])]
+        );
     }
 
     #[test]

@@ -35,9 +35,14 @@ struct Importer<'a> {
     label: String,
 }
 
-pub(super) async fn import(run: &RestoreRun<'_>, log: &PartitionBackup, target: TargetTopic<'_>) -> Result<()> {
+pub(super) async fn import(
+    run: &RestoreRun<'_>,
+    log: &PartitionBackup,
+    target: TargetTopic<'_>,
+) -> Result<()> {
     let (offsets, key, topic) = (&log.offsets, &log.offsets.partition, target.topic);
-    let (folder, label) = (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
+    let (folder, label) =
+        (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
     let importer = Importer { run, target, offsets, folder, label };
     let position = importer.send(0, Bytes::new(), None).await?;
     if position.is_sealed {
@@ -50,8 +55,11 @@ pub(super) async fn import(run: &RestoreRun<'_>, log: &PartitionBackup, target: 
     let mut next = importer.read(parts.next()).await?;
     while let Some((part, body, found)) = next {
         aborted.extend(found.into_iter().filter(|transaction| transaction.last_offset < offsets.end));
-        let body =
-            if part.end > position.next_offset { skip_batches_before(body, offsets.start) } else { Bytes::new() };
+        let body = if part.end > position.next_offset {
+            skip_batches_before(body, offsets.start)
+        } else {
+            Bytes::new()
+        };
         let body = if part.end > offsets.end { truncate_batches(body, offsets.end)? } else { body };
         next = try_join(importer.append(after, body, part.end.min(offsets.end)), importer.read(parts.next()))
             .await?
@@ -90,11 +98,19 @@ impl Importer<'_> {
         let partition = PartitionKey { topic_id: self.target.id.to_vec(), index: offsets.partition.index };
         let backup = self.target.restore.to_owned();
         let request = ImportBatches { backup, partition, start, after, seal };
-        Ok(self.run.cluster.call_leader((self.target.topic, offsets.partition.index), &request, body).await?.0)
+        Ok(self
+            .run
+            .cluster
+            .call_leader((self.target.topic, offsets.partition.index), &request, body)
+            .await?
+            .0)
     }
 
     fn records_lost_error(&self) -> Error {
-        Error::Changed(format!("{} lost imported records, as a topic in memory does at a restart", self.label))
+        Error::Changed(format!(
+            "{} lost imported records, as a topic in memory does at a restart",
+            self.label
+        ))
     }
 }
 
@@ -108,7 +124,11 @@ fn skip_batches_before(body: Bytes, start: i64) -> Bytes {
 }
 
 /// Builds an abort marker for each open transaction, and adds the transactions to `aborted`. The markers are identical in every run.
-fn abort_open_transactions(offsets: &LogEnd, time_ms: i64, aborted: &mut Vec<AbortedTransaction>) -> Result<Bytes> {
+fn abort_open_transactions(
+    offsets: &LogEnd,
+    time_ms: i64,
+    aborted: &mut Vec<AbortedTransaction>,
+) -> Result<Bytes> {
     let mut markers = Vec::<u8>::new();
     for (offset, open) in (offsets.end..).zip(&offsets.open) {
         let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 };

@@ -20,7 +20,7 @@ use crate::{
     cluster::Cluster,
     concurrently,
     create::new_backup_id,
-    manifest::{PartitionBackup, Manifest, log_folder, topic_names},
+    manifest::{Manifest, PartitionBackup, log_folder, topic_names},
     verify::check_parts,
 };
 
@@ -65,8 +65,10 @@ pub async fn restore_topics(
     let has_schemas = full_manifest.registry.is_some();
     let mut manifest = select_topics(full_manifest, &topic_options.topics);
     // Retention depends on the age of the newest records. With `until_ms`, those are older than the backup by this amount.
-    let extra_age_ms = topic_options.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
-    let notes = apply_options(&mut manifest, &topic_options.common, env.clock.wall_ms().saturating_add(extra_age_ms));
+    let extra_age_ms =
+        topic_options.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
+    let notes =
+        apply_options(&mut manifest, &topic_options.common, env.clock.wall_ms().saturating_add(extra_age_ms));
     let cluster = Cluster::connect(env, options, token).await?;
     let status = cluster.retry(async || cluster.status().await).await?;
     if !status.knows_closed_topics {
@@ -88,7 +90,11 @@ pub async fn restore_topics(
     }
     let summary = manifest.summary();
     progress.start_phase("restoring", Some(summary.bytes));
-    Box::pin(import(&RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }, topic_options)).await?;
+    Box::pin(import(
+        &RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress },
+        topic_options,
+    ))
+    .await?;
     progress.note([
         "only records and the topics' configurations are restored; committed offsets and ACLs are not"
             .to_owned(),

@@ -46,8 +46,9 @@ impl<'a> TimestampSearch<'a> {
             }
             let is_transactional = header.attributes.is_transactional();
             if header.max_timestamp >= self.time_ms
-                && let Some(late) = first_at_or_after(header, &batch.payload(), self.end, self.time_ms, DECOMPRESS_CAP)
-                    .map_err(damaged)?
+                && let Some(late) =
+                    first_at_or_after(header, &batch.payload(), self.end, self.time_ms, DECOMPRESS_CAP)
+                        .map_err(damaged)?
             {
                 // Keep the batch's earlier records, unless the batch is transactional: then they would be aborted anyway.
                 if !is_transactional && late.offset > header.base_offset {

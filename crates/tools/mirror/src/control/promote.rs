@@ -22,7 +22,7 @@ use crate::{
     error::SyncError,
     peer::{EndOffsets, PeerCall},
     stored::StoredMirror,
-    sync::{SyncState, RoundPurpose, truncate_messages, summarize_names},
+    sync::{RoundPurpose, SyncState, summarize_names, truncate_messages},
 };
 
 /// The source counts as idle if its end offsets do not change for this long.
@@ -58,8 +58,14 @@ pub(super) enum PromoteError {
 }
 
 /// Lists the partitions of `left` that `right` lacks, or whose two offsets satisfy `differs`. Returns None if there are none.
-fn differing_partitions(left: &Offsets, right: &Offsets, differs: impl Fn(Offset, Offset) -> bool) -> Option<String> {
-    let found = left.iter().filter(|(topic_partition, left_offset)| right.get(*topic_partition).is_none_or(|right_offset| differs(**left_offset, *right_offset)));
+fn differing_partitions(
+    left: &Offsets,
+    right: &Offsets,
+    differs: impl Fn(Offset, Offset) -> bool,
+) -> Option<String> {
+    let found = left.iter().filter(|(topic_partition, left_offset)| {
+        right.get(*topic_partition).is_none_or(|right_offset| differs(**left_offset, *right_offset))
+    });
     let found: Vec<_> = found.map(|(topic_partition, _)| topic_partition.to_string()).collect();
     (!found.is_empty()).then(|| summarize_names(&found))
 }
@@ -181,8 +187,9 @@ impl MirrorControl {
         let partitions = self.partitions(&topics);
         let ends =
             async |client: &Client, committed| client.offsets(&partitions, At::Latest, committed).await;
-        let source_ends =
-            async |committed| ends(&source, committed).await.map_err(|error| source_unavailable(SyncError::Source(error)));
+        let source_ends = async |committed| {
+            ends(&source, committed).await.map_err(|error| source_unavailable(SyncError::Source(error)))
+        };
         let before = source_ends(false).await?;
         sleep(SOURCE_IDLE_TIME).await;
         let stable = source_ends(true).await?;
@@ -225,10 +232,20 @@ impl MirrorControl {
 
     /// Prepares a forced promotion: runs a last sync round if the source is still reachable, and adds warnings about data that could not be
     /// copied.
-    async fn sync_best_effort(&self, stored: &StoredMirror, sync_state: &mut SyncState, promotion: &mut Promotion) {
-        let reported = self.peers.call_all(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_TIMEOUT).await;
+    async fn sync_best_effort(
+        &self,
+        stored: &StoredMirror,
+        sync_state: &mut SyncState,
+        promotion: &mut Promotion,
+    ) {
+        let reported =
+            self.peers.call_all(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_TIMEOUT).await;
         for (topic_partition, end) in flatten(reported) {
-            sync_state.ends.entry(topic_partition).and_modify(|known| *known = end.max(*known)).or_insert(end);
+            sync_state
+                .ends
+                .entry(topic_partition)
+                .and_modify(|known| *known = end.max(*known))
+                .or_insert(end);
         }
         let result = match (stored.state, self.source(stored)) {
             (MirrorState::Running, Ok(source)) => {
@@ -304,13 +321,16 @@ impl MirrorControl {
         let (partitions, mut sealed) = (self.partitions(topics), Offsets::new());
         let deadline = self.env.clock.monotonic() + 2 * SEAL_TIMEOUT;
         loop {
-            for (topic_partition, end) in
-                flatten(self.peers.call_all(&PeerCall::Seal { mirror: self.name.clone() }, SEAL_TIMEOUT).await)
-            {
+            for (topic_partition, end) in flatten(
+                self.peers.call_all(&PeerCall::Seal { mirror: self.name.clone() }, SEAL_TIMEOUT).await,
+            ) {
                 sealed.entry(topic_partition).or_insert(end);
             }
-            let unsealed: Vec<_> =
-                partitions.iter().filter(|topic_partition| !sealed.contains_key(*topic_partition)).map(ToString::to_string).collect();
+            let unsealed: Vec<_> = partitions
+                .iter()
+                .filter(|topic_partition| !sealed.contains_key(*topic_partition))
+                .map(ToString::to_string)
+                .collect();
             if unsealed.is_empty() {
                 return Ok(sealed);
             }

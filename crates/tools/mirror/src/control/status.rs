@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::MirrorControl;
 use crate::{
-    peer::{PeerCall, BrokerReport, TopicReport},
+    peer::{BrokerReport, PeerCall, TopicReport},
     stored::StoredMirror,
     sync::summarize_names,
 };
@@ -142,7 +142,15 @@ impl MirrorControl {
                 self.observed.lock().meter = RateMeter::default();
                 continue;
             };
-            let reports = self.poll(stored.settings.throttle.zip(active_brokers).map(|(rate, active_brokers)| rate / active_brokers)).await;
+            let reports = self
+                .poll(
+                    stored
+                        .settings
+                        .throttle
+                        .zip(active_brokers)
+                        .map(|(rate, active_brokers)| rate / active_brokers),
+                )
+                .await;
             let lagging =
                 reports.values().filter(|report| report.topics.values().any(|topic| topic.lag > 0)).count();
             active_brokers = Some(if lagging > 0 { lagging } else { reports.len().max(1) } as u64);
@@ -159,13 +167,19 @@ impl MirrorControl {
     /// has started.
     async fn record_failures(&self, mirror: &Mirror, reports: &Reports) {
         for (name, topic) in mirror.topics.iter().filter(|(_, topic)| topic.phase == MirrorPhase::Mirroring) {
-            let Some(reason) = reports_of(reports, name, topic).find_map(|(_, report)| report.failure.clone())
+            let Some(reason) =
+                reports_of(reports, name, topic).find_map(|(_, report)| report.failure.clone())
             else {
                 continue;
             };
             let failed = MirroredTopic { phase: MirrorPhase::Failed(reason.clone()), ..topic.clone() };
             if self.host.change(&self.name, vec![MirrorChange::Topic(name.clone(), failed)]).await.is_ok() {
-                tracing::error!(mirror = self.name, topic = name, why = reason, "a mirrored topic has failed");
+                tracing::error!(
+                    mirror = self.name,
+                    topic = name,
+                    why = reason,
+                    "a mirrored topic has failed"
+                );
             }
         }
     }

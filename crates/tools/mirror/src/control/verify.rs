@@ -66,7 +66,11 @@ impl MirrorControl {
                 policy.is_some_and(|policy| policy.contains("compact")),
                 entry.phase == MirrorPhase::Promoted,
             );
-            let job = |index| VerifyJob { topic_partition: TopicPartition::new(&name, index), is_compacted, is_promoted };
+            let job = |index| VerifyJob {
+                topic_partition: TopicPartition::new(&name, index),
+                is_compacted,
+                is_promoted,
+            };
             jobs.extend((0..topic.partitions.len() as i32).map(job));
         }
         let initial = Verification {
@@ -88,7 +92,8 @@ impl MirrorControl {
     pub(crate) fn verification(&self) -> Result<Verification, Failure> {
         StoredMirror::find(&self.host.image(), &self.name)?;
         let found = self.verification.lock().as_ref().map(|(result, _)| result.lock().clone());
-        let last_error = "the mirror has no verification: none was begun, or the controller has changed since";
+        let last_error =
+            "the mirror has no verification: none was begun, or the controller has changed since";
         found.ok_or_else(|| FailureKind::NotFound.because(last_error))
     }
 }
@@ -183,14 +188,21 @@ fn compare_buffered(
     here: &mut LogReader<'_>,
 ) -> Result<(u64, u64), Mismatch> {
     let (mut records, mut bytes, floor) = (0, 0, source.log_start.max(here.log_start));
-    let offsets = |fetched: &FetchedBatch| fetched.batch.header().base_offset..fetched.batch.header().next_offset();
+    let offsets =
+        |fetched: &FetchedBatch| fetched.batch.header().base_offset..fetched.batch.header().next_offset();
     while source.is_ready() && here.is_ready() {
-        let (source_next, local_next) = (source.batches.front().map(offsets), here.batches.front().map(offsets));
+        let (source_next, local_next) =
+            (source.batches.front().map(offsets), here.batches.front().map(offsets));
         let source_next = source.batches.pop_front_if(|_| {
-            local_next.as_ref().zip(source_next.as_ref()).is_none_or(|(local_next, source_next)| source_next.start < local_next.end)
+            local_next
+                .as_ref()
+                .zip(source_next.as_ref())
+                .is_none_or(|(local_next, source_next)| source_next.start < local_next.end)
         });
         let local_next = here.batches.pop_front_if(|local_next| {
-            source_next.as_ref().is_none_or(|source_next| offsets(local_next).start < offsets(source_next).end)
+            source_next
+                .as_ref()
+                .is_none_or(|source_next| offsets(local_next).start < offsets(source_next).end)
         });
         let Some(first) = source_next.as_ref().or(local_next.as_ref()) else { break };
         // Skip a batch that has meanwhile fallen below one side's log start offset.
@@ -198,7 +210,8 @@ fn compare_buffered(
             continue;
         }
         comparison.add(source_next.as_ref(), local_next.as_ref())?;
-        if let Some(FetchedBatch { batch, .. }) = source_next.filter(|fetched| !fetched.batch.header().attributes.is_control())
+        if let Some(FetchedBatch { batch, .. }) =
+            source_next.filter(|fetched| !fetched.batch.header().attributes.is_control())
         {
             records += u64::from(batch.header().record_count.unsigned_abs());
             bytes += batch.bytes().len() as u64;
@@ -228,7 +241,9 @@ impl<'a> LogReader<'a> {
         topic_partition: &'a TopicPartition,
         wrap_error: fn(Error) -> VerifyError,
     ) -> Result<Self, VerifyError> {
-        let offset = async |at, committed| Ok::<_, Error>(client.offsets([topic_partition], at, committed).await?[topic_partition]);
+        let offset = async |at, committed| {
+            Ok::<_, Error>(client.offsets([topic_partition], at, committed).await?[topic_partition])
+        };
         let offsets = async {
             client.partitions(&topic_partition.topic, Some(topic_partition.partition)).await?;
             Ok((
@@ -241,7 +256,16 @@ impl<'a> LogReader<'a> {
             Error::NoTopic { address, .. } => VerifyError::TopicDeleted { address },
             error => wrap_error(error),
         })?;
-        Ok(Self { client, topic_partition, wrap_error, next, stable, end, log_start: next, batches: VecDeque::new() })
+        Ok(Self {
+            client,
+            topic_partition,
+            wrap_error,
+            next,
+            stable,
+            end,
+            log_start: next,
+            batches: VecDeque::new(),
+        })
     }
 
     /// Returns true if the next batch is buffered, or there are no more batches to read.

@@ -103,7 +103,11 @@ impl Cursor {
 
     /// Updates the cursor with the source's log start and end offsets from ListOffsets. Fails if the source ends before the copied records
     /// do.
-    pub(crate) fn update_source_offsets(&mut self, start: Offset, source_end: Offset) -> Result<(), CopyError> {
+    pub(crate) fn update_source_offsets(
+        &mut self,
+        start: Offset,
+        source_end: Offset,
+    ) -> Result<(), CopyError> {
         if source_end < self.end {
             return Err(CopyError::Truncated { source_end, end: self.end });
         }
@@ -115,7 +119,8 @@ impl Cursor {
     /// Processes the response to a fetch at [`Self::offset`], and returns the steps to apply to the local partition.
     pub(crate) fn advance(&mut self, response: &PartitionResponse) -> Result<PartitionWrite, CopyError> {
         let batches = response.batches().map_err(|error| CopyError::Batch(self.end, error))?;
-        let (mut write, source_start) = (PartitionWrite::default(), response.start.max(self.source_log_start));
+        let (mut write, source_start) =
+            (PartitionWrite::default(), response.start.max(self.source_log_start));
         // The log start offset may lie inside the first batch, so use whichever is lower.
         let first = batches.first().map(|first| first.batch.header().base_offset.min(source_start));
         let first = first.or((source_start == response.end).then_some(source_start));
@@ -132,7 +137,8 @@ impl Cursor {
             }
             let last = self.unconfirmed.take();
             if header.base_offset < self.end {
-                if header.next_offset() > self.end || last.is_some_and(|last| !is_same_modulo_compaction(&last, &decided.batch))
+                if header.next_offset() > self.end
+                    || last.is_some_and(|last| !is_same_modulo_compaction(&last, &decided.batch))
                 {
                     return Err(CopyError::Diverged(header.base_offset));
                 }
@@ -153,7 +159,10 @@ impl Cursor {
     }
 
     /// Returns whether a batch starts, continues or ends an aborted transaction, and tracks the producers that have one open.
-    fn track_aborted(&mut self, FetchedBatch { batch, is_aborted, marker }: &FetchedBatch) -> Result<bool, CopyError> {
+    fn track_aborted(
+        &mut self,
+        FetchedBatch { batch, is_aborted, marker }: &FetchedBatch,
+    ) -> Result<bool, CopyError> {
         let header = batch.header();
         if *is_aborted {
             self.aborting.insert(header.producer_id);

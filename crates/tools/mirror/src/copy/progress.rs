@@ -11,7 +11,7 @@ use klamm_env::Clock;
 use klamm_model::{Offset, PartitionId};
 use parking_lot::Mutex;
 
-use crate::peer::{EndOffsets, BrokerReport};
+use crate::peer::{BrokerReport, EndOffsets};
 
 /// The copy progress of one partition.
 #[derive(Debug, Clone, Default)]
@@ -57,7 +57,8 @@ impl Progress {
 
     pub(crate) fn report(&self, host: &Host) -> BrokerReport {
         let (image, partitions) = (host.image(), self.partitions.lock().clone());
-        let mut report = BrokerReport { copied_bytes: self.copied_bytes.load(Relaxed), ..BrokerReport::default() };
+        let mut report =
+            BrokerReport { copied_bytes: self.copied_bytes.load(Relaxed), ..BrokerReport::default() };
         for (id, progress) in partitions {
             let Some((topic, offsets)) = image.topic(id.topic).zip(host.offsets(id)) else { continue };
             let topic_report = report.topics.entry(topic.name.to_string()).or_default();

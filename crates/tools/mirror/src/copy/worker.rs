@@ -15,10 +15,10 @@ use tokio::{sync::watch, time::sleep};
 
 use super::{
     Copier,
-    cursor::{Cursor, CopyError, PartitionWrite},
+    cursor::{CopyError, Cursor, PartitionWrite},
 };
 use crate::{
-    fetch::{PartitionResponse, PartitionRequest, fetch},
+    fetch::{PartitionRequest, PartitionResponse, fetch},
     source,
 };
 
@@ -77,7 +77,8 @@ impl Worker {
             }
             self.open_cursors().await;
             let (ids, requests) = self.fetch_requests();
-            let (fetched, errors) = join(self.fetch(&requests), self.write(std::mem::take(&mut pending))).await;
+            let (fetched, errors) =
+                join(self.fetch(&requests), self.write(std::mem::take(&mut pending))).await;
             for (id, error) in errors {
                 match error {
                     WriteError::Stale => self.retry(id, None),
@@ -86,7 +87,9 @@ impl Worker {
                 }
             }
             match fetched {
-                Ok((responses, frame_bytes)) => pending = (self.process_responses(ids, responses).await, frame_bytes),
+                Ok((responses, frame_bytes)) => {
+                    pending = (self.process_responses(ids, responses).await, frame_bytes)
+                }
                 Err(error) => self.handle_source_error(&error),
             }
         }
@@ -120,8 +123,12 @@ impl Worker {
         if let Err(error) = self.source.version_at(Some(self.leader), ApiKey::Fetch, i16::MAX).await {
             return self.handle_source_error(&error);
         }
-        let mut held: usize =
-            self.partition_states.values().filter_map(|slot| slot.cursor.as_ref()).map(Cursor::held_bytes).sum();
+        let mut held: usize = self
+            .partition_states
+            .values()
+            .filter_map(|slot| slot.cursor.as_ref())
+            .map(Cursor::held_bytes)
+            .sum();
         for ids in due.chunks(OPEN_CONCURRENCY) {
             if held > HELD_BYTES_MAX {
                 break;
@@ -150,14 +157,18 @@ impl Worker {
         ready.into_iter().unzip()
     }
 
-    async fn fetch(&self, requests: &[PartitionRequest]) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
+    async fn fetch(
+        &self,
+        requests: &[PartitionRequest],
+    ) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
         if requests.is_empty() {
             sleep(PARTITION_BACKOFF.initial()).await;
             return Ok(Default::default());
         }
         let (throttle, started_at) = (&self.copier.throttle, self.now());
         let bytes_max = self.bytes_max.min(throttle.bytes_max());
-        let (responses, frame_bytes) = fetch(&self.source, self.leader, requests, FETCH_WAIT_MS, bytes_max).await?;
+        let (responses, frame_bytes) =
+            fetch(&self.source, self.leader, requests, FETCH_WAIT_MS, bytes_max).await?;
         // Record the source's end offsets before waiting for the throttle, so that the lag is known during the wait.
         for (response, id) in responses.iter().zip(self.fetch_requests().0) {
             if let Some(response) = response.as_ref().filter(|response| response.error.is_ok()) {
@@ -181,16 +192,22 @@ impl Worker {
     }
 
     /// Turns the partitions' fetch responses into writes, and handles their errors.
-    async fn process_responses(&mut self, ids: Vec<PartitionId>, responses: Vec<Option<PartitionResponse>>) -> Vec<(PartitionId, PartitionWrite)> {
+    async fn process_responses(
+        &mut self,
+        ids: Vec<PartitionId>,
+        responses: Vec<Option<PartitionResponse>>,
+    ) -> Vec<(PartitionId, PartitionWrite)> {
         let (mut writes, mut out_of_range) = (Vec::new(), Vec::new());
         for (id, response) in ids.into_iter().zip(responses) {
-            let Some((response, PartitionState { cursor: Some(cursor), request, .. })) = response.zip(self.partition_states.get_mut(&id))
+            let Some((response, PartitionState { cursor: Some(cursor), request, .. })) =
+                response.zip(self.partition_states.get_mut(&id))
             else {
                 continue;
             };
             // The offset seems out of range, but a new leader's high watermark may lag. Check with ListOffsets, which waits for it
             // (KIP-207).
-            if response.error == ErrorCode::OFFSET_OUT_OF_RANGE || (response.error.is_ok() && response.end < cursor.end())
+            if response.error == ErrorCode::OFFSET_OUT_OF_RANGE
+                || (response.error.is_ok() && response.end < cursor.end())
             {
                 out_of_range.push((id, TopicPartition::new(&request.topic, id.index)));
                 continue;
@@ -207,8 +224,9 @@ impl Worker {
             match advanced {
                 Ok(write) if write.steps.is_empty() => {
                     // A missing marker is only a transient error here, because a new leader's high watermark may lag.
-                    let error =
-                        cursor.lacks_marker(response.end).then(|| CopyError::LostMarker(response.end).to_string());
+                    let error = cursor
+                        .lacks_marker(response.end)
+                        .then(|| CopyError::LostMarker(response.end).to_string());
                     self.copier.progress.update(id, |progress| progress.error = error);
                 }
                 Ok(write) => {
@@ -236,7 +254,8 @@ impl Worker {
     /// Requests the source's log start and end offsets for partitions whose fetch offset was out of range, and moves, retries or fails each
     /// cursor.
     async fn resolve_out_of_range(&mut self, partitions: Vec<(PartitionId, TopicPartition)>) {
-        let requested: Vec<_> = partitions.iter().map(|(_, topic_partition)| topic_partition.clone()).collect();
+        let requested: Vec<_> =
+            partitions.iter().map(|(_, topic_partition)| topic_partition.clone()).collect();
         let offsets = async {
             let starts = self.source.offsets(&requested, At::Earliest, false).await?;
             Ok((starts, self.source.offsets(&requested, At::Latest, false).await?))
@@ -246,10 +265,13 @@ impl Worker {
             Err(error) => return self.handle_source_error(&error),
         };
         for (id, topic_partition) in partitions {
-            let Some(cursor) = self.partition_states.get_mut(&id).and_then(|slot| slot.cursor.as_mut()) else {
+            let Some(cursor) = self.partition_states.get_mut(&id).and_then(|slot| slot.cursor.as_mut())
+            else {
                 continue;
             };
-            let Some((start, end)) = starts.get(&topic_partition).zip(ends.get(&topic_partition)) else { continue };
+            let Some((start, end)) = starts.get(&topic_partition).zip(ends.get(&topic_partition)) else {
+                continue;
+            };
             let before = cursor.offset();
             match cursor.update_source_offsets(*start, *end) {
                 Ok(()) if cursor.offset() > before => {}
@@ -281,9 +303,9 @@ impl Worker {
         if let Some(slot) = self.partition_states.get_mut(&id) {
             (slot.cursor, slot.retry_at) = (None, retry_at);
         }
-        self.copier
-            .progress
-            .update(id, |progress| (progress.is_confirmed, progress.error) = (false, error.or(progress.error.take())));
+        self.copier.progress.update(id, |progress| {
+            (progress.is_confirmed, progress.error) = (false, error.or(progress.error.take()))
+        });
     }
 
     /// Marks a partition as permanently failed. The controller fails the whole topic when its next poll reports this.

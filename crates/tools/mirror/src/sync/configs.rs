@@ -99,8 +99,11 @@ mod tests {
             ("remote.storage.enable", "true", true),
             ("confluent.placement.constraints", "{}", true),
         ];
-        let entries =
-            entries.map(|(name, value, is_topic_override)| ConfigEntry { name: name.into(), value: value.into(), is_topic_override });
+        let entries = entries.map(|(name, value, is_topic_override)| ConfigEntry {
+            name: name.into(),
+            value: value.into(),
+            is_topic_override,
+        });
         let (desired, skipped) =
             translate(&entries, &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]));
         assert_eq!(desired, configs(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]));

@@ -10,7 +10,7 @@ use klamm_client::{At, Client, Error, ErrorCode, GroupType, ListedGroup, TopicPa
 use klamm_model::Offset;
 
 use self::committed::Offsets;
-use super::{SYNC_CONCURRENCY, SyncState, RoundOutcome, RoundPurpose, SyncRound, summarize_names};
+use super::{RoundOutcome, RoundPurpose, SYNC_CONCURRENCY, SyncRound, SyncState, summarize_names};
 use crate::error::SyncError;
 
 /// The errors with which a commit is rejected if the local group has members, or is of another type.
@@ -56,7 +56,8 @@ impl SyncRound<'_> {
         outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
         let groups = self.source.groups().await.map_err(SyncError::Source)?;
-        let mut ends: BTreeMap<_, _> = partitions.iter().map(|topic_partition| (topic_partition.clone(), 0)).collect();
+        let mut ends: BTreeMap<_, _> =
+            partitions.iter().map(|topic_partition| (topic_partition.clone(), 0)).collect();
         if !self.is_dry_run() && !groups.is_empty() {
             self.target.refresh(None, false).await.map_err(SyncError::Target)?;
             ends = self.target.offsets(partitions, At::Latest, false).await.map_err(SyncError::Target)?;
@@ -64,9 +65,10 @@ impl SyncRound<'_> {
         sync_state.written.retain(|id, _| groups.binary_search_by(|group| group.id.cmp(id)).is_ok());
         let (mut differing, mut denied) = (Vec::new(), Vec::new());
         for chunk in groups.chunks(SYNC_CONCURRENCY) {
-            let results =
-                join_all(chunk.iter().map(|group| self.sync_group(group, &ends, sync_state.written.get(&group.id))))
-                    .await;
+            let results = join_all(
+                chunk.iter().map(|group| self.sync_group(group, &ends, sync_state.written.get(&group.id))),
+            )
+            .await;
             for (ListedGroup { id, .. }, result) in chunk.iter().zip(results) {
                 match result {
                     Ok(synced) if synced.topics.is_empty() => denied.extend(synced.is_denied.then_some(id)),
@@ -111,8 +113,12 @@ impl SyncRound<'_> {
             return Ok(GroupSyncResult { is_denied: true, ..GroupSyncResult::default() });
         }
         let mut source_offsets = fetched.map_err(SyncError::Source)?;
-        let is_clamped = source_offsets.iter().any(|(topic_partition, (offset, _))| ends.get(topic_partition).is_some_and(|end| offset > end));
-        source_offsets.retain(|topic_partition, (offset, _)| ends.get(topic_partition).inspect(|end| *offset = (**end).min(*offset)).is_some());
+        let is_clamped = source_offsets
+            .iter()
+            .any(|(topic_partition, (offset, _))| ends.get(topic_partition).is_some_and(|end| offset > end));
+        source_offsets.retain(|topic_partition, (offset, _)| {
+            ends.get(topic_partition).inspect(|end| *offset = (**end).min(*offset)).is_some()
+        });
         let mut synced = GroupSyncResult {
             topics: source_offsets.keys().map(|topic_partition| topic_partition.topic.clone()).collect(),
             is_clamped,
@@ -122,12 +128,13 @@ impl SyncRound<'_> {
         if source_offsets.is_empty() || self.is_dry_run() {
             return Ok(synced);
         }
-        synced.is_active =
-            self.purpose == RoundPurpose::BeforePromotion && self.is_active(group).await.map_err(SyncError::Source)?;
+        synced.is_active = self.purpose == RoundPurpose::BeforePromotion
+            && self.is_active(group).await.map_err(SyncError::Source)?;
         let here = read(self.target, id, is_share, false).await.map_err(SyncError::Target)?;
         let mut changed = Offsets::new();
         for (topic_partition, committed) in source_offsets {
-            let (here, written) = (here.get(&topic_partition), written.and_then(|written| written.get(&topic_partition)));
+            let (here, written) =
+                (here.get(&topic_partition), written.and_then(|written| written.get(&topic_partition)));
             if here == Some(&committed) {
                 synced.written.insert(topic_partition, committed.0);
             } else if should_commit(committed.0, here.map(|(offset, _)| *offset), written.copied()) {
@@ -139,14 +146,17 @@ impl SyncRound<'_> {
         if changed.is_empty() {
             return Ok(synced);
         }
-        let offsets: BTreeMap<_, _> = changed.iter().map(|(topic_partition, (offset, _))| (topic_partition.clone(), *offset)).collect();
+        let offsets: BTreeMap<_, _> =
+            changed.iter().map(|(topic_partition, (offset, _))| (topic_partition.clone(), *offset)).collect();
         let committed = match is_share {
             true => self.target.set_share_offsets(id, &offsets).await,
             false => committed::write(self.target, id, &changed).await,
         };
         match committed {
             Ok(()) => synced.written.extend(offsets),
-            Err(error) if error.code().is_some_and(|code| GROUP_IN_USE_ERRORS.contains(&code)) => synced.differs = true,
+            Err(error) if error.code().is_some_and(|code| GROUP_IN_USE_ERRORS.contains(&code)) => {
+                synced.differs = true
+            }
             Err(error) => return Err(SyncError::Target(error)),
         }
         Ok(synced)

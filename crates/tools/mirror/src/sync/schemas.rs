@@ -6,30 +6,39 @@ use klamm_client::Metadata;
 use klamm_mirror_api::Registry;
 use klamm_registry_client::{Error, Import, RegistryClient, Report};
 
-use super::{SyncState, RoundOutcome, RoundPurpose, SyncRound};
+use super::{RoundOutcome, RoundPurpose, SyncRound, SyncState};
 
 /// The topic in which Confluent's registry stores its schemas.
 const CONFLUENT_SCHEMAS_TOPIC: &str = "_schemas";
 
 impl SyncRound<'_> {
-    pub(super) async fn sync_schemas(&self, metadata: &Metadata, sync_state: &mut SyncState, outcome: &mut RoundOutcome) {
+    pub(super) async fn sync_schemas(
+        &self,
+        metadata: &Metadata,
+        sync_state: &mut SyncState,
+        outcome: &mut RoundOutcome,
+    ) {
         if sync_state.schemas.is_none() || self.purpose != (RoundPurpose::Follow { with_schemas: false }) {
             sync_state.schemas = None;
             match self.import().await {
                 Ok(Report { copied, present, conflicts, failures, .. }) => {
                     let conflicts =
                         conflicts.into_iter().map(|conflict| format!("no schema is copied: {conflict}"));
-                    let problems: Vec<_> =
-                        conflicts.chain(failures.into_iter().map(|reason| format!("schemas: {reason}"))).collect();
+                    let problems: Vec<_> = conflicts
+                        .chain(failures.into_iter().map(|reason| format!("schemas: {reason}")))
+                        .collect();
                     // Records can't be read without their schemas, so before a promotion these problems are errors that block it.
                     match self.purpose {
-                        RoundPurpose::BeforePromotion if !problems.is_empty() => outcome.errors.extend(problems),
+                        RoundPurpose::BeforePromotion if !problems.is_empty() => {
+                            outcome.errors.extend(problems)
+                        }
                         _ => sync_state.schemas = Some(((copied + present) as u64, problems)),
                     }
                 }
                 Err(Error::NoRegistry) => {
                     let warning = "schemas are not copied: the source seems to have a registry, whose URL --registry takes";
-                    let warnings = metadata.topics.contains_key(CONFLUENT_SCHEMAS_TOPIC).then(|| warning.to_owned());
+                    let warnings =
+                        metadata.topics.contains_key(CONFLUENT_SCHEMAS_TOPIC).then(|| warning.to_owned());
                     sync_state.schemas = Some((0, Vec::from_iter(warnings)));
                 }
                 Err(error) => outcome.errors.push(format!("schemas are not copied: {error}")),

@@ -91,8 +91,11 @@ impl SyncRound<'_> {
             && let Ok(at_target) = self.target.users().await
         {
             let at_target: BTreeSet<_> = at_target.into_iter().map(|user| user.name).collect();
-            let missing: Vec<_> =
-                at_source.into_iter().map(|user| user.name).filter(|name| !at_target.contains(name)).collect();
+            let missing: Vec<_> = at_source
+                .into_iter()
+                .map(|user| user.name)
+                .filter(|name| !at_target.contains(name))
+                .collect();
             if !missing.is_empty() {
                 outcome.plan.warnings.push(format!(
                     "SCRAM users are not copied, because no API shows their secrets; add them with `klamm user`: {}",
@@ -113,7 +116,11 @@ impl SyncRound<'_> {
         Ok(self.host.change(self.name, changes).await?)
     }
 
-    async fn sync_acls(&self, mut at_source: BTreeMap<String, Acl>, outcome: &mut RoundOutcome) -> Result<(), SyncError> {
+    async fn sync_acls(
+        &self,
+        mut at_source: BTreeMap<String, Acl>,
+        outcome: &mut RoundOutcome,
+    ) -> Result<(), SyncError> {
         let image = self.host.image();
         let is_mirrored = |name: &str| {
             image.mirrors().get(self.name).is_some_and(|mirror| mirror.topics.contains_key(name))
@@ -129,8 +136,10 @@ impl SyncRound<'_> {
                 || is_mirrored(&acl.name)
         });
         let local: BTreeSet<_> = image.roles().iter().map(|membership| membership.role).collect();
-        let roles =
-            at_source.values().map(|acl| &acl.principal).filter(|principal| principal.starts_with(ROLE_PREFIX));
+        let roles = at_source
+            .values()
+            .map(|acl| &acl.principal)
+            .filter(|principal| principal.starts_with(ROLE_PREFIX));
         let empty: BTreeSet<_> = roles.filter(|role| !local.contains(*role)).cloned().collect();
         if !empty.is_empty() {
             outcome.plan.warnings.push(format!(
@@ -150,7 +159,8 @@ impl SyncRound<'_> {
         if self.is_dry_run() {
             return Ok(());
         }
-        let (at_target, imported) = (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEY_PREFIX));
+        let (at_target, imported) =
+            (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEY_PREFIX));
         let new: Vec<_> = at_source.keys().filter(|key| !at_target.contains_key(*key)).collect();
         let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
         self.set_imported(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
@@ -165,7 +175,8 @@ impl SyncRound<'_> {
         self.set_imported(removed, false).await
     }
 
-    async fn sync_quotas(&self,
+    async fn sync_quotas(
+        &self,
         at_source: BTreeMap<String, (QuotaOwner, Quota, f64)>,
         outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
@@ -185,7 +196,8 @@ impl SyncRound<'_> {
             return Ok(());
         }
         let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
-        self.set_imported(changed.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
+        self.set_imported(changed.iter().copied().filter(|key| !imported.contains(*key)).collect(), true)
+            .await?;
         for key in changed.iter().chain(&removed) {
             let rate = at_source.get(*key).map(|(.., rate)| *rate);
             let Some((owner, quota, _)) = at_source.get(*key).or(at_target.get(*key)) else { continue };

@@ -11,13 +11,13 @@ use klamm_model::PartitionId;
 use klamm_protocol::{DescribeConfigsRequest, describe_configs::DescribeConfigsResource};
 
 use super::{
-    SYNC_CONCURRENCY, SyncState, RoundOutcome, SyncRound,
+    RoundOutcome, SYNC_CONCURRENCY, SyncRound, SyncState,
     configs::{self, ConfigEntry},
     summarize_names,
 };
 use crate::{
     error::SyncError,
-    fetch::{PartitionResponse, PartitionRequest, fetch},
+    fetch::{PartitionRequest, PartitionResponse, fetch},
     patterns, source,
 };
 
@@ -75,7 +75,8 @@ impl SyncRound<'_> {
                 match described.get(&topic.name) {
                     Some(Ok(entries)) => {
                         let (configs, keys) = configs::translate(entries, &defaults);
-                        keys.into_iter().for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
+                        keys.into_iter()
+                            .for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
                         ready.push((*topic, configs));
                     }
                     // Skip a topic whose configuration is unknown: without its retention settings, this cluster might delete its records.
@@ -87,16 +88,18 @@ impl SyncRound<'_> {
             }
             for chunk in ready.chunks(SYNC_CONCURRENCY) {
                 let results =
-                    join_all(chunk.iter().map(|(topic, configs)| self.sync_topic(&image, topic, configs))).await;
+                    join_all(chunk.iter().map(|(topic, configs)| self.sync_topic(&image, topic, configs)))
+                        .await;
                 for ((topic, _), result) in chunk.iter().zip(results) {
                     match result {
                         Ok(()) => copied.push(*topic),
                         Err(TopicSyncError::Change(reason)) => {
                             outcome.errors.push(format!("topic {}: {reason}", topic.name))
                         }
-                        Err(reason) => {
-                            outcome.plan.warnings.push(format!("topic {} is not mirrored: {reason}", topic.name))
-                        }
+                        Err(reason) => outcome
+                            .plan
+                            .warnings
+                            .push(format!("topic {} is not mirrored: {reason}", topic.name)),
                     }
                 }
             }
@@ -117,7 +120,12 @@ impl SyncRound<'_> {
 
     /// Returns the source's topics that are mirrored, or should be. A topic that the patterns no longer select stays mirrored until it is
     /// deleted or promoted.
-    fn topics_to_mirror<'a>(&self, image: &Cluster, metadata: &'a Metadata, outcome: &mut RoundOutcome) -> Vec<&'a Topic> {
+    fn topics_to_mirror<'a>(
+        &self,
+        image: &Cluster,
+        metadata: &'a Metadata,
+        outcome: &mut RoundOutcome,
+    ) -> Vec<&'a Topic> {
         let (settings, warnings) = (&self.stored.settings, &mut outcome.plan.warnings);
         let public = || metadata.topics.values().filter(|topic| !topic.internal);
         for pattern in &settings.topics {
@@ -162,7 +170,11 @@ impl SyncRound<'_> {
         for result in raw_response.get().map_err(SyncError::Source)?.results {
             let entries = result.configs.into_iter().filter_map(|config| {
                 let is_topic_override = config.config_source == CONFIG_SOURCE_TOPIC;
-                Some(ConfigEntry { name: config.name.into_owned(), value: config.value?.into_owned(), is_topic_override })
+                Some(ConfigEntry {
+                    name: config.name.into_owned(),
+                    value: config.value?.into_owned(),
+                    is_topic_override,
+                })
             });
             let entries = match result.error_code {
                 ErrorCode::NONE => Ok(entries.collect()),
@@ -174,7 +186,12 @@ impl SyncRound<'_> {
         Ok(described)
     }
 
-    async fn sync_topic(&self, image: &Cluster, topic: &Topic, configs: &Configs) -> Result<(), TopicSyncError> {
+    async fn sync_topic(
+        &self,
+        image: &Cluster,
+        topic: &Topic,
+        configs: &Configs,
+    ) -> Result<(), TopicSyncError> {
         let (name, count) = (topic.name.as_str(), i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
         let Some((entry, here)) =
             self.entry(image, name).and_then(|entry| Some((entry, image.topic(entry.id)?)))
@@ -244,17 +261,26 @@ impl SyncRound<'_> {
         if self.is_dry_run() {
             let (starts, ends) = (offsets(At::Earliest).await?, offsets(At::Latest).await?);
             for (planned, topic) in outcome.plan.topics.iter_mut().zip(topics) {
-                let size = |topic_partition| Some((ends.get(&topic_partition)? - starts.get(&topic_partition)?).max(0).unsigned_abs());
+                let size = |topic_partition| {
+                    Some((ends.get(&topic_partition)? - starts.get(&topic_partition)?).max(0).unsigned_abs())
+                };
                 planned.offsets = partitions_of(topic).map(size).sum();
             }
             let unreadable = self.unreadable_topics(topics, &ends).await?;
-            let warning = format!("the mirror lacks the right Read on topics {}", summarize_names(&unreadable));
+            let warning =
+                format!("the mirror lacks the right Read on topics {}", summarize_names(&unreadable));
             outcome.plan.warnings.extend((!unreadable.is_empty()).then_some(warning));
             return Ok(());
         }
         let (ends, image) = (offsets(At::Latest).await?, self.host.image());
         let here = |(topic_partition, end): (&TopicPartition, &i64)| {
-            Some((PartitionId { topic: self.entry(&image, &topic_partition.topic)?.id, index: topic_partition.partition }, *end))
+            Some((
+                PartitionId {
+                    topic: self.entry(&image, &topic_partition.topic)?.id,
+                    index: topic_partition.partition,
+                },
+                *end,
+            ))
         };
         let reserved = ends.iter().filter_map(here).collect();
         sync_state.ends.extend(ends);
@@ -280,12 +306,19 @@ impl SyncRound<'_> {
             by_leader.entry(first.leader).or_default().push(request);
         }
         for (leader, request) in by_leader {
-            let (responses, _) = fetch(self.source, leader, &request, 0, 1).await.map_err(SyncError::Source)?;
+            let (responses, _) =
+                fetch(self.source, leader, &request, 0, 1).await.map_err(SyncError::Source)?;
             let is_refused = |response: &Option<PartitionResponse>| {
-                response.as_ref().is_some_and(|response| response.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+                response
+                    .as_ref()
+                    .is_some_and(|response| response.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
             };
             refused.extend(
-                request.into_iter().zip(responses).filter(|(_, response)| is_refused(response)).map(|(one, _)| one.topic),
+                request
+                    .into_iter()
+                    .zip(responses)
+                    .filter(|(_, response)| is_refused(response))
+                    .map(|(one, _)| one.topic),
             );
         }
         Ok(refused)

@@ -113,7 +113,8 @@ fn guess_topic_name(shards: &Shards, id: TopicId) -> TopicName {
 /// Advances the next producer id beyond all that may be in use. If an id were reused, the new producer's batches would be dropped as
 /// duplicates.
 fn skip_producer_ids(shards: &mut Shards, owner: &RepairOwner) {
-    let decision = shards.metadata.machine.decide(Command::ReserveProducerIds { count: 1 }, owner.decide_context());
+    let decision =
+        shards.metadata.machine.decide(Command::ReserveProducerIds { count: 1 }, owner.decide_context());
     let Reply::ProducerIds(first) = decision.reply else { unreachable!("a reservation is never refused") };
     let mut ids_in_use = vec![first];
     for state in shards.partitions.values() {

@@ -17,7 +17,12 @@ use crate::{
 /// The log end offsets of the partitions that may have lost their last records.
 pub(super) type UncertainEnds = BTreeMap<PartitionId, Offset>;
 
-pub(super) fn reconcile_partitions(shards: &mut Shards, env: &Env, owner: &RepairOwner, report: &mut Report) -> UncertainEnds {
+pub(super) fn reconcile_partitions(
+    shards: &mut Shards,
+    env: &Env,
+    owner: &RepairOwner,
+    report: &mut Report,
+) -> UncertainEnds {
     cancel_moves(shards, owner, report);
     finish_forks(shards, owner);
     let (cluster, mut ends) = (shards.metadata.machine.clone(), UncertainEnds::new());
@@ -74,7 +79,10 @@ fn cancel_moves(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     for (id, _) in cluster.moves() {
         let Some(placement) = cluster.partition(id) else { continue };
         shards.metadata.amend(
-            &ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, placement.shard)] },
+            &ClusterRecord::PartitionsPlaced {
+                topic: id.topic,
+                placements: vec![(id.index, placement.shard)],
+            },
             owner,
         );
         report.changes.push(format!("the move of {} is cancelled", partition_name(&cluster, id)));
@@ -173,7 +181,8 @@ fn mark_serving(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Re
 fn remove_strays(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (shard, state) in &mut shards.partitions {
-        let is_stray = |id: &PartitionId| cluster.partition(*id).is_none_or(|placement| placement.shard != *shard);
+        let is_stray =
+            |id: &PartitionId| cluster.partition(*id).is_none_or(|placement| placement.shard != *shard);
         let strays: Vec<_> = state.machine.iter().map(|(id, _)| id).filter(is_stray).collect();
         for id in strays {
             state.amend(&PartitionRecord::Forgotten(id), owner);

@@ -51,13 +51,20 @@ fn producer_name(coordinated: &TransactionsByProducer, producer: ProducerId) -> 
     }
 }
 
-fn end_in_partitions(shards: &mut Shards, coordinated: &TransactionsByProducer, owner: &RepairOwner, report: &mut Report) {
+fn end_in_partitions(
+    shards: &mut Shards,
+    coordinated: &TransactionsByProducer,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     let cluster = &shards.metadata.machine;
     for state in shards.partitions.values_mut() {
         let mut aborted = state.trace.aborted.clone();
         let mut open = Vec::new();
         for (id, partition) in state.machine.iter() {
-            open.extend(partition.transactions.all_open().map(|(producer, transaction)| (id, producer, transaction)));
+            open.extend(
+                partition.transactions.all_open().map(|(producer, transaction)| (id, producer, transaction)),
+            );
         }
         for (partition, producer_id, transaction) in open {
             let commit = shards.commits.contains(&(producer_id, transaction.number));
@@ -68,7 +75,8 @@ fn end_in_partitions(shards: &mut Shards, coordinated: &TransactionsByProducer, 
                 commit,
                 coordinator_epoch: owner.epoch.leader_epoch(),
             };
-            if let Some(marker) = state.machine.decide(Command::End { partition, ending }, owner.decide_context()).record
+            if let Some(marker) =
+                state.machine.decide(Command::End { partition, ending }, owner.decide_context()).record
             {
                 state.amend(&marker, owner);
             }
@@ -95,7 +103,12 @@ fn end_in_partitions(shards: &mut Shards, coordinated: &TransactionsByProducer, 
 
 /// Ends the transactions that have pending offsets in groups. A group does not store the transaction's number, so the coordinator's current
 /// transaction decides. In doubt it aborts, which only makes the group read records again.
-fn end_in_groups(shards: &mut Shards, coordinated: &TransactionsByProducer, owner: &RepairOwner, report: &mut Report) {
+fn end_in_groups(
+    shards: &mut Shards,
+    coordinated: &TransactionsByProducer,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     for state in shards.groups.values_mut() {
         let pending: Vec<_> = state.machine.groups.pending_transactions().cloned().collect();
         for (group, producer) in pending {

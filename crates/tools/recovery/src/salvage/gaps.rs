@@ -39,7 +39,9 @@ impl Coverage {
     pub(super) fn add(&mut self, stored_id: PartitionId, offsets: Range<Offset>, file: usize) {
         let spans = self.0.entry(stored_id).or_default();
         match spans.last_mut() {
-            Some((last, last_file)) if *last_file == file && last.end == offsets.start => last.end = offsets.end,
+            Some((last, last_file)) if *last_file == file && last.end == offsets.start => {
+                last.end = offsets.end
+            }
             _ => spans.push((offsets, file)),
         }
     }

@@ -98,7 +98,12 @@ impl ShardFiles {
     }
 
     /// Marks the shard as having lost entries if the metadata requires it (`is_needed`), and its journal is missing or ends before `epoch`.
-    pub(super) fn check_against_metadata<M: Machine>(&mut self, state: &mut ShardState<M>, epoch: Epoch, is_needed: bool) {
+    pub(super) fn check_against_metadata<M: Machine>(
+        &mut self,
+        state: &mut ShardState<M>,
+        epoch: Epoch,
+        is_needed: bool,
+    ) {
         let has_files = self.segments.iter().any(|segment| segment.listed.is_some());
         if !is_needed || (has_files && state.epoch >= epoch) {
             return;
@@ -134,11 +139,14 @@ impl ShardFiles {
         let location = |path: &str| (folder, format!("{}/{path}", shard_name(shard)));
         exchange.move_aside.extend(obsolete.iter().map(|path| location(path)));
         for segment in segments.into_iter().filter(Segment::is_rewritten) {
-            exchange.move_aside.extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));
+            exchange
+                .move_aside
+                .extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));
             if !segment.is_empty() {
-                exchange
-                    .install
-                    .push((location(&journal_path(segment.new_id())), FileContents::Segment(Box::new(segment))));
+                exchange.install.push((
+                    location(&journal_path(segment.new_id())),
+                    FileContents::Segment(Box::new(segment)),
+                ));
             }
         }
         // Write the snapshot in the epoch just before the repair's, because a Takeover must raise the epoch.
@@ -158,7 +166,9 @@ impl ShardFiles {
             chunks.iter().map(|(name, bytes)| (chunk_path(name), encode_chunk(bytes))).collect();
         files.push((journal_path(SegmentId::sealed(end)), encode_journal(shard, end, &chain.entries)));
         files.push((HEAD.to_owned(), encode_head(&head)));
-        exchange.install.extend(files.into_iter().map(|(path, bytes)| (location(&path), FileContents::Bytes(bytes))));
+        exchange
+            .install
+            .extend(files.into_iter().map(|(path, bytes)| (location(&path), FileContents::Bytes(bytes))));
     }
 }
 

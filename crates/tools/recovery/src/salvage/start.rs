@@ -140,7 +140,10 @@ impl ReplayStart {
 }
 
 /// Returns the checkpoints in the last files of a journal, by the slot that each covers up to.
-async fn find_checkpoints(disk: &dyn Disk, files: &[ListedFile]) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
+async fn find_checkpoints(
+    disk: &dyn Disk,
+    files: &[ListedFile],
+) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
     let mut checkpoints = BTreeMap::new();
     for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(SEARCHED_FILES)) {
         if listed.id.generation > 0 {

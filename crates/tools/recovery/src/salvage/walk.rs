@@ -11,7 +11,7 @@ use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};
 use super::{
     gaps::Coverage,
     sealed::{BatchRun, SealedFileScan, read_valid_batch},
-    start::{Snapshot, ReplayStart},
+    start::{ReplayStart, Snapshot},
 };
 use crate::{
     RecoveryError,
@@ -46,7 +46,11 @@ pub(super) struct JournalWalk<M> {
 
 impl<M: LenientReplay> JournalWalk<M> {
     /// Starts from the newest complete snapshot, or from an empty state. `initialize` prepares that state.
-    pub(super) fn new(folder: &Path, start: ReplayStart, initialize: impl Fn(&mut M)) -> Result<Self, RecoveryError> {
+    pub(super) fn new(
+        folder: &Path,
+        start: ReplayStart,
+        initialize: impl Fn(&mut M),
+    ) -> Result<Self, RecoveryError> {
         let (needed_from, replay_from) = (start.needed_from(), start.replay_from());
         let restored = start.base.map(Snapshot::restore::<M>).transpose();
         let restored = restored
@@ -169,7 +173,8 @@ impl<M: LenientReplay> JournalWalk<M> {
         faults.extend((!has_header).then(|| "its header is damaged".to_owned()));
         faults.extend((missing > 0).then(|| format!("damaged entries: {missing}")));
         faults.extend(
-            (sealed.is_none() && first < self.needed_from).then(|| "its trailer is damaged or cut off".to_owned()),
+            (sealed.is_none() && first < self.needed_from)
+                .then(|| "its trailer is damaged or cut off".to_owned()),
         );
 
         let is_replayed = first >= self.replay_from;

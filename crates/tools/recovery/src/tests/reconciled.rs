@@ -11,7 +11,9 @@ use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
 use klamm_partition::{Command, MovePhase, Partition, Partitions, TransactionEnd};
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
-use super::{GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, tell};
+use super::{
+    GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, tell,
+};
 use crate::{
     Report,
     reconcile::reconcile,
@@ -145,7 +147,12 @@ fn a_lost_marker_does_not_merge_two_transactions() {
     records.remove(1);
     let mut state = empty_orders_shard();
     for record in &records {
-        assert!(state.machine.replay_leniently(record, OWNER.replay_context(), &mut state.trace, &mut CommittedTransactions::new()));
+        assert!(state.machine.replay_leniently(
+            record,
+            OWNER.replay_context(),
+            &mut state.trace,
+            &mut CommittedTransactions::new()
+        ));
     }
     let partition = state.machine.get(ORDERS).unwrap();
     assert_eq!((partition.next_offset, aborted(partition)), (4, vec![(10, 0, 1)]));
@@ -175,13 +182,15 @@ fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
     let cluster = &shards.metadata.machine;
     assert_eq!(cluster.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));
     assert_eq!(cluster.partition(ORDERS).map(|place| place.shard), Some(RECORDS));
-    let reserved = cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.decide_context()).reply;
+    let reserved =
+        cluster.decide(ClusterCommand::ReserveProducerIds { count: 1 }, OWNER.decide_context()).reply;
     assert!(matches!(reserved, Reply::ProducerIds(next) if next > producer), "{reserved:?}");
 }
 
 #[test]
 fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
-    let (mut groups, now) = (billing_at(0), DecideContext { epoch: OWNER.replay_context().epoch, wall_ms: 0 });
+    let (mut groups, now) =
+        (billing_at(0), DecideContext { epoch: OWNER.replay_context().epoch, wall_ms: 0 });
     let heartbeat = ConsumerHeartbeat {
         group: "billing".into(),
         member: "a".into(),

@@ -106,7 +106,8 @@ fn reused_offsets_are_not_marked_as_done() {
 
 #[test]
 fn members_join_again_and_the_offsets_stay() {
-    let (shards, report) = reconciled(metadata(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
+    let (shards, report) =
+        reconciled(metadata(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
     assert_eq!((billing(&shards).members().len(), position(&shards).0), (0, 2));
     assert!(report.changes.contains(&"the members of group billing join again".to_owned()), "{report}");
     assert!(
@@ -117,14 +118,18 @@ fn members_join_again_and_the_offsets_stay() {
 
 #[test]
 fn drops_the_state_of_a_deleted_topic() {
-    let (shards, _) =
-        reconciled(empty_cluster(), ShardState::new(Partitions::default()), state_after(vec![set_offsets(2, &[])]));
+    let (shards, _) = reconciled(
+        empty_cluster(),
+        ShardState::new(Partitions::default()),
+        state_after(vec![set_offsets(2, &[])]),
+    );
     assert_eq!(billing(&shards).topics().count(), 0);
 }
 
 #[test]
 fn an_adopted_topic_gets_the_name_that_a_member_subscribes_to() {
-    let (shards, _) = reconciled(empty_cluster(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
+    let (shards, _) =
+        reconciled(empty_cluster(), with_records(3), state_after(vec![set_offsets(2, &[]), join()]));
     assert_eq!(shards.metadata.machine.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));
     assert_eq!(position(&shards).0, 2);
 }
@@ -136,7 +141,12 @@ fn a_group_has_one_type_after_its_deletion_is_lost() {
     let classic = Either::Group(GroupRecord::Committed { group: "billing".into(), offsets });
     let mut state = billing_at(0);
     for (record, is_shared) in [(shared, true), (classic, false)] {
-        assert!(state.machine.replay_leniently(&record, OWNER.replay_context(), &mut state.trace, &mut CommittedTransactions::new()));
+        assert!(state.machine.replay_leniently(
+            &record,
+            OWNER.replay_context(),
+            &mut state.trace,
+            &mut CommittedTransactions::new()
+        ));
         let groups = &state.machine.groups;
         assert_eq!((groups.share_group("billing").is_some(), groups.count()), (is_shared, 1));
     }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Broker, MONEY, ORDER, ORDER_WITH_NOTE, PAYMENT, MONEY_REFERENCE, with_http};
+use super::{Broker, MONEY, MONEY_REFERENCE, ORDER, ORDER_WITH_NOTE, PAYMENT, with_http};
 
 #[test]
 fn an_import_can_be_repeated() {

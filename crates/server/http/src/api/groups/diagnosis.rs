@@ -5,9 +5,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{
-    facts,
+    describe_group, facts,
     findings::{self, Finding},
-    describe_group,
 };
 use crate::{api::Path, caller::AnyCaller, problem::Problem};
 

@@ -193,11 +193,17 @@ fn unassigned(facts: &Facts) -> Option<Finding> {
     }
     let remedy =
         "Subscribe a member to the topic. If the group no longer reads it, delete its offsets there.";
-    partition_finding(facts, Cause::UnassignedPartition, "A partition with lag has no member", remedy, |one| {
-        one.lag
-            .filter(|lag| *lag > 0 && !one.is_assigned)
-            .map(|lag| format!("has a lag of {lag} and no member"))
-    })
+    partition_finding(
+        facts,
+        Cause::UnassignedPartition,
+        "A partition with lag has no member",
+        remedy,
+        |one| {
+            one.lag
+                .filter(|lag| *lag > 0 && !one.is_assigned)
+                .map(|lag| format!("has a lag of {lag} and no member"))
+        },
+    )
 }
 
 fn out_of_range(facts: &Facts) -> Option<Finding> {
@@ -206,11 +212,18 @@ fn out_of_range(facts: &Facts) -> Option<Finding> {
         return None;
     }
     let remedy = "A consumer that starts there jumps as its auto.offset.reset says, or fails. Stop the consumers, and reset the offset.";
-    partition_finding(facts, Cause::OffsetOutOfRange, "A committed offset is outside the log", remedy, |one| {
-        let (at, log) = (one.committed?, one.log?);
-        let is_outside = !(log.start..=log.end).contains(&at);
-        is_outside.then(|| format!("starts at {} and ends at {}; the group is at {at}", log.start, log.end))
-    })
+    partition_finding(
+        facts,
+        Cause::OffsetOutOfRange,
+        "A committed offset is outside the log",
+        remedy,
+        |one| {
+            let (at, log) = (one.committed?, one.log?);
+            let is_outside = !(log.start..=log.end).contains(&at);
+            is_outside
+                .then(|| format!("starts at {} and ends at {}; the group is at {at}", log.start, log.end))
+        },
+    )
 }
 
 fn quota(facts: &Facts) -> Option<Finding> {
@@ -307,7 +320,10 @@ mod tests {
             [("app", Quota::Fetch, 1), ("other", Quota::Fetch, 0), ("app", Quota::Produce, 0)]
         {
             let owner = QuotaOwner { client: Some(Named::Exactly(client.into())), ..QuotaOwner::default() };
-            assert_eq!(from_facts(&Facts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(), count);
+            assert_eq!(
+                from_facts(&Facts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(),
+                count
+            );
         }
     }
 }

@@ -84,7 +84,9 @@ impl<'a> Summaries<'a> {
         let request = |client: Client, group: ListedGroup| async move {
             progress(&client, &group.id, group.group_type() == Some(GroupType::Share)).await
         };
-        for (name, offsets) in request_per_group(self.client, missing.into_values().collect(), request).await? {
+        for (name, offsets) in
+            request_per_group(self.client, missing.into_values().collect(), request).await?
+        {
             self.insert(name, None, offsets);
         }
         Ok(())

@@ -101,12 +101,13 @@ impl RowSource {
 
     async fn render(self: Box<Self>, mut renderer: Renderer, next: NextBatch) -> (Vec<u8>, RemainingBody) {
         let warnings = self.answer.warnings().to_vec();
-        let work =
-            move || match next.and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?)) {
-                Ok(Some(bytes)) => (bytes, Ok(renderer)),
-                Ok(None) => (renderer.finish_with_warnings(&warnings), Err(RemainingBody::Warnings(warnings))),
-                Err(error) => (renderer.fail(&error.message), Err(RemainingBody::Failure(error))),
-            };
+        let work = move || match next
+            .and_then(|rows| Ok(rows.map(|rows| renderer.push(&rows)).transpose()?))
+        {
+            Ok(Some(bytes)) => (bytes, Ok(renderer)),
+            Ok(None) => (renderer.finish_with_warnings(&warnings), Err(RemainingBody::Warnings(warnings))),
+            Err(error) => (renderer.fail(&error.message), Err(RemainingBody::Failure(error))),
+        };
         match self.answer.aside(work).await {
             Ok((bytes, Ok(renderer))) => (bytes, RemainingBody::Rows(self, renderer)),
             Ok((bytes, Err(end))) => (bytes, end),

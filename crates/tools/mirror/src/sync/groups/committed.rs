@@ -62,8 +62,10 @@ fn check(code: ErrorCode, what: &str) -> Result<(), Error> {
 /// Fetches all committed offsets of a group. With `require_stable`, it fails while an open transaction has pending offsets of the group.
 pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
     let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_NAMES).await?;
-    let mut request =
-        OffsetFetchRequest { require_stable: require_stable && version >= FIRST_VERSION_WITH_STABLE, ..Default::default() };
+    let mut request = OffsetFetchRequest {
+        require_stable: require_stable && version >= FIRST_VERSION_WITH_STABLE,
+        ..Default::default()
+    };
     if version >= FIRST_VERSION_WITH_GROUPS {
         request.groups =
             vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
@@ -75,7 +77,8 @@ pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> 
             .filter(|code| *code != ErrorCode::UNSTABLE_OFFSET_COMMIT)
             .unwrap_or_default()
     };
-    let (offsets, code) = parse_response(&client.call_coordinator(group, &request, version, retry_code).await?.get()?);
+    let (offsets, code) =
+        parse_response(&client.call_coordinator(group, &request, version, retry_code).await?.get()?);
     let what = if code == ErrorCode::UNSTABLE_OFFSET_COMMIT {
         "an open transaction has some"
     } else {
