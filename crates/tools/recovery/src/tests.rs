@@ -21,7 +21,7 @@ const GROUPS: ShardId = ShardId(3);
 const ORDERS: PartitionId = PartitionId { topic: TopicId([7; 16]), index: 0 };
 
 /// Executes a command on a shard. Appends its record to the shard's amendments, and returns the record.
-fn tell<M: Machine>(state: &mut ShardState<M>, command: M::Command) -> M::Record {
+fn execute<M: Machine>(state: &mut ShardState<M>, command: M::Command) -> M::Record {
     let record =
         state.machine.decide(command, OWNER.decide_context()).record.expect("the command changes the state");
     state.amend(&record, &OWNER);
@@ -35,7 +35,7 @@ fn orders() -> TopicName {
 /// Returns the metadata of an initialized cluster without topics.
 fn empty_cluster() -> ShardState<Cluster> {
     let mut state = ShardState::new(Cluster::default());
-    tell(&mut state, Command::Initialize { id: [1; 16], classes: CLASSES.to_vec(), groups: 1 });
+    execute(&mut state, Command::Initialize { id: [1; 16], classes: CLASSES.to_vec(), groups: 1 });
     state
 }
 
@@ -44,15 +44,15 @@ fn metadata() -> ShardState<Cluster> {
     let (mut state, class) = (empty_cluster(), StorageClass::Disk);
     let topic =
         NewTopic { name: orders(), id: ORDERS.topic, partitions: 1, class, configs: Default::default() };
-    tell(&mut state, Command::CreateTopic(topic));
-    tell(&mut state, Command::EffectDone { sequence: 0 });
+    execute(&mut state, Command::CreateTopic(topic));
+    execute(&mut state, Command::EffectDone { sequence: 0 });
     state
 }
 
 /// Returns a partition shard that holds the empty partition of `orders`.
 fn empty_orders_shard() -> ShardState<Partitions> {
     let (mut state, partitions) = (ShardState::new(Partitions::default()), vec![(0, 0, i64::MAX)]);
-    tell(
+    execute(
         &mut state,
         PartitionCommand::Create { topic: ORDERS.topic, partitions, forgotten_below: ProducerId::MAX },
     );

@@ -17,7 +17,7 @@ use klamm_store::{EntryHash, EntryKind, Key};
 use klamm_store_file::offline::encode_journal;
 use klamm_testing::TempDir;
 
-use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, metadata, produce, tell};
+use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, metadata, produce, execute};
 use crate::{Layout, chain::EntryChain, folder::shard_name, interrupted_command, salvage::salvage};
 
 const JOURNAL: &str = "journal/00000000000000000000.log";
@@ -88,7 +88,7 @@ fn journal(shard: ShardId, records: &[Bytes]) -> Vec<u8> {
 async fn write_damaged(disk: &dyn Disk, data: &Path) -> Vec<u8> {
     let mut partitions = empty_orders_shard();
     for value in ["first", "second", "third"] {
-        tell(&mut partitions, produce(value, None));
+        execute(&mut partitions, produce(value, None));
     }
     let mut damaged = journal(RECORDS, &partitions.amendments);
     let at = damaged.windows(6).position(|window| window == b"second").unwrap();

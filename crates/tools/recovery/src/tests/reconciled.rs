@@ -12,7 +12,7 @@ use klamm_partition::{Command, MovePhase, Partition, Partitions, TransactionEnd}
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
 use super::{
-    GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, tell,
+    GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, execute,
 };
 use crate::{
     Report,
@@ -101,7 +101,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
     let (mut partitions, mut groups) = (empty_orders_shard(), ShardState::new(Coordinators::default()));
     for (name, producer) in [("decided", decided), ("open", open)] {
         begin_transaction(&mut groups, name, producer);
-        tell(&mut partitions, produce(name, Some((producer.id, 0, 1))));
+        execute(&mut partitions, produce(name, Some((producer.id, 0, 1))));
     }
     let ending = TransactionRecord::EndDecided {
         id: "decided".into(),
@@ -143,7 +143,7 @@ fn a_lost_marker_does_not_merge_two_transactions() {
     let commands =
         [produce("a", Some((10, 0, 1))), end(1, false), produce("b", Some((10, 1, 2))), end(2, true)];
     let mut complete = empty_orders_shard();
-    let mut records = Vec::from(commands.map(|command| tell(&mut complete, command)));
+    let mut records = Vec::from(commands.map(|command| execute(&mut complete, command)));
     records.remove(1);
     let mut state = empty_orders_shard();
     for record in &records {
@@ -161,7 +161,7 @@ fn a_lost_marker_does_not_merge_two_transactions() {
 #[test]
 fn rewinds_a_committed_offset_beyond_the_log_end() {
     let mut partitions = empty_orders_shard();
-    tell(&mut partitions, produce("a", None));
+    execute(&mut partitions, produce("a", None));
     let (shards, report) = reconciled(metadata(), partitions, billing_at(5));
     assert_eq!(offset_of(&shards, "billing"), Some(1));
     assert_eq!(report.lost, ["orders-0: offsets 1 to 4, which group billing has read"]);
@@ -177,7 +177,7 @@ fn recreates_a_lost_partition_empty() {
 #[test]
 fn metadata_that_is_behind_adopts_topics_and_skips_producer_ids() {
     let (mut partitions, producer) = (empty_orders_shard(), 1 << 45);
-    tell(&mut partitions, produce("a", Some((producer, 0, 1))));
+    execute(&mut partitions, produce("a", Some((producer, 0, 1))));
     let (shards, _) = reconciled(empty_cluster(), partitions, billing_at(0));
     let cluster = &shards.metadata.machine;
     assert_eq!(cluster.topic_named("orders").map(|topic| topic.id), Some(ORDERS.topic));

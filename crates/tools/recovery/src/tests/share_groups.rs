@@ -14,7 +14,7 @@ use klamm_transaction::TransactionRecord;
 use super::{
     GROUPS, ORDERS, OWNER, empty_cluster, empty_orders_shard, metadata, orders, produce,
     reconciled::{billing_at, committed, reconciled},
-    tell,
+    execute,
 };
 use crate::{
     replay::{CommittedTransactions, LenientReplay as _},
@@ -43,7 +43,7 @@ fn operate(
     coordinator.set_topics(Topics::new(OnlyOrders));
     let outputs = coordinator.step(Event::Share(Token(1), "billing".into(), operation), 0);
     let [Output::Submit(_, command)] = &outputs[..] else { panic!("{outputs:?}") };
-    tell(state, Either::Group(command.clone()))
+    execute(state, Either::Group(command.clone()))
 }
 
 fn set_offsets(start: Offset, done: &[(Offset, Offset)]) -> ShareOperation {
@@ -74,7 +74,7 @@ fn state_after(operations: Vec<ShareOperation>) -> ShardState<Coordinators> {
 fn with_records(count: usize) -> ShardState<Partitions> {
     let mut state = empty_orders_shard();
     for _ in 0..count {
-        tell(&mut state, produce("a", None));
+        execute(&mut state, produce("a", None));
     }
     state
 }
