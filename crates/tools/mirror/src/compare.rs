@@ -138,8 +138,8 @@ impl Comparison {
         }
         let Some(keys) = &mut self.keys else { return Ok(()) };
         for (side, fetched_batch) in [source, here].into_iter().enumerate() {
-            let counts = |source_batch: &&FetchedBatch| {
-                !source_batch.is_aborted && !source_batch.batch.header().attributes.is_control()
+            let counts = |fetched: &&FetchedBatch| {
+                !fetched.is_aborted && !fetched.batch.header().attributes.is_control()
             };
             let Some(FetchedBatch { batch, .. }) = fetched_batch.filter(counts) else { continue };
             let unreadable = |error| Mismatch::Unreadable { offset, error };

@@ -92,9 +92,9 @@ impl MirrorControl {
     pub(crate) fn verification(&self) -> Result<Verification, Failure> {
         StoredMirror::find(&self.host.image(), &self.name)?;
         let found = self.verification.lock().as_ref().map(|(result, _)| result.lock().clone());
-        let last_error =
+        let reason =
             "the mirror has no verification: none was begun, or the controller has changed since";
-        found.ok_or_else(|| FailureKind::NotFound.because(last_error))
+        found.ok_or_else(|| FailureKind::NotFound.because(reason))
     }
 }
 
@@ -128,17 +128,17 @@ impl Verifier {
 
     /// Compares one partition on both clusters. Fails with the first difference, or with the error that prevents reading it.
     async fn compare(&self, job: &VerifyJob) -> Result<(), VerifyError> {
-        let of = &job.topic_partition;
+        let topic_partition = &job.topic_partition;
         // Read the local offsets first: the source can only advance in the meantime, so it must not appear to be behind.
-        let mut here = LogReader::open(&self.target, of, VerifyError::Target).await?;
-        let mut source = LogReader::open(&self.source, of, VerifyError::Source).await?;
+        let mut here = LogReader::open(&self.target, topic_partition, VerifyError::Target).await?;
+        let mut source = LogReader::open(&self.source, topic_partition, VerifyError::Source).await?;
         if here.end > source.end && !job.is_promoted {
             return Err(VerifyError::SourceBehind { source_end: source.end, copied: here.end });
         }
         let (from, until) = (here.next.max(source.next), here.stable.min(source.stable));
         if here.next > source.next {
             self.result.lock().warnings.push(format!(
-                "{of} begins at offset {} here, and at {} at the source",
+                "{topic_partition} begins at offset {} here, and at {} at the source",
                 here.next, source.next
             ));
         }
@@ -160,14 +160,14 @@ impl Verifier {
             self.result
                 .lock()
                 .warnings
-                .push(format!("of {of}, the last values of only {KEYS_MAX} keys were compared"));
+                .push(format!("of {topic_partition}, the last values of only {KEYS_MAX} keys were compared"));
         }
         let Some(difference) = comparison.latest_value_mismatch() else { return Ok(()) };
         // The keys' latest values may differ harmlessly if either side has newer records or a higher log start offset by now, so read the
         // offsets again.
         let (source, here) = try_join(
-            LogReader::open(&self.source, of, source.wrap_error),
-            LogReader::open(&self.target, of, here.wrap_error),
+            LogReader::open(&self.source, topic_partition, source.wrap_error),
+            LogReader::open(&self.target, topic_partition, here.wrap_error),
         )
         .await?;
         if (source.end, here.end, source.next.max(here.next)) == (until, until, from) {
@@ -176,7 +176,7 @@ impl Verifier {
         self.result
             .lock()
             .warnings
-            .push(format!("{of} has changed meanwhile, so the last values of its keys were not compared"));
+            .push(format!("{topic_partition} has changed meanwhile, so the last values of its keys were not compared"));
         Ok(())
     }
 }
@@ -187,7 +187,7 @@ fn compare_buffered(
     source: &mut LogReader<'_>,
     here: &mut LogReader<'_>,
 ) -> Result<(u64, u64), Mismatch> {
-    let (mut records, mut bytes, floor) = (0, 0, source.log_start.max(here.log_start));
+    let (mut records, mut bytes, log_start) = (0, 0, source.log_start.max(here.log_start));
     let offsets =
         |fetched: &FetchedBatch| fetched.batch.header().base_offset..fetched.batch.header().next_offset();
     while source.is_ready() && here.is_ready() {
@@ -206,7 +206,7 @@ fn compare_buffered(
         });
         let Some(first) = source_next.as_ref().or(local_next.as_ref()) else { break };
         // Skip a batch that has meanwhile fallen below one side's log start offset.
-        if offsets(first).end <= floor {
+        if offsets(first).end <= log_start {
             continue;
         }
         comparison.add(source_next.as_ref(), local_next.as_ref())?;
@@ -293,38 +293,38 @@ impl<'a> LogReader<'a> {
     }
 
     async fn read(&mut self) -> Result<(), Error> {
-        let (of, metadata) = (self.topic_partition, self.client.known());
+        let (topic_partition, metadata) = (self.topic_partition, self.client.known());
         let refused =
             |code| Error::Refused { what: format!("fetching at offset {}", self.next), code, message: None };
-        let topic = metadata.topics.get(&of.topic);
+        let topic = metadata.topics.get(&topic_partition.topic);
         let found = topic.and_then(|topic| {
-            Some((topic.id, topic.partitions.iter().find(|one| one.index == of.partition)?))
+            Some((topic.id, topic.partitions.iter().find(|one| one.index == topic_partition.partition)?))
         });
         let (topic_id, partition) = found.ok_or_else(|| refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
         let request = PartitionRequest {
-            topic: of.topic.clone(),
+            topic: topic_partition.topic.clone(),
             topic_id,
-            index: of.partition,
+            index: topic_partition.partition,
             leader_epoch: -1,
             offset: self.next,
         };
-        let (mut reads, _) = fetch(self.client, partition.leader, &[request], 0, RESPONSE_BYTES).await?;
-        let Some(read) = reads.pop().flatten() else { return Ok(()) };
-        if read.error == ErrorCode::OFFSET_OUT_OF_RANGE {
-            self.log_start = self.client.offsets([of], At::Earliest, false).await?[of];
+        let (mut responses, _) = fetch(self.client, partition.leader, &[request], 0, RESPONSE_BYTES).await?;
+        let Some(response) = responses.pop().flatten() else { return Ok(()) };
+        if response.error == ErrorCode::OFFSET_OUT_OF_RANGE {
+            self.log_start = self.client.offsets([topic_partition], At::Earliest, false).await?[topic_partition];
             self.next = self.next.max(self.log_start);
             return Ok(());
         }
-        if read.error.is_err() {
-            return Err(refused(read.error));
+        if response.error.is_err() {
+            return Err(refused(response.error));
         }
-        for decided in read
+        for fetched in response
             .batches()
             .map_err(|error| Error::Other(format!("a batch after offset {}: {error}", self.next)))?
         {
-            let header = *decided.batch.header();
+            let header = *fetched.batch.header();
             if header.next_offset() > self.next {
-                self.batches.extend((header.base_offset < self.stable).then_some(decided));
+                self.batches.extend((header.base_offset < self.stable).then_some(fetched));
                 self.next = header.next_offset();
             }
         }

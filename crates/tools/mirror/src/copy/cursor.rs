@@ -130,23 +130,23 @@ impl Cursor {
             (self.start, self.end, self.unconfirmed) = (to, to, None);
             self.aborting.clear();
         }
-        for decided in batches {
-            let header = *decided.batch.header();
+        for fetched in batches {
+            let header = *fetched.batch.header();
             if header.next_offset() < self.end {
                 continue;
             }
             let last = self.unconfirmed.take();
             if header.base_offset < self.end {
                 if header.next_offset() > self.end
-                    || last.is_some_and(|last| !is_same_modulo_compaction(&last, &decided.batch))
+                    || last.is_some_and(|last| !is_same_modulo_compaction(&last, &fetched.batch))
                 {
                     return Err(CopyError::Diverged(header.base_offset));
                 }
                 continue;
             }
-            let is_aborted = self.track_aborted(&decided)?;
-            write.bytes += decided.batch.bytes().len();
-            write.steps.push(MirrorStep::Append { after: self.end, batch: decided.batch, is_aborted });
+            let is_aborted = self.track_aborted(&fetched)?;
+            write.bytes += fetched.batch.bytes().len();
+            write.steps.push(MirrorStep::Append { after: self.end, batch: fetched.batch, is_aborted });
             self.end = header.next_offset();
         }
         // Follow the source's log start offset only once confirmed: until then, the source's log may be a different one.

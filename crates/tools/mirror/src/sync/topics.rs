@@ -305,20 +305,20 @@ impl SyncRound<'_> {
             };
             by_leader.entry(first.leader).or_default().push(request);
         }
-        for (leader, request) in by_leader {
+        for (leader, requests) in by_leader {
             let (responses, _) =
-                fetch(self.source, leader, &request, 0, 1).await.map_err(SyncError::Source)?;
+                fetch(self.source, leader, &requests, 0, 1).await.map_err(SyncError::Source)?;
             let is_refused = |response: &Option<PartitionResponse>| {
                 response
                     .as_ref()
                     .is_some_and(|response| response.error == ErrorCode::TOPIC_AUTHORIZATION_FAILED)
             };
             refused.extend(
-                request
+                requests
                     .into_iter()
                     .zip(responses)
                     .filter(|(_, response)| is_refused(response))
-                    .map(|(one, _)| one.topic),
+                    .map(|(request, _)| request.topic),
             );
         }
         Ok(refused)
