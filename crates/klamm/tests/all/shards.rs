@@ -1,4 +1,4 @@
-//! A single broker with several shards, in one data directory or in two.
+//! Tests of a single broker with several shards, in one data directory or in two.
 
 use std::{fs, time::Duration};
 
@@ -13,14 +13,14 @@ use tokio::time::{sleep, timeout};
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 8;
 const LIMIT: Duration = Duration::from_secs(60);
-/// Far longer than [`LIMIT`]: a timeout would end a transaction too.
+/// Far longer than [`LIMIT`], so that a transaction can't end by timing out and hide a failure.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A folder with data directories in it.
+/// A temporary directory that contains a broker's data directories.
 struct Site(TempDir);
 
 impl Site {
-    /// Settings are `KEY=VALUE` between spaces; `@` stands for this folder.
+    /// Builds a configuration from space-separated `KEY=VALUE` settings. In a value, `@` stands for the temporary directory.
     fn config(&self, settings: &str) -> Config {
         let flag = |setting: &str| {
             let (key, value) = setting.split_once('=').expect("a setting");
@@ -32,7 +32,8 @@ impl Site {
             .unwrap()
     }
 
-    /// A broker that was just stopped or refused may hold its locks for a moment.
+    /// Starts a broker. Retries while the directories are in use, because a broker that just stopped or failed to start may hold its locks
+    /// briefly.
     async fn start(&self, settings: &str) -> Result<Klamm, String> {
         let start = async {
             loop {
@@ -48,11 +49,11 @@ impl Site {
     }
 
     async fn check_refused(&self, settings: &str, expected: &str) {
-        let Err(why) = self.start(settings).await else { panic!("it starts with {settings}") };
-        assert!(why.contains(expected), "{why}");
+        let Err(error_text) = self.start(settings).await else { panic!("it starts with {settings}") };
+        assert!(error_text.contains(expected), "{error_text}");
     }
 
-    /// The report of a salvage that is planned; None if nothing is damaged.
+    /// Plans a salvage and returns its report, or `None` if nothing is damaged.
     async fn salvage(&self, settings: &str) -> Result<Option<String>, String> {
         let (config, env) = (self.config(settings), Env::os());
         let salvage = async {
@@ -69,7 +70,7 @@ impl Site {
         timeout(LIMIT, salvage).await.expect("the directories are released")
     }
 
-    /// The numbers of the shards in a data directory.
+    /// Returns the sorted ids of the shards in a data directory.
     fn shards(&self, directory: &str) -> Vec<u32> {
         let entries = fs::read_dir(self.0.file(directory)).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -103,24 +104,24 @@ async fn write(client: &Client) {
     }
 }
 
-/// Each partition has two records and two markers, and only the committed record is read.
+/// Asserts that each partition has two records and two transaction markers, and that `read_committed` returns only the committed record.
 async fn check_written(client: &Client) {
     for partition in 0..PARTITIONS {
-        let of = TopicPartition::new(TOPIC, partition);
+        let topic_partition = TopicPartition::new(TOPIC, partition);
         let stable = async {
-            while client.offsets([&of], At::Latest, true).await.unwrap()[&of] < 4 {
+            while client.offsets([&topic_partition], At::Latest, true).await.unwrap()[&topic_partition] < 4 {
                 sleep(Duration::from_millis(10)).await;
             }
         };
         timeout(LIMIT, stable).await.expect("both transactions end");
-        let read = client.read(&of, 0, Isolation::ReadCommitted).await.unwrap();
+        let read = client.read(&topic_partition, 0, Isolation::ReadCommitted).await.unwrap();
         let values: Vec<_> = read.records.iter().map(|record| record.value.clone().unwrap()).collect();
         assert_eq!(values, ["committed"], "partition {partition}");
     }
 }
 
 #[tokio::test]
-async fn transactions_span_shards_that_outlive_their_cores() {
+async fn transactions_span_shards_which_survive_a_lower_core_count() {
     let site = Site(TempDir::new());
     for (settings, is_first) in [("klamm.cores=16", true), ("klamm.cores=2", false)] {
         let broker = site.start(settings).await.unwrap();
@@ -146,22 +147,22 @@ async fn small_machines_and_level_one_keep_one_shard() {
     }
 }
 
-const TWO: &str = "store=file:@/a,file:@/b";
+const TWO_DIRECTORIES: &str = "store=file:@/a,file:@/b";
 
 #[tokio::test]
 async fn partitions_spread_over_two_directories() {
     let site = Site(TempDir::new());
     for is_first in [true, false] {
-        let broker = site.start(&format!("{TWO} klamm.shards.per.broker=4")).await.unwrap();
+        let broker = site.start(&format!("{TWO_DIRECTORIES} klamm.shards.per.broker=4")).await.unwrap();
         let client = broker.client();
         if is_first {
             Box::pin(write(&client)).await;
         }
         Box::pin(check_written(&client)).await;
-        let places = client.places(Some(TOPIC)).await.unwrap();
+        let replica_dirs = client.places(Some(TOPIC)).await.unwrap();
         let partitions = |directory: &str| -> Vec<i32> {
-            let inside = places.iter().filter(|place| place.name.ends_with(directory));
-            inside.map(|place| place.partition).collect()
+            let inside = replica_dirs.iter().filter(|replica_dir| replica_dir.name.ends_with(directory));
+            inside.map(|replica_dir| replica_dir.partition).collect()
         };
         assert_eq!([partitions("/a"), partitions("/b")], [[0, 2, 4, 6], [1, 3, 5, 7]]);
         drop(client);
@@ -175,19 +176,19 @@ async fn a_missing_directory_is_refused_until_its_shards_are_back() {
     let site = Site(TempDir::new());
     let rename = |from: &str, to: &str| fs::rename(site.0.file(from), site.0.file(to)).unwrap();
     Box::pin(site.start("").await.unwrap().stop()).await;
-    let broker = site.start(TWO).await.unwrap();
+    let broker = site.start(TWO_DIRECTORIES).await.unwrap();
     Box::pin(write(&broker.client())).await;
     Box::pin(broker.stop()).await;
     assert_eq!(site.shards("b"), [4], "a directory that is added gets a shard");
 
     rename("b", "unmounted");
-    site.check_refused(TWO, "shard-0004 is in none of the data directories").await;
+    site.check_refused(TWO_DIRECTORIES, "shard-0004 is in none of the data directories").await;
     assert!(site.shards("b").is_empty());
     site.check_refused("", "shard-0004").await;
 
     rename("unmounted/shard-0004", "a/shard-0004");
     fs::create_dir(site.0.file("b/shard-0004")).unwrap();
-    site.check_refused(TWO, "are the same shard").await;
+    site.check_refused(TWO_DIRECTORIES, "are the same shard").await;
     let broker = site.start("").await.unwrap();
     Box::pin(check_written(&broker.client())).await;
     Box::pin(broker.stop()).await;
@@ -196,30 +197,30 @@ async fn a_missing_directory_is_refused_until_its_shards_are_back() {
 #[tokio::test]
 async fn two_directories_need_level_two() {
     let site = Site(TempDir::new());
-    site.check_refused(&format!("{TWO} klamm.format.level.initial=1"), "needs format level 2").await;
+    site.check_refused(&format!("{TWO_DIRECTORIES} klamm.format.level.initial=1"), "needs format level 2").await;
     Box::pin(site.start("klamm.format.level.initial=1").await.unwrap().stop()).await;
-    site.check_refused(TWO, "needs format level 2").await;
+    site.check_refused(TWO_DIRECTORIES, "needs format level 2").await;
     assert_eq!(site.shards("a"), [0, 1, 3]);
 }
 
 #[tokio::test]
 async fn salvage_finds_shards_in_all_directories() {
     let site = Site(TempDir::new());
-    let broker = site.start(TWO).await.unwrap();
+    let broker = site.start(TWO_DIRECTORIES).await.unwrap();
     Box::pin(write(&broker.client())).await;
     Box::pin(check_written(&broker.client())).await;
     Box::pin(broker.stop()).await;
-    assert_eq!(Box::pin(site.salvage(TWO)).await, Ok(None));
+    assert_eq!(Box::pin(site.salvage(TWO_DIRECTORIES)).await, Ok(None));
 }
 
 #[tokio::test]
-async fn directories_in_another_order_are_not_taken_for_damage() {
+async fn reordered_directories_are_not_reported_as_damage() {
     let site = Site(TempDir::new());
-    Box::pin(site.start(TWO).await.unwrap().stop()).await;
+    Box::pin(site.start(TWO_DIRECTORIES).await.unwrap().stop()).await;
     let (swapped, expected) = ("store=file:@/b,file:@/a", "/a has the metadata");
     site.check_refused(swapped, expected).await;
     site.check_refused("store=file:@/new,file:@/a,file:@/b", expected).await;
-    let why = Box::pin(site.salvage(swapped)).await.unwrap_err();
-    assert!(why.contains(expected), "{why}");
+    let error_text = Box::pin(site.salvage(swapped)).await.unwrap_err();
+    assert!(error_text.contains(expected), "{error_text}");
     Box::pin(site.start(&format!("{swapped} store.meta=file:@/a")).await.unwrap().stop()).await;
 }

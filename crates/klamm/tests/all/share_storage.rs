@@ -1,6 +1,7 @@
-//! Share groups on each kind of storage, and over topics that are moved, forked, compacted or lost with a broker's memory.
+//! Tests of share groups on each kind of storage, and on topics that are moved, forked, compacted, or lost with a broker's memory.
 //!
-//! A record's value is its number. Locks outlast the tests, so a held record comes again only if its session or its leader has changed.
+//! Each record's value is a number that identifies it. Record locks last longer than any test, so an unacknowledged record is redelivered
+//! only after its share session or its leader has changed.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +50,7 @@ fn ready(mut process: Process) -> Broker {
     Broker { process, address, http: String::new() }
 }
 
-fn on_disk(folder: &TempDir) -> Broker {
+fn start_on_disk(folder: &TempDir) -> Broker {
     ready(launch(&format!("--data {}", folder.file("data").display())))
 }
 
@@ -62,8 +63,9 @@ fn produce(broker: &Broker, topic: &str, first: u32, last: u32) {
     broker.run(&format!("seq {first} {last} | klamm produce {topic} -q"));
 }
 
-/// Has the group begin at the start of every topic. Only for a single broker: others might hear of it late.
-async fn from_earliest(broker: &Broker) {
+/// Sets the group's `share.auto.offset.reset` to `earliest`. Use it only with a single broker, because other brokers might see the change
+/// late.
+async fn set_offset_reset_earliest(broker: &Broker) {
     let earliest = ConfigChange::Set("share.auto.offset.reset".to_owned(), "earliest".to_owned());
     connect(broker).alter_group_configs(GROUP, &[earliest]).await.unwrap();
 }
@@ -73,7 +75,7 @@ fn number(record: &ShareRecord) -> u32 {
     String::from_utf8_lossy(value).parse().expect("a number")
 }
 
-/// A member of the group, on a topic with one partition.
+/// A member of the share group that consumes a topic with one partition.
 struct Worker {
     client: Client,
     consumer: ShareConsumer,
@@ -83,7 +85,7 @@ struct Worker {
 impl Worker {
     fn new(broker: &Broker, topic: &'static str) -> Self {
         let (client, mut options) = (connect(broker), ShareOptions::new(GROUP, [topic]));
-        // Fewer than a batch or a gap has.
+        // Fetch fewer records at a time than a batch or a compaction gap spans.
         options.records_max = 2;
         options.acquire_mode = AcquireMode::RecordLimit;
         options.wait_max = Duration::from_millis(50);
@@ -95,11 +97,11 @@ impl Worker {
         all.iter().find(|one| one.of.topic == self.topic)?.lag
     }
 
-    /// Takes exactly the `expected` records, and accepts all but the `held` ones. It ends when those are the group's whole lag.
-    /// Returns the last delivery count of each.
+    /// Consumes exactly the `expected` records, and accepts all except the `held` ones, which stay unacknowledged. Finishes when the held
+    /// records are the group's only lag. Returns the last delivery count of each record.
     ///
-    /// A cluster under load may change a leader at any time, so a record may come again until its acceptance is confirmed.
-    async fn work(&mut self, expected: &[u32], held: &[u32]) -> BTreeMap<u32, i16> {
+    /// A cluster under load may change a leader at any time, so a record may be redelivered until its acceptance is confirmed.
+    async fn consume_exactly(&mut self, expected: &[u32], held: &[u32]) -> BTreeMap<u32, i16> {
         let deadline = Instant::now() + SETTLE_LIMIT;
         let (mut counts, mut confirmed) = (BTreeMap::new(), BTreeSet::new());
         loop {
@@ -129,24 +131,25 @@ impl Worker {
         }
     }
 
-    /// The next step after `held` was left between accepted records: it comes again, with three new ones, of which the second is held.
+    /// Continues after the record `held` was left unacknowledged between accepted records. Produces three new records, and asserts that
+    /// `held` is redelivered with them. Leaves the second new record unacknowledged, and returns its number.
     async fn resume(&mut self, broker: &Broker, held: u32) -> u32 {
         let next = held + 3;
         produce(broker, self.topic, next - 1, next + 1);
-        let counts = self.work(&[held, next - 1, next, next + 1], &[next]).await;
+        let counts = self.consume_exactly(&[held, next - 1, next, next + 1], &[next]).await;
         assert!(counts[&held] >= 2, "the first delivery of {held} was forgotten: {counts:?}");
         next
     }
 }
 
-/// Creates the topic with the records 1 to 3. The worker holds 2, and has accepted the others.
-async fn half_done(broker: &Broker, flags: &str) -> Worker {
+/// Creates the topic with the records 1 to 3. Returns a worker that has accepted 1 and 3, and holds 2 unacknowledged.
+async fn worker_holding_one_record(broker: &Broker, flags: &str) -> Worker {
     broker.run(&format!("klamm topic create {TOPIC} -p 1 {flags}"));
     produce(broker, TOPIC, 1, 3);
     let start = BTreeMap::from([(TopicPartition::new(TOPIC, 0), 0)]);
     let mut worker = Worker::new(broker, TOPIC);
     worker.client.set_share_offsets(GROUP, &start).await.unwrap();
-    worker.work(&[1, 2, 3], &[2]).await;
+    worker.consume_exactly(&[1, 2, 3], &[2]).await;
     worker
 }
 
@@ -157,14 +160,14 @@ async fn deliveries_survive_a_kill_on_disk_and_object_storage() {
         let folder = TempDir::new();
         let arguments = match servers.url(kind, 0, &folder) {
             Ok(url) => format!("--meta {url} --log {url} --index {url}"),
-            Err(why) => {
-                not_run(&format!("share groups over {kind}: {why}"));
+            Err(reason) => {
+                not_run(&format!("share groups over {kind}: {reason}"));
                 continue;
             }
         };
         let broker = ready(launch(&arguments));
-        let worker = half_done(&broker, "").await;
-        drop(broker); // killed
+        let worker = worker_holding_one_record(&broker, "").await;
+        drop(broker); // kills the broker
         drop(worker);
         let broker = ready(launch(&arguments));
         Worker::new(&broker, TOPIC).resume(&broker, 2).await;
@@ -172,17 +175,17 @@ async fn deliveries_survive_a_kill_on_disk_and_object_storage() {
 }
 
 #[tokio::test]
-async fn a_group_passes_over_a_restarted_memory_topic() {
+async fn group_skips_records_lost_with_a_restarted_memory_topic() {
     let folder = TempDir::new();
-    let broker = on_disk(&folder);
-    let worker = half_done(&broker, "-c klamm.storage.class=memory").await;
-    drop(broker); // killed
+    let broker = start_on_disk(&folder);
+    let worker = worker_holding_one_record(&broker, "-c klamm.storage.class=memory").await;
+    drop(broker); // kills the broker
     drop(worker);
-    let broker = on_disk(&folder);
+    let broker = start_on_disk(&folder);
     let mut worker = Worker::new(&broker, TOPIC);
-    worker.work(&[], &[]).await;
+    worker.consume_exactly(&[], &[]).await;
     produce(&broker, TOPIC, 4, 6);
-    assert_eq!(worker.work(&[4, 5, 6], &[]).await, BTreeMap::from([(4, 1), (5, 1), (6, 1)]));
+    assert_eq!(worker.consume_exactly(&[4, 5, 6], &[]).await, BTreeMap::from([(4, 1), (5, 1), (6, 1)]));
 }
 
 #[tokio::test]
@@ -195,11 +198,11 @@ async fn deliveries_follow_a_topic_through_every_storage_class() {
                 logs.push(url);
                 classes.push(class);
             }
-            Err(why) => not_run(&format!("share groups with moves to {kind}: {why}")),
+            Err(reason) => not_run(&format!("share groups with moves to {kind}: {reason}")),
         }
     }
     let broker = ready(launch(&format!("--meta {0} --log {1} --index {0}", logs[0], logs.join(","))));
-    let (mut worker, mut held) = (half_done(&broker, "-c klamm.storage.class=disk").await, 2);
+    let (mut worker, mut held) = (worker_holding_one_record(&broker, "-c klamm.storage.class=disk").await, 2);
     for class in classes[1..].iter().chain(&["memory", "disk"]) {
         broker.run(&format!("klamm topic move {TOPIC} --class {class}"));
         held = worker.resume(&broker, held).await;
@@ -209,31 +212,32 @@ async fn deliveries_follow_a_topic_through_every_storage_class() {
 #[tokio::test]
 async fn a_fork_and_its_source_have_separate_deliveries() {
     let folder = TempDir::new();
-    let broker = on_disk(&folder);
-    from_earliest(&broker).await;
-    let mut source = half_done(&broker, "").await;
+    let broker = start_on_disk(&folder);
+    set_offset_reset_earliest(&broker).await;
+    let mut source = worker_holding_one_record(&broker, "").await;
     broker.run("klamm topic fork jobs copy");
     produce(&broker, "copy", 11, 12);
     let mut fork = Worker::new(&broker, "copy");
-    let counts = fork.work(&[1, 2, 3, 11, 12], &[3]).await;
+    let counts = fork.consume_exactly(&[1, 2, 3, 11, 12], &[3]).await;
     assert!(counts.values().all(|count| *count == 1), "{counts:?}");
 
-    // In the fork, the group has accepted 2 and holds 3. In the source it is the other way round.
+    // In the fork, the group has accepted 2 and holds 3. In the source, it has accepted 3 and holds 2.
     source.consumer.close().await.unwrap().check().unwrap();
     source.resume(&broker, 2).await;
     source.consumer.close().await.unwrap().check().unwrap();
     fork.consumer.close().await.unwrap().check().unwrap();
     broker.run("klamm topic delete jobs");
-    assert_eq!(fork.work(&[3], &[]).await, BTreeMap::from([(3, 2)]));
+    assert_eq!(fork.consume_exactly(&[3], &[]).await, BTreeMap::from([(3, 2)]));
 }
 
 #[tokio::test]
-async fn a_group_passes_the_gaps_of_compaction() {
+async fn group_skips_compaction_gaps() {
     let folder = TempDir::new();
-    let broker = on_disk(&folder);
-    from_earliest(&broker).await;
+    let broker = start_on_disk(&folder);
+    set_offset_reset_earliest(&broker).await;
     broker.run("klamm topic create jobs -p 1 -c max.compaction.lag.ms=500 -c delete.retention.ms=100");
-    // Each letter is a record's key, and each word a batch. Without a producer id, no emptied batch stays but the last.
+    // Each letter is a record's key, and each word is a batch. The batches have no producer id, so compaction removes every emptied batch
+    // except the last.
     let (client, of, mut numbers) = (connect(&broker), TopicPartition::new(TOPIC, 0), 0_u32..);
     let mut batch = |keys: &str| -> Vec<Record> {
         let numbered = keys.bytes().zip(&mut numbers);
@@ -241,7 +245,7 @@ async fn a_group_passes_the_gaps_of_compaction() {
     };
     client.append(&of, &batch("kkk"), Compression::default()).await.unwrap();
     let mut worker = Worker::new(&broker, TOPIC);
-    worker.work(&[0, 1, 2], &[1]).await;
+    worker.consume_exactly(&[0, 1, 2], &[1]).await;
     worker.consumer.close().await.unwrap().check().unwrap();
     for keys in ["kkkkkkk", "akkkkkkkkb", "kkkkkkkkkk", "k", "zzzz"] {
         client.append(&of, &batch(keys), Compression::default()).await.unwrap();
@@ -253,16 +257,16 @@ async fn a_group_passes_the_gaps_of_compaction() {
         if left.lines().count() == 3 { Ok(()) } else { Err(left) }
     });
 
-    // The released record is gone, and there are gaps before, within, between and behind the batches.
-    worker.work(&[10, 19, 30], &[]).await;
-    // This fork ends in a gap, and has no batch there.
+    // Compaction has removed the released record, and has left gaps before, within, between and after the batches.
+    worker.consume_exactly(&[10, 19, 30], &[]).await;
+    // This fork's end offset falls in a compaction gap, which no batch covers.
     broker.run("klamm topic fork jobs@25 early");
-    Worker::new(&broker, "early").work(&[10, 19], &[]).await;
+    Worker::new(&broker, "early").consume_exactly(&[10, 19], &[]).await;
     broker.run("klamm topic fork jobs moved && klamm topic move moved --class memory");
-    Worker::new(&broker, "moved").work(&[10, 19, 30], &[]).await;
+    Worker::new(&broker, "moved").consume_exactly(&[10, 19, 30], &[]).await;
 }
 
-/// Waits until the partition has so many replicas, all in sync.
+/// Waits until the partition has `count` replicas, all in sync.
 fn await_replicas(broker: &Broker, count: usize) {
     eventually(|| {
         let text = broker.run("klamm topic describe jobs -o json || true");
@@ -288,14 +292,14 @@ async fn deliveries_survive_a_new_replication_factor_and_a_failover() {
         launch(&format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display()))
     });
     let mut brokers = Vec::from(launched.map(ready));
-    let mut worker = half_done(&brokers[0], "--replicas 1").await;
+    let mut worker = worker_holding_one_record(&brokers[0], "--replicas 1").await;
     await_replicas(&brokers[0], 1);
     brokers[0].run("klamm topic alter jobs -c klamm.replication.factor=3");
     await_replicas(&brokers[0], 3);
     let held = worker.resume(&brokers[0], 2).await;
 
     let position = leader(&brokers[0]) - 1;
-    drop(brokers.remove(position)); // killed
+    drop(brokers.remove(position)); // kills the leader
     drop(worker);
     Worker::new(&brokers[0], TOPIC).resume(&brokers[0], held).await;
 }
@@ -303,7 +307,7 @@ async fn deliveries_survive_a_new_replication_factor_and_a_failover() {
 #[tokio::test]
 async fn the_offsets_topic_is_refused_with_a_reason() {
     let folder = TempDir::new();
-    let broker = on_disk(&folder);
+    let broker = start_on_disk(&folder);
     let (mut worker, deadline) = (Worker::new(&broker, "__consumer_offsets"), Instant::now() + LIMIT);
     let error = loop {
         match worker.consumer.poll().await {

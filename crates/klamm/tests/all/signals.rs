@@ -1,4 +1,4 @@
-//! Signals to a broker that is still starting.
+//! Tests of signals to a broker that is still starting.
 
 use std::{
     fs::{self, File},
@@ -13,16 +13,16 @@ use crate::KLAMM;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Signals a broker as soon as its port is open. Gives its exit code, if the signal did not kill it, and its log.
+/// Signals a broker as soon as its port is open. Returns its exit code, which is `None` if the signal killed it, and its log.
 fn signal_early(subcommand: &str, store: &str, signal: Signal) -> (Option<i32>, String) {
     let (folder, address) = (TempDir::new(), format!("127.0.0.1:{}", free_port()));
     let mut klamm = command(KLAMM);
     klamm.args([subcommand, "--listen", &address, "--http", "127.0.0.1:0", "-c", &format!("store={store}")]);
     klamm.current_dir(folder.file("")).stderr(File::create(folder.file("log")).unwrap());
-    let (mut process, until) = (Process::spawn(&mut klamm).unwrap(), Instant::now() + LIMIT);
+    let (mut process, deadline) = (Process::spawn(&mut klamm).unwrap(), Instant::now() + LIMIT);
     let log = || fs::read_to_string(folder.file("log")).unwrap();
     while TcpStream::connect(&address).is_err() {
-        assert!(Instant::now() < until, "{}", log());
+        assert!(Instant::now() < deadline, "{}", log());
         thread::sleep(Duration::from_millis(1));
     }
     process.signal(signal).unwrap();
@@ -33,13 +33,13 @@ fn signal_early(subcommand: &str, store: &str, signal: Signal) -> (Option<i32>, 
 fn sigterm_does_not_kill_a_broker_whose_port_is_open() {
     for subcommand in ["serve", "dev"] {
         let (code, log) = signal_early(subcommand, "memory:", Signal::TERM);
-        // On a busy machine the start may outlast its grace.
+        // On a busy machine, startup may take longer than the grace period after the signal.
         assert!(code == Some(0) || log.contains("before it had started"), "{subcommand}: {code:?} {log}");
     }
 }
 
 #[test]
-fn a_signal_ends_a_start_that_waits_for_its_store() {
+fn signal_aborts_a_startup_that_waits_for_its_store() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let store = format!("postgres://klamm@{}/klamm", silent.local_addr().unwrap());
     for signal in [Signal::TERM, Signal::INT] {

@@ -1,5 +1,5 @@
-//! Every sensible combination of stores: a broker is started over real servers, written to, killed, started again and read
-//! from, by a group that goes on where it was.
+//! Tests every sensible combination of stores, using real storage servers. A broker is started, written to, killed and restarted, and a
+//! consumer group then resumes from its committed offsets.
 
 mod cluster;
 mod cost;
@@ -32,8 +32,8 @@ fn combinations_of_stores() {
     ]);
 }
 
-/// A topic goes through all stores of a broker, and back to the first. Its records and its group come along, also if the broker
-/// is killed on the way.
+/// Moves a topic through all stores of a broker, and back to the first. Its records and its group's offsets are preserved, even if the
+/// broker is killed during a move.
 #[test]
 fn a_topic_moves_to_every_store() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
@@ -41,8 +41,8 @@ fn a_topic_moves_to_every_store() {
     for (kind, class) in [("file", "disk"), ("s3", "object"), ("redis", "redis"), ("postgres", "postgres")] {
         match servers.url(kind, 100, &folder) {
             Ok(url) => logs.push(url),
-            Err(why) => {
-                not_run(&format!("moves to {kind}: {why}"));
+            Err(reason) => {
+                not_run(&format!("moves to {kind}: {reason}"));
                 continue;
             }
         }
@@ -52,7 +52,7 @@ fn a_topic_moves_to_every_store() {
     let mut broker = Broker::start(&stores).unwrap();
     broker.run("seq 1 20000 | klamm produce numbers -q");
     let (mut read, mut written) = (0, 20_000);
-    // What is in memory would not outlive the kill.
+    // The loop skips the kill for moves to or from memory, because records in memory would not survive it.
     let route = classes[1..].iter().chain(&["disk", "memory", "disk"]).chain(classes.last());
     for class in route.copied() {
         if class != "memory" && !broker.run("klamm topic describe numbers").contains("=memory") {
@@ -80,20 +80,20 @@ fn a_fork_outlives_its_source() {
     let stores = [data.as_str(); 3].map(|data| format!("file:{data}"));
     let broker = Broker::start(&stores).unwrap();
     broker.run("seq 1 500 | klamm produce numbers -q");
-    // The offset lies within a batch.
+    // The fork offset is in the middle of a batch.
     broker.run("klamm topic fork numbers@250 early");
     broker.run("klamm topic fork numbers later -c retention.ms=-1");
     broker.run("seq 501 600 | klamm produce numbers -q");
     broker.run("seq 901 950 | klamm produce early -q");
     drop(broker.process);
-    let again = Broker::start(&stores).unwrap();
-    again.run("klamm topic delete numbers");
-    let read = |topic: &str| again.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
+    let restarted = Broker::start(&stores).unwrap();
+    restarted.run("klamm topic delete numbers");
+    let read = |topic: &str| restarted.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
     assert_eq!(read("early"), numbers(1, 250) + &numbers(901, 950));
     assert_eq!(read("later"), numbers(1, 500));
 }
 
-/// Each says how to build one that has it.
+/// The error for each store shows the command that builds a binary with that store.
 #[cfg(not(any(feature = "slatedb", feature = "tikv")))]
 #[test]
 fn stores_that_were_not_built_are_refused() {
@@ -103,15 +103,15 @@ fn stores_that_were_not_built_are_refused() {
         let mut serve = command(KLAMM);
         serve.args(["serve", "--listen", "127.0.0.1:0", "--store", "memory:", "--index", url]);
         let output = serve.output().expect("it starts");
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         let expected = format!("cargo build --release --features {feature}");
-        assert!(!output.status.success() && said.contains(&expected) && said.lines().count() == 1, "{said}");
+        assert!(!output.status.success() && stderr.contains(&expected) && stderr.lines().count() == 1, "{stderr}");
     }
 }
 
-/// What can't work is refused in a line that says what to write instead, and that holds no secrets.
+/// An invalid store configuration is rejected with a message that suggests a fix and contains no secrets.
 #[test]
-fn wrong_stores_are_refused_at_the_start() {
+fn invalid_stores_are_rejected_at_startup() {
     for (stores, expected) in [
         (["memory:", "file:data", "file:data"], "name a durable store for store.meta"),
         (["file:data", "file:data", "memory:"], "name a durable store for store.index"),
@@ -134,19 +134,19 @@ fn wrong_stores_are_refused_at_the_start() {
             stores[2],
         ]);
         let output = serve.output().expect("it starts");
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && said.contains(expected) && !said.contains("geheim"), "{said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && stderr.contains(expected) && !stderr.contains("geheim"), "{stderr}");
     }
 }
 
-/// Two brokers share their metadata, but not their records. They can't be a cluster, and would take the metadata from each other
-/// for ever: the older one ends.
+/// Two brokers share their metadata store, but not their record store. They can't form a cluster, and would take the metadata shard from
+/// each other forever, so the older one exits.
 #[test]
-fn a_broker_that_is_replaced_ends() {
+fn replaced_broker_exits() {
     let (mut servers, folders) = (Servers::default(), [TempDir::new(), TempDir::new()]);
     let url = match servers.url("redis", 0, &folders[0]) {
         Ok(url) => url,
-        Err(why) => return not_run(&why),
+        Err(reason) => return not_run(&reason),
     };
     let start = |folder: &TempDir| {
         let log = format!("file:{}", folder.file("data").display());
@@ -154,7 +154,7 @@ fn a_broker_that_is_replaced_ends() {
     };
     let mut old = start(&folders[0]);
     let new = start(&folders[1]);
-    // It finds out when it writes.
+    // The old broker discovers that it is fenced when it next writes.
     let mut late = command(KLAMM);
     late.args(["topic", "create", "late"]).env("KLAMM_BOOTSTRAP", &old.address);
     assert!(!late.output().expect("it starts").status.success());
@@ -164,12 +164,12 @@ fn a_broker_that_is_replaced_ends() {
     assert_eq!(new.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
 }
 
-/// A command does not wait for a store that is away.
+/// `klamm storage check` fails instead of waiting for an unreachable store.
 #[test]
-fn a_check_without_its_store_says_so() {
+fn storage_check_reports_an_unreachable_store() {
     let mut check = command(KLAMM);
     check.args(["storage", "check", "--store", "redis://127.0.0.1:1"]);
     let output = check.output().expect("it starts");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains("127.0.0.1:1"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && stderr.contains("127.0.0.1:1"), "{stderr}");
 }

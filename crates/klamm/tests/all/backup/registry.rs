@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{BackupFixture, assert_noted, client, fails, in_memory, read_frame};
 use crate::{
     common::stores::Broker,
-    schema_validation::{GOOD, ORDER, call, framed, register},
+    schema_validation::{VALID_ORDER, ORDER, call, framed, register},
 };
 
 /// Returns the responses that must be the same in the original and the restored registry.
@@ -39,7 +39,7 @@ async fn fill(broker: &Broker) -> (i32, i32) {
 }
 
 async fn append(broker: &Broker, id: i32) -> Result<i64, Error> {
-    let record = Record { value: Some(framed(id, GOOD).into()), ..Record::default() };
+    let record = Record { value: Some(framed(id, VALID_ORDER).into()), ..Record::default() };
     client(broker).append(&TopicPartition::new("orders", 0), &[record], Compression::default()).await
 }
 

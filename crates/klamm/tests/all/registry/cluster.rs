@@ -1,4 +1,4 @@
-//! Three brokers on their own disks: any of them responds, and no failure loses a schema or gives its id away again.
+//! Tests of the registry on three brokers with their own disks: any broker serves it, and no failure loses a schema or reuses its id.
 
 use std::{collections::BTreeMap, thread};
 
@@ -12,26 +12,26 @@ use super::{
 };
 use crate::common::stores::{Broker, eventually};
 
-/// Repeats a request while the cluster is unavailable. Any other response counts, so a stale one fails the test.
-fn settled(broker: &Broker, line: &str, body: &Value) -> Response {
-    eventually(|| match call(&broker.http, line, body) {
+/// Retries a request while the cluster is unavailable. Returns the first response below status 500, so a stale response fails the test.
+fn call_with_retry(broker: &Broker, request_line: &str, body: &Value) -> Response {
+    eventually(|| match call(&broker.http, request_line, body) {
         Ok(response) if response.status < 500 => Ok(response),
-        other => Err(format!("{line}: {other:?}")),
+        other => Err(format!("{request_line}: {other:?}")),
     })
 }
 
 fn read(broker: &Broker, target: &str) -> Response {
-    settled(broker, &format!("GET {target}"), &Value::Null)
+    call_with_retry(broker, &format!("GET {target}"), &Value::Null)
 }
 
-/// Registers a schema with one field, and gives its id.
+/// Registers a schema with one field, and returns its id.
 fn register(broker: &Broker, subject: &str, field: &str) -> u64 {
-    let response = settled(broker, &format!("POST /subjects/{subject}/versions"), &schema(&[field]));
+    let response = call_with_retry(broker, &format!("POST /subjects/{subject}/versions"), &schema(&[field]));
     response.ok()["id"].as_u64().expect("an id")
 }
 
-/// Registers at all brokers at once.
-fn register_at_all(brokers: &[Broker], subject: &str, field: impl Fn(usize) -> String) -> Vec<u64> {
+/// Registers a schema through each broker concurrently, and returns the ids. `field` maps a broker's index to the schema's field name.
+fn register_concurrently(brokers: &[Broker], subject: &str, field: impl Fn(usize) -> String) -> Vec<u64> {
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for (number, broker) in brokers.iter().enumerate() {
@@ -42,11 +42,11 @@ fn register_at_all(brokers: &[Broker], subject: &str, field: impl Fn(usize) -> S
     })
 }
 
-/// The acknowledged schemas: the name of the field, by id.
+/// The schemas whose registration was acknowledged: maps each schema id to the name of the schema's only field.
 #[derive(Default)]
-struct Acknowledged(BTreeMap<u64, String>);
+struct AcknowledgedSchemas(BTreeMap<u64, String>);
 
-impl Acknowledged {
+impl AcknowledgedSchemas {
     fn add(&mut self, id: u64, field: &str) {
         assert_eq!(self.0.insert(id, field.to_owned()), None, "id {id} was given twice");
     }
@@ -60,35 +60,35 @@ impl Acknowledged {
     }
 }
 
-/// Takes the controller out of the brokers, which are in the order of their ids. Gives its id, too.
+/// Removes the controller from `brokers`, which must be ordered by id. Returns the controller's id and the broker.
 fn take_controller(brokers: &mut Vec<Broker>) -> (usize, Broker) {
     let id = eventually(|| {
         let metrics = get(&brokers[0].http, "/metrics").text;
-        let line = metrics.lines().find(|line| line.starts_with("klamm_controller"));
-        let id = line.and_then(|line| line.rsplit(' ').next()?.parse::<usize>().ok());
-        id.filter(|id| (1..=3).contains(id)).ok_or_else(|| format!("no controller: {line:?}"))
+        let request_line = metrics.lines().find(|request_line| request_line.starts_with("klamm_controller"));
+        let id = request_line.and_then(|request_line| request_line.rsplit(' ').next()?.parse::<usize>().ok());
+        id.filter(|id| (1..=3).contains(id)).ok_or_else(|| format!("no controller: {request_line:?}"))
     });
     (id, brokers.remove(id - 1))
 }
 
 #[test]
-fn ids_and_versions_hold_through_failures() {
+fn ids_and_versions_survive_failures() {
     let (site, peers) = (Site::new(), [(); 3].map(|()| free_address()).join(","));
     let launch = |id| site.launch(id, "--http", &["--cluster", &peers]);
 
-    // It can't start without the others.
+    // The first broker can't finish starting without its peers.
     let first = launch(1);
     let starting =
         eventually(|| call(&first.http, "GET /subjects", &Value::Null).map_err(|error| error.to_string()));
     starting.check_error(503, "the broker is starting");
     let mut brokers = Vec::from([first, launch(2), launch(3)].map(Launched::ready));
-    let mut acknowledged = Acknowledged::default();
+    let mut acknowledged = AcknowledgedSchemas::default();
 
-    let ids = register_at_all(&brokers, "same-value", |_| "same".to_owned());
+    let ids = register_concurrently(&brokers, "same-value", |_| "same".to_owned());
     assert_eq!(ids, [ids[0]; 3]);
     acknowledged.add(ids[0], "same");
     assert_eq!(read(&brokers[1], "/subjects/same-value/versions").ok(), json!([1]));
-    let ids = register_at_all(&brokers, "other-value", |number| format!("other{number}"));
+    let ids = register_concurrently(&brokers, "other-value", |number| format!("other{number}"));
     ids.iter().enumerate().for_each(|(number, id)| acknowledged.add(*id, &format!("other{number}")));
     assert_eq!(read(&brokers[2], "/subjects/other-value/versions").ok(), json!([1, 2, 3]));
 
@@ -101,7 +101,7 @@ fn ids_and_versions_hold_through_failures() {
         }
     }
 
-    // A controller that was replaced while it stood still does not respond from its old state.
+    // A controller that was replaced while its process was frozen must not respond from its stale state.
     let (id, frozen) = take_controller(&mut brokers);
     frozen.process.freeze().unwrap();
     let meanwhile = register(&brokers[0], "own-value", "meanwhile");
@@ -114,10 +114,10 @@ fn ids_and_versions_hold_through_failures() {
     acknowledged.add(register(&brokers[0], "own-value", "later"), "later");
     acknowledged.check(&brokers[1]);
 
-    // The highest id leaves no schema behind. A deletion that is repeated finds nothing.
+    // Permanently delete the schema with the highest id, to check that the id is not reused. A retried deletion returns 404.
     let deleted = register(&brokers[1], "deleted-value", "deleted");
-    for line in ["DELETE /subjects/deleted-value", "DELETE /subjects/deleted-value?permanent=true"] {
-        let response = settled(&brokers[0], line, &Value::Null);
+    for request_line in ["DELETE /subjects/deleted-value", "DELETE /subjects/deleted-value?permanent=true"] {
+        let response = call_with_retry(&brokers[0], request_line, &Value::Null);
         assert!([200, 404].contains(&response.status), "{response:?}");
     }
 

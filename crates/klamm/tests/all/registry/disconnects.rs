@@ -1,4 +1,4 @@
-//! A registration stops if its client disconnects during the compatibility check.
+//! Tests that a schema registration is canceled if its client disconnects during the compatibility check.
 
 use serde_json::{Value, json};
 
@@ -12,8 +12,8 @@ const REGISTER: &str = "POST /subjects/wide/versions";
 const VERSIONS: usize = 10;
 const BRANCHES: usize = 300;
 
-/// All such schemas are compatible. They are quick to parse and slow to compare, because the check searches one union for each
-/// branch of the other.
+/// Returns a request body with a JSON Schema that is a wide union. All such schemas are compatible. They are quick to parse but slow to
+/// compare, because the check searches one union for each branch of the other.
 fn union_schema(title: &str) -> Value {
     let branches: Vec<Value> = (0..BRANCHES)
         .map(|number| json!({"type": "integer", "minimum": number * 10, "maximum": number * 10 + 1}))
@@ -34,11 +34,11 @@ fn an_abandoned_registration_adds_no_version() {
 
     let mut abandoned = Connection::open(&broker.http).unwrap();
     abandoned.write(REGISTER, &[], &union_schema("abandoned").to_string()).unwrap();
-    // The broker starts the registration while it answers this request, which is a single job.
+    // Give the broker time to start the registration: it does so while it handles this request, which is a single job.
     request("POST /compatibility/subjects/other/versions", schema(&["price"]));
     drop(abandoned);
 
-    // This check costs the same and starts later, so the abandoned one would end first.
+    // This compatibility check costs the same and starts later, so the abandoned one would finish first if it were still running.
     assert_eq!(request(REGISTER, union_schema("kept"))["version"], VERSIONS + 1);
     assert_eq!(get(&broker.http, "/subjects/wide/versions").ok(), json!(Vec::from_iter(1..=VERSIONS + 1)));
 }

@@ -1,4 +1,4 @@
-//! HTTP/1.1 with full control of the headers. A connection stays open between its requests.
+//! A minimal HTTP/1.1 client that gives tests full control of the headers. Connections stay open between requests.
 
 use std::{
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
@@ -9,32 +9,32 @@ use serde_json::Value;
 
 use crate::common::stores::LIMIT;
 
-pub(super) const V1: &str = "application/vnd.schemaregistry.v1+json";
+pub(super) const MEDIA_TYPE_V1: &str = "application/vnd.schemaregistry.v1+json";
 
 #[derive(Debug)]
 pub(super) struct Response {
     pub(super) status: u16,
-    /// In lower case.
+    /// The status line and the headers, in lower case.
     head: String,
     pub(super) text: String,
 }
 
 impl Response {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+        self.head.lines().find_map(|request_line| request_line.strip_prefix(name)?.strip_prefix(": "))
     }
 
-    /// The body of a success.
+    /// Asserts status 200, and returns the body parsed as JSON.
     #[track_caller]
     pub(super) fn ok(&self) -> Value {
         assert_eq!(self.status, 200, "{self:?}");
         serde_json::from_str(&self.text).unwrap()
     }
 
-    /// Checks that it is an error in Confluent's form, with these words in its message.
+    /// Asserts that the response is an error in Confluent's format, with this status and with `words` in its message.
     #[track_caller]
     pub(super) fn check_error(&self, status: u16, words: &str) {
-        assert_eq!((self.status, self.header("content-type")), (status, Some(V1)), "{self:?}");
+        assert_eq!((self.status, self.header("content-type")), (status, Some(MEDIA_TYPE_V1)), "{self:?}");
         let body: Value = serde_json::from_str(&self.text).unwrap();
         assert!(body["error_code"].to_string().starts_with(&status.to_string()), "{body}");
         assert!(body["message"].as_str().unwrap().contains(words), "{body}");
@@ -43,7 +43,7 @@ impl Response {
 
 pub(super) struct Connection {
     stream: BufReader<TcpStream>,
-    /// The header `Authorization` of each request.
+    /// The value of the `Authorization` header that is sent with each request.
     pub(super) authorization: Option<&'static str>,
 }
 
@@ -54,9 +54,9 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream), authorization: None })
     }
 
-    /// [`Self::send`] without reading the response.
-    pub(super) fn write(&mut self, line: &str, headers: &[&str], body: &str) -> io::Result<()> {
-        let mut request = format!("{line} HTTP/1.1\r\nContent-Length: {}\r\n", body.len());
+    /// Sends a request like [`Self::send`], but does not read the response.
+    pub(super) fn write(&mut self, request_line: &str, headers: &[&str], body: &str) -> io::Result<()> {
+        let mut request = format!("{request_line} HTTP/1.1\r\nContent-Length: {}\r\n", body.len());
         let host = (!headers.iter().any(|header| header.starts_with("Host:"))).then_some("Host: localhost");
         let authorization = self.authorization.map(|value| format!("Authorization: {value}"));
         for header in headers.iter().copied().chain(host).chain(authorization.as_deref()) {
@@ -66,9 +66,10 @@ impl Connection {
         self.stream.get_mut().write_all(request.as_bytes())
     }
 
-    /// `line` is the method and the target. `Host` is `localhost`, unless `headers` has it.
-    pub(super) fn send(&mut self, line: &str, headers: &[&str], body: &str) -> io::Result<Response> {
-        self.write(line, headers, body)?;
+    /// Sends a request and reads the response. `request_line` is the method and the target, such as `GET /subjects`. The `Host` header defaults to
+    /// `localhost`.
+    pub(super) fn send(&mut self, request_line: &str, headers: &[&str], body: &str) -> io::Result<Response> {
+        self.write(request_line, headers, body)?;
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
             if self.stream.read_line(&mut head)? == 0 {
@@ -82,16 +83,16 @@ impl Connection {
         Ok(response)
     }
 
-    /// A request with JSON. Null stands for no body.
-    pub(super) fn call(&mut self, line: &str, body: &Value) -> io::Result<Response> {
+    /// Sends a request with a JSON body, and reads the response. A null `body` means no body.
+    pub(super) fn call(&mut self, request_line: &str, body: &Value) -> io::Result<Response> {
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        self.send(line, &["Content-Type: application/json"], &body)
+        self.send(request_line, &["Content-Type: application/json"], &body)
     }
 }
 
-/// One request on a connection of its own.
-pub(super) fn call(address: &str, line: &str, body: &Value) -> io::Result<Response> {
-    Connection::open(address)?.call(line, body)
+/// Sends one request on a new connection, and returns the response.
+pub(super) fn call(address: &str, request_line: &str, body: &Value) -> io::Result<Response> {
+    Connection::open(address)?.call(request_line, body)
 }
 
 pub(super) fn get(address: &str, target: &str) -> Response {

@@ -1,20 +1,20 @@
-//! The registry's own port, what HTTP refuses, the format level, and a program's way in.
+//! Tests of the registry's dedicated port, its rejection of bad HTTP requests, its format level requirement, and in-process access.
 
 use klamm::{Config, Env, Klamm};
 use serde_json::{Value, json};
 
 use super::{
     Site, call_by_kafka,
-    http::{Connection, V1, call, get},
+    http::{Connection, MEDIA_TYPE_V1, call, get},
     schema,
 };
 
 const REGISTER: &str = "POST /subjects/orders-value/versions";
-/// The largest body.
+/// The largest request body that the registry accepts.
 const BODY_BYTES_MAX: usize = 4 << 20;
 
 #[test]
-fn its_own_port_serves_it_from_format_level_2_on() {
+fn dedicated_port_serves_the_registry_from_format_level_2() {
     let site = Site::new();
     let broker = site.launch(1, "--registry", &["--http", "", "-c", "klamm.format.level.initial=1"]).ready();
     let order = schema(&["price"]);
@@ -40,7 +40,7 @@ fn its_own_port_serves_it_from_format_level_2_on() {
     };
     let body = order.to_string();
     for media_type in [
-        V1,
+        MEDIA_TYPE_V1,
         "application/vnd.schemaregistry+json",
         "Application/JSON; charset=utf-8",
         "application/octet-stream",
@@ -53,10 +53,10 @@ fn its_own_port_serves_it_from_format_level_2_on() {
         );
     }
     assert_eq!(send(REGISTER, &[], &body).ok()["id"], id);
-    send(REGISTER, &["Content-Type: application/x-www-form-urlencoded"], &body).check_error(415, V1);
+    send(REGISTER, &["Content-Type: application/x-www-form-urlencoded"], &body).check_error(415, MEDIA_TYPE_V1);
     send(REGISTER, &[], &" ".repeat(BODY_BYTES_MAX + 1)).check_error(413, "at most");
     for (accept, media_type) in
-        [("*/*", V1), ("application/json, text/plain", "application/json"), ("json", V1)]
+        [("*/*", MEDIA_TYPE_V1), ("application/json, text/plain", "application/json"), ("json", MEDIA_TYPE_V1)]
     {
         let response = send("GET /subjects", &[&format!("Accept: {accept}")], "");
         assert_eq!(
@@ -72,7 +72,7 @@ fn its_own_port_serves_it_from_format_level_2_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_program_reaches_it_without_a_socket() {
+async fn embedded_client_reaches_the_registry_without_a_socket() {
     let any_port = "127.0.0.1:0".to_owned();
     let config = Config {
         store: "memory:".to_owned(),

@@ -1,4 +1,4 @@
-//! Several brokers over one store are a cluster: clients go on when a broker ends, however it ends.
+//! Tests of a cluster of brokers over one shared store: clients continue when a broker stops, whether it is killed or shuts down.
 
 use std::{
     collections::BTreeMap,
@@ -23,48 +23,49 @@ fn brokers_take_over_from_each_other() {
     for (row, kind) in ["s3", "redis", "postgres"].into_iter().enumerate() {
         match servers.url(kind, 200 + row, &folder) {
             Ok(url) => take_over(&[(); 3].map(|()| url.clone())),
-            Err(why) => not_run(&format!("a cluster over {kind}: {why}")),
+            Err(reason) => not_run(&format!("a cluster over {kind}: {reason}")),
         }
     }
 }
 
 #[test]
-fn each_broker_administers_all_by_http() {
+fn any_broker_serves_the_whole_cluster_over_http() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 600, &folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+        Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
     let brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
-    let ask =
+    let curl =
         |broker: &Broker, call: &str| broker.run(&format!("curl -sS {}", call.replace("/api", "$HTTP/api")));
-    let made = ask(&brokers[2], r#"--json '{"name":"spread","partitions":6}' /api/v1/topics"#);
-    assert_eq!(made.matches(r#""partition":"#).count(), 6, "{made}");
-    // While a shard moves to a new broker, or from one that a busy machine has stalled, its partitions have no offsets and calls may fail.
-    let until = |broker: &Broker, call: &str, is_wanted: &dyn Fn(&str) -> bool| {
+    let created = curl(&brokers[2], r#"--json '{"name":"spread","partitions":6}' /api/v1/topics"#);
+    assert_eq!(created.matches(r#""partition":"#).count(), 6, "{created}");
+    // Retry, because partitions have no offsets and requests may fail while their shard moves to a new broker, or away from one that a busy
+    // machine has stalled.
+    let retry_until = |broker: &Broker, call: &str, is_expected: &dyn Fn(&str) -> bool| {
         eventually(|| {
-            let response = ask(broker, call);
-            if is_wanted(&response) { Ok(response) } else { Err(response) }
+            let response = curl(broker, call);
+            if is_expected(&response) { Ok(response) } else { Err(response) }
         })
     };
-    until(&brokers[2], "/api/v1/topics/spread", &|topic| topic.matches(r#""end":0"#).count() == 6);
+    retry_until(&brokers[2], "/api/v1/topics/spread", &|topic| topic.matches(r#""end":0"#).count() == 6);
     for partition in 0..6 {
         let record = format!(r#"--json '{{"records":[{{"value":"{partition}","partition":{partition}}}]}}'"#);
         let write = format!("{record} /api/v1/topics/spread/records");
-        until(&brokers[partition % 3], &write, &|response| response.contains(r#""written":1"#));
+        retry_until(&brokers[partition % 3], &write, &|response| response.contains(r#""written":1"#));
         for broker in &brokers {
             let read = format!("/api/v1/topics/spread/partitions/{partition}/records");
-            let page = until(broker, &read, &|response| response.contains(r#""records":"#));
+            let page = retry_until(broker, &read, &|response| response.contains(r#""records":"#));
             assert!(page.contains(&format!(r#""value":"{partition}""#)), "{page}");
         }
     }
     let reset = r#"--json '{"topic":"spread","to":"earliest","execute":true}' /api/v1/groups/readers/reset"#;
-    until(&brokers[0], reset, &|response| response.matches(r#""new":0"#).count() == 6);
+    retry_until(&brokers[0], reset, &|response| response.matches(r#""new":0"#).count() == 6);
     for broker in &brokers {
-        until(broker, "/api/v1/groups/readers", &|response| {
+        retry_until(broker, "/api/v1/groups/readers", &|response| {
             let group: serde_json::Value = serde_json::from_str(response).unwrap();
-            // A write that timed out may have been stored too.
+            // Accept any positive lag, because a write that timed out and was retried may have been stored twice.
             let is_behind =
                 |one: &&serde_json::Value| one["lag"] == one["end"] && one["lag"].as_i64() > Some(0);
             group["offsets"].as_array().into_iter().flatten().filter(is_behind).count() == 6
@@ -73,27 +74,27 @@ fn each_broker_administers_all_by_http() {
 }
 
 impl Broker {
-    /// The ids of the live brokers, once this one lists so many.
-    pub(super) fn ids(&self, count: usize) -> Vec<i64> {
-        let began = Instant::now();
+    /// Waits until this broker lists `count` live brokers, and returns their ids.
+    pub(super) fn await_broker_ids(&self, count: usize) -> Vec<i64> {
+        let started = Instant::now();
         loop {
             let text = self.run("klamm cluster brokers -o json || true");
             let listed: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap_or_default();
             if listed.len() == count {
                 return listed.iter().map(|one| one["broker"].as_i64().expect("an id")).collect();
             }
-            assert!(began.elapsed() < LIMIT, "not {count} brokers: {text}");
+            assert!(started.elapsed() < LIMIT, "not {count} brokers: {text}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
 }
 
 #[test]
-fn a_broker_keeps_its_id_however_it_ended() {
+fn broker_keeps_its_id_after_a_kill_or_shutdown() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 700, &folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+        Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let start = |port: u16| {
         let mut serve = command(KLAMM);
@@ -113,24 +114,24 @@ fn a_broker_keeps_its_id_however_it_ended() {
     let [first, second, mut third] = ports.map(start);
     drop(second);
     let second = start(ports[1]);
-    assert_eq!(first.ids(3), [1, 2, 3], "killed, and back before it was fenced");
+    assert_eq!(first.await_broker_ids(3), [1, 2, 3], "killed, and back before it was fenced");
     third.process.signal(Signal::TERM).unwrap();
     third.process.wait(LIMIT).expect("it ends");
     first.run("klamm topic create three --replicas 3 && ! klamm topic create four --replicas 4");
     let third = start(ports[2]);
-    assert_eq!(first.ids(3), [1, 2, 3], "stopped in good order");
+    assert_eq!(first.await_broker_ids(3), [1, 2, 3], "stopped in good order");
     drop((first, second, third));
     let all = [2, 1, 0].map(|number| start(ports[number]));
-    assert_eq!(all[0].ids(3), [1, 2, 3], "all killed");
+    assert_eq!(all[0].await_broker_ids(3), [1, 2, 3], "all killed");
 }
 
-/// Docker kills what has not ended after 10 s.
+/// Brokers must exit within 10 s of SIGTERM, after which Docker would kill them.
 #[test]
 fn brokers_that_stop_together_do_not_wait_for_each_other() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 500, &folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+        Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
     let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
@@ -140,14 +141,14 @@ fn brokers_that_stop_together_do_not_wait_for_each_other() {
     }
 }
 
-/// Two classes, and shards of both on three brokers: partitions move between brokers, too.
+/// With two storage classes and shards of both on three brokers, a topic move also moves partitions between brokers.
 #[test]
 fn topics_move_between_brokers() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let urls = servers.url("s3", 300, &folder).and_then(|s3| Ok((s3, servers.url("redis", 300, &folder)?)));
     let (s3, redis) = match urls {
         Ok(urls) => urls,
-        Err(why) => return not_run(&format!("moves in a cluster: {why}")),
+        Err(reason) => return not_run(&format!("moves in a cluster: {reason}")),
     };
     let stores = [redis.clone(), format!("{s3},{redis}"), redis];
     let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(&stores).unwrap()).collect();
@@ -161,7 +162,7 @@ fn topics_move_between_brokers() {
         ));
         written += 500;
         brokers[1].run(&format!("klamm topic move numbers --class {class} --no-wait"));
-        drop(brokers.remove(0).process); // killed
+        drop(brokers.remove(0).process); // kills the broker
         brokers.push(Broker::start(&stores).unwrap());
         let moved = brokers[0].run(&format!("klamm topic move numbers --class {class}"));
         assert_eq!(moved, format!("topic numbers is in {class} now\n"));
@@ -169,12 +170,12 @@ fn topics_move_between_brokers() {
     }
 }
 
-/// Whether each of the brokers 1 to 3 leads a third of the partitions.
+/// Returns true if each of the brokers 1 to 3 leads a third of the partitions.
 fn is_even(leaders: &[i64]) -> bool {
     (1..=3).all(|id| 3 * leaders.iter().filter(|leader| **leader == id).count() == leaders.len())
 }
 
-/// The bytes that a broker has put into its object store.
+/// Returns the number of bytes that a broker has written to its object store, from its metrics.
 fn put_bytes(broker: &Broker) -> u64 {
     let metrics = broker.run("curl -sS $HTTP/metrics");
     let is_put = |line: &&str| line.starts_with("klamm_store_bytes") && line.contains(r#"request="put""#);
@@ -183,12 +184,12 @@ fn put_bytes(broker: &Broker) -> u64 {
 }
 
 #[test]
-fn new_brokers_lead_their_share_without_a_copy() {
+fn new_brokers_take_over_partitions_without_copying_data() {
     const PARTITION_BYTES: u64 = 2_000_000;
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("s3", 800, &folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("scale-out over s3: {why}")),
+        Err(reason) => return not_run(&format!("scale-out over s3: {reason}")),
     };
     let stores = [(); 3].map(|()| url.clone());
     let first = Broker::start(&stores).unwrap();
@@ -197,7 +198,8 @@ fn new_brokers_lead_their_share_without_a_copy() {
     for partition in 0..12 {
         first.run(&format!("{records} | klamm produce numbers -q -p {partition}"));
     }
-    // Records are put into the journal, and then into a segment. A new owner would seal what is not sealed yet.
+    // Wait until the records are written twice, to the journal and then to a segment. A new owner would otherwise seal them, which would
+    // look like a copy.
     eventually(|| match put_bytes(&first) {
         bytes if bytes > 22 * PARTITION_BYTES => Ok(()),
         bytes => Err(format!("only {bytes} bytes were put")),
@@ -207,7 +209,7 @@ fn new_brokers_lead_their_share_without_a_copy() {
     await_leaders(&first, is_even);
     let read = joined[0].run("klamm consume numbers --from-beginning -e 2> /dev/null | wc -l");
     assert_eq!(read.trim(), "2400");
-    // They lead eight partitions. They may have sealed the ends of their journals, as the first broker would have.
+    // The new brokers lead eight partitions. They may have sealed the tails of those journals, as the first broker would have.
     let written: u64 = joined.iter().map(put_bytes).sum();
     assert!(written < 4 * PARTITION_BYTES, "the new brokers wrote {written} bytes");
     eventually(|| {
@@ -215,13 +217,13 @@ fn new_brokers_lead_their_share_without_a_copy() {
         if plan == "the partitions are spread evenly already\n" { Ok(()) } else { Err(plan) }
     });
 
-    // An operator gives all partitions of broker 1 to broker 2: their shard goes there.
+    // Reassign all partitions of broker 1 to broker 2, as an administrator would. Their shard moves to broker 2.
     let leaders = await_leaders(&first, is_even);
     let of_first = (0..).zip(&leaders).filter(|(_, leader)| **leader == 1);
-    let asked: BTreeMap<_, _> =
+    let assignment: BTreeMap<_, _> =
         of_first.map(|(index, _)| (TopicPartition::new("numbers", index), vec![2])).collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    // If a stall fences broker 2, it can't take the shard, or its pin ends.
+    // Retry, because if a stall fences broker 2, it can't take the shard, or the shard's pin to it is dropped.
     eventually(|| {
         check_leaders(&first, |now| now.contains(&2))?;
         let reassigned = runtime.block_on(async {
@@ -229,7 +231,7 @@ fn new_brokers_lead_their_share_without_a_copy() {
                 Env::os(),
                 Options { bootstrap: vec![first.address.clone()], ..Options::default() },
             );
-            client.reassign(&asked).await
+            client.reassign(&assignment).await
         });
         reassigned.map_err(|error| error.to_string())?;
         check_leaders(&first, |now| now.iter().zip(&leaders).all(|(now, before)| *before != 1 || *now == 2))
@@ -239,16 +241,16 @@ fn new_brokers_lead_their_share_without_a_copy() {
 }
 
 #[test]
-fn two_busy_shards_of_one_broker_part() {
+fn balancer_separates_two_busy_shards_of_one_broker() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let url = match servers.url("redis", 900, &folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("a cluster over redis: {why}")),
+        Err(reason) => return not_run(&format!("a cluster over redis: {reason}")),
     };
     let brokers = [(); 2].map(|()| {
         let mut serve = command(KLAMM);
         serve.args(["serve", "--listen", "127.0.0.1:0", "--store", &url, "-c", "klamm.log=warn"]);
-        // A window without a heartbeat in it does not count, nor do those before it.
+        // The balancer's window must contain a heartbeat. Otherwise that window and all earlier ones are discarded.
         serve.args(["-c", "klamm.balance.interval.ms=2000", "-c", "klamm.balance.min.bytes=1024"]);
         let mut process = Process::spawn(&mut serve).unwrap();
         Broker { address: process.ready(LIMIT).unwrap(), process, http: String::new() }
@@ -260,10 +262,10 @@ fn two_busy_shards_of_one_broker_part() {
             output => Err(output),
         }
     });
-    // Either broker may be the one with two shards.
+    // Either broker may be the one that owns two of the three shards.
     let leaders = await_leaders(first, |leaders| leaders.contains(&1) && leaders.contains(&2));
-    let fuller = if leaders[0] == leaders[1] { leaders[0] } else { leaders[2] };
-    let busy: Vec<usize> = (0..3).filter(|index| leaders[*index] == fuller).collect();
+    let busier_broker = if leaders[0] == leaders[1] { leaders[0] } else { leaders[2] };
+    let busy: Vec<usize> = (0..3).filter(|index| leaders[*index] == busier_broker).collect();
     assert_eq!(busy.len(), 2, "{leaders:?}");
 
     let produce = |index: &usize| {
@@ -272,10 +274,10 @@ fn two_busy_shards_of_one_broker_part() {
         produce.stdin(Stdio::piped()).spawn().expect("it starts")
     };
     let mut producers: Vec<_> = busy.iter().map(produce).collect();
-    let (has_parted, began, mut written) = (AtomicBool::new(false), Instant::now(), 0u32);
+    let (are_separated, started, mut written) = (AtomicBool::new(false), Instant::now(), 0u32);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            while !has_parted.load(Ordering::Relaxed) && began.elapsed() < SETTLE_LIMIT {
+            while !are_separated.load(Ordering::Relaxed) && started.elapsed() < SETTLE_LIMIT {
                 for producer in &mut producers {
                     written += 1;
                     let line = format!("{written:01000}\n");
@@ -290,10 +292,10 @@ fn two_busy_shards_of_one_broker_part() {
             }
         });
         await_leaders(first, |leaders| leaders[busy[0]] != leaders[busy[1]]);
-        has_parted.store(true, Ordering::Relaxed);
+        are_separated.store(true, Ordering::Relaxed);
     });
     for mut producer in producers {
-        // This closes its input.
+        // `wait` closes the producer's standard input, which makes it exit.
         assert!(producer.wait().expect("it ends").success());
     }
     let mut read = all(first);

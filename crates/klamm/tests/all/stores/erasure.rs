@@ -1,4 +1,4 @@
-//! The bytes of deleted records leave every file of the store, without any further write.
+//! Tests that the bytes of deleted records are erased from every file of the store, without any further write.
 
 use std::{
     fs,
@@ -21,10 +21,11 @@ use klamm_testing::{
 
 use super::{Broker, KLAMM, LIMIT};
 
-/// Live records beside the deleted ones, so that no merge would pay. They fill more files than the replicas' log keeps.
+/// Produces live records next to the deleted ones, so that an ordinary segment merge would not be worthwhile. They fill more files than the
+/// Raft log retains.
 const FILL: &str = "head -c 6000000 /dev/zero | tr '\\0' x | fold -w 10000 | klamm produce filler -q";
 
-/// Starts a broker for each line of arguments. Their background tasks run at this interval.
+/// Starts one broker for each string of arguments. Compaction, retention and erasure run every `interval_ms`.
 fn start(brokers: &[String], interval_ms: u32) -> Vec<Broker> {
     let launch = |arguments: &String| {
         let mut serve = command(KLAMM);
@@ -43,26 +44,26 @@ fn start(brokers: &[String], interval_ms: u32) -> Vec<Broker> {
     launched.into_iter().map(ready).collect()
 }
 
-/// Polls until `pending` returns nothing.
-fn wait_for(what: &str, pending: impl Fn() -> String) {
+/// Polls until `pending` returns an empty string.
+fn wait_for(description: &str, pending: impl Fn() -> String) {
     let deadline = Instant::now() + 2 * LIMIT;
     loop {
         let pending = pending();
         if pending.is_empty() {
             return;
         }
-        assert!(Instant::now() < deadline, "{what}: {pending}");
+        assert!(Instant::now() < deadline, "{description}: {pending}");
         sleep(Duration::from_millis(200));
     }
 }
 
-/// Every `SECRET-…` in the files below a folder, with its file.
+/// Returns every `SECRET-…` string in the files below `folder`, each with its file name.
 fn secrets_in(folder: &Path) -> String {
     let found = command("grep").env("LC_ALL", "C").args(["-raos", "SECRET-[a-z]*"]).arg(folder).output();
     String::from_utf8_lossy(&found.expect("grep runs").stdout).into_owned()
 }
 
-/// Only the leader obeys.
+/// Sends a DeleteRecords request for the topic's first record. It has an effect only if `broker` is the leader.
 fn delete_first_record(broker: &Broker, topic: &str) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
@@ -72,7 +73,7 @@ fn delete_first_record(broker: &Broker, topic: &str) {
     stream.read_exact(&mut [0; 4]).unwrap();
 }
 
-fn check(arguments: &[String], store: &Path) {
+fn check_erasure(arguments: &[String], store: &Path) {
     let secrets_of = |broker: &Broker, topic: &str| {
         let read = broker.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
         if read.contains("SECRET") { read } else { String::new() }
@@ -91,7 +92,7 @@ fn check(arguments: &[String], store: &Path) {
     ] {
         brokers[0].run(line);
     }
-    drop(brokers); // killed
+    drop(brokers); // kills the brokers
     let stored = secrets_in(store);
     for secret in ["expired", "dropped", "truncated", "key", "deleted", "replaced"] {
         assert!(stored.contains(&format!("SECRET-{secret}")), "the search finds {secret}: {stored}");
@@ -99,7 +100,7 @@ fn check(arguments: &[String], store: &Path) {
 
     let brokers = start(arguments, 300);
     wait_for("compaction", || secrets_of(&brokers[0], "users"));
-    drop(brokers); // the next owner has to find the tombstone
+    drop(brokers); // after the restart, the new owner has to find the tombstone
 
     let brokers = start(arguments, 300);
     brokers[0].run("echo SECRET-unsealed | klamm produce dropped -q && klamm topic delete dropped");
@@ -118,32 +119,32 @@ fn check(arguments: &[String], store: &Path) {
 }
 
 #[test]
-fn from_a_disk() {
+fn erases_from_a_disk() {
     let folder = TempDir::new();
-    check(&[format!("--data {}", folder.file("data").display())], folder.path());
+    check_erasure(&[format!("--data {}", folder.file("data").display())], folder.path());
 }
 
 #[test]
-fn from_an_object_store() {
+fn erases_from_an_object_store() {
     match Server::s3() {
-        Ok(server) => check(&[format!("--store {}", server.url())], &server.bucket_folder()),
-        Err(why) => not_run(&format!("erasure from S3: {why}")),
+        Ok(server) => check_erasure(&[format!("--store {}", server.url())], &server.bucket_folder()),
+        Err(reason) => not_run(&format!("erasure from S3: {reason}")),
     }
 }
 
 #[test]
-fn from_all_replicas() {
+fn erases_from_all_replicas() {
     let (folder, list) = (TempDir::new(), [(); 3].map(|()| format!("127.0.0.1:{}", free_port())).join(","));
     let broker =
         |id: u32| format!("--cluster {list} -c node.id={id} --data {}/{id}", folder.path().display());
-    check(&[1, 2, 3].map(broker), folder.path());
+    check_erasure(&[1, 2, 3].map(broker), folder.path());
 }
 
 #[test]
-fn from_both_tiers() {
+fn erases_from_both_tiers() {
     let folder = TempDir::new();
     fs::create_dir(folder.file("far")).expect("it is new");
     let (path, port) = (folder.path().display(), free_port());
     let stores = format!("--store tiered+file:{path}/far --data {path}/data");
-    check(&[format!("{stores} --bootstrap-expect 1 -c peer.listen=127.0.0.1:{port}")], folder.path());
+    check_erasure(&[format!("{stores} --bootstrap-expect 1 -c peer.listen=127.0.0.1:{port}")], folder.path());
 }

@@ -206,7 +206,7 @@ fn a_disk_has_one_broker_which_may_move() {
     let moved = ready(Process::spawn(&mut at(&cluster.places[4], cluster.data(2))).expect("it starts"));
     assert_eq!(read(&moved), 500);
     // Its copies count: another broker may go.
-    moved.ids(3);
+    moved.await_broker_ids(3);
     brokers[1] = None;
     assert_eq!(read(&moved), 500);
 }
@@ -304,7 +304,7 @@ fn a_topic_may_want_more_copies_than_most() {
     brokers[2] = None;
     // Until a leader knows of the loss, it writes a batch that it can't acknowledge.
     for broker in brokers.iter().flatten() {
-        broker.ids(2);
+        broker.await_broker_ids(2);
     }
     let first = brokers[0].as_ref().expect("it runs");
     first.run("echo two | klamm produce most -q");
@@ -331,7 +331,7 @@ fn a_leader_has_a_replica_if_it_can_and_is_not_counted_otherwise() {
     let waiting: Vec<_> = (0..4).map(|number| cluster.launch(number, &["--bootstrap-expect", "4"])).collect();
     let brokers: Vec<_> = waiting.into_iter().map(ready).collect();
     let first = &brokers[0];
-    first.ids(4);
+    first.await_broker_ids(4);
     // A stall may fence a broker. It can't be drained then, and is not drained when it returns. So the command runs before each look.
     let await_leader = |command: &str, is_replica: bool| {
         eventually(|| {

@@ -19,7 +19,7 @@ fn start(count: usize) -> (Cluster, Vec<Option<Broker>>) {
     let begin = ["--bootstrap-expect", expect.as_str()];
     let waiting: Vec<_> = (0..count).map(|number| cluster.launch(number, &begin)).collect();
     let brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
-    first(&brokers).ids(count);
+    first(&brokers).await_broker_ids(count);
     (cluster, brokers)
 }
 
