@@ -36,7 +36,7 @@ use serde_json::Value;
 use crate::{
     KLAMM,
     common::stores::{Broker, LIMIT},
-    wire::{ask, read_frame},
+    wire::{send_request, read_frame},
 };
 
 /// A temporary directory for the brokers' data and for a backup archive.
@@ -163,6 +163,6 @@ fn wait_until(what: &str, mut is_true: impl FnMut() -> bool) {
 fn delete_records(broker: &Broker, topic: &str, offset: i64) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.into(), partitions }];
-    let response = ask(broker, 1, &DeleteRecordsRequest { topics, timeout_ms: 60_000 }).unwrap();
+    let response = send_request(broker, 1, &DeleteRecordsRequest { topics, timeout_ms: 60_000 }).unwrap();
     assert_eq!(response.topics[0].partitions[0].low_watermark, offset);
 }

@@ -4,21 +4,21 @@ use std::{env, fs};
 
 use klamm::config::{KEYS, Key, Kind, LISTENER_KEYS};
 
-use crate::common::pages::is_true;
+use crate::common::pages::check_page;
 
 #[test]
 fn the_command_line() {
-    is_true("use/cli.md");
+    check_page("use/cli.md");
 }
 
 #[test]
 fn administration_by_http() {
-    is_true("reference/http.md");
+    check_page("reference/http.md");
 }
 
 #[test]
 fn the_schema_registry() {
-    is_true("use/schemas.md");
+    check_page("use/schemas.md");
 }
 
 const UPDATE: &str = "KLAMM_UPDATE_DOCS=1 cargo test -p klamm --test all docs::the_configuration_reference";

@@ -13,7 +13,7 @@ use klamm::protocol::{
 
 use crate::{
     common::stores::Broker,
-    wire::{ask, ask_on},
+    wire::{send_request, send_request_on},
 };
 
 pub(crate) const MEMBER: &str = "only";
@@ -29,7 +29,7 @@ pub(crate) fn join_consumer_group(broker: &Broker, group: &str, topic: &str) -> 
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    let response = ask(broker, 1, &request).unwrap();
+    let response = send_request(broker, 1, &request).unwrap();
     assert!(response.error_code.is_ok(), "{response:?}");
     response.member_epoch
 }
@@ -49,7 +49,7 @@ impl Worker {
         let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 0 }];
         let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "jobs".into(), partitions }];
         let response =
-            ask(broker, 0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics }).unwrap();
+            send_request(broker, 0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics }).unwrap();
         assert!(response.error_code.is_ok(), "{response:?}");
         let mut worker = Self::join(broker);
         assert_eq!(worker.take(0), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
@@ -65,7 +65,7 @@ impl Worker {
             subscribed_topic_names: Some(vec!["jobs".into()]),
             ..Default::default()
         };
-        let response = ask(broker, 1, &request).unwrap();
+        let response = send_request(broker, 1, &request).unwrap();
         assert!(response.error_code.is_ok(), "{response:?}");
         let topic_id =
             response.assignment.expect("it gets its partitions at once").topic_partitions[0].topic_id;
@@ -87,7 +87,7 @@ impl Worker {
             ..Default::default()
         };
         self.session_epoch += 1;
-        let response = ask_on(&mut self.stream, 1, &request).unwrap();
+        let response = send_request_on(&mut self.stream, 1, &request).unwrap();
         assert!(response.error_code.is_ok(), "{response:?}");
         let mut offsets = Vec::new();
         for partition in response.responses.iter().flat_map(|topic| &topic.partitions) {
@@ -112,7 +112,7 @@ impl Worker {
             topics: vec![AcknowledgeTopic { topic_id: self.topic_id, partitions }],
         };
         self.session_epoch += 1;
-        let response = ask_on(&mut self.stream, 1, &request).unwrap();
+        let response = send_request_on(&mut self.stream, 1, &request).unwrap();
         assert!(response.error_code.is_ok(), "{response:?}");
         assert!(response.responses[0].partitions[0].error_code.is_ok(), "{response:?}");
     }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::{
     common::stores::{Broker, SETTLE_LIMIT},
-    wire::ask,
+    wire::send_request,
 };
 
 pub(crate) const ORDER: &str = r#"{"type":"record","name":"Order","namespace":"shop","fields":[{"name":"count","type":"int"},{"name":"item","type":"string"}]}"#;
@@ -79,7 +79,7 @@ fn check(broker: &Broker, topic: &str, codec: Codec, records: &[Record], rejecte
     let data = TopicProduceData { name: topic.into(), partition_data: vec![partition], ..Default::default() };
     let request =
         ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![data], ..Default::default() };
-    let response = ask(broker, 9, &request).unwrap();
+    let response = send_request(broker, 9, &request).unwrap();
     let found = &response.responses[0].partition_responses[0];
     let code = if rejected.is_empty() { ErrorCode::NONE } else { ErrorCode::INVALID_RECORD };
     assert_eq!((found.error_code, found.record_errors.len()), (code, rejected.len()), "{codec}: {found:?}");

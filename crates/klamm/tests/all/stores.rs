@@ -12,12 +12,12 @@ use klamm_testing::{TempDir, command, not_run};
 
 use crate::{
     KLAMM,
-    common::stores::{Broker, FILL, LIMIT, Servers, live_over, numbers},
+    common::stores::{Broker, FILL, LIMIT, Servers, check_store_combinations, numbers},
 };
 
 #[test]
 fn combinations_of_stores() {
-    live_over([
+    check_store_combinations([
         ["file", "file", "file"],
         ["file", "file", "s3"],
         ["file", "s3", "s3"],

@@ -1,4 +1,4 @@
-//! The format level, data of a newer Klamm, and the health probes, with the real binary.
+//! Tests of the format level, of data written by a newer Klamm, and of the health probes, using the real binary.
 
 mod levels;
 mod newer;
@@ -20,23 +20,23 @@ use klamm_testing::{
 
 use crate::common::{
     binary,
-    pages::is_true,
+    pages::check_page,
     stores::{Broker, LIMIT},
 };
 
-/// A new cluster begins as one of commit d0f5763 does.
+/// Flags that make a new cluster start at format level 1, as a cluster created by commit d0f5763 does.
 const AT_LEVEL_1: &str = "-c klamm.format.level.initial=1";
-/// The broker registers as one of that commit does.
-const OLD: &str = "-c klamm.format.level.max=1";
+/// Flags that make a broker register with support for format level 1 only, as a broker built from commit d0f5763 does.
+const UP_TO_LEVEL_1: &str = "-c klamm.format.level.max=1";
 
-/// The data folders and logs of brokers, by their ids.
+/// A temporary directory with the data directory and the log of each broker, by broker id.
 struct Site {
     folder: TempDir,
-    /// What all of them are started with.
+    /// The command-line flags that every broker is started with.
     flags: String,
 }
 
-/// A broker that may not serve yet.
+/// A broker that has been spawned, but may not be ready yet.
 struct Launched {
     process: Process,
     http: String,
@@ -54,7 +54,7 @@ impl Site {
         Self { folder: TempDir::new(), flags: flags.to_owned() }
     }
 
-    /// For so many brokers that replicate to each other's disks.
+    /// Creates a site for the given number of brokers, which replicate to each other's disks.
     fn replicated(brokers: usize) -> Self {
         let peers: Vec<_> = (0..brokers).map(|_| format!("127.0.0.1:{}", free_port())).collect();
         Self::new(&format!("--cluster {}", peers.join(",")))
@@ -64,7 +64,7 @@ impl Site {
         self.folder.file(&format!("data-{id}"))
     }
 
-    /// The log of a broker's last start.
+    /// Returns the log of a broker's last start.
     fn log(&self, id: u32) -> String {
         fs::read_to_string(self.folder.file(&format!("log-{id}"))).unwrap_or_default()
     }
@@ -83,20 +83,20 @@ impl Site {
         self.launch(id, flags).ready()
     }
 
-    /// A broker ends, and says that it has met a newer Klamm's data and no damage.
-    fn check_ends_for_newer(&self, id: u32, mut process: Process) {
+    /// Asserts that the broker exits with an error that blames data written by a newer Klamm, and does not suggest corruption.
+    fn check_exits_on_newer_data(&self, id: u32, mut process: Process) {
         assert!(!process.wait(LIMIT).expect("it ends").success());
         let log = self.log(id);
-        let said = log.lines().find(|line| line.starts_with("klamm: ")).unwrap_or_default();
-        assert!(said.contains("written by a newer Klamm"), "{log}");
+        let error_line = log.lines().find(|line| line.starts_with("klamm: ")).unwrap_or_default();
+        assert!(error_line.contains("written by a newer Klamm"), "{log}");
         assert!(
-            ["damaged", "corrupt", "restore", "backup"].iter().all(|word| !said.contains(word)),
-            "{said}"
+            ["damaged", "corrupt", "restore", "backup"].iter().all(|word| !error_line.contains(word)),
+            "{error_line}"
         );
     }
 
-    fn check_refused_for_newer(&self, id: u32, flags: &str) {
-        self.check_ends_for_newer(id, self.launch(id, flags).process);
+    fn check_start_fails_on_newer_data(&self, id: u32, flags: &str) {
+        self.check_exits_on_newer_data(id, self.launch(id, flags).process);
     }
 }
 
@@ -113,20 +113,20 @@ fn stop(mut broker: Broker) {
     assert!(broker.process.wait(LIMIT).expect("it ends").success());
 }
 
-/// Looks until the text has `wanted` in it.
-fn wait_for(wanted: &str, mut look: impl FnMut() -> String) {
-    let began = Instant::now();
+/// Polls until the text that `poll` returns contains `expected`.
+fn wait_for(expected: &str, mut poll: impl FnMut() -> String) {
+    let started = Instant::now();
     loop {
-        let found = look();
-        if found.contains(wanted) {
+        let found = poll();
+        if found.contains(expected) {
             return;
         }
-        assert!(began.elapsed() < LIMIT, "no {wanted:?} in: {found}");
+        assert!(started.elapsed() < LIMIT, "no {expected:?} in: {found}");
         sleep(Duration::from_millis(20));
     }
 }
 
-/// The names and contents of all files below a folder, but for temporary ones.
+/// Returns the paths and contents of all files below `folder`, except temporary files.
 fn files(folder: PathBuf) -> Vec<(PathBuf, Vec<u8>)> {
     let (mut folders, mut all) = (vec![folder], Vec::new());
     while let Some(folder) = folders.pop() {
@@ -143,12 +143,12 @@ fn files(folder: PathBuf) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
-fn the_page_shows_what_happens() {
-    is_true("operate/upgrading.md");
+fn console_examples_in_the_docs_match() {
+    check_page("operate/upgrading.md");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rust_of_the_page_runs() {
+async fn rust_example_in_the_docs_runs() {
     let config = Config {
         node_id: Some(7),
         klamm_storage_class: Some(StorageClass::Memory),

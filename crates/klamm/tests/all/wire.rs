@@ -1,4 +1,4 @@
-//! Single requests to a broker, for what the command line can't ask.
+//! Sends single Kafka requests to a broker, for cases that the command line does not cover.
 
 use std::{
     io::{Read as _, Write as _},
@@ -9,12 +9,12 @@ use klamm::protocol::{Decode as _, Decoder, Request, decode_response_header, enc
 
 use crate::common::stores::Broker;
 
-/// A broker's response, on a new connection; None if it closes that.
-pub(crate) fn ask<R: Request>(broker: &Broker, version: i16, request: &R) -> Option<R::Response<'static>> {
-    ask_on(&mut TcpStream::connect(&broker.address).unwrap(), version, request)
+/// Sends a request on a new connection, and returns the response. Returns `None` if the broker closes the connection.
+pub(crate) fn send_request<R: Request>(broker: &Broker, version: i16, request: &R) -> Option<R::Response<'static>> {
+    send_request_on(&mut TcpStream::connect(&broker.address).unwrap(), version, request)
 }
 
-pub(crate) fn ask_on<R: Request>(
+pub(crate) fn send_request_on<R: Request>(
     stream: &mut TcpStream,
     version: i16,
     request: &R,

@@ -1,4 +1,4 @@
-//! Brokers over real servers, and the scenarios that every combination of stores must pass.
+//! Starts brokers over real storage servers, and defines the scenarios that every combination of stores must pass.
 
 use std::{
     collections::BTreeMap,
@@ -14,27 +14,27 @@ use klamm_testing::{
 use super::{binary, search_path};
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// A cluster settles within this time, also if a stall makes it fence a broker meanwhile.
+/// The time allowed for a cluster to settle, even if a stall makes it fence a broker meanwhile.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
 
-/// Polls until `look` succeeds. Its error says what it found instead.
-pub(crate) fn eventually<T>(mut look: impl FnMut() -> Result<T, String>) -> T {
-    let began = Instant::now();
+/// Retries `poll` until it succeeds, and returns its value. Panics with the last error after `SETTLE_LIMIT`.
+pub(crate) fn eventually<T>(mut poll: impl FnMut() -> Result<T, String>) -> T {
+    let started = Instant::now();
     loop {
-        match look() {
+        match poll() {
             Ok(found) => return found,
-            Err(why) => assert!(began.elapsed() < SETTLE_LIMIT, "timed out: {why}"),
+            Err(reason) => assert!(started.elapsed() < SETTLE_LIMIT, "timed out: {reason}"),
         }
         sleep(Duration::from_millis(100));
     }
 }
 
-/// The servers, each started once for all rows.
+/// The storage servers, by kind. Each is started on first use, and shared by all store combinations of a test.
 #[derive(Default)]
 pub(crate) struct Servers(BTreeMap<&'static str, Result<Server, String>>);
 
 impl Servers {
-    /// The URL of a store that nobody else uses; None if its server can't run here.
+    /// Returns the URL of a store of this kind, isolated from other users by `row`. Fails if its server can't run on this machine.
     pub(crate) fn url(&mut self, kind: &'static str, row: usize, folder: &TempDir) -> Result<String, String> {
         let start = || match kind {
             "s3" => Server::s3(),
@@ -46,9 +46,9 @@ impl Servers {
             return self.url("s3", row, folder).map(|url| format!("slatedb+{url}"));
         }
         if let "file" | "memory" = kind {
-            let place =
+            let path =
                 if kind == "file" { folder.file("data").display().to_string() } else { String::new() };
-            return Ok(format!("{kind}:{place}"));
+            return Ok(format!("{kind}:{path}"));
         }
         let server = self.0.entry(kind).or_insert_with(start).as_ref().map_err(Clone::clone)?;
         let url = server.url();
@@ -64,7 +64,7 @@ impl Servers {
 }
 
 impl Servers {
-    /// The URLs of a row of stores, or which one can't run here and why.
+    /// Returns the URLs of the metadata, log and index stores, or the kind whose server can't run on this machine and the reason.
     pub(crate) fn urls(
         &mut self,
         kinds: [&'static str; 3],
@@ -73,7 +73,7 @@ impl Servers {
     ) -> Result<[String; 3], (&'static str, String)> {
         let mut stores = <[String; 3]>::default();
         for (store, kind) in stores.iter_mut().zip(kinds) {
-            *store = self.url(kind, row, folder).map_err(|why| (kind, why))?;
+            *store = self.url(kind, row, folder).map_err(|reason| (kind, reason))?;
         }
         Ok(stores)
     }
@@ -82,7 +82,7 @@ impl Servers {
 pub(crate) struct Broker {
     pub(crate) process: Process,
     pub(crate) address: String,
-    /// Where it serves HTTP, if a test needs that: `$HTTP` for commands.
+    /// The broker's HTTP address, or empty if the test does not need it. Shell commands get it as `$HTTP`.
     pub(crate) http: String,
 }
 
@@ -108,7 +108,7 @@ impl Broker {
     }
 }
 
-/// Writes so much that segments are sealed, and that snapshots follow.
+/// A command that produces enough data for segments to be sealed and snapshots to be taken.
 pub(crate) const FILL: &str =
     "head -c 4000000 /dev/zero | tr '\\0' x | fold -w 1000 | klamm produce filler -q";
 
@@ -121,73 +121,74 @@ pub(crate) fn storage_check(stores: &[String; 3]) -> String {
     check.args(["storage", "check", "-o", "json"]);
     check.args(["--meta", &stores[0], "--log", &stores[1], "--index", &stores[2]]);
     let output = check.envs(environment()).output().expect("it starts");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{stores:?}: {said}{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains("metadata") && said.contains("partitions"), "{said}");
-    said
+    let report = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{stores:?}: {report}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(report.contains("metadata") && report.contains("partitions"), "{report}");
+    report
 }
 
-/// A broker's life over these stores.
-pub(crate) fn live(stores: &[String; 3]) -> Result<(), String> {
+/// Runs a broker over these stores: writes, consumes in a group, kills and restarts it, and checks that the group resumes and segments were
+/// sealed.
+pub(crate) fn check_restart(stores: &[String; 3]) -> Result<(), String> {
     let broker = Broker::start(stores)?;
     broker.run(FILL);
     broker.run("seq 1 500 | klamm produce numbers -q");
     let first = broker.run("klamm consume numbers --group readers --from-beginning -c 200 2> /dev/null");
     assert_eq!(first, numbers(1, 200));
-    drop(broker.process); // killed
-    let again = Broker::start(stores)?;
-    again.run("seq 501 600 | klamm produce numbers -q");
-    let rest = again.run("klamm consume numbers --group readers -c 400 2> /dev/null");
+    drop(broker.process); // kills the broker
+    let restarted = Broker::start(stores)?;
+    restarted.run("seq 501 600 | klamm produce numbers -q");
+    let rest = restarted.run("klamm consume numbers --group readers -c 400 2> /dev/null");
     assert_eq!(rest, numbers(201, 600));
-    drop(again.process);
-    let said = storage_check(stores);
+    drop(restarted.process);
+    let report = storage_check(stores);
     let is_sealed = |line: &str| line.trim().starts_with("\"segments\"") && !line.contains(": 0");
-    assert!(said.lines().any(is_sealed), "{said}");
+    assert!(report.lines().any(is_sealed), "{report}");
     Ok(())
 }
 
-pub(crate) fn live_over<const ROWS: usize>(rows: [[&'static str; 3]; ROWS]) {
+pub(crate) fn check_store_combinations<const ROWS: usize>(rows: [[&'static str; 3]; ROWS]) {
     let (mut servers, mut missing) = (Servers::default(), BTreeMap::new());
     for (row, kinds) in rows.into_iter().enumerate() {
         let folder = TempDir::new();
         match servers.urls(kinds, row, &folder) {
-            Ok(stores) => live(&stores).unwrap_or_else(|why| panic!("{kinds:?}: {why}")),
-            Err((kind, why)) => drop(missing.insert(kind, why)),
+            Ok(stores) => check_restart(&stores).unwrap_or_else(|reason| panic!("{kinds:?}: {reason}")),
+            Err((kind, reason)) => drop(missing.insert(kind, reason)),
         }
     }
-    for (kind, why) in missing {
-        not_run(&format!("stores over {kind}: {why}"));
+    for (kind, reason) in missing {
+        not_run(&format!("stores over {kind}: {reason}"));
     }
 }
 
-/// All records of the topic, as numbers in order.
-pub(crate) fn all(broker: &Broker) -> Vec<u32> {
-    all_of(broker, "numbers")
+/// Consumes the topic `numbers`, and returns its records as sorted numbers.
+pub(crate) fn consume_numbers(broker: &Broker) -> Vec<u32> {
+    consume_numbers_from(broker, "numbers")
 }
 
-pub(crate) fn all_of(broker: &Broker, topic: &str) -> Vec<u32> {
+pub(crate) fn consume_numbers_from(broker: &Broker, topic: &str) -> Vec<u32> {
     let read = broker.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
     let mut numbers: Vec<u32> = read.lines().map(|line| line.parse().expect("a number")).collect();
     numbers.sort_unstable();
     numbers
 }
 
-/// The leaders of the partitions of `numbers`, if all have one and they are as wanted.
-pub(crate) fn check_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Result<Vec<i64>, String> {
+/// Returns the leaders of the partitions of `numbers`, if every partition has one and `is_expected` accepts them.
+pub(crate) fn check_leaders(broker: &Broker, is_expected: impl Fn(&[i64]) -> bool) -> Result<Vec<i64>, String> {
     let text = broker.run("klamm topic describe numbers -o json || true");
     let topics: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
     let leaders: Option<Vec<i64>> = topics[0]["partitions"]
         .as_array()
         .and_then(|partitions| partitions.iter().map(|one| one["leader"].as_i64()).collect());
-    leaders.filter(|leaders| is_wanted(leaders)).ok_or_else(|| format!("other leaders than wanted: {text}"))
+    leaders.filter(|leaders| is_expected(leaders)).ok_or_else(|| format!("other leaders than wanted: {text}"))
 }
 
 /// Waits until [`check_leaders`] succeeds.
-pub(crate) fn await_leaders(broker: &Broker, is_wanted: impl Fn(&[i64]) -> bool) -> Vec<i64> {
-    eventually(|| check_leaders(broker, &is_wanted))
+pub(crate) fn await_leaders(broker: &Broker, is_expected: impl Fn(&[i64]) -> bool) -> Vec<i64> {
+    eventually(|| check_leaders(broker, &is_expected))
 }
 
-pub(crate) fn take_over(stores: &[String; 3]) {
+pub(crate) fn check_takeover(stores: &[String; 3]) {
     let mut brokers: Vec<_> = (0..3).map(|_| Broker::start(stores).unwrap()).collect();
     brokers[1].run("klamm topic create numbers -p 6");
     let mut written = 0;
@@ -198,25 +199,25 @@ pub(crate) fn take_over(stores: &[String; 3]) {
             written + 300
         ));
         written += 300;
-        let seen = all(broker);
+        let seen = consume_numbers(broker);
         assert!((1..=written).all(|number| seen.binary_search(&number).is_ok()), "something is lost");
         seen.len()
     };
     assert_eq!(write(&brokers[2]), 300);
-    // The source's partitions are on all brokers, and each fork has two records of each.
+    // The source's partitions are spread over all brokers. The fork `part` has two records of each partition.
     brokers[1].run("klamm topic fork numbers whole && klamm topic fork numbers@2 part");
-    assert_eq!(all_of(&brokers[0], "whole"), (1..=300).collect::<Vec<_>>());
-    assert_eq!(all_of(&brokers[2], "part").len(), 12);
-    // The first is the controller.
+    assert_eq!(consume_numbers_from(&brokers[0], "whole"), (1..=300).collect::<Vec<_>>());
+    assert_eq!(consume_numbers_from(&brokers[2], "part").len(), 12);
+    // Kill the oldest broker in each round, which is the controller.
     for round in 0..3 {
-        drop(brokers.remove(0).process); // killed
+        drop(brokers.remove(0).process); // kills the broker
         write(&brokers[0]);
         brokers.push(Broker::start(stores).unwrap());
         write(&brokers[2]);
-        // Shards may still be on their way to the new broker.
+        // Shards may still be moving to the new broker.
         await_leaders(&brokers[round % 3], |leaders| leaders.len() == 6);
     }
-    // In good order, and down to one.
+    // Shut brokers down gracefully until one is left.
     for _ in 0..2 {
         let mut leaving = brokers.remove(0);
         leaving.process.signal(Signal::TERM).unwrap();

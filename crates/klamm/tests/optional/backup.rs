@@ -1,4 +1,4 @@
-//! SQL's tables are restored, and a materialized view goes on exactly once.
+//! Tests that a restore brings back SQL tables, and that a materialized view resumes with exactly-once results.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering},
@@ -13,7 +13,7 @@ use crate::common::{
     stores::{Broker, LIMIT},
 };
 
-const SELL: &str = r#"seq 20 | sed 's/.*/{"item":"pen","price":&}/' | klamm produce sales -q"#;
+const PRODUCE_SALES: &str = r#"seq 20 | sed 's/.*/{"item":"pen","price":&}/' | klamm produce sales -q"#;
 
 fn start(folder: &TempDir, name: &str, setting: &str) -> Broker {
     let (mut serve, http) = (command(binary()), format!("127.0.0.1:{}", free_port()));
@@ -23,29 +23,29 @@ fn start(folder: &TempDir, name: &str, setting: &str) -> Broker {
     Broker { process, address, http }
 }
 
-/// The rows as CSV, without the names of the columns.
+/// Runs a statement, and returns its rows as CSV lines without the header.
 fn sql(broker: &Broker, statement: &str) -> Vec<String> {
     let rows = broker.run(&format!("klamm sql --server http://$HTTP -o csv -c \"{statement}\""));
     rows.lines().skip(1).map(str::to_owned).collect()
 }
 
-/// Waits until the views show what a query over their source does. Returns how many records that has.
-fn settle(broker: &Broker) -> usize {
-    let wanted = sql(broker, "SELECT count(*), sum(price) FROM sales");
+/// Waits until the materialized views match a direct query of their source. Returns the number of records in the source.
+fn await_views(broker: &Broker) -> usize {
+    let expected = sql(broker, "SELECT count(*), sum(price) FROM sales");
     let deadline = Instant::now() + 2 * LIMIT;
     loop {
         let found = ["SELECT sold, total FROM totals", "SELECT count(*), sum(price) FROM copies"]
             .map(|query| sql(broker, query));
-        if found.iter().all(|rows| *rows == wanted) {
-            return wanted[0].split(',').next().unwrap().parse().unwrap();
+        if found.iter().all(|rows| *rows == expected) {
+            return expected[0].split(',').next().unwrap().parse().unwrap();
         }
-        assert!(Instant::now() < deadline, "the views have {found:?}, and their source {wanted:?}");
+        assert!(Instant::now() < deadline, "the views have {found:?}, and their source {expected:?}");
         sleep(Duration::from_millis(200));
     }
 }
 
 #[test]
-fn tables_are_restored_and_views_go_on() {
+fn tables_are_restored_and_views_resume() {
     let folder = TempDir::new();
     let archive = folder.file("archive").display().to_string();
     let source = start(&folder, "source", "sql.priority=normal");
@@ -59,14 +59,14 @@ fn tables_are_restored_and_views_go_on() {
     ] {
         sql(&source, statement);
     }
-    source.run(SELL);
-    settle(&source);
-    // The views commit while the backup runs.
+    source.run(PRODUCE_SALES);
+    await_views(&source);
+    // Keep producing, so that the views commit while the backup runs.
     let is_done = AtomicBool::new(false);
     let report = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {
-                source.run(SELL);
+                source.run(PRODUCE_SALES);
             }
         });
         let report = source.run(&format!("klamm backup create {archive} 2>&1 || true"));
@@ -85,7 +85,7 @@ fn tables_are_restored_and_views_go_on() {
     assert_eq!(sql(&target, "SELECT * FROM high"), ["ink"]);
     sql(&target, "INSERT INTO shelves VALUES ('cap', 9)");
     assert_eq!(sql(&target, "SELECT item FROM shelves ORDER BY shelf"), ["pen", "ink", "cap"]);
-    let restored = settle(&target);
-    target.run(SELL);
-    assert!(restored >= 20 && settle(&target) == restored + 20);
+    let restored = await_views(&target);
+    target.run(PRODUCE_SALES);
+    assert!(restored >= 20 && await_views(&target) == restored + 20);
 }

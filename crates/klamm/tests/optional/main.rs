@@ -1,5 +1,5 @@
 //! Tests of the features that are not built by default. `./test sql` runs them.
-// With `required-features` in the manifest instead, Cargo would refuse the `--test '*'` of the default build.
+// This is a `cfg` because, with `required-features` in the manifest, Cargo would reject `--test '*'` in the default build.
 #![cfg(all(feature = "onnx", feature = "slatedb", feature = "tikv", feature = "traces"))]
 #![allow(clippy::disallowed_methods, reason = "tests start processes, make folders and wait")]
 
@@ -15,6 +15,6 @@ mod stores;
 mod traces;
 
 #[test]
-fn the_page_about_sql_is_true() {
-    common::pages::is_true("use/sql.md");
+fn console_examples_in_the_sql_docs_match() {
+    common::pages::check_page("use/sql.md");
 }

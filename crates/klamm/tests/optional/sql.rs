@@ -1,4 +1,4 @@
-//! Queries on a broker in the same process. `testing/conformance/sql` tests the binary with real clients.
+//! Tests of SQL queries on an in-process broker. `testing/conformance/sql` tests the binary with real clients.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use klamm_sql::{Renderer, ResultFormat};
 use klamm_testing::TempDir;
 use serde_json::json;
 
-struct Sql {
+struct SqlFixture {
     _broker: MessageBroker,
     client: Client,
     engine: DatabaseEngine,
 }
 
-impl Sql {
+impl SqlFixture {
     async fn start() -> Self {
         let broker = MessageBroker::new(BrokerConfig::default());
         broker.start().await.unwrap();
@@ -32,16 +32,16 @@ impl Sql {
         self.client.append(&TopicPartition::new(topic, 0), records, Compression::default()).await.unwrap();
     }
 
-    async fn ask(&self, sql: &str) -> Result<String, Error> {
+    async fn query_csv(&self, sql: &str) -> Result<String, Error> {
         let rows = self.engine.execute_sql(sql).await?;
         let mut renderer = Renderer::new(ResultFormat::Csv, &rows.schema)?;
         Ok(String::from_utf8(rows.batches.iter().flat_map(|batch| renderer.push(batch).unwrap()).collect())
             .unwrap())
     }
 
-    /// Rows as CSV, without the names of the columns.
+    /// Runs a query, and asserts that its rows, as CSV lines without the header, equal `expected`.
     async fn check(&self, sql: &str, expected: &[&str]) {
-        let text = self.ask(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        let text = self.query_csv(sql).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
         assert_eq!(text.lines().skip(1).collect::<Vec<_>>(), expected, "{sql}");
     }
 }
@@ -52,7 +52,7 @@ fn order(item: &str, price: f64) -> Record {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn topics_are_tables() {
-    let sql = Sql::start().await;
+    let sql = SqlFixture::start().await;
     let old = Record { timestamp_ms: 86_400_000, ..order("desk", 80.0) };
     sql.write("orders", &[old, order("pen", 2.0), Record::new("?"), order("pen", 3.5)]).await;
     sql.check("SELECT * FROM orders", &["desk,80.0", "pen,2.0", ",", "pen,3.5"]).await;
@@ -72,8 +72,8 @@ async fn topics_are_tables() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn programs_get_warnings_and_all_digits() {
-    let sql = Sql::start().await;
+async fn api_returns_warnings_and_exact_decimals() {
+    let sql = SqlFixture::start().await;
     sql.write("orders", &[order("pen", 2.0), Record::new("?"), order("ink", 4.0)]).await;
     let statements = "SELECT item FROM orders; SELECT '12345678901234567.89'::DECIMAL(20, 2) AS amount";
     let (rows, warnings) = sql.engine.execute_sql_with_warnings(statements).await.unwrap();
@@ -82,11 +82,11 @@ async fn programs_get_warnings_and_all_digits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rows_become_records() {
-    let sql = Sql::start().await;
+async fn inserted_rows_become_records() {
+    let sql = SqlFixture::start().await;
     sql.write("orders", &[order("pen", 2.0), order("lamp", 30.0)]).await;
-    let again = "INSERT INTO orders (item, price, _key) SELECT upper(item), price * 2, 'again' FROM orders";
-    sql.check(again, &["2"]).await;
+    let insert = "INSERT INTO orders (item, price, _key) SELECT upper(item), price * 2, 'again' FROM orders";
+    sql.check(insert, &["2"]).await;
     let rows = [r#"again,"{""item"":""PEN"",""price"":4}""#, r#"again,"{""item"":""LAMP"",""price"":60}""#];
     sql.check("SELECT _key, _value FROM orders WHERE _offset > 1 ORDER BY price", &rows).await;
     sql.check("INSERT INTO orders VALUES ('ink', 4), (NULL, NULL)", &["2"]).await;
@@ -101,15 +101,15 @@ async fn rows_become_records() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tables_and_mistakes() {
-    let sql = Sql::start().await;
+async fn tables_join_with_topics_and_invalid_statements_fail() {
+    let sql = SqlFixture::start().await;
     sql.write("orders", &[order("pen", 2.0)]).await;
     sql.check("CREATE TABLE shelves AS SELECT 'pen' AS item, 7 AS shelf", &[]).await;
     sql.check("SELECT * FROM orders JOIN shelves USING (item)", &["pen,2,7"]).await;
     sql.check("SELECT shelf, price FROM orders JOIN shelves USING (item)", &["7,2"]).await;
-    let check = async |text: &str, why: &str| {
-        let told = sql.ask(text).await.err().map(|error| error.to_string()).unwrap_or_default();
-        assert!(told.contains(why), "{text}: {told}");
+    let check = async |text: &str, expected_error: &str| {
+        let message = sql.query_csv(text).await.err().map(|error| error.to_string()).unwrap_or_default();
+        assert!(message.contains(expected_error), "{text}: {message}");
     };
     check("SELECT nothing FROM orders", "No field named nothing").await;
     check("SELECT * FROM nowhere", "no table or topic nowhere").await;
@@ -118,10 +118,10 @@ async fn tables_and_mistakes() {
     check("SELEC 1", "Expected").await;
 }
 
-/// Readers share the offsets of a large partition, and lose none.
+/// Parallel readers split the offset range of a large partition, and together miss no record.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_partitions_are_read_whole() {
-    let sql = Sql::start().await;
+async fn large_partitions_are_read_completely() {
+    let sql = SqlFixture::start().await;
     let batch: Vec<_> = (0..10_000).map(|number| Record::new(format!(r#"{{"n":{number}}}"#))).collect();
     for _ in 0..13 {
         sql.write("numbers", &batch).await;
@@ -150,19 +150,19 @@ async fn a_database_needs_no_broker() {
 }
 
 #[tokio::test]
-async fn a_stream_goes_on_in_the_next_program() {
-    let sql = Sql::start().await;
-    follow_a_stream(sql.client.clone()).await;
+async fn stream_resumes_in_a_new_engine() {
+    let sql = SqlFixture::start().await;
+    check_stream_resumes(sql.client.clone()).await;
 }
 
 #[tokio::test]
 #[ignore = "run it by testing/conformance/oracle/kafka with"]
-async fn a_stream_goes_on_over_apache_kafka() {
+async fn stream_resumes_over_apache_kafka() {
     let bootstrap = vec![std::env::var("KLAMM_CONFORMANCE_BOOTSTRAP").unwrap()];
-    follow_a_stream(Client::new(klamm::Env::os(), Options { bootstrap, ..Options::default() })).await;
+    check_stream_resumes(Client::new(klamm::Env::os(), Options { bootstrap, ..Options::default() })).await;
 }
 
-async fn follow_a_stream(client: Client) {
+async fn check_stream_resumes(client: Client) {
     let folder = TempDir::new();
     let config =
         DbConfig { store: folder.path().display().to_string(), client: Some(client), ..DbConfig::default() };

@@ -1,12 +1,12 @@
-//! The stores that a binary has only if it was built with them.
+//! Tests of the stores that are available only with an optional Cargo feature.
 
 use klamm_testing::{TempDir, not_run};
 
-use crate::common::stores::{Broker, FILL, Servers, live_over, numbers, storage_check, take_over};
+use crate::common::stores::{Broker, FILL, Servers, check_store_combinations, numbers, storage_check, check_takeover};
 
 #[test]
 fn combinations_of_optional_stores() {
-    live_over([
+    check_store_combinations([
         ["redis", "s3", "slatedb"],
         ["s3", "s3", "slatedb"],
         ["tikv", "tikv", "tikv"],
@@ -15,13 +15,13 @@ fn combinations_of_optional_stores() {
     ]);
 }
 
-/// It opens the databases of a broker that runs. The broker takes them back.
+/// `klamm storage check` opens the SlateDB databases of a running broker, and the broker then takes them back.
 #[test]
-fn a_check_leaves_slatedb_to_its_broker() {
+fn broker_keeps_using_slatedb_after_a_storage_check() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     let stores = match servers.urls(["s3", "s3", "slatedb"], 0, &folder) {
         Ok(stores) => stores,
-        Err((_, why)) => return not_run(&why),
+        Err((_, reason)) => return not_run(&reason),
     };
     let broker = Broker::start(&stores).unwrap();
     for _ in 0..3 {
@@ -29,18 +29,18 @@ fn a_check_leaves_slatedb_to_its_broker() {
         storage_check(&stores);
     }
     broker.run("seq 1 10 | klamm produce numbers -q");
-    drop(broker.process); // killed
-    let again = Broker::start(&stores).unwrap();
-    assert_eq!(again.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
-    assert_eq!(again.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "12000");
+    drop(broker.process); // kills the broker
+    let restarted = Broker::start(&stores).unwrap();
+    assert_eq!(restarted.run("klamm consume numbers -e 2> /dev/null"), numbers(1, 10));
+    assert_eq!(restarted.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "12000");
 }
 
-/// The databases of a shard are taken over with it.
+/// A broker that takes over a shard also takes over the shard's SlateDB databases.
 #[test]
 fn brokers_take_over_slatedb() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     match servers.urls(["s3", "s3", "slatedb"], 400, &folder) {
-        Ok(stores) => take_over(&stores),
-        Err((_, why)) => not_run(&why),
+        Ok(stores) => check_takeover(&stores),
+        Err((_, reason)) => not_run(&reason),
     }
 }

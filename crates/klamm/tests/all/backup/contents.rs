@@ -15,7 +15,7 @@ use klamm_testing::{
 };
 
 use super::{
-    BackupFixture, ask, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
+    BackupFixture, send_request, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
     wait_until,
 };
 use crate::common::stores::Broker;
@@ -43,7 +43,7 @@ fn commit(broker: &Broker, group: &str, offset: i64) {
         topics: vec![OffsetCommitRequestTopic { name: "trimmed".into(), partitions, ..Default::default() }],
         ..Default::default()
     };
-    assert!(ask(broker, 7, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
+    assert!(send_request(broker, 7, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
 }
 
 /// Returns a group's only committed offset, with its leader epoch and metadata, from whichever broker coordinates the group.
@@ -51,7 +51,7 @@ pub(super) fn committed(brokers: &[Broker], group: &str) -> (i64, i32, String) {
     let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
     let mut found = None;
     wait_until("a coordinator", || {
-        let mut responses = brokers.iter().filter_map(|broker| ask(broker, 5, &request));
+        let mut responses = brokers.iter().filter_map(|broker| send_request(broker, 5, &request));
         found = responses.find(|response| response.error_code.is_ok()).map(|response| {
             let one = &response.topics[0].partitions[0];
             (one.committed_offset, one.committed_leader_epoch, one.metadata.as_deref().unwrap().to_owned())

@@ -12,7 +12,7 @@ use klamm::protocol::{
 };
 
 use super::{
-    BackupFixture, ask, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until,
+    BackupFixture, send_request, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until,
 };
 use crate::{
     common::stores::Broker,
@@ -29,7 +29,7 @@ fn positions(brokers: &[Broker]) -> Vec<(i64, i64)> {
     let request = DescribeShareGroupOffsetsRequest { groups: vec![group] };
     let mut found: Vec<(i64, i64)> = Vec::new();
     wait_until("a coordinator, and the partitions' leaders", || {
-        for response in brokers.iter().filter_map(|broker| ask(broker, 1, &request)) {
+        for response in brokers.iter().filter_map(|broker| send_request(broker, 1, &request)) {
             if let Some(topic) = response.groups[0].topics.first() {
                 found = topic.partitions.iter().map(|one| (one.start_offset, one.lag)).collect();
             }
@@ -43,7 +43,7 @@ fn configure(broker: &Broker, group: &str, key: &str, value: &str) {
     let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
     let resources = vec![AlterConfigsResource { resource_type: GROUP, resource_name: group.into(), configs }];
     let response =
-        ask(broker, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).unwrap();
+        send_request(broker, 1, &IncrementalAlterConfigsRequest { resources, validate_only: false }).unwrap();
     assert!(response.responses[0].error_code.is_ok(), "{response:?}");
 }
 
@@ -54,7 +54,7 @@ fn configured(broker: &Broker, group: &str, key: &str) -> String {
         configuration_keys: Some(vec![key.into()]),
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let response = ask(broker, 4, &request).unwrap();
+    let response = send_request(broker, 4, &request).unwrap();
     response.results[0].configs[0].value.as_deref().unwrap().to_owned()
 }
 
@@ -132,7 +132,7 @@ fn a_consumer_group_keeps_its_offsets_and_its_configuration() {
         topics: vec![topic],
         ..Default::default()
     };
-    assert!(ask(&source, 9, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
+    assert!(send_request(&source, 9, &request).unwrap().topics[0].partitions[0].error_code.is_ok());
     fixture.back_up(&source);
     assert_eq!(manifest_version(&fixture), 1);
     assert!(!refuses_earlier_commands(&source));

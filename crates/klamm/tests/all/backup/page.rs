@@ -1,7 +1,7 @@
 //! Runs the console blocks of docs/operate/backup.md. `new-cluster:9092` is a second broker.
 
 use super::{BackupFixture, in_memory};
-use crate::common::pages::{Example, examples, plain};
+use crate::common::pages::{Example, examples, normalize};
 
 #[test]
 fn backup_page_examples_match_the_real_output() {
@@ -13,8 +13,8 @@ fn backup_page_examples_match_the_real_output() {
         let line = line.replace("new-cluster:9092", &target.address);
         let printed = source.run(&format!("cd {} && {{ {line}; }} 2>&1", fixture.folder.path().display()));
         let mut actual: Vec<_> =
-            printed.lines().filter(|line| !line.starts_with("progress: ")).map(plain).collect();
-        let mut expected: Vec<_> = output.iter().map(|line| plain(line)).collect();
+            printed.lines().filter(|line| !line.starts_with("progress: ")).map(normalize).collect();
+        let mut expected: Vec<_> = output.iter().map(|line| normalize(line)).collect();
         if let Some(end) = expected.iter().position(|line| line == "…") {
             actual.truncate(end);
             expected.truncate(end);

@@ -6,7 +6,7 @@ use klamm::Env;
 use klamm_store_raft::Operator;
 
 use super::{DiskCluster, WorkDir, committed, create_on_all, section, wait_until};
-use crate::common::stores::{FILL, all_of};
+use crate::common::stores::{FILL, consume_numbers_from};
 
 /// Waits until all disks are members, and have all their replicas.
 fn wait_until_settled(disks: &DiskCluster<'_>) {
@@ -63,7 +63,7 @@ fn one_disk_of_three_becomes_a_cluster_of_three_again() {
     assert!(work_dir.klamm("cluster recover --data data-2 --yes").unwrap().starts_with("nothing to recover"));
 
     let survivor = disks.start(&[2]).remove(0);
-    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(1..=600));
+    assert_eq!(consume_numbers_from(&survivor, "numbers"), Vec::from_iter(1..=600));
     assert_eq!(survivor.run("klamm consume filler -e 2> /dev/null | wc -l").trim(), "4000");
     assert_eq!(committed(&survivor, "billing", "few"), 2);
     assert_eq!(survivor.run("klamm cluster brokers").lines().count(), 2, "a heading, and one broker");
@@ -75,8 +75,8 @@ fn one_disk_of_three_becomes_a_cluster_of_three_again() {
     joined[0].run("seq 601 900 | klamm produce numbers -q --batch-bytes 100");
     drop(survivor);
     check_old_disk_refused(&disks, 2);
-    assert_eq!(all_of(&joined[1], "numbers"), Vec::from_iter(1..=900));
-    assert_eq!(all_of(&joined[0], "few"), Vec::from_iter(1..=6));
+    assert_eq!(consume_numbers_from(&joined[1], "numbers"), Vec::from_iter(1..=900));
+    assert_eq!(consume_numbers_from(&joined[0], "few"), Vec::from_iter(1..=6));
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn partitions_that_the_disk_lacks_are_reported_and_start_empty() {
 
     let survivor = disks.start(&[id]).remove(0);
     survivor.run(&write(100));
-    assert_eq!(all_of(&survivor, "numbers"), Vec::from_iter(left.into_iter().chain(100..108)), "{report}");
+    assert_eq!(consume_numbers_from(&survivor, "numbers"), Vec::from_iter(left.into_iter().chain(100..108)), "{report}");
     let read = survivor.run("klamm consume numbers --group readers --from-beginning -c 8 2> /dev/null");
     assert_eq!(read.lines().count(), 8);
 }
@@ -142,6 +142,6 @@ fn a_disk_with_piece_tables_is_recovered() {
     assert!(section(&report, "Lost").is_empty(), "{report}");
     let survivor = disks.start(&[2]).remove(0);
     survivor.run("seq 10101 10200 | klamm produce numbers -q");
-    assert!(all_of(&survivor, "numbers") == Vec::from_iter(1..=10200), "records are missing\n{report}");
+    assert!(consume_numbers_from(&survivor, "numbers") == Vec::from_iter(1..=10200), "records are missing\n{report}");
     assert!(has_piece_table(&work_dir, "data-2"));
 }

@@ -6,7 +6,7 @@ use klamm_testing::command;
 
 use super::{DiskCluster, FIRST_FILE, WorkDir, create_on_all, flip_text};
 use crate::common::{
-    pages::{Example, examples, plain},
+    pages::{Example, examples, normalize},
     search_path,
 };
 
@@ -35,7 +35,7 @@ fn recovery_page_examples_match_the_real_output() {
             .env("PATH", search_path());
         let printed = String::from_utf8(shell.output().unwrap().stdout).unwrap();
         let (expected, mut actual): (Vec<_>, _) =
-            (output.iter().map(|line| plain(line)).collect(), printed.lines().map(plain));
+            (output.iter().map(|line| normalize(line)).collect(), printed.lines().map(normalize));
         let is_match = match expected.iter().any(|line| line == "…") {
             true => expected.iter().filter(|line| *line != "…").all(|line| actual.any(|next| next == *line)),
             false => actual.eq(expected),

@@ -15,14 +15,14 @@ use klamm::{
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
-use crate::common::stores::{SETTLE_LIMIT, all, await_leaders, check_leaders, eventually, take_over};
+use crate::common::stores::{SETTLE_LIMIT, consume_numbers, await_leaders, check_leaders, eventually, check_takeover};
 
 #[test]
 fn brokers_take_over_from_each_other() {
     let (mut servers, folder) = (Servers::default(), TempDir::new());
     for (row, kind) in ["s3", "redis", "postgres"].into_iter().enumerate() {
         match servers.url(kind, 200 + row, &folder) {
-            Ok(url) => take_over(&[(); 3].map(|()| url.clone())),
+            Ok(url) => check_takeover(&[(); 3].map(|()| url.clone())),
             Err(reason) => not_run(&format!("a cluster over {kind}: {reason}")),
         }
     }
@@ -121,8 +121,8 @@ fn broker_keeps_its_id_after_a_kill_or_shutdown() {
     let third = start(ports[2]);
     assert_eq!(first.await_broker_ids(3), [1, 2, 3], "stopped in good order");
     drop((first, second, third));
-    let all = [2, 1, 0].map(|number| start(ports[number]));
-    assert_eq!(all[0].await_broker_ids(3), [1, 2, 3], "all killed");
+    let consume_numbers = [2, 1, 0].map(|number| start(ports[number]));
+    assert_eq!(consume_numbers[0].await_broker_ids(3), [1, 2, 3], "all killed");
 }
 
 /// Brokers must exit within 10 s of SIGTERM, after which Docker would kill them.
@@ -166,7 +166,7 @@ fn topics_move_between_brokers() {
         brokers.push(Broker::start(&stores).unwrap());
         let moved = brokers[0].run(&format!("klamm topic move numbers --class {class}"));
         assert_eq!(moved, format!("topic numbers is in {class} now\n"));
-        assert_eq!(all(&brokers[1]), (1..=written).collect::<Vec<_>>(), "{class}");
+        assert_eq!(consume_numbers(&brokers[1]), (1..=written).collect::<Vec<_>>(), "{class}");
     }
 }
 
@@ -298,7 +298,7 @@ fn balancer_separates_two_busy_shards_of_one_broker() {
         // `wait` closes the producer's standard input, which makes it exit.
         assert!(producer.wait().expect("it ends").success());
     }
-    let mut read = all(first);
+    let mut read = consume_numbers(first);
     read.dedup();
     assert_eq!(read, (1..=written).collect::<Vec<_>>());
 }

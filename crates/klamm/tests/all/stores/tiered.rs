@@ -1,4 +1,4 @@
-//! The brokers' disks, with an object store behind them.
+//! Tests of tiered storage: the brokers' own disks, backed by an object store.
 
 use std::{fs, path::Path, thread::sleep, time::Duration};
 
@@ -6,7 +6,7 @@ use klamm_testing::{Process, TempDir, command};
 
 use super::{Broker, KLAMM, LIMIT};
 
-/// The bytes of all files below a folder.
+/// Returns the total size in bytes of all files below `folder`.
 fn bytes_in(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let size = |entry: fs::DirEntry| match entry.metadata() {
@@ -45,7 +45,7 @@ fn old_records_leave_the_disks_for_the_object_store() {
         sleep(Duration::from_millis(200));
         waited += Duration::from_millis(200);
     }
-    drop(broker.process); // killed
+    drop(broker.process); // kills the broker
     let broker = serve(&folder, &peer);
     let read = "klamm consume far --from-beginning -e 2> /dev/null | cut -c 1-12 | uniq | wc -l";
     assert_eq!(broker.run(read).trim(), "24025");

@@ -1,23 +1,23 @@
-//! A cluster stays at its level until it is raised, and that needs all its brokers.
+//! Tests that a cluster stays at its format level until it is raised, and that a raise needs the support of all its brokers.
 
 use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{AT_LEVEL_1, OLD, Site, stop, wait_for};
-use crate::common::stores::{Broker, all};
+use super::{AT_LEVEL_1, UP_TO_LEVEL_1, Site, stop, wait_for};
+use crate::common::stores::{Broker, consume_numbers};
 
 const CREATE_GATED: &str = "klamm topic create gated -c klamm.validate.compressed=false";
 
-/// What `klamm cluster upgrade` prints as JSON. It must succeed.
+/// Runs `klamm cluster upgrade`, which must succeed, and returns its JSON output.
 fn upgrade(broker: &Broker, flags: &str) -> Value {
     serde_json::from_str(&broker.run(&format!("klamm cluster upgrade -o json {flags}"))).unwrap()
 }
 
-/// The result and the cluster's level.
+/// Runs `klamm cluster upgrade`, and returns `[result, level]` from its output.
 fn outcome(broker: &Broker, flags: &str) -> Value {
-    let said = upgrade(broker, flags);
-    json!([said["result"], said["level"]])
+    let output = upgrade(broker, flags);
+    json!([output["result"], output["level"]])
 }
 
 fn format(site: &Site, id: u32) -> String {
@@ -25,7 +25,7 @@ fn format(site: &Site, id: u32) -> String {
 }
 
 #[test]
-fn a_new_cluster_begins_at_the_newest_level() {
+fn new_cluster_starts_at_the_newest_level() {
     let site = Site::new("");
     let broker = site.start(1, "");
     let brokers =
@@ -37,25 +37,25 @@ fn a_new_cluster_begins_at_the_newest_level() {
 }
 
 #[test]
-fn one_broker_can_go_back_until_the_level_is_raised() {
+fn single_broker_can_be_downgraded_until_the_level_is_raised() {
     let site = Site::new("");
     site.start(1, AT_LEVEL_1).run("seq 1 3 | klamm produce numbers -q");
 
     let broker = site.start(1, "-c authorization=acls");
-    let said = broker.run("! klamm cluster upgrade 2>&1");
-    assert!(said.contains("CLUSTER_AUTHORIZATION_FAILED"), "{said}");
+    let output = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(output.contains("CLUSTER_AUTHORIZATION_FAILED"), "{output}");
     drop(broker);
 
     let broker = site.start(1, "");
     assert_eq!(outcome(&broker, "--dry-run"), json!(["possible", 1]));
-    let said = broker.run(&format!("! {CREATE_GATED} 2>&1"));
-    assert!(said.contains("needs format level 2") && said.contains("`klamm cluster upgrade`"), "{said}");
+    let output = broker.run(&format!("! {CREATE_GATED} 2>&1"));
+    assert!(output.contains("needs format level 2") && output.contains("`klamm cluster upgrade`"), "{output}");
     assert_eq!(format(&site, 1), "klamm data format 2\n");
     drop(broker);
 
-    let broker = site.start(1, OLD);
-    let said = broker.run("! klamm cluster upgrade 2>&1");
-    assert!(said.contains("broker 1 supports up to level 1"), "{said}");
+    let broker = site.start(1, UP_TO_LEVEL_1);
+    let output = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(output.contains("broker 1 supports up to level 1"), "{output}");
     drop(broker);
 
     let broker = site.start(1, "");
@@ -65,15 +65,15 @@ fn one_broker_can_go_back_until_the_level_is_raised() {
     broker.run(CREATE_GATED);
     drop(broker);
 
-    site.check_refused_for_newer(1, OLD);
+    site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_1);
     let broker = site.start(1, AT_LEVEL_1);
     assert_eq!(outcome(&broker, ""), json!(["unchanged", 3]));
-    assert_eq!(all(&broker), [1, 2, 3]);
+    assert_eq!(consume_numbers(&broker), [1, 2, 3]);
 }
 
 #[test]
 fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
-    /// The broker registers as one of release 0.1.2 does.
+    /// Flags that make a broker register with support for format levels up to 2, as a broker of release 0.1.2 does.
     const UP_TO_LEVEL_2: &str = "-c klamm.format.level.max=2";
     const ADD_MEMBER: &str = "klamm role add billing User:alice";
 
@@ -83,15 +83,15 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
     assert_eq!(outcome(&broker, "--level 2"), json!(["raised", 2]));
     wait_for("klamm data format 3", || format(&site, 1));
     broker.run(CREATE_GATED);
-    let said = broker.run(&format!("! {ADD_MEMBER} 2>&1"));
-    assert!(said.contains("needs format level 3, and the cluster is at 2"), "{said}");
-    let said = broker.run("! klamm cluster upgrade --level 1 2>&1");
-    assert!(said.contains("can't be lowered"), "{said}");
+    let output = broker.run(&format!("! {ADD_MEMBER} 2>&1"));
+    assert!(output.contains("needs format level 3, and the cluster is at 2"), "{output}");
+    let output = broker.run("! klamm cluster upgrade --level 1 2>&1");
+    assert!(output.contains("can't be lowered"), "{output}");
     drop(broker);
 
     let broker = site.start(1, UP_TO_LEVEL_2);
-    let said = broker.run("! klamm cluster upgrade 2>&1");
-    assert!(said.contains("broker 1 supports up to level 2"), "{said}");
+    let output = broker.run("! klamm cluster upgrade 2>&1");
+    assert!(output.contains("broker 1 supports up to level 2"), "{output}");
     drop(broker);
 
     let broker = site.start(1, "");
@@ -100,16 +100,16 @@ fn a_cluster_stays_at_level_2_until_it_is_raised_again() {
     wait_for("klamm data format 4", || format(&site, 1));
     broker.run(ADD_MEMBER);
     drop(broker);
-    site.check_refused_for_newer(1, UP_TO_LEVEL_2);
+    site.check_start_fails_on_newer_data(1, UP_TO_LEVEL_2);
 }
 
 #[test]
-fn an_old_broker_of_three_blocks_the_raise_also_while_it_is_down() {
+fn old_broker_blocks_the_raise_even_while_it_is_down() {
     let site = Site::replicated(3);
-    let launched = [site.launch(1, AT_LEVEL_1), site.launch(2, AT_LEVEL_1), site.launch(3, OLD)];
+    let launched = [site.launch(1, AT_LEVEL_1), site.launch(2, AT_LEVEL_1), site.launch(3, UP_TO_LEVEL_1)];
     let [one, two, old] = launched.map(|broker| broker.ready());
     one.run("klamm topic create numbers -p 3 && seq 1 30 | klamm produce numbers -q");
-    // The controller may change meanwhile, and a command that meets that fails for another reason.
+    // Retry the command, because it fails with an unrelated error if the controller changes while it runs.
     let attempt = || two.run("klamm cluster upgrade 2>&1 || true");
     wait_for("broker 3 supports up to level 1", attempt);
     drop(old);
@@ -123,8 +123,8 @@ fn an_old_broker_of_three_blocks_the_raise_also_while_it_is_down() {
         wait_for("klamm data format 4", || format(&site, id));
     }
     stop(three);
-    site.check_refused_for_newer(3, OLD);
-    let mut numbers = all(&site.start(3, ""));
+    site.check_start_fails_on_newer_data(3, UP_TO_LEVEL_1);
+    let mut numbers = consume_numbers(&site.start(3, ""));
     numbers.dedup();
     assert_eq!(numbers, (1..=30).collect::<Vec<u32>>());
 }

@@ -1,4 +1,4 @@
-//! What a later release wrote is refused as that, and left as it is.
+//! Tests that data written by a later release is rejected as newer, not as corrupt, and is left unchanged.
 
 use std::{fs, path::Path};
 
@@ -11,16 +11,16 @@ use klamm_store::{
 };
 use klamm_testing::{not_run, servers::environment};
 
-use super::{AT_LEVEL_1, OLD, Site, files, stop, wait_for};
-use crate::common::stores::{Servers, all};
+use super::{AT_LEVEL_1, UP_TO_LEVEL_1, Site, files, stop, wait_for};
+use crate::common::stores::{Servers, consume_numbers};
 
 const FIRST_FILE: &str = "journal/00000000000000000000.log";
 const FILE_HEADER_BYTES: usize = 32;
 
-/// Makes a file look as if a later release had written it.
-type Change = fn(&Path);
+/// A function that modifies a file to look as if a later release had written it.
+type FileEdit = fn(&Path);
 
-/// The entry behind `last`, with a record whose tag no release has.
+/// Returns the journal entry that follows `last`, holding a record with a tag that no release uses.
 fn unknown_record(last: &Header) -> Entry {
     let payload = Bytes::from_static(&[200]);
     let header = Header {
@@ -34,7 +34,7 @@ fn unknown_record(last: &Header) -> Entry {
     Entry { header, payload: vec![payload] }
 }
 
-/// The bytes of that entry with one byte of its header changed, and a checksum that fits.
+/// Returns the encoded `unknown_record` entry, with the header byte at offset `at` set to `value` and the checksum recomputed.
 fn with_header_byte(last: &Header, at: usize, value: u8) -> Vec<u8> {
     let mut bytes = unknown_record(last).encode().concat();
     bytes[at] = value;
@@ -43,7 +43,7 @@ fn with_header_byte(last: &Header, at: usize, value: u8) -> Vec<u8> {
     bytes
 }
 
-/// Appends an entry to a journal file. Returns the file up to its end.
+/// Appends an entry to a journal file. Returns the file's new contents, which end with that entry.
 fn append(path: &Path, entry: impl FnOnce(&Header) -> Vec<u8>) -> Vec<u8> {
     let mut bytes = fs::read(path).unwrap();
     let (mut end, mut last) = (FILE_HEADER_BYTES, None);
@@ -57,12 +57,13 @@ fn append(path: &Path, entry: impl FnOnce(&Header) -> Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Each change of a file stops the start, which changes nothing. With the file as it was, the records are there.
-fn check_folder(site: &Site, journal: &str) {
+/// Asserts that each simulated newer file makes startup fail without modifying the data directory, and that the records are intact once the
+/// file is restored.
+fn check_data_directory(site: &Site, journal: &str) {
     let broker = site.start(1, "");
     broker.run("seq 1 3 | klamm produce numbers -q");
     stop(broker);
-    let changes: [(&str, Change); 3] = [
+    let changes: [(&str, FileEdit); 3] = [
         ("format", |path| fs::write(path, "klamm data format 5\n").unwrap()),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 4, 2)))),
         (journal, |path| drop(append(path, |last| with_header_byte(last, 5, 9)))),
@@ -72,33 +73,33 @@ fn check_folder(site: &Site, journal: &str) {
         let original = fs::read(&path).unwrap();
         change(&path);
         let before = files(site.data(1));
-        site.check_refused_for_newer(1, "");
+        site.check_start_fails_on_newer_data(1, "");
         assert!(files(site.data(1)) == before, "the folder has changed after a newer {name}");
         fs::write(&path, original).unwrap();
     }
-    assert_eq!(all(&site.start(1, "")), [1, 2, 3]);
+    assert_eq!(consume_numbers(&site.start(1, "")), [1, 2, 3]);
 }
 
 #[test]
-fn in_a_data_folder() {
+fn rejects_newer_data_in_a_data_directory() {
     let (site, journal) = (Site::new(""), format!("shard-0000/{FIRST_FILE}"));
-    check_folder(&site, &journal);
-    // Records are read after the takeover, which is appended behind them.
+    check_data_directory(&site, &journal);
+    // Compare only the prefix: the broker appends its Takeover entry before it replays the records.
     let path = site.data(1).join(journal);
     let written = append(&path, |last| unknown_record(last).encode().concat());
-    site.check_refused_for_newer(1, "");
+    site.check_start_fails_on_newer_data(1, "");
     assert!(fs::read(path).unwrap().starts_with(&written));
 }
 
 #[test]
-fn in_the_files_of_replicas() {
+fn rejects_newer_data_in_replica_files() {
     let site = Site::replicated(1);
-    check_folder(&site, &format!("replicas/log/{FIRST_FILE}"));
+    check_data_directory(&site, &format!("replicas/log/{FIRST_FILE}"));
     let path = site.data(1).join("replicas/identity");
     let mut identity = fs::read(&path).unwrap();
     identity[0] += 1;
     fs::write(&path, &identity).unwrap();
-    site.check_refused_for_newer(1, "");
+    site.check_start_fails_on_newer_data(1, "");
     assert_eq!(fs::read(path).unwrap(), identity);
 }
 
@@ -106,7 +107,7 @@ async fn entries(driver: &dyn Driver) -> Vec<Name> {
     driver.list(Listing::EntriesFrom(Key { epoch: Epoch(0), slot: Slot(0) })).await.unwrap()
 }
 
-/// Writes what the controller of a later release would. The real one may take the slot first.
+/// Appends a record as the controller of a later release would. Retries if the real controller takes the slot first.
 async fn append_unknown_record(driver: &dyn Driver) {
     for _ in 0..100 {
         let last = entries(driver).await.into_iter().max().expect("the journal has entries");
@@ -120,19 +121,19 @@ async fn append_unknown_record(driver: &dyn Driver) {
 }
 
 #[test]
-fn in_an_object_store_where_a_follower_stops() {
+fn follower_stops_on_newer_data_in_an_object_store() {
     let (mut servers, mut site) = (Servers::default(), Site::new(""));
     let url = match servers.url("s3", 0, &site.folder) {
         Ok(url) => url,
-        Err(why) => return not_run(&format!("newer data in S3: {why}")),
+        Err(reason) => return not_run(&format!("newer data in S3: {reason}")),
     };
     site.flags = format!("--store {url}");
     let controller = site.start(1, AT_LEVEL_1);
-    drop(site.start(2, OLD));
+    drop(site.start(2, UP_TO_LEVEL_1));
     wait_for("broker 2 is fenced", || controller.run("! klamm cluster upgrade 2>&1"));
-    let said = controller.run("klamm cluster upgrade --unregister 2");
-    assert!(said.contains("raised from 1 to 3"), "{said}");
-    site.check_refused_for_newer(2, OLD);
+    let output = controller.run("klamm cluster upgrade --unregister 2");
+    assert!(output.contains("raised from 1 to 3"), "{output}");
+    site.check_start_fails_on_newer_data(2, UP_TO_LEVEL_1);
 
     let follower = site.start(3, "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -141,10 +142,10 @@ fn in_an_object_store_where_a_follower_stops() {
         append_unknown_record(&*driver).await;
         driver
     });
-    // The follower reads the store as soon as the controller has news, or is silent.
+    // The follower reads the store as soon as the controller reports new entries or stops responding.
     drop(controller);
-    site.check_ends_for_newer(3, follower.process);
+    site.check_exits_on_newer_data(3, follower.process);
     let before = runtime.block_on(entries(&*driver));
-    site.check_refused_for_newer(1, "");
+    site.check_start_fails_on_newer_data(1, "");
     assert_eq!(runtime.block_on(entries(&*driver)), before);
 }

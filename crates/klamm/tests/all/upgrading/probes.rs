@@ -1,4 +1,4 @@
-//! `/livez`, `/startupz` and `/readyz` through a cluster's first start and a restart.
+//! Tests of `/livez`, `/startupz` and `/readyz` during a cluster's first start and a broker's restart.
 
 use std::{
     io::{self, Read as _, Write as _},
@@ -12,9 +12,9 @@ const OK: &str = "200 ok\n";
 const STARTING: &str = "503 the broker is starting\n";
 const LAST_RECORD: &str = "the-last-record-of-all";
 
-/// The status and the body, or why there is no response.
+/// Sends a GET request. Returns the status and the body as one string, or the I/O error's text if there is no response.
 fn get(address: &str, path: &str) -> String {
-    let ask = || -> io::Result<String> {
+    let request = || -> io::Result<String> {
         let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
         stream.set_read_timeout(Some(LIMIT))?;
         stream.write_all(
@@ -24,13 +24,13 @@ fn get(address: &str, path: &str) -> String {
         let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
         Ok(format!("{} {body}", head.split(' ').nth(1).unwrap_or_default()))
     };
-    ask().unwrap_or_else(|error| error.to_string())
+    request().unwrap_or_else(|error| error.to_string())
 }
 
 #[test]
 fn a_broker_is_live_while_it_starts_and_ready_when_it_has_caught_up() {
     let site = Site::replicated(3);
-    // It can't start without the others.
+    // The first broker can't finish starting without its peers.
     let first = site.launch(1, "");
     wait_for(OK, || get(&first.http, "/livez"));
     for path in ["/startupz", "/readyz", "/metrics", "/api/v1/topics"] {
@@ -47,7 +47,7 @@ fn a_broker_is_live_while_it_starts_and_ready_when_it_has_caught_up() {
     assert!(["\"/livez\"", "\"/startupz\"", "\"/readyz\""].iter().all(|path| description.contains(path)));
     one.run("klamm topic create filler");
 
-    // The others stay ready while it is down.
+    // The other two brokers stay ready while broker 3 is down.
     stop(three);
     one.run("head -c 3000000 /dev/urandom | base64 -w 1000 | klamm produce filler -q");
     one.run(&format!("echo {LAST_RECORD} | klamm produce filler -q"));

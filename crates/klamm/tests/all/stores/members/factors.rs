@@ -1,4 +1,4 @@
-//! Topics with one, three and five replicas on the brokers' own disks.
+//! Tests of topics with one, three and five replicas on the brokers' own disks.
 
 use std::fs;
 
@@ -10,14 +10,14 @@ use serde_json::Value;
 use super::{Cluster, ready};
 use crate::{
     KLAMM,
-    common::stores::{Broker, LIMIT, all, await_leaders, eventually},
+    common::stores::{Broker, LIMIT, consume_numbers, await_leaders, eventually},
 };
 
-/// A cluster, and its brokers by their positions; a broker's id is one more.
+/// Starts a cluster of `count` brokers. The broker at index N of the result has the id N + 1.
 fn start(count: usize) -> (Cluster, Vec<Option<Broker>>) {
     let (cluster, expect) = (Cluster::new(count), count.to_string());
-    let begin = ["--bootstrap-expect", expect.as_str()];
-    let waiting: Vec<_> = (0..count).map(|number| cluster.launch(number, &begin)).collect();
+    let flags = ["--bootstrap-expect", expect.as_str()];
+    let waiting: Vec<_> = (0..count).map(|number| cluster.launch(number, &flags)).collect();
     let brokers: Vec<_> = waiting.into_iter().map(|process| Some(ready(process))).collect();
     first(&brokers).await_broker_ids(count);
     (cluster, brokers)
@@ -31,7 +31,7 @@ fn json(broker: &Broker, arguments: &str) -> Value {
     serde_json::from_str(&broker.run(&format!("klamm {arguments} -o json || true"))).unwrap_or_default()
 }
 
-/// Waits until each partition of a topic has so many replicas, all in sync.
+/// Waits until each partition of a topic has `count` replicas, all in sync.
 fn await_replicas(broker: &Broker, topic: &str, count: usize) {
     eventually(|| {
         let topics = json(broker, &format!("topic describe {topic}"));
@@ -54,7 +54,7 @@ fn await_leaderless(broker: &Broker, count: usize) {
     });
 }
 
-/// Creates `numbers`, whose partition N has the numbers from 10 N to 10 N + 9. Returns the leaders.
+/// Creates the topic `numbers`, and writes the numbers 10 N to 10 N + 9 to its partition N. Returns the partitions' leaders.
 fn fill(broker: &Broker, partitions: usize, replicas: usize) -> Vec<i64> {
     broker.run(&format!("klamm topic create numbers -p {partitions} --replicas {replicas}"));
     await_replicas(broker, "numbers", replicas);
@@ -69,7 +69,7 @@ fn position(id: i64) -> usize {
 }
 
 #[test]
-fn a_single_replica_waits_for_its_broker_until_it_gets_more() {
+fn single_replica_is_offline_without_its_broker_until_the_factor_is_raised() {
     let (cluster, mut brokers) = start(3);
     let leaders = fill(first(&brokers), 3, 1);
     first(&brokers).run("klamm topic create two --replicas 2 && klamm topic create plain");
@@ -85,66 +85,66 @@ fn a_single_replica_waits_for_its_broker_until_it_gets_more() {
     stopped.signal(Signal::TERM).expect("it runs");
     assert!(stopped.wait(LIMIT).expect("it ends").success());
     await_leaderless(first(&brokers), 2 * offline);
-    // The other topics go on, and those with one replica can be deleted and created.
+    // The other topics stay available, and single-replica topics can still be deleted and created.
     first(&brokers).run("echo two | klamm produce plain -q && klamm topic delete forked");
     first(&brokers).run("klamm topic create later -p 3 --replicas 1 && seq 1 9 | klamm produce later -q");
     await_leaderless(first(&brokers), offline);
     brokers[down] = Some(cluster.serve(down, &[]));
     await_leaderless(first(&brokers), 0);
-    assert_eq!(all(first(&brokers)), (0..30).collect::<Vec<u32>>());
+    assert_eq!(consume_numbers(first(&brokers)), (0..30).collect::<Vec<u32>>());
 
     first(&brokers).run("klamm topic alter numbers -c klamm.replication.factor=3");
     await_replicas(first(&brokers), "numbers", 3);
     brokers[down] = None;
-    assert_eq!(all(first(&brokers)), (0..30).collect::<Vec<u32>>());
+    assert_eq!(consume_numbers(first(&brokers)), (0..30).collect::<Vec<u32>>());
 }
 
 #[test]
-fn single_replicas_leave_a_removed_broker() {
+fn single_replicas_move_off_a_removed_broker() {
     let (cluster, mut brokers) = start(4);
-    let leaver = fill(first(&brokers), 4, 1)[3];
-    let told = cluster.change(&["remove", &leaver.to_string()]);
-    assert!(told.contains("has left"), "{told}");
-    brokers[position(leaver)] = None;
+    let removed_id = fill(first(&brokers), 4, 1)[3];
+    let printed = cluster.cluster_command(&["remove", &removed_id.to_string()]);
+    assert!(printed.contains("has left"), "{printed}");
+    brokers[position(removed_id)] = None;
     await_leaderless(first(&brokers), 0);
     await_replicas(first(&brokers), "numbers", 1);
-    assert_eq!(all(first(&brokers)), (0..40).collect::<Vec<u32>>());
+    assert_eq!(consume_numbers(first(&brokers)), (0..40).collect::<Vec<u32>>());
 }
 
 #[test]
-fn single_replicas_of_a_replaced_disk_begin_again() {
+fn single_replicas_on_a_replaced_disk_restart_empty() {
     let (cluster, mut brokers) = start(3);
     let leaders = fill(first(&brokers), 3, 1);
-    // Broker 1 is the only seed, so it would not find the others with an empty disk.
+    // Avoid broker 1: it is the only seed, so with an empty disk it would not find its peers.
     let index = leaders.iter().position(|leader| *leader != 1).expect("the partitions are spread");
     let (lost, id) = (position(leaders[index]), leaders[index].to_string());
     brokers[lost] = None;
     let mut remove = command(KLAMM);
     let refused = remove
-        .args(["cluster", "remove", id.as_str(), "--seeds", cluster.places.join(",").as_str()])
+        .args(["cluster", "remove", id.as_str(), "--seeds", cluster.peer_addresses.join(",").as_str()])
         .output();
-    let told = String::from_utf8_lossy(&refused.expect("it starts").stderr).into_owned();
-    assert!(told.contains("has the only replica"), "{told}");
+    let printed = String::from_utf8_lossy(&refused.expect("it starts").stderr).into_owned();
+    assert!(printed.contains("has the only replica"), "{printed}");
 
     fs::remove_dir_all(cluster.data(lost)).expect("it goes");
-    let again = cluster.launch(lost, &[]);
-    cluster.change(&["replace-disk", &id]);
-    brokers[lost] = Some(ready(again));
+    let restarted = cluster.launch(lost, &[]);
+    cluster.cluster_command(&["replace-disk", &id]);
+    brokers[lost] = Some(ready(restarted));
     await_leaders(first(&brokers), |now| {
         now.iter().all(|leader| *leader > 0) && now[index] != leaders[index]
     });
     first(&brokers).run(&format!("echo 99 | klamm produce numbers -q -p {index}"));
     let kept = (0..30u32).filter(|number| leaders[*number as usize / 10] != leaders[index]);
-    assert_eq!(all(first(&brokers)), kept.chain([99]).collect::<Vec<u32>>());
+    assert_eq!(consume_numbers(first(&brokers)), kept.chain([99]).collect::<Vec<u32>>());
     assert!(cluster.log().contains("they begin again at offset 0"));
 }
 
 #[test]
-fn five_replicas_outlast_two_brokers() {
+fn five_replicas_survive_the_loss_of_two_brokers() {
     let (cluster, mut brokers) = start(5);
     fill(first(&brokers), 5, 5);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let operator = runtime.block_on(async { Operator::new(Env::os(), cluster.places.clone(), "") });
+    let operator = runtime.block_on(async { Operator::new(Env::os(), cluster.peer_addresses.clone(), "") });
     eventually(|| match runtime.block_on(operator.is_settled()) {
         Ok(true) => Ok(()),
         other => Err(format!("the replicas are not settled: {other:?}")),
@@ -155,5 +155,5 @@ fn five_replicas_outlast_two_brokers() {
     let left = first(&brokers);
     await_leaders(left, |leaders| leaders.iter().all(|leader| *leader > 2));
     left.run("seq 50 99 | klamm produce numbers -q --batch-bytes 100");
-    assert_eq!(all(left), (0..100).collect::<Vec<u32>>());
+    assert_eq!(consume_numbers(left), (0..100).collect::<Vec<u32>>());
 }
