@@ -51,7 +51,7 @@ impl PasswordVariables {
             Some(file) => decrypt_key(&read(env, file).await?, passwords.key).map(|key| KeyPair {
                 certificates: bytes,
                 key,
-                chosen: None,
+                selected_alias: None,
             }),
             None => open_key_store(&bytes, passwords, Role::Client),
         };

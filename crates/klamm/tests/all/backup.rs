@@ -36,7 +36,7 @@ use serde_json::Value;
 use crate::{
     KLAMM,
     common::stores::{Broker, LIMIT},
-    wire::{send_request, read_frame},
+    wire::{read_frame, send_request},
 };
 
 /// A temporary directory for the brokers' data and for a backup archive.

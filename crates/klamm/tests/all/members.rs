@@ -49,7 +49,8 @@ impl Worker {
         let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 0 }];
         let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "jobs".into(), partitions }];
         let response =
-            send_request(broker, 0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics }).unwrap();
+            send_request(broker, 0, &AlterShareGroupOffsetsRequest { group_id: "workers".into(), topics })
+                .unwrap();
         assert!(response.error_code.is_ok(), "{response:?}");
         let mut worker = Self::join(broker);
         assert_eq!(worker.take(0), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);

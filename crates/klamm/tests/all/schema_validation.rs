@@ -149,12 +149,20 @@ async fn payloads_are_validated_and_strategies_choose_the_subject() {
     let key_id = register(&broker, "orders-key", "JSON", key_schema).await;
     let good = value(framed(id, VALID_ORDER));
     let keyed = |key: &[u8]| Record { key: Some(framed(key_id, key)), ..good.clone() };
-    let records = [good.clone(), value(framed(id, TRUNCATED_ORDER)), keyed(br#"{"shop":1}"#), keyed(br#"{"shop":"x"}"#)];
+    let records = [
+        good.clone(),
+        value(framed(id, TRUNCATED_ORDER)),
+        keyed(br#"{"shop":1}"#),
+        keyed(br#"{"shop":"x"}"#),
+    ];
     for codec in [Codec::None, Codec::Lz4] {
         check(&broker, "orders", codec, &records, &[(1, "field item"), (3, "the key does not fit")]);
     }
     check(&broker, "orders", Codec::Gzip, &[records[0].clone(), records[2].clone()], &[]);
-    let split = |at: usize| Record { header: Some(framed(id, &VALID_ORDER[..at])), ..value(VALID_ORDER[at..].to_vec()) };
+    let split = |at: usize| Record {
+        header: Some(framed(id, &VALID_ORDER[..at])),
+        ..value(VALID_ORDER[at..].to_vec())
+    };
     check(&broker, "orders", Codec::None, &[split(0), split(2)], &[(1, "extra bytes")]);
 
     let output = broker.run("! (echo text | klamm produce orders) 2>&1");

@@ -197,7 +197,8 @@ async fn a_missing_directory_is_refused_until_its_shards_are_back() {
 #[tokio::test]
 async fn two_directories_need_level_two() {
     let site = Site(TempDir::new());
-    site.check_refused(&format!("{TWO_DIRECTORIES} klamm.format.level.initial=1"), "needs format level 2").await;
+    site.check_refused(&format!("{TWO_DIRECTORIES} klamm.format.level.initial=1"), "needs format level 2")
+        .await;
     Box::pin(site.start("klamm.format.level.initial=1").await.unwrap().stop()).await;
     site.check_refused(TWO_DIRECTORIES, "needs format level 2").await;
     assert_eq!(site.shards("a"), [0, 1, 3]);

@@ -88,7 +88,8 @@ fn a_fork_outlives_its_source() {
     drop(broker.process);
     let restarted = Broker::start(&stores).unwrap();
     restarted.run("klamm topic delete numbers");
-    let read = |topic: &str| restarted.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
+    let read =
+        |topic: &str| restarted.run(&format!("klamm consume {topic} --from-beginning -e 2> /dev/null"));
     assert_eq!(read("early"), numbers(1, 250) + &numbers(901, 950));
     assert_eq!(read("later"), numbers(1, 500));
 }
@@ -105,7 +106,10 @@ fn stores_that_were_not_built_are_refused() {
         let output = serve.output().expect("it starts");
         let stderr = String::from_utf8_lossy(&output.stderr);
         let expected = format!("cargo build --release --features {feature}");
-        assert!(!output.status.success() && stderr.contains(&expected) && stderr.lines().count() == 1, "{stderr}");
+        assert!(
+            !output.status.success() && stderr.contains(&expected) && stderr.lines().count() == 1,
+            "{stderr}"
+        );
     }
 }
 
@@ -135,7 +139,10 @@ fn invalid_stores_are_rejected_at_startup() {
         ]);
         let output = serve.output().expect("it starts");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success() && stderr.contains(expected) && !stderr.contains("geheim"), "{stderr}");
+        assert!(
+            !output.status.success() && stderr.contains(expected) && !stderr.contains("geheim"),
+            "{stderr}"
+        );
     }
 }
 

@@ -10,7 +10,11 @@ use klamm::protocol::{Decode as _, Decoder, Request, decode_response_header, enc
 use crate::common::stores::Broker;
 
 /// Sends a request on a new connection, and returns the response. Returns `None` if the broker closes the connection.
-pub(crate) fn send_request<R: Request>(broker: &Broker, version: i16, request: &R) -> Option<R::Response<'static>> {
+pub(crate) fn send_request<R: Request>(
+    broker: &Broker,
+    version: i16,
+    request: &R,
+) -> Option<R::Response<'static>> {
     send_request_on(&mut TcpStream::connect(&broker.address).unwrap(), version, request)
 }
 

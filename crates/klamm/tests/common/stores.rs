@@ -46,8 +46,7 @@ impl Servers {
             return self.url("s3", row, folder).map(|url| format!("slatedb+{url}"));
         }
         if let "file" | "memory" = kind {
-            let path =
-                if kind == "file" { folder.file("data").display().to_string() } else { String::new() };
+            let path = if kind == "file" { folder.file("data").display().to_string() } else { String::new() };
             return Ok(format!("{kind}:{path}"));
         }
         let server = self.0.entry(kind).or_insert_with(start).as_ref().map_err(Clone::clone)?;
@@ -174,7 +173,10 @@ pub(crate) fn consume_numbers_from(broker: &Broker, topic: &str) -> Vec<u32> {
 }
 
 /// Returns the leaders of the partitions of `numbers`, if every partition has one and `is_expected` accepts them.
-pub(crate) fn check_leaders(broker: &Broker, is_expected: impl Fn(&[i64]) -> bool) -> Result<Vec<i64>, String> {
+pub(crate) fn check_leaders(
+    broker: &Broker,
+    is_expected: impl Fn(&[i64]) -> bool,
+) -> Result<Vec<i64>, String> {
     let text = broker.run("klamm topic describe numbers -o json || true");
     let topics: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
     let leaders: Option<Vec<i64>> = topics[0]["partitions"]

@@ -2,7 +2,9 @@
 
 use klamm_testing::{TempDir, not_run};
 
-use crate::common::stores::{Broker, FILL, Servers, check_store_combinations, numbers, storage_check, check_takeover};
+use crate::common::stores::{
+    Broker, FILL, Servers, check_store_combinations, check_takeover, numbers, storage_check,
+};
 
 #[test]
 fn combinations_of_optional_stores() {

@@ -58,7 +58,7 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, CliEr
             open_key_store(&bytes(env, Path::new(path)).await?, Passwords { store, key }, Role::Client),
         ),
         [None, Some(chain), Some(text)] => {
-            let pair = |key| KeyPair { certificates: rewrap_pem(chain), key, chosen: None };
+            let pair = |key| KeyPair { certificates: rewrap_pem(chain), key, selected_alias: None };
             ("ssl.keystore.key", decrypt_key(&rewrap_pem(text), key).map(pair))
         }
         _ => {

@@ -15,8 +15,8 @@ use klamm_testing::{
 };
 
 use super::{
-    BackupFixture, send_request, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
-    wait_until,
+    BackupFixture, assert_noted, assert_same, client, delete_records, json, launch, ready, records,
+    send_request, wait_until,
 };
 use crate::common::stores::Broker;
 

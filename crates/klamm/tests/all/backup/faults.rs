@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use klamm::protocol::OffsetFetchRequest;
 use klamm_testing::{Process, command};
 
-use super::{BackupFixture, send_request, assert_noted, assert_same, fails, in_memory, json, wait_until};
+use super::{BackupFixture, assert_noted, assert_same, fails, in_memory, json, send_request, wait_until};
 use crate::{KLAMM, common::stores::Broker};
 
 /// Starts a broker with a partition of 300 records, and backs it up so that the newest backup has three parts.
@@ -29,8 +29,12 @@ fn flip(file: &Path) {
 }
 
 fn is_open_to_clients(broker: &Broker) -> bool {
-    send_request(broker, 5, &OffsetFetchRequest { group_id: "any".into(), topics: None, ..Default::default() })
-        .is_some()
+    send_request(
+        broker,
+        5,
+        &OffsetFetchRequest { group_id: "any".into(), topics: None, ..Default::default() },
+    )
+    .is_some()
 }
 
 fn topic_count(broker: &Broker) -> usize {

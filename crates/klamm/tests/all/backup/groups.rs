@@ -12,7 +12,7 @@ use klamm::protocol::{
 };
 
 use super::{
-    BackupFixture, send_request, assert_noted, contents::committed, fails, in_memory, read_frame, wait_until,
+    BackupFixture, assert_noted, contents::committed, fails, in_memory, read_frame, send_request, wait_until,
 };
 use crate::{
     common::stores::Broker,

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::{BackupFixture, assert_noted, client, fails, in_memory, read_frame};
 use crate::{
     common::stores::Broker,
-    schema_validation::{VALID_ORDER, ORDER, call, framed, register},
+    schema_validation::{ORDER, VALID_ORDER, call, framed, register},
 };
 
 /// Returns the responses that must be the same in the original and the restored registry.

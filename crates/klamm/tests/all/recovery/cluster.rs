@@ -110,7 +110,11 @@ fn partitions_that_the_disk_lacks_are_reported_and_start_empty() {
 
     let survivor = disks.start(&[id]).remove(0);
     survivor.run(&write(100));
-    assert_eq!(consume_numbers_from(&survivor, "numbers"), Vec::from_iter(left.into_iter().chain(100..108)), "{report}");
+    assert_eq!(
+        consume_numbers_from(&survivor, "numbers"),
+        Vec::from_iter(left.into_iter().chain(100..108)),
+        "{report}"
+    );
     let read = survivor.run("klamm consume numbers --group readers --from-beginning -c 8 2> /dev/null");
     assert_eq!(read.lines().count(), 8);
 }
@@ -142,6 +146,9 @@ fn a_disk_with_piece_tables_is_recovered() {
     assert!(section(&report, "Lost").is_empty(), "{report}");
     let survivor = disks.start(&[2]).remove(0);
     survivor.run("seq 10101 10200 | klamm produce numbers -q");
-    assert!(consume_numbers_from(&survivor, "numbers") == Vec::from_iter(1..=10200), "records are missing\n{report}");
+    assert!(
+        consume_numbers_from(&survivor, "numbers") == Vec::from_iter(1..=10200),
+        "records are missing\n{report}"
+    );
     assert!(has_piece_table(&work_dir, "data-2"));
 }

@@ -53,11 +53,14 @@ fn dedicated_port_serves_the_registry_from_format_level_2() {
         );
     }
     assert_eq!(send(REGISTER, &[], &body).ok()["id"], id);
-    send(REGISTER, &["Content-Type: application/x-www-form-urlencoded"], &body).check_error(415, MEDIA_TYPE_V1);
+    send(REGISTER, &["Content-Type: application/x-www-form-urlencoded"], &body)
+        .check_error(415, MEDIA_TYPE_V1);
     send(REGISTER, &[], &" ".repeat(BODY_BYTES_MAX + 1)).check_error(413, "at most");
-    for (accept, media_type) in
-        [("*/*", MEDIA_TYPE_V1), ("application/json, text/plain", "application/json"), ("json", MEDIA_TYPE_V1)]
-    {
+    for (accept, media_type) in [
+        ("*/*", MEDIA_TYPE_V1),
+        ("application/json, text/plain", "application/json"),
+        ("json", MEDIA_TYPE_V1),
+    ] {
         let response = send("GET /subjects", &[&format!("Accept: {accept}")], "");
         assert_eq!(
             (response.ok(), response.header("content-type")),

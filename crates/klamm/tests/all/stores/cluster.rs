@@ -15,7 +15,9 @@ use klamm::{
 use klamm_testing::{Process, Signal, TempDir, command, not_run, servers::free_port};
 
 use super::{Broker, KLAMM, LIMIT, Servers};
-use crate::common::stores::{SETTLE_LIMIT, consume_numbers, await_leaders, check_leaders, eventually, check_takeover};
+use crate::common::stores::{
+    SETTLE_LIMIT, await_leaders, check_leaders, check_takeover, consume_numbers, eventually,
+};
 
 #[test]
 fn brokers_take_over_from_each_other() {

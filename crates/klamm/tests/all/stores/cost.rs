@@ -65,5 +65,8 @@ fn ctrl_c_leaves_no_objects_in_the_store() {
         kill_process(Pid::from_child(cost), Signal::INT).expect("it runs");
     };
     let Some((_, stderr, succeeded)) = run_cost(&[], stop) else { return };
-    assert!(!succeeded && stderr.ends_with("klamm: stopped before the end; nothing is left in the store"), "{stderr}");
+    assert!(
+        !succeeded && stderr.ends_with("klamm: stopped before the end; nothing is left in the store"),
+        "{stderr}"
+    );
 }

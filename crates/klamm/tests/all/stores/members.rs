@@ -41,7 +41,10 @@ impl Cluster {
         let log = fs::File::options().create(true).append(true).open(self.folder.file("log")).expect("a log");
         serve.args(["-c", "klamm.log=warn,klamm_broker::audit=info"]).stderr(log);
         serve.args(["-c", &format!("peer.listen={}", self.peer_addresses[index])]);
-        serve.args(["-c", &format!("node.id={}", index + 1), "--data"]).arg(self.data(index)).args(extra_args);
+        serve
+            .args(["-c", &format!("node.id={}", index + 1), "--data"])
+            .arg(self.data(index))
+            .args(extra_args);
         Process::spawn(&mut serve).expect("it starts")
     }
 
@@ -130,7 +133,9 @@ fn disks_are_lost_and_brokers_come_and_go() {
     // The Kubernetes operator repeats these commands, and relies on their exit status.
     assert!(cluster.cluster_command(&["init", "--if-not-exists"]).contains("has begun already"));
     for command in ["remove", "replace-disk"] {
-        assert!(cluster.cluster_command(&[command, "9", "--if-exists"]).contains("the cluster has no broker 9"));
+        assert!(
+            cluster.cluster_command(&[command, "9", "--if-exists"]).contains("the cluster has no broker 9")
+        );
     }
     for change in ["init", "replace-disk broker=2", "remove broker=1"] {
         let line = format!("cluster change requested change={change} address=127.0.0.1:");
@@ -173,7 +178,9 @@ fn an_old_copy_of_a_disk_is_refused() {
     fs::remove_dir_all(&data).expect("it goes");
     fs::rename(&copy, &data).expect("it has another name");
     let mut serve = command(KLAMM);
-    serve.args(["serve", "--listen", "127.0.0.1:0", "--seeds", &cluster.peer_addresses[0], "--data"]).arg(&data);
+    serve
+        .args(["serve", "--listen", "127.0.0.1:0", "--seeds", &cluster.peer_addresses[0], "--data"])
+        .arg(&data);
     serve.args(["-c", &format!("peer.listen={}", cluster.peer_addresses[2]), "-c", "node.id=3"]);
     let output = serve.output().expect("it starts");
     let printed = String::from_utf8_lossy(&output.stderr);
@@ -194,7 +201,9 @@ fn copied_data_directory_is_rejected_but_a_broker_may_move() {
     assert!(copied.expect("it starts").success());
     let at = |peer_address: &str, data: PathBuf| {
         let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "--seeds", &cluster.peer_addresses[0], "--data"]).arg(data);
+        serve
+            .args(["serve", "--listen", "127.0.0.1:0", "--seeds", &cluster.peer_addresses[0], "--data"])
+            .arg(data);
         serve.args(["-c", &format!("peer.listen={peer_address}"), "-c", "node.id=3", "-c", "klamm.log=warn"]);
         serve
     };
@@ -203,7 +212,8 @@ fn copied_data_directory_is_rejected_but_a_broker_may_move() {
     assert!(!output.status.success() && printed.contains("is a copy of that of broker 3"), "{printed}");
 
     brokers[2] = None;
-    let moved = ready(Process::spawn(&mut at(&cluster.peer_addresses[4], cluster.data(2))).expect("it starts"));
+    let moved =
+        ready(Process::spawn(&mut at(&cluster.peer_addresses[4], cluster.data(2))).expect("it starts"));
     assert_eq!(count_records(&moved), 500);
     // The moved broker's replicas count towards the quorum, so another broker can be lost.
     moved.await_broker_ids(3);
@@ -357,7 +367,8 @@ fn leader_is_a_replica_when_possible_and_not_listed_as_one_otherwise() {
 fn peer_connections_use_tls() {
     let cluster = Cluster::new(3);
     let certificates = cluster.folder.file("certificates");
-    let cert_output = command(KLAMM).args(["cert", "dev", "--out"]).arg(&certificates).output().expect("it starts");
+    let cert_output =
+        command(KLAMM).args(["cert", "dev", "--out"]).arg(&certificates).output().expect("it starts");
     assert!(cert_output.status.success(), "{}", String::from_utf8_lossy(&cert_output.stderr));
     let file = |key: &str, name: &str| format!("ssl.{key}.location={}", certificates.join(name).display());
     let keys = [file("certificate", "broker.pem"), file("key", "broker.key"), file("ca", "ca.pem")];

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::{Value, json};
 
-use super::{AT_LEVEL_1, UP_TO_LEVEL_1, Site, stop, wait_for};
+use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, stop, wait_for};
 use crate::common::stores::{Broker, consume_numbers};
 
 const CREATE_GATED: &str = "klamm topic create gated -c klamm.validate.compressed=false";
@@ -49,7 +49,10 @@ fn single_broker_can_be_downgraded_until_the_level_is_raised() {
     let broker = site.start(1, "");
     assert_eq!(outcome(&broker, "--dry-run"), json!(["possible", 1]));
     let output = broker.run(&format!("! {CREATE_GATED} 2>&1"));
-    assert!(output.contains("needs format level 2") && output.contains("`klamm cluster upgrade`"), "{output}");
+    assert!(
+        output.contains("needs format level 2") && output.contains("`klamm cluster upgrade`"),
+        "{output}"
+    );
     assert_eq!(format(&site, 1), "klamm data format 2\n");
     drop(broker);
 

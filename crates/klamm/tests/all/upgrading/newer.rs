@@ -11,7 +11,7 @@ use klamm_store::{
 };
 use klamm_testing::{not_run, servers::environment};
 
-use super::{AT_LEVEL_1, UP_TO_LEVEL_1, Site, files, stop, wait_for};
+use super::{AT_LEVEL_1, Site, UP_TO_LEVEL_1, files, stop, wait_for};
 use crate::common::stores::{Servers, consume_numbers};
 
 const FIRST_FILE: &str = "journal/00000000000000000000.log";

@@ -47,7 +47,7 @@ async fn send(
 }
 
 /// Alters the configuration of the group `g`. The error is the message of an INVALID_CONFIG response.
-async fn change_topic(broker: &Arc<Broker>, operations: &[Operation]) -> Result<(), String> {
+async fn change(broker: &Arc<Broker>, operations: &[Operation]) -> Result<(), String> {
     let (code, message) = send(broker, "g", operations, false).await;
     assert!(code.is_ok() || code == ErrorCode::INVALID_CONFIG, "{code:?}: {message}");
     if code.is_ok() { Ok(()) } else { Err(message) }

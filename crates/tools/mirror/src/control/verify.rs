@@ -92,8 +92,7 @@ impl MirrorControl {
     pub(crate) fn verification(&self) -> Result<Verification, Failure> {
         StoredMirror::find(&self.host.image(), &self.name)?;
         let found = self.verification.lock().as_ref().map(|(result, _)| result.lock().clone());
-        let reason =
-            "the mirror has no verification: none was begun, or the controller has changed since";
+        let reason = "the mirror has no verification: none was begun, or the controller has changed since";
         found.ok_or_else(|| FailureKind::NotFound.because(reason))
     }
 }
@@ -173,10 +172,9 @@ impl Verifier {
         if (source.end, here.end, source.next.max(here.next)) == (until, until, from) {
             return Err(difference.into());
         }
-        self.result
-            .lock()
-            .warnings
-            .push(format!("{topic_partition} has changed meanwhile, so the last values of its keys were not compared"));
+        self.result.lock().warnings.push(format!(
+            "{topic_partition} has changed meanwhile, so the last values of its keys were not compared"
+        ));
         Ok(())
     }
 }
@@ -311,7 +309,8 @@ impl<'a> LogReader<'a> {
         let (mut responses, _) = fetch(self.client, partition.leader, &[request], 0, RESPONSE_BYTES).await?;
         let Some(response) = responses.pop().flatten() else { return Ok(()) };
         if response.error == ErrorCode::OFFSET_OUT_OF_RANGE {
-            self.log_start = self.client.offsets([topic_partition], At::Earliest, false).await?[topic_partition];
+            self.log_start =
+                self.client.offsets([topic_partition], At::Earliest, false).await?[topic_partition];
             self.next = self.next.max(self.log_start);
             return Ok(());
         }

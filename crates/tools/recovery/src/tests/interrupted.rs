@@ -17,7 +17,7 @@ use klamm_store::{EntryHash, EntryKind, Key};
 use klamm_store_file::offline::encode_journal;
 use klamm_testing::TempDir;
 
-use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, metadata, produce, execute};
+use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, execute, metadata, produce};
 use crate::{Layout, chain::EntryChain, folder::shard_name, interrupted_command, salvage::salvage};
 
 const JOURNAL: &str = "journal/00000000000000000000.log";

@@ -12,7 +12,7 @@ use klamm_partition::{Command, MovePhase, Partition, Partitions, TransactionEnd}
 use klamm_transaction::{Participants, Producer, TransactionRecord};
 
 use super::{
-    GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, metadata, orders, produce, execute,
+    GROUPS, ORDERS, OWNER, RECORDS, empty_cluster, empty_orders_shard, execute, metadata, orders, produce,
 };
 use crate::{
     Report,

@@ -12,9 +12,8 @@ use klamm_partition::Partitions;
 use klamm_transaction::TransactionRecord;
 
 use super::{
-    GROUPS, ORDERS, OWNER, empty_cluster, empty_orders_shard, metadata, orders, produce,
+    GROUPS, ORDERS, OWNER, empty_cluster, empty_orders_shard, execute, metadata, orders, produce,
     reconciled::{billing_at, committed, reconciled},
-    execute,
 };
 use crate::{
     replay::{CommittedTransactions, LenientReplay as _},

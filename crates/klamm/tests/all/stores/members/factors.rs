@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{Cluster, ready};
 use crate::{
     KLAMM,
-    common::stores::{Broker, LIMIT, consume_numbers, await_leaders, eventually},
+    common::stores::{Broker, LIMIT, await_leaders, consume_numbers, eventually},
 };
 
 /// Starts a cluster of `count` brokers. The broker at index N of the result has the id N + 1.
