@@ -29,12 +29,12 @@ pub struct Executor<'a> {
 
 impl Executor<'_> {
     pub async fn execute(&self, step: &Step) -> Result<(), PassError> {
-        let (objects, program, found) = (self.objects, self.cli, self.found);
+        let (objects, cli, found) = (self.objects, self.cli, self.found);
         match *step {
             Step::CreateClaim(id) => self.create_claim(id, Membership::Unknown).await?,
             // Retire the old disk before creating the claim, so that the new disk can't be retired by mistake.
             Step::AddDisk(id) | Step::ReplaceDisk(id) => {
-                program.retire_disk(id).await?;
+                cli.retire_disk(id).await?;
                 self.create_claim(id, Membership::Member).await?;
             }
             Step::MarkClaim(id, membership) => self.mark_claim(id, membership).await?,
@@ -46,19 +46,19 @@ impl Executor<'_> {
             Step::Evict(id) => objects.evict(found[&id].pod.as_ref().expect("it is ready")).await?,
             Step::DeletePod(id) => objects.delete(found[&id].pod.as_ref()).await?,
             Step::Bootstrap => {
-                program.init(self.spec.replicas).await?;
+                cli.init(self.spec.replicas).await?;
                 self.mark_claim(1, Membership::Member).await?;
             }
             Step::Drain(id) => {
-                program.remove(id).await.map_err(|error| drain_error(id, error))?;
+                cli.remove(id).await.map_err(|error| drain_error(id, error))?;
                 self.mark_claim(id, Membership::Removed).await?;
             }
             Step::RemoveWithoutDisk(id) => {
-                program.retire_disk(id).await?;
-                program.remove(id).await.map_err(|error| drain_error(id, error))?;
+                cli.retire_disk(id).await?;
+                cli.remove(id).await.map_err(|error| drain_error(id, error))?;
                 objects.delete(found[&id].set.as_ref()).await?;
             }
-            Step::Upgrade { level, ref unregister } => program.upgrade(level, unregister).await?,
+            Step::Upgrade { level, ref unregister } => cli.upgrade(level, unregister).await?,
         }
         Ok(())
     }

@@ -64,9 +64,9 @@ impl AcknowledgedSchemas {
 fn take_controller(brokers: &mut Vec<Broker>) -> (usize, Broker) {
     let id = eventually(|| {
         let metrics = get(&brokers[0].http, "/metrics").text;
-        let request_line = metrics.lines().find(|request_line| request_line.starts_with("klamm_controller"));
-        let id = request_line.and_then(|request_line| request_line.rsplit(' ').next()?.parse::<usize>().ok());
-        id.filter(|id| (1..=3).contains(id)).ok_or_else(|| format!("no controller: {request_line:?}"))
+        let line = metrics.lines().find(|line| line.starts_with("klamm_controller"));
+        let id = line.and_then(|line| line.rsplit(' ').next()?.parse::<usize>().ok());
+        id.filter(|id| (1..=3).contains(id)).ok_or_else(|| format!("no controller: {line:?}"))
     });
     (id, brokers.remove(id - 1))
 }

@@ -21,7 +21,7 @@ pub(super) struct Response {
 
 impl Response {
     pub(super) fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|request_line| request_line.strip_prefix(name)?.strip_prefix(": "))
+        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
     /// Asserts status 200, and returns the body parsed as JSON.

@@ -123,8 +123,8 @@ fn broker_keeps_its_id_after_a_kill_or_shutdown() {
     let third = start(ports[2]);
     assert_eq!(first.await_broker_ids(3), [1, 2, 3], "stopped in good order");
     drop((first, second, third));
-    let consume_numbers = [2, 1, 0].map(|number| start(ports[number]));
-    assert_eq!(consume_numbers[0].await_broker_ids(3), [1, 2, 3], "all killed");
+    let restarted = [2, 1, 0].map(|number| start(ports[number]));
+    assert_eq!(restarted[0].await_broker_ids(3), [1, 2, 3], "all killed");
 }
 
 /// Brokers must exit within 10 s of SIGTERM, after which Docker would kill them.

@@ -7,7 +7,7 @@ use super::{Broker, KLAMM, LIMIT};
 /// A cluster of three brokers, each of which is either running or stopped.
 struct Cluster {
     folder: TempDir,
-    list: String,
+    peer_list: String,
     brokers: [Option<Broker>; 3],
 }
 
@@ -19,14 +19,14 @@ impl Cluster {
     /// Starts a cluster whose brokers reach each other at `host`. Clients reach them at 127.0.0.1.
     fn with_peer_host(host: &str) -> Self {
         let list = [(); 3].map(|()| format!("{host}:{}", free_port()));
-        let mut cluster = Self { folder: TempDir::new(), list: list.join(","), brokers: [None, None, None] };
+        let mut cluster = Self { folder: TempDir::new(), peer_list: list.join(","), brokers: [None, None, None] };
         cluster.start(&[0, 1, 2]);
         cluster
     }
 
     fn launch(&self, index: usize) -> Process {
         let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--cluster", &self.list]);
+        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--cluster", &self.peer_list]);
         serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
         serve.args(["-c", &format!("node.id={}", index + 1), "--data"]).arg(self.data(index));
         Process::spawn(&mut serve).expect("it starts")
@@ -134,8 +134,8 @@ fn single_and_cluster_data_directories_are_not_interchangeable() {
     alone.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--data"]).arg(single.path());
     Process::spawn(&mut alone).expect("it starts").ready(LIMIT).expect("it is ready");
     let single = single.path().display().to_string();
-    let stderr = startup_error(&["--data", &single, "--cluster", &cluster.list, "-c", "node.id=1"]);
+    let stderr = startup_error(&["--data", &single, "--cluster", &cluster.peer_list, "-c", "node.id=1"]);
     assert!(stderr.contains("has the topics of a single broker"), "{stderr}");
-    let stderr = startup_error(&["--cluster", &cluster.list]);
+    let stderr = startup_error(&["--cluster", &cluster.peer_list]);
     assert!(stderr.contains("-c node.id=1 for 127.0.0.1:"), "{stderr}");
 }
