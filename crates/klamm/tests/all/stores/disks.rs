@@ -19,14 +19,23 @@ impl Cluster {
     /// Starts a cluster whose brokers reach each other at `host`. Clients reach them at 127.0.0.1.
     fn with_peer_host(host: &str) -> Self {
         let list = [(); 3].map(|()| format!("{host}:{}", free_port()));
-        let mut cluster = Self { folder: TempDir::new(), peer_list: list.join(","), brokers: [None, None, None] };
+        let mut cluster =
+            Self { folder: TempDir::new(), peer_list: list.join(","), brokers: [None, None, None] };
         cluster.start(&[0, 1, 2]);
         cluster
     }
 
     fn launch(&self, index: usize) -> Process {
         let mut serve = command(KLAMM);
-        serve.args(["serve", "--listen", "127.0.0.1:0", "-c", "klamm.log=warn", "--cluster", &self.peer_list]);
+        serve.args([
+            "serve",
+            "--listen",
+            "127.0.0.1:0",
+            "-c",
+            "klamm.log=warn",
+            "--cluster",
+            &self.peer_list,
+        ]);
         serve.args(["-c", "group.initial.rebalance.delay.ms=0", "-c", "klamm.journal.file.bytes=1MiB"]);
         serve.args(["-c", &format!("node.id={}", index + 1), "--data"]).arg(self.data(index));
         Process::spawn(&mut serve).expect("it starts")
