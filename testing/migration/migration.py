@@ -2,8 +2,8 @@
 
   KLAMM_BIN=target/release/klamm testing/migration/run --seed 1
 
-Without KLAMM_BIN it builds the broker. The seed chooses the kills and the records; timing is left to the machine. docs/internals/proof.md has
-the method. The exit status is 1 if the migration failed; the logs then stay."""
+Without KLAMM_BIN it builds the broker. The seed chooses the kills and the records; timing is left to the machine.
+docs/internals/proof.md has the method. The exit status is 1 if the migration failed; the logs then stay."""
 
 import argparse
 import json

@@ -1,4 +1,6 @@
-"""docs/migrate/from-kafka.md is true: its commands run in order, and print what it shows. Only numbers may differ, and `…` stands for any lines."""
+"""docs/migrate/from-kafka.md is true: its commands run in order, and print what it shows.
+
+Only numbers may differ, and `…` stands for any lines."""
 
 import os
 import pathlib
