@@ -156,8 +156,10 @@ fn the_topic_configurations_of_kafka_4_4_require_their_format_level() {
                 change: ConfigsChange::Incremental(vec![change]),
             }
         };
-        let refused = format!("{:?}", harness.submit(alter()));
-        assert!(refused.contains("needs format level 2"), "{refused}");
+        let Reply::Configured(Err(ConfigError::Invalid(error))) = harness.submit(alter()) else {
+            panic!("{name} was not rejected as invalid")
+        };
+        assert!(error.to_string().contains("needs format level 2"), "{error}");
         raise(&mut harness, TWO).unwrap();
         assert_eq!(harness.submit(alter()), Reply::Configured(Ok(())), "{name}");
     }

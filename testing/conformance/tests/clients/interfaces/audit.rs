@@ -1,4 +1,4 @@
-//! Administrative changes leave audit lines that say who made them. Those of clusters are in `crates/klamm/tests/stores`.
+//! Administrative changes leave audit lines that say who made them. Those of clusters are in `crates/klamm/tests/all/stores`.
 
 use klamm_conformance::{Raw, TempDir, run_klamm};
 use klamm_protocol::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};

@@ -7,19 +7,31 @@ use super::{DIRECT, Table, Trail, USER, start, start_empty};
 use crate::interfaces::{Fixture, eventually};
 
 const BACKUP: Table = &[
-    (Read, &["Probe", "ReadGroups", "ReadEnds", "Read", "ListFiles", "ReadFile", "ExportRegistry", "Check"]),
-    // Release ends a Hold, and Import fills a topic. Both follow a call that has an event.
-    (Traffic, &["Release", "Import"]),
+    (
+        Read,
+        &[
+            "Probe",
+            "ReadGroups",
+            "ReadLogEnds",
+            "ReadBatches",
+            "ListFiles",
+            "ReadFile",
+            "ExportRegistry",
+            "Check",
+        ],
+    ),
+    // ReleaseCommits ends a HoldCommits, and ImportBatches fills a topic. Both follow a call that has an event.
+    (Traffic, &["ReleaseCommits", "ImportBatches"]),
     // WriteFile needs a binary with the feature `sql`.
     (Elsewhere, &["WriteFile"]),
-    (Change(r#"backup or restore step="commits held""#), &["Hold"]),
+    (Change(r#"backup or restore step="commits held""#), &["HoldCommits"]),
     (Change(r#"backup or restore step="metadata and credentials exported""#), &["ExportCatalog"]),
-    (Change(r#"backup or restore step="restore begun""#), &["Begin"]),
+    (Change(r#"backup or restore step="restore begun""#), &["BeginRestore"]),
     (Change(r#"backup or restore step="schemas restored""#), &["ImportRegistry"]),
     (Change(r#"backup or restore step="topic restore begun""#), &["CreateClosedTopic"]),
     (Change(r#"backup or restore step="topic restored""#), &["CreateTopic", "OpenTopics"]),
     (Change(r#"backup or restore step="group offsets restored""#), &["CommitGroups"]),
-    (Change(r#"backup or restore step="restore finished, with users, ACLs and quotas""#), &["Finish"]),
+    (Change(r#"backup or restore step="restore finished, with users, ACLs and quotas""#), &["FinishRestore"]),
 ];
 
 const ACCESS: Table = &[
@@ -93,10 +105,10 @@ fn each_change_of_a_backup_or_restore_has_an_event() {
     let broker = start_empty();
     set_password(&broker);
     let mut trail = Trail::new(&broker, BACKUP, &served, DIRECT);
-    let calls = ["Begin", "ImportRegistry", "CreateTopic", "CommitGroups", "Finish"];
+    let calls = ["BeginRestore", "ImportRegistry", "CreateTopic", "CommitGroups", "FinishRestore"];
     run(&mut trail, &["restore", &first], &calls);
     run(&mut trail, &["restore", &first, "--topic", "orders=copy"], &["CreateClosedTopic", "OpenTopics"]);
-    run(&mut trail, &["backup", "create", &second], &["Hold", "ExportCatalog"]);
+    run(&mut trail, &["backup", "create", &second], &["HoldCommits", "ExportCatalog"]);
     trail.finish();
 }
 
