@@ -381,7 +381,7 @@ impl Planner<'_> {
                 ));
             }
         };
-        let unregister = self.ids(|id, _| {
+        let unregister = self.filter_brokers(|id, _| {
             !self.has_disks() && !self.is_in_spec(id) && self.registered_state(id) == Some("gone")
         });
         let target = levels.target_level;
