@@ -54,15 +54,15 @@ pub struct CheckReply {
     pub bytes: u64,
     /// Offsets whose segment is missing.
     #[prost(message, repeated, tag = "4")]
-    pub lost: Vec<CheckedRange>,
+    pub lost: Vec<InclusiveOffsetRange>,
     /// Offsets whose batches do not match their checksums.
     #[prost(message, repeated, tag = "5")]
-    pub damaged: Vec<CheckedRange>,
+    pub damaged: Vec<InclusiveOffsetRange>,
 }
 
 /// An inclusive range of offsets in a partition.
 #[derive(Clone, PartialEq, Message)]
-pub struct CheckedRange {
+pub struct InclusiveOffsetRange {
     /// The first offset.
     #[prost(int64, tag = "1")]
     pub first: i64,
@@ -134,16 +134,16 @@ enum TransientError {
 }
 
 /// The cursor between two pages: the next [`Check`] request, written as `topic:partition:offset:end`.
-struct Cursor(Check);
+struct CheckCursor(Check);
 
-impl fmt::Display for Cursor {
+impl fmt::Display for CheckCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Check { topic, partition, offset, end } = &self.0;
         write!(f, "{topic}:{partition}:{offset}:{end}")
     }
 }
 
-impl FromStr for Cursor {
+impl FromStr for CheckCursor {
     type Err = CheckError;
 
     fn from_str(text: &str) -> Result<Self, CheckError> {
@@ -167,7 +167,7 @@ pub async fn check_page(
     after: Option<&str>,
 ) -> Result<CheckPage, CheckError> {
     let (client, mut page) = (client.with_id(CLIENT_ID), CheckPage::default());
-    let mut request = after.map_or(Ok(Cursor(Check { end: i64::MAX, ..Check::default() })), str::parse)?.0;
+    let mut request = after.map_or(Ok(CheckCursor(Check { end: i64::MAX, ..Check::default() })), str::parse)?.0;
     let topics = match topic {
         Some(name) => vec![client.topic(name, false).await?],
         None => client.topics().await?,
@@ -181,13 +181,13 @@ pub async fn check_page(
         }
         while topic.name == request.topic && (request.partition as usize) < topic.partitions.len() {
             if work_time >= PAGE_TIME_MAX || page.findings.len() >= PAGE_FINDINGS_MAX {
-                return Ok(CheckPage { next: Some(Cursor(request).to_string()), ..page });
+                return Ok(CheckPage { next: Some(CheckCursor(request).to_string()), ..page });
             }
             let started = clock.monotonic();
             let result = call_leader(&client, &request).await?;
             if result.is_err() && clock.monotonic() < retry_until {
                 tokio::time::sleep(RETRY_BACKOFF.initial()).await;
-                if is_deleted(&client, &request.topic).await {
+                if refresh_and_check_deleted(&client, &request.topic).await {
                     break;
                 }
                 continue;
@@ -235,7 +235,7 @@ impl CheckPage {
 }
 
 /// Refreshes a topic's metadata, including its leaders. Returns true if the topic no longer exists.
-async fn is_deleted(client: &Client, topic: &str) -> bool {
+async fn refresh_and_check_deleted(client: &Client, topic: &str) -> bool {
     let Ok(metadata) = client.refresh(Some(&[topic.to_owned()]), false).await else { return false };
     metadata.topics.get(topic).is_none_or(|topic| topic.error == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_client::Client;
 use prost::Message as _;
 
-use crate::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY};
+use crate::{API_KEY, API_VERSION, Call, Envelope, Failure, REPLY_TAG};
 
 /// The error of a call to the backup API.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub async fn call_broker<C: Call>(
 fn reply_envelope(response: klamm_client::Result<Option<Bytes>>) -> Result<Envelope, CallError> {
     let response = response.map_err(CallError::Client)?.ok_or(CallError::Unsupported)?;
     let envelope = Envelope::decode(response).ok_or(CallError::Truncated)?;
-    if envelope.tag == REPLY {
+    if envelope.tag == REPLY_TAG {
         return Ok(envelope);
     }
     Err(Failure::decode(envelope.message).map_or_else(CallError::Malformed, CallError::Refused))

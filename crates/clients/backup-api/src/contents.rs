@@ -117,7 +117,7 @@ pub struct AbortedTransaction {
 
 /// A partition's start and end offsets and its open transactions, at one point in time.
 #[derive(Clone, PartialEq, Message)]
-pub struct LogEnd {
+pub struct LogBounds {
     /// The partition.
     #[prost(message, required, tag = "1")]
     pub partition: PartitionKey,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::contents::{AbortedTransaction, Group, LogEnd, PartitionKey};
+use crate::contents::{AbortedTransaction, Group, LogBounds, PartitionKey};
 
 /// Requests a broker's `Status`.
 #[derive(Clone, PartialEq, Message)]
@@ -64,7 +64,7 @@ pub struct ExportRegistry {
 
 /// The reply to `ExportRegistry`. The pieces themselves are in the payload.
 #[derive(Clone, PartialEq, Message)]
-pub struct RegistryPieces {
+pub struct ExportRegistryReply {
     /// The registry's revision. Pieces from different revisions must not be combined.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
@@ -129,7 +129,7 @@ pub struct ReadLogEnds {}
 pub struct LogEnds {
     /// The offsets of each partition that the broker leads.
     #[prost(message, repeated, tag = "1")]
-    pub logs: Vec<LogEnd>,
+    pub logs: Vec<LogBounds>,
 }
 
 /// Reads a partition's batches as they are stored, including batches without records.

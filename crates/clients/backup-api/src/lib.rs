@@ -17,15 +17,15 @@ mod import;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use prost::Message;
 
-pub use check::{Check, CheckError, CheckFinding, CheckPage, CheckReply, CheckedRange, check_page};
+pub use check::{Check, CheckError, CheckFinding, CheckPage, CheckReply, InclusiveOffsetRange, check_page};
 pub use client::{CallError, call_broker};
 pub use contents::{
-    AbortedTransaction, Catalog, Group, GroupConfigs, GroupOffset, LogEnd, OffsetRange, OpenTransaction,
+    AbortedTransaction, Catalog, Group, GroupConfigs, GroupOffset, LogBounds, OffsetRange, OpenTransaction,
     PartitionKey, SharePartition, ShareTopic, Subscription, Topic,
 };
 pub use export::{
     Batches, Coordinators, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
-    ListFiles, LogEnds, Probe, ReadBatches, ReadFile, ReadGroups, ReadLogEnds, RegistryPieces,
+    ListFiles, LogEnds, Probe, ReadBatches, ReadFile, ReadGroups, ReadLogEnds, ExportRegistryReply,
     ReleaseCommits, Status,
 };
 pub use import::{
@@ -43,9 +43,9 @@ pub const CLIENT_ID: &str = "klamm-backup";
 pub const PAYLOAD_BYTES_MAX: usize = 8 << 20;
 
 /// The envelope tag of a successful response, which contains the call's reply.
-pub const REPLY: u16 = 0;
+pub const REPLY_TAG: u16 = 0;
 /// The envelope tag of a response that contains a [`Failure`].
-pub const FAILURE: u16 = 1;
+pub const FAILURE_TAG: u16 = 1;
 
 /// A request message of the backup API, with its method number and reply type.
 pub trait Call: Message + Default {
@@ -74,7 +74,7 @@ calls! {
     7: ReadBatches -> Batches;
     8: ListFiles -> Files;
     9: ReadFile -> FileChunk;
-    10: ExportRegistry -> RegistryPieces;
+    10: ExportRegistry -> ExportRegistryReply;
     11: Check -> CheckReply;
     32: BeginRestore -> Notes;
     33: CreateTopic -> Notes;
@@ -114,7 +114,7 @@ impl Failure {
 /// the message, so that neither side copies it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Envelope {
-    /// A [`Call::METHOD`] in a request; [`REPLY`] or [`FAILURE`] in a response.
+    /// A [`Call::METHOD`] in a request; [`REPLY_TAG`] or [`FAILURE_TAG`] in a response.
     pub tag: u16,
     /// The encoded message.
     pub message: Bytes,
@@ -150,9 +150,9 @@ mod tests {
     fn envelopes_round_trip() {
         let failure = Failure::retriable("busy");
         let payload = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"c")];
-        let bytes = Bytes::from(Envelope::encode(FAILURE, &failure, payload).concat());
+        let bytes = Bytes::from(Envelope::encode(FAILURE_TAG, &failure, payload).concat());
         let envelope = Envelope::decode(bytes.clone()).unwrap();
-        assert_eq!((envelope.tag, &envelope.payload[..]), (FAILURE, &b"abc"[..]));
+        assert_eq!((envelope.tag, &envelope.payload[..]), (FAILURE_TAG, &b"abc"[..]));
         assert_eq!(Failure::decode(envelope.message).unwrap(), failure);
         for cut in 0..bytes.len() - 3 {
             assert_eq!(Envelope::decode(bytes.slice(..cut)), None, "cut at {cut}");

@@ -61,7 +61,7 @@ impl Accumulator {
         let full = if self.is_full(tp, record) { self.open.remove_entry(tp) } else { None };
         let compression = self.compression;
         self.open.entry(tp.clone()).or_insert_with(|| (now, Batch::new(compression))).1.push(record, origin);
-        full.map(ready)
+        full.map(into_ready_batch)
     }
 
     /// Whether a partition has an open batch.
@@ -77,7 +77,7 @@ impl Accumulator {
 
     /// Closes and returns one of the open batches, or None if there are none.
     pub fn close_one(&mut self) -> Option<Ready> {
-        self.open.pop_first().map(ready)
+        self.open.pop_first().map(into_ready_batch)
     }
 
     /// Returns the time at which the oldest open batch was started.
@@ -89,7 +89,7 @@ impl Accumulator {
     pub fn close_since(&mut self, time: Duration) -> Option<Ready> {
         let (tp, _) = self.open.iter().find(|(_, (started, _))| *started <= time)?;
         let tp = tp.clone();
-        self.open.remove_entry(&tp).map(ready)
+        self.open.remove_entry(&tp).map(into_ready_batch)
     }
 
     /// Returns the total size of the open batches, excluding their batch headers.
@@ -98,7 +98,7 @@ impl Accumulator {
     }
 }
 
-fn ready((tp, (_, batch)): (TopicPartition, (Duration, Batch))) -> Ready {
+fn into_ready_batch((tp, (_, batch)): (TopicPartition, (Duration, Batch))) -> Ready {
     (tp, batch)
 }
 

@@ -52,14 +52,14 @@ impl Default for Options {
 /// A Kafka client. It is cheap to clone, and clones share their connections.
 #[derive(Clone)]
 pub struct Client {
-    inner: Arc<Inner>,
+    inner: Arc<SharedClientState>,
     /// The `client.id` that is sent in request headers.
     id: Arc<str>,
     token: Option<TokenSource>,
     connections: Arc<Mutex<BTreeMap<String, Arc<CachedConnection>>>>,
 }
 
-struct Inner {
+struct SharedClientState {
     env: Env,
     options: Options,
     metadata: Mutex<Arc<Metadata>>,
@@ -72,7 +72,7 @@ impl Client {
     /// Creates a client. It does not connect until the first call.
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
-        let inner = Inner { env, options, metadata: Mutex::default() };
+        let inner = SharedClientState { env, options, metadata: Mutex::default() };
         Self { inner: Arc::new(inner), id, token: None, connections: Arc::default() }
     }
 
@@ -128,16 +128,16 @@ impl Client {
             return Ok(Arc::clone(connection));
         }
         *cached = None;
-        let Inner { env, options, .. } = &*self.inner;
+        let SharedClientState { env, options, .. } = &*self.inner;
         let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
-        let connection = Arc::new(opened.map_err(|error| self.with_advertiser(error))?);
+        let connection = Arc::new(opened.map_err(|error| self.add_bootstrap_to_error(error))?);
         *cached = Some(Arc::clone(&connection));
         Ok(connection)
     }
 
     /// If a connection to an advertised address failed, adds the bootstrap addresses to the error. Users only recognize the addresses that
     /// they configured.
-    fn with_advertiser(&self, error: Error) -> Error {
+    fn add_bootstrap_to_error(&self, error: Error) -> Error {
         match error {
             Error::Connect { address, why, .. } => {
                 let told_by = (!self.inner.options.bootstrap.contains(&address)).then(|| self.bootstrap());
@@ -208,7 +208,7 @@ impl Client {
 
     /// Sleeps before the next retry of the operation `what`. Fails if `error` is not retriable, or if the delay would exceed the deadline.
     #[klamm_env::boxed]
-    pub(crate) async fn back_off(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
+    pub(crate) async fn sleep_before_retry(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
         if !error.is_retriable() {
             return Err(error);
         }
@@ -291,12 +291,12 @@ impl Client {
                 Err(error @ Error::Connect { .. }) => return Err(error),
                 Err(error) => error,
             };
-            self.back_off(&mut backoff, &what, error).await?;
+            self.sleep_before_retry(&mut backoff, &what, error).await?;
         }
     }
 
     /// Groups partitions by the id of their leader. Partitions without a known leader are under `None`.
-    pub(crate) fn by_leader<'a>(
+    pub(crate) fn group_by_leader<'a>(
         &self,
         partitions: impl IntoIterator<Item = &'a TopicPartition>,
     ) -> BTreeMap<Option<i32>, BTreeSet<&'a TopicPartition>> {

@@ -38,11 +38,11 @@ use crate::{
 /// The timeout for each step of opening a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The capacity of a connection's queue of unsent requests, and of its queue of requests in flight.
-const CALLS_MAX: usize = 64;
+const QUEUED_REQUESTS_MAX: usize = 64;
 /// The maximum size of a response. A larger length prefix is treated as invalid.
-const FRAME_BYTES_MAX: usize = 1 << 30;
+const RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// The maximum memory that is allocated for a response before its bytes have arrived.
-const RESERVED_BYTES_MAX: usize = 16 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
 
 /// The reason that is reported when a connection closed without an I/O error.
 const CLOSED_BY_PEER: &str = "closed by the peer";
@@ -118,9 +118,9 @@ impl Connection {
             Ok(stream) => stream.map_err(|error| connect_error(error.to_string()))?,
             Err(_) => return Err(connect_error(io::Error::from(io::ErrorKind::TimedOut).to_string())),
         };
-        let (calls, queue) = mpsc::channel(CALLS_MAX);
+        let (calls, queue) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let close_reason = Arc::new(OnceLock::new());
-        tokio::spawn(run(stream, queue, Arc::clone(&close_reason)));
+        tokio::spawn(run_io_loop(stream, queue, Arc::clone(&close_reason)));
         let mut connection = Self {
             address: address.to_owned(),
             versions: Versions::default(),
@@ -138,7 +138,7 @@ impl Connection {
             if options.tls.is_some() { "it may require a client certificate that it trusts" } else { advice };
         let not_kafka_error =
             |why| connect_error(format!("the server does not respond as a Kafka broker ({why}); {advice}"));
-        match connection.negotiate(wait_max).await {
+        match connection.negotiate_versions(wait_max).await {
             Ok(()) => {
                 let credentials = match (token, &options.login) {
                     (Some(token), _) => Credentials::Token(token.clone()),
@@ -160,7 +160,7 @@ impl Connection {
 
     /// Negotiates API versions. An old broker responds to a too new ApiVersions request in version 0, with an error and its supported
     /// versions, and the request is then repeated in a lower version.
-    async fn negotiate(&mut self, wait_max: Duration) -> Result<()> {
+    async fn negotiate_versions(&mut self, wait_max: Duration) -> Result<()> {
         let mut version = API_VERSIONS_VERSION_MAX;
         loop {
             let request = ApiVersionsRequest {
@@ -245,14 +245,14 @@ impl Connection {
         wait_max: Duration,
     ) -> Result<Bytes> {
         let (correlation, frame) = self.encode(request, version)?;
-        self.exchange(R::API.name(), correlation, frame, expects_response, wait_max).await
+        self.reauthenticate_and_send(R::API.name(), correlation, frame, expects_response, wait_max).await
     }
 
     /// Sends a SASL request. It does not acquire a `SendPermit`, because the login in progress already has exclusive use of the connection.
     async fn request_during_login<R: Request>(&self, request: &R, wait_max: Duration) -> Result<Answer<R>> {
         let version = self.version(R::API, i16::MAX)?;
         let (correlation, frame) = self.encode(request, version)?;
-        let frame = self.transmit(None, R::API.name(), correlation, frame, true, wait_max).await?;
+        let frame = self.send_frame_and_wait(None, R::API.name(), correlation, frame, true, wait_max).await?;
         Ok(Answer { address: self.address.clone(), frame, version, request_type: PhantomData })
     }
 
@@ -289,13 +289,13 @@ impl Connection {
         header.put_i16(id_bytes);
         header.put_slice(self.client_id.as_bytes());
         frame.insert(0, header.into());
-        let response = self.exchange("a request", correlation, frame, true, wait_max).await?;
+        let response = self.reauthenticate_and_send("a request", correlation, frame, true, wait_max).await?;
         Ok(Some(response.slice(4..)))
     }
 
     /// Re-authenticates if that is due, sends a frame, and waits for its response. `name` identifies the request in errors.
     #[klamm_env::boxed]
-    async fn exchange(
+    async fn reauthenticate_and_send(
         &self,
         name: &str,
         correlation: i32,
@@ -304,14 +304,14 @@ impl Connection {
         wait_max: Duration,
     ) -> Result<Bytes> {
         let permit = match &self.session {
-            Some(session) => Some(session.acquire_permit(self, wait_max).boxed().await?),
+            Some(session) => Some(session.acquire_send_permit(self, wait_max).boxed().await?),
             None => None,
         };
-        self.transmit(permit, name, correlation, frame, expects_response, wait_max).await
+        self.send_frame_and_wait(permit, name, correlation, frame, expects_response, wait_max).await
     }
 
     /// Sends a frame, and waits for its response. `permit` is released as soon as the frame is queued.
-    async fn transmit(
+    async fn send_frame_and_wait(
         &self,
         permit: Option<SendPermit<'_>>,
         name: &str,
@@ -342,10 +342,10 @@ impl Connection {
     }
 }
 
-type Stream = Box<dyn klamm_env::Connection>;
+type BoxedConnection = Box<dyn klamm_env::Connection>;
 
 #[cfg_attr(not(feature = "tls"), expect(unused_variables))]
-async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Stream> {
+async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<BoxedConnection> {
     let stream = env.net.connect(address).await?;
     #[cfg(feature = "tls")]
     if let Some(tls) = &options.tls {
@@ -355,10 +355,10 @@ async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Stre
     Ok(stream)
 }
 
-async fn run(stream: Stream, mut queue: mpsc::Receiver<QueuedRequest>, close_reason: Arc<OnceLock<String>>) {
+async fn run_io_loop(stream: BoxedConnection, mut queue: mpsc::Receiver<QueuedRequest>, close_reason: Arc<OnceLock<String>>) {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
-    let (in_flight_sender, mut in_flight) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(CALLS_MAX);
+    let (in_flight_sender, mut in_flight) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(QUEUED_REQUESTS_MAX);
     // The reason must be stored before a reply channel is dropped, because the drop wakes the caller that reads the reason.
     let record_error = |error: &io::Error| {
         let _ = close_reason.set(match error.kind() {
@@ -406,10 +406,10 @@ async fn run(stream: Stream, mut queue: mpsc::Receiver<QueuedRequest>, close_rea
 /// Reads the next response frame, and checks that it has the expected correlation id.
 async fn read_frame(reader: &mut (impl tokio::io::AsyncRead + Unpin), correlation: i32) -> io::Result<Bytes> {
     let length = reader.read_i32().await?;
-    let length = usize::try_from(length).ok().filter(|length| (4..=FRAME_BYTES_MAX).contains(length));
+    let length = usize::try_from(length).ok().filter(|length| (4..=RESPONSE_BYTES_MAX).contains(length));
     let length = length.ok_or_else(|| io::Error::other("invalid response length"))?;
     // Beyond the limit, the buffer grows with the bytes that actually arrive, not with the announced length.
-    let mut frame = Vec::with_capacity(length.min(RESERVED_BYTES_MAX));
+    let mut frame = Vec::with_capacity(length.min(PREALLOCATED_BYTES_MAX));
     let read = reader.take(length as u64).read_to_end(&mut frame).await?;
     if read < length {
         return Err(io::ErrorKind::UnexpectedEof.into());

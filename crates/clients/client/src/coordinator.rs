@@ -95,7 +95,7 @@ impl Client {
             match attempt.await {
                 Ok(raw_response) => return Ok(raw_response),
                 Err(error @ Error::Connect { .. }) if self.known().brokers.is_empty() => return Err(error),
-                Err(error) => self.back_off(&mut backoff, &what, error).await?,
+                Err(error) => self.sleep_before_retry(&mut backoff, &what, error).await?,
             }
         }
     }

@@ -15,14 +15,14 @@ use crate::{Filter, Record};
 
 /// The decoded records of a partition, and the offset at which to continue.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Decoded {
+pub(crate) struct DecodedRecords {
     pub(crate) records: Vec<Record>,
     /// The offset after the last decoded batch, or the original position if there was no batch.
     pub(crate) next: i64,
 }
 
 /// The maximum uncompressed size of a batch. It equals the largest batch that a broker accepts.
-pub(crate) const BATCH_BYTES_MAX: usize = i32::MAX as usize;
+pub(crate) const UNCOMPRESSED_BATCH_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Decodes the records at or after `position` that match `filter`. Stops after the batch that brings the uncompressed total to `bytes_max`.
 /// A single batch that decompresses to more than eight times `bytes_max` is an error.
@@ -32,9 +32,9 @@ pub(crate) fn records(
     aborted: Option<&[AbortedTransaction]>,
     filter: Option<&Filter>,
     bytes_max: usize,
-) -> Result<Decoded, BatchError> {
+) -> Result<DecodedRecords, BatchError> {
     let mut uncompressed_bytes = 0;
-    let mut decoded = Decoded { records: Vec::new(), next: position };
+    let mut decoded = DecodedRecords { records: Vec::new(), next: position };
     let mut aborted: Vec<_> =
         aborted.unwrap_or_default().iter().map(|one| (one.first_offset, one.producer_id)).collect();
     aborted.sort_unstable_by(|a, b| b.cmp(a));
@@ -54,7 +54,7 @@ pub(crate) fn records(
             let payload = batch.payload();
             let first = RecordIter::new(&payload, header.record_count).next();
             if let Some(Ok(record)) = first
-                && record.key.is_some_and(is_abort)
+                && record.key.is_some_and(is_abort_marker)
             {
                 aborted_producers.remove(&header.producer_id);
             }
@@ -66,7 +66,7 @@ pub(crate) fn records(
                 attributes.codec()?,
                 &batch.payload(),
                 DecompressCap {
-                    bytes_max: bytes_max.saturating_mul(8).min(BATCH_BYTES_MAX),
+                    bytes_max: bytes_max.saturating_mul(8).min(UNCOMPRESSED_BATCH_BYTES_MAX),
                     ratio_max: usize::MAX,
                 },
             )?)
@@ -95,7 +95,7 @@ pub(crate) fn records(
     Ok(decoded)
 }
 
-fn is_abort(key: &[u8]) -> bool {
+fn is_abort_marker(key: &[u8]) -> bool {
     ControlType::read(key) == Some(ControlType::Abort)
 }
 
@@ -129,7 +129,7 @@ mod tests {
             .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
             .collect();
         let decoded =
-            records(&Bytes::copy_from_slice(bytes), position, Some(&aborted), None, BATCH_BYTES_MAX).unwrap();
+            records(&Bytes::copy_from_slice(bytes), position, Some(&aborted), None, UNCOMPRESSED_BATCH_BYTES_MAX).unwrap();
         let show =
             |r: &Record| format!("{}={}", r.offset, String::from_utf8_lossy(r.value.as_deref().unwrap()));
         let got: Vec<_> = decoded.records.iter().map(show).collect();
@@ -167,7 +167,7 @@ mod tests {
         let mut bytes = batch(0, None, &["a"]).to_vec();
         *bytes.last_mut().unwrap() ^= 1;
         assert!(matches!(
-            records(&bytes.into(), 0, None, None, BATCH_BYTES_MAX),
+            records(&bytes.into(), 0, None, None, UNCOMPRESSED_BATCH_BYTES_MAX),
             Err(BatchError::Crc { .. })
         ));
     }

@@ -5,8 +5,8 @@ use klamm_records::Compression;
 use crate::{
     Acks, Client, Error, ErrorCode, Fetched, Fetcher, Isolation, Origin, Record, Result, TopicPartition,
     accumulator::Batch,
-    decode::BATCH_BYTES_MAX,
-    sender::{ProduceOptions, try_send},
+    decode::UNCOMPRESSED_BATCH_BYTES_MAX,
+    sender::{ProduceOptions, try_send_produce},
 };
 
 impl Client {
@@ -34,7 +34,7 @@ impl Client {
                 self.partitions(&tp.topic, Some(tp.partition)).await?;
             }
             let leader = self.known().leader(tp).map(|broker| broker.id);
-            let sent = try_send(self, leader, &options, &batches).await;
+            let sent = try_send_produce(self, leader, &options, &batches).await;
             let error = match sent.map(|mut outcomes| outcomes.pop().expect("one batch was sent").1) {
                 Ok(Ok(offset)) => return Ok(offset),
                 Ok(Err(error)) | Err(error) => error,
@@ -42,14 +42,14 @@ impl Client {
             if matches!(error, Error::Closed { .. }) {
                 return Err(error);
             }
-            self.back_off(&mut backoff, &what, error).await?;
+            self.sleep_before_retry(&mut backoff, &what, error).await?;
             let _ = self.refresh(Some(std::slice::from_ref(&tp.topic)), false).await;
         }
     }
 
     /// Reads a partition's records from `offset` on, up to a few megabytes. Does not wait for new records.
     pub async fn read(&self, tp: &TopicPartition, offset: i64, isolation: Isolation) -> Result<Fetched> {
-        self.read_limited(tp, offset, isolation, BATCH_BYTES_MAX).await
+        self.read_limited(tp, offset, isolation, UNCOMPRESSED_BATCH_BYTES_MAX).await
     }
 
     /// Like [`Self::read`], but limits the result to about `bytes_max`, as [`Fetcher::limit`] does.
@@ -74,7 +74,7 @@ impl Client {
             // The leader has moved, or the topic was deleted.
             let (what, code) = (format!("fetching {tp}"), ErrorCode::LEADER_NOT_AVAILABLE);
             let error = Error::Refused { what: what.clone(), code, message: None };
-            self.back_off(&mut backoff, &what, error).await?;
+            self.sleep_before_retry(&mut backoff, &what, error).await?;
         }
     }
 }

@@ -41,13 +41,13 @@ pub trait JsonRequest: Serialize {
     fn not_served(client: &Client) -> Self::Error;
 }
 
-fn encode<R: JsonRequest>(request: &R) -> Bytes {
+fn encode_json_request<R: JsonRequest>(request: &R) -> Bytes {
     let mut body = request.prefix();
     serde_json::to_writer(&mut body, request).expect("requests are JSON");
     body.into()
 }
 
-fn decode<R: JsonRequest, T: DeserializeOwned>(
+fn decode_json_response<R: JsonRequest, T: DeserializeOwned>(
     client: &Client,
     broker: i32,
     response: Option<Bytes>,
@@ -56,11 +56,11 @@ fn decode<R: JsonRequest, T: DeserializeOwned>(
     match serde_json::from_slice::<std::result::Result<T, R::Failure>>(&response) {
         Ok(Ok(reply)) => Ok(reply),
         Ok(Err(failure)) => Err(failure.into()),
-        Err(error) => Err(malformed(broker, R::SUBJECT, &error).into()),
+        Err(error) => Err(malformed_response_error(broker, R::SUBJECT, &error).into()),
     }
 }
 
-fn malformed(broker: i32, subject: Option<&str>, error: &serde_json::Error) -> Error {
+fn malformed_response_error(broker: i32, subject: Option<&str>, error: &serde_json::Error) -> Error {
     let about = subject.map(|subject| format!(" about {subject}")).unwrap_or_default();
     Error::Other(format!("the response of broker {broker}{about} is malformed: {error}"))
 }
@@ -92,8 +92,8 @@ impl Client {
         request: &R,
         wait_max: Duration,
     ) -> std::result::Result<T, R::Error> {
-        let response = self.call_extension(broker, R::API, vec![encode(request)], wait_max).await?;
-        decode::<R, T>(self, broker, response)
+        let response = self.call_extension(broker, R::API, vec![encode_json_request(request)], wait_max).await?;
+        decode_json_response::<R, T>(self, broker, response)
     }
 
     /// Sends a request of a private JSON API to the controller. Retriable errors and failures are retried until the client's timeout.
@@ -105,9 +105,9 @@ impl Client {
         wait_max: Duration,
     ) -> std::result::Result<T, R::Error> {
         let (broker, response) = self
-            .call_controller_extension(R::API, encode(request), wait_max, is_retriable_response::<R>)
+            .call_controller_extension(R::API, encode_json_request(request), wait_max, is_retriable_response::<R>)
             .await?;
-        decode::<R, T>(self, broker, response)
+        decode_json_response::<R, T>(self, broker, response)
     }
 
     /// Sends a [`Self::call_extension`] request to the controller, and returns the controller's id with the response. A retriable error, or

@@ -32,7 +32,7 @@ pub enum Isolation {
 }
 
 /// The default time for which a broker waits for new records (`fetch.max.wait.ms`).
-const WAIT_MS_MAX: i32 = 500;
+const DEFAULT_FETCH_WAIT_MS: i32 = 500;
 /// The number of metadata checks, half a second apart, after which an unknown topic is considered deleted. One check is not enough, because
 /// a broker that has just started may not know the topic yet.
 const UNKNOWN_TOPIC_CHECKS_MAX: u32 = 5;
@@ -100,7 +100,7 @@ impl Fetcher {
     /// [`Client::apart`].
     pub fn new(client: Client, isolation: Isolation, positions: BTreeMap<TopicPartition, i64>) -> Self {
         let (paused, busy_leaders, fetches) = Default::default();
-        let bytes_max = decode::BATCH_BYTES_MAX;
+        let bytes_max = decode::UNCOMPRESSED_BATCH_BYTES_MAX;
         Self {
             client,
             isolation,
@@ -114,7 +114,7 @@ impl Fetcher {
             filter: None,
             bytes_max,
             fetch_bytes_max: FETCH_BYTES_MAX,
-            wait_ms: WAIT_MS_MAX,
+            wait_ms: DEFAULT_FETCH_WAIT_MS,
             needs_refresh: false,
             deferred_error: None,
         }
@@ -211,7 +211,7 @@ impl Fetcher {
         self.start_fetches().await?;
         if self.fetches.is_empty() {
             self.check_for_deleted_topic()?;
-            tokio::time::sleep(Duration::from_millis(WAIT_MS_MAX as u64)).await;
+            tokio::time::sleep(Duration::from_millis(DEFAULT_FETCH_WAIT_MS as u64)).await;
             return Ok(vec![]);
         }
         let Some(done) = self.fetches.join_next().await else { return Ok(vec![]) };
@@ -255,12 +255,12 @@ impl Fetcher {
     #[klamm_env::boxed]
     async fn start_fetches(&mut self) -> Result<()> {
         let unpaused = || self.positions.keys().filter(|tp| !self.paused.contains(*tp));
-        let mut leaders = self.client.by_leader(unpaused());
+        let mut leaders = self.client.group_by_leader(unpaused());
         if leaders.remove(&None).is_some() || self.needs_refresh {
             let topics: BTreeSet<_> = self.positions.keys().map(|tp| tp.topic.clone()).collect();
             let _ = self.client.refresh(Some(&topics.into_iter().collect::<Vec<_>>()), false).await;
             self.needs_refresh = false;
-            leaders = self.client.by_leader(unpaused());
+            leaders = self.client.group_by_leader(unpaused());
             leaders.remove(&None);
         }
         for (leader, partitions) in leaders {
@@ -270,7 +270,7 @@ impl Fetcher {
             let client = self.client.clone();
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
-                let wait_max = client.timeout() + Duration::from_millis(WAIT_MS_MAX as u64);
+                let wait_max = client.timeout() + Duration::from_millis(DEFAULT_FETCH_WAIT_MS as u64);
                 let raw_response = async {
                     client.broker_connection(leader).await?.request(&request, i16::MAX, wait_max).await
                 };

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::{
     At, Client, Error, Fetched, Fetcher, Filter, Isolation, Result, TopicPartition,
-    heartbeats::{ConsumerProfile, HeartbeatTask, Heartbeats, MemberStatus, Subscriber, new_member_id},
+    heartbeats::{ConsumerHeartbeatFields, HeartbeatTask, HeartbeatMembership, MemberStatus, HeartbeatSender, new_member_id},
     membership::{JoinOutcome, Member},
 };
 
@@ -102,7 +102,7 @@ pub struct GroupConsumer {
     assignor: Option<String>,
     member: Member,
     /// The heartbeat task of the consumer protocol; set only while the consumer is a member by that protocol.
-    heartbeats: Option<Heartbeats>,
+    heartbeats: Option<HeartbeatMembership>,
     /// The state of the current assignment; None until the consumer has joined or rejoined.
     active: Option<ActiveAssignment>,
 }
@@ -248,7 +248,7 @@ impl GroupConsumer {
     }
 
     fn current_member(&self) -> Member {
-        let generation = self.heartbeats.as_ref().map_or(self.member.generation, Heartbeats::epoch);
+        let generation = self.heartbeats.as_ref().map_or(self.member.generation, HeartbeatMembership::epoch);
         Member { generation, ..self.member.clone() }
     }
 
@@ -290,7 +290,7 @@ impl GroupConsumer {
 
     /// Commits the read positions that have changed since the last commit.
     pub async fn commit(&mut self) -> Result<()> {
-        match self.commit_changed().await {
+        match self.commit_changed_offsets().await {
             // The topic was deleted, or a broker that has just started does not know it yet: the next commit tries again.
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
             result => result,
@@ -298,7 +298,7 @@ impl GroupConsumer {
     }
 
     #[klamm_env::boxed]
-    async fn commit_changed(&mut self) -> Result<()> {
+    async fn commit_changed_offsets(&mut self) -> Result<()> {
         let Some(active) = &self.active else { return Ok(()) };
         let changed = active.read.iter().filter(|(tp, offset)| active.committed.get(tp) != Some(offset));
         let changed: BTreeMap<_, _> = changed.map(|(tp, offset)| (tp.clone(), *offset)).collect();
@@ -331,7 +331,7 @@ impl GroupConsumer {
             let member = self.current_member();
             let committed = self.client.commit(&self.options.group, Some(&member), offsets).await;
             let code = committed.as_ref().err().and_then(Error::code);
-            let has_ended = self.heartbeats.as_ref().is_none_or(Heartbeats::has_ended);
+            let has_ended = self.heartbeats.as_ref().is_none_or(HeartbeatMembership::has_ended);
             if has_ended || code != Some(ErrorCode::STALE_MEMBER_EPOCH) {
                 return committed;
             }
@@ -345,7 +345,7 @@ impl GroupConsumer {
         if let Some(active) = self.active.as_mut().filter(|_| self.options.commit_every.is_some()) {
             active.read.append(&mut active.polled);
         }
-        let committed = self.commit_changed().await;
+        let committed = self.commit_changed_offsets().await;
         self.active = None;
         self.heartbeats = None;
         match self.protocol {
@@ -362,7 +362,7 @@ impl GroupConsumer {
         let mut backoff = self.client.backoff();
         while let Err(error) = self.commit_as_member(offsets).boxed().await {
             let what = "committing a group's initial offsets";
-            if self.client.back_off(&mut backoff, what, error).await.is_err() {
+            if self.client.sleep_before_retry(&mut backoff, what, error).await.is_err() {
                 return;
             }
         }
@@ -381,7 +381,7 @@ impl GroupConsumer {
     }
 
     /// Joins with the classic protocol, and starts the heartbeat task of the new generation.
-    async fn join_generation(&mut self) -> Result<NewAssignment> {
+    async fn join_classic_group(&mut self) -> Result<NewAssignment> {
         let partitions = loop {
             for topic in &self.options.topics {
                 self.client.topic(topic, false).await?;
@@ -410,7 +410,7 @@ impl GroupConsumer {
     /// Takes the newest assignment of the consumer protocol. Joins first if the consumer is not a member.
     async fn take_assignment(&mut self) -> Result<NewAssignment> {
         loop {
-            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
+            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
             {
                 return Ok(NewAssignment {
                     partitions: assignment.into_keys().collect(),
@@ -425,17 +425,17 @@ impl GroupConsumer {
             if self.member.id.is_empty() {
                 self.member.id = new_member_id(&self.client);
             }
-            let heartbeats = Heartbeats::join(&self.client, self.subscriber()).await?;
+            let heartbeats = HeartbeatMembership::join(&self.client, self.subscriber()).await?;
             self.heartbeats = Some(heartbeats);
         }
     }
 
-    fn subscriber(&self) -> Subscriber {
-        Subscriber {
+    fn subscriber(&self) -> HeartbeatSender {
+        HeartbeatSender {
             group: self.options.group.clone(),
             member: self.member.id.clone(),
             topics: self.options.topics.clone(),
-            consumer: Some(ConsumerProfile {
+            consumer: Some(ConsumerHeartbeatFields {
                 instance: self.member.instance.clone(),
                 assignor: self.assignor.clone(),
                 rebalance_timeout: self.options.rebalance_timeout,
@@ -448,7 +448,7 @@ impl GroupConsumer {
     async fn join(&mut self) -> Result<Vec<TopicPartition>> {
         self.active = None;
         let NewAssignment { partitions, health, heartbeat_task } = match self.protocol {
-            GroupProtocol::Classic => self.join_generation().boxed().await?,
+            GroupProtocol::Classic => self.join_classic_group().boxed().await?,
             GroupProtocol::Consumer => self.take_assignment().boxed().await?,
         };
         let committed = self.stable_offsets(&partitions).await?;

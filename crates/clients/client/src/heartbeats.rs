@@ -65,17 +65,17 @@ impl Drop for HeartbeatTask {
 
 /// The identity and subscription that a member sends in its heartbeats.
 #[derive(Debug, Clone)]
-pub(crate) struct Subscriber {
+pub(crate) struct HeartbeatSender {
     pub(crate) group: String,
     pub(crate) member: String,
     pub(crate) topics: Vec<String>,
     /// The fields that only consumer groups use; None in a share group.
-    pub(crate) consumer: Option<ConsumerProfile>,
+    pub(crate) consumer: Option<ConsumerHeartbeatFields>,
 }
 
 /// The heartbeat fields that only the members of consumer groups send.
 #[derive(Debug, Clone)]
-pub(crate) struct ConsumerProfile {
+pub(crate) struct ConsumerHeartbeatFields {
     pub(crate) instance: Option<String>,
     pub(crate) assignor: Option<String>,
     pub(crate) rebalance_timeout: Duration,
@@ -95,7 +95,7 @@ pub(crate) fn new_member_id(client: &Client) -> String {
 }
 
 /// Groups partition indexes by topic id.
-pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
+pub(crate) fn group_by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec<i32>> {
     let mut topics = BTreeMap::<Uuid, Vec<i32>>::new();
     for (topic, index) in partitions {
         topics.entry(*topic).or_default().push(*index);
@@ -103,14 +103,14 @@ pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> BTreeMap<Uuid, Vec
     topics
 }
 
-impl Subscriber {
+impl HeartbeatSender {
     /// Leaves the group. Succeeds if the member was already removed.
     #[klamm_env::boxed]
     pub(crate) async fn leave(&self, client: &Client) -> Result<()> {
         let is_static = self.consumer.as_ref().is_some_and(|profile| profile.instance.is_some());
         let epoch = if is_static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
         match self.send(client, epoch, &BTreeSet::new()).await {
-            Err(error) if !is_removed(&error) => Err(error),
+            Err(error) if !is_member_removed(&error) => Err(error),
             _ => Ok(()),
         }
     }
@@ -130,11 +130,11 @@ impl Subscriber {
     async fn send_as_consumer(
         &self,
         client: &Client,
-        profile: &ConsumerProfile,
+        profile: &ConsumerHeartbeatFields,
         epoch: i32,
         owned: &BTreeSet<PartitionId>,
     ) -> Result<HeartbeatReply> {
-        let owned: Vec<_> = by_topic(owned)
+        let owned: Vec<_> = group_by_topic(owned)
             .into_iter()
             .map(|(topic_id, partitions)| RequestTopicPartitions { topic_id, partitions })
             .collect();
@@ -213,19 +213,19 @@ fn partition_ids(topic: Uuid, partitions: Vec<i32>) -> impl Iterator<Item = Part
     partitions.into_iter().map(move |index| (topic, index))
 }
 
-fn is_removed(error: &Error) -> bool {
+fn is_member_removed(error: &Error) -> bool {
     error.code().is_some_and(|code| MEMBER_REMOVED_CODES.contains(&code))
 }
 
 /// One membership and its heartbeat task. It lasts from the join until the member is removed or a heartbeat fails.
-pub(crate) struct Heartbeats {
-    shared: Arc<Shared>,
+pub(crate) struct HeartbeatMembership {
+    shared: Arc<SharedMembership>,
     _task: HeartbeatTask,
 }
 
 /// The state that the heartbeat task and the consumer share.
-struct Shared {
-    state: Mutex<State>,
+struct SharedMembership {
+    state: Mutex<MembershipState>,
     /// The member's status. It is updated only while `state` is locked.
     health: watch::Sender<MemberStatus>,
     /// Notified when the consumer has released partitions, so that the task reports that to the coordinator immediately.
@@ -233,7 +233,7 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct State {
+struct MembershipState {
     epoch: i32,
     /// The latest assignment from the coordinator.
     target: Assignment,
@@ -242,12 +242,12 @@ struct State {
     has_ended: bool,
 }
 
-impl Heartbeats {
+impl HeartbeatMembership {
     /// Joins the group, and starts the heartbeat task. A member that rejoins keeps its id.
     #[klamm_env::boxed]
-    pub(crate) async fn join(client: &Client, subscriber: Subscriber) -> Result<Self> {
+    pub(crate) async fn join(client: &Client, subscriber: HeartbeatSender) -> Result<Self> {
         let reply = subscriber.send(client, JOIN_EPOCH, &BTreeSet::new()).await?;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedMembership {
             state: Mutex::default(),
             health: watch::Sender::new(MemberStatus::Stable),
             released: Notify::new(),
@@ -290,7 +290,7 @@ impl Heartbeats {
     }
 }
 
-impl Shared {
+impl SharedMembership {
     /// Returns the member's epoch and owned partitions, for the next heartbeat.
     fn epoch_and_owned(&self) -> (i32, BTreeSet<PartitionId>) {
         let state = self.state.lock();
@@ -301,7 +301,7 @@ impl Shared {
         self.state.lock().epoch = epoch;
     }
 
-    fn set_target(&self, target: Assignment) {
+    fn set_target_assignment(&self, target: Assignment) {
         let mut state = self.state.lock();
         if state.target != target {
             state.target = target;
@@ -312,7 +312,7 @@ impl Shared {
     fn end(&self, error: &Error) {
         let mut state = self.state.lock();
         state.has_ended = true;
-        self.health.send_replace(if is_removed(error) {
+        self.health.send_replace(if is_member_removed(error) {
             MemberStatus::Lost
         } else {
             MemberStatus::Failed(error.to_string())
@@ -323,8 +323,8 @@ impl Shared {
 /// The state of the background task that sends the heartbeats.
 struct HeartbeatLoop {
     client: Client,
-    subscriber: Subscriber,
-    shared: Arc<Shared>,
+    subscriber: HeartbeatSender,
+    shared: Arc<SharedMembership>,
     /// The latest assignment from the coordinator, by topic id.
     assigned: Vec<PartitionId>,
     /// The number of consecutive heartbeats after which the member was still waiting for partitions.
@@ -360,7 +360,7 @@ impl HeartbeatLoop {
             target = resolve_topic_names(&self.client.known(), &self.assigned);
         }
         let is_waiting = target.is_empty() || target.len() < self.assigned.len();
-        self.shared.set_target(target);
+        self.shared.set_target_assignment(target);
         let interval = Duration::from_millis(u64::try_from(reply.interval_ms).unwrap_or_default().max(1));
         if !is_waiting {
             self.assignment_polls = 0;
@@ -387,15 +387,15 @@ mod tests {
 
     #[tokio::test]
     async fn partition_is_owned_until_consumer_releases_it() {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedMembership {
             state: Mutex::default(),
             health: watch::Sender::new(MemberStatus::Stable),
             released: Notify::new(),
         });
         let heartbeats =
-            Heartbeats { shared: Arc::clone(&shared), _task: HeartbeatTask(tokio::spawn(async {})) };
+            HeartbeatMembership { shared: Arc::clone(&shared), _task: HeartbeatTask(tokio::spawn(async {})) };
         let assign = |indexes: &[i32]| {
-            shared.set_target(
+            shared.set_target_assignment(
                 indexes.iter().map(|index| (TopicPartition::new("t", *index), Uuid::ZERO)).collect(),
             );
         };

@@ -1,8 +1,8 @@
 //! Converts records to JSON objects and back. Pure.
 //!
-//! The fields are `{"topic","partition","offset","timestamp","key","value","headers"}`. Key and value are text or
+//! The fields are `{"topic","partition","offset","timestamp","key","value","read_headers"}`. Key and value are text or
 //! null. Bytes that are not UTF-8 are written as `key_base64` and `value_base64`. Headers are a list of pairs,
-//! because a name may occur twice; when reading, an object is accepted, too. If a header's value is not UTF-8, `headers` shows it with
+//! because a name may occur twice; when reading, an object is accepted, too. If a header's value is not UTF-8, `read_headers` shows it with
 //! replacement characters, and `headers_base64` has all pairs exactly. When a key or value is read that is a number, list or object, the
 //! record gets its JSON text, token for token.
 
@@ -14,10 +14,10 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde_json::{Map, Value, value::RawValue};
 
-use self::raw::{Members, compact};
+use self::raw::{RawJsonObject, strip_whitespace};
 use crate::{Header, Record, TopicPartition};
 
-const FIELDS: &[&str] = &[
+const RECORD_FIELDS: &[&str] = &[
     "topic",
     "partition",
     "offset",
@@ -37,28 +37,28 @@ enum ParseError {
     Syntax(serde_json::Error),
     #[error("expected a JSON object, such as {{\"key\":\"k\",\"value\":\"v\"}}")]
     NotObject,
-    #[error("unknown field {name:?}; known are {}", FIELDS.join(", "))]
+    #[error("unknown field {name:?}; known are {}", RECORD_FIELDS.join(", "))]
     UnknownField { name: String },
     #[error("the field {name:?} is given twice; keep one")]
     DuplicateField { name: String },
     #[error("{name} is {json}; expected a whole number")]
-    NotInteger { name: Name, json: String },
+    NotInteger { name: FieldName, json: String },
     #[error("partition {0} is out of range")]
     PartitionOutOfRange(i64),
     #[error("{0} has half of a surrogate pair; give such bytes as {0}_base64")]
-    LoneSurrogate(Name),
+    LoneSurrogate(FieldName),
     #[error("{0} is not a string")]
-    NotString(Name),
+    NotString(FieldName),
     #[error("{0} is not base64: {1}")]
-    NotBase64(Name, base64::DecodeError),
+    NotBase64(FieldName, base64::DecodeError),
     #[error("{0} and {1} exclude each other")]
-    Exclusive(Name, Name),
+    Exclusive(FieldName, FieldName),
     #[error("{0} are pairs, such as [[\"name\",\"value\"]], or an object")]
-    NotPairs(Name),
+    NotPairs(FieldName),
 }
 
-/// The name of one of the [`FIELDS`].
-type Name = &'static str;
+/// The name of one of the [`RECORD_FIELDS`].
+type FieldName = &'static str;
 
 /// Like [`parse`], for JSON that a program has built. Prefer `parse` for text: parsing into a [`Value`] loses digits and the order of
 /// fields.
@@ -73,17 +73,17 @@ pub fn parse(json: &[u8]) -> Result<(Record, Option<i32>), String> {
 }
 
 fn parse_record(json: &[u8]) -> Result<(Record, Option<i32>), ParseError> {
-    let object: Members<'_> = serde_json::from_slice(json)
+    let object: RawJsonObject<'_> = serde_json::from_slice(json)
         .map_err(|error| if error.is_data() { ParseError::NotObject } else { ParseError::Syntax(error) })?;
     for (index, (name, _)) in object.0.iter().enumerate() {
-        if !FIELDS.contains(&name.as_str()) {
+        if !RECORD_FIELDS.contains(&name.as_str()) {
             return Err(ParseError::UnknownField { name: name.clone() });
         }
         if object.0[..index].iter().any(|(earlier, _)| earlier == name) {
             return Err(ParseError::DuplicateField { name: name.clone() });
         }
     }
-    let number = |name: Name| match object.get(name) {
+    let number = |name: FieldName| match object.get(name) {
         None | Some("null") => Ok(None),
         Some(json) => {
             json.parse::<i64>().map(Some).map_err(|_| ParseError::NotInteger { name, json: json.to_owned() })
@@ -95,86 +95,86 @@ fn parse_record(json: &[u8]) -> Result<(Record, Option<i32>), ParseError> {
     let record = Record {
         offset: -1,
         timestamp_ms: number("timestamp")?.unwrap_or(-1),
-        key: field(&object, "key", "key_base64")?,
-        value: field(&object, "value", "value_base64")?,
-        headers: headers(&object)?,
+        key: read_bytes_field(&object, "key", "key_base64")?,
+        value: read_bytes_field(&object, "value", "value_base64")?,
+        headers: read_headers(&object)?,
     };
     Ok((record, partition))
 }
 
 /// A function that converts the JSON text of a named field into bytes.
-type Decode = fn(name: Name, json: &str) -> Result<Option<Bytes>, ParseError>;
+type FieldDecoder = fn(name: FieldName, json: &str) -> Result<Option<Bytes>, ParseError>;
 
-fn from_text(name: Name, json: &str) -> Result<Option<Bytes>, ParseError> {
+fn decode_text_field(name: FieldName, json: &str) -> Result<Option<Bytes>, ParseError> {
     match json {
         "null" => Ok(None),
         _ if json.starts_with('"') => serde_json::from_str::<String>(json)
             .map(|text| Some(text.into()))
             .map_err(|_| ParseError::LoneSurrogate(name)),
-        _ => Ok(Some(compact(json).into())),
+        _ => Ok(Some(strip_whitespace(json).into())),
     }
 }
 
-fn from_base64(name: Name, json: &str) -> Result<Option<Bytes>, ParseError> {
+fn decode_base64_field(name: FieldName, json: &str) -> Result<Option<Bytes>, ParseError> {
     let encoded: Option<String> = serde_json::from_str(json).map_err(|_| ParseError::NotString(name))?;
     let decoded = encoded.map(|encoded| BASE64_STANDARD.decode(encoded).map(Bytes::from));
     decoded.transpose().map_err(|error| ParseError::NotBase64(name, error))
 }
 
-fn field(object: &Members<'_>, text: Name, base64: Name) -> Result<Option<Bytes>, ParseError> {
+fn read_bytes_field(object: &RawJsonObject<'_>, text: FieldName, base64: FieldName) -> Result<Option<Bytes>, ParseError> {
     match (object.get(text), object.get(base64)) {
         (None, None) => Ok(None),
-        (Some(json), None) => from_text(text, json),
-        (None, Some(json)) => from_base64(base64, json)?.map(Some).ok_or(ParseError::NotString(base64)),
+        (Some(json), None) => decode_text_field(text, json),
+        (None, Some(json)) => decode_base64_field(base64, json)?.map(Some).ok_or(ParseError::NotString(base64)),
         (Some(_), Some(_)) => Err(ParseError::Exclusive(text, base64)),
     }
 }
 
-fn headers(object: &Members<'_>) -> Result<Vec<Header>, ParseError> {
-    match (read_pairs(object, "headers", from_text)?, read_pairs(object, "headers_base64", from_base64)?) {
+fn read_headers(object: &RawJsonObject<'_>) -> Result<Vec<Header>, ParseError> {
+    match (read_header_pairs(object, "headers", decode_text_field)?, read_header_pairs(object, "headers_base64", decode_base64_field)?) {
         (Some(text), Some(exact)) => Ok(restore_exact_headers(text, exact)),
         (text, exact) => Ok(exact.or(text).unwrap_or_default()),
     }
 }
 
-/// Merges `headers`, which the user may have edited, with the `exact` ones from base64. Each unedited pair gets its exact bytes back.
-fn restore_exact_headers(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
+/// Merges `read_headers`, which the user may have edited, with the `exact` ones from base64. Each unedited pair gets its exact bytes back.
+fn restore_exact_headers(mut read_headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
     let mut by_shown = BTreeMap::<(String, Option<Vec<u8>>), Vec<Option<Bytes>>>::new();
     for (name, value) in exact.into_iter().rev() {
         let shown = value.as_deref().map(|bytes| to_text(bytes).into_bytes());
         by_shown.entry((name, shown)).or_default().push(value);
     }
-    for header in &mut headers {
+    for header in &mut read_headers {
         if let Some(value) =
             by_shown.get_mut(&(header.0.clone(), header.1.as_deref().map(<[u8]>::to_vec))).and_then(Vec::pop)
         {
             header.1 = value;
         }
     }
-    headers
+    read_headers
 }
 
-fn read_pairs(object: &Members<'_>, name: Name, decode: Decode) -> Result<Option<Vec<Header>>, ParseError> {
+fn read_header_pairs(object: &RawJsonObject<'_>, name: FieldName, decode: FieldDecoder) -> Result<Option<Vec<Header>>, ParseError> {
     let pairs = match object.get(name) {
         None | Some("null") => return Ok(None),
         Some(json) if json.starts_with('{') => {
-            serde_json::from_str::<Members<'_>>(json).map(|members| members.0)
+            serde_json::from_str::<RawJsonObject<'_>>(json).map(|members| members.0)
         }
         Some(json) => serde_json::from_str::<Vec<(String, &RawValue)>>(json),
     };
     let pairs = pairs.map_err(|_| ParseError::NotPairs(name))?;
-    let headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
-    headers.collect::<Result<Vec<_>, _>>().map(Some)
+    let read_headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
+    read_headers.collect::<Result<Vec<_>, _>>().map(Some)
 }
 
 fn to_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn write_pairs(headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
+fn write_header_pairs(read_headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
     let pair =
         |(key, value): &Header| Value::Array(vec![key.as_str().into(), value.as_deref().map(encode).into()]);
-    headers.iter().map(pair).collect()
+    read_headers.iter().map(pair).collect()
 }
 
 /// Converts a record to a JSON object.
@@ -194,14 +194,14 @@ pub fn write(tp: &TopicPartition, record: &Record) -> Value {
             ),
         };
     }
-    object.insert("headers".to_owned(), write_pairs(&record.headers, to_text));
+    object.insert("headers".to_owned(), write_header_pairs(&record.headers, to_text));
     if record
         .headers
         .iter()
         .filter_map(|(_, value)| value.as_deref())
         .any(|value| std::str::from_utf8(value).is_err())
     {
-        let exact = write_pairs(&record.headers, |bytes| BASE64_STANDARD.encode(bytes));
+        let exact = write_header_pairs(&record.headers, |bytes| BASE64_STANDARD.encode(bytes));
         object.insert("headers_base64".to_owned(), exact);
     }
     Value::Object(object)

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The highest version of OffsetCommit and OffsetFetch that identifies topics by name.
-pub(crate) const OFFSETS_VERSION_MAX: i16 = 9;
+pub(crate) const OFFSET_COMMIT_FETCH_VERSION_MAX: i16 = 9;
 const ASSIGNOR_NAME: &str = "range";
 const PROTOCOL_TYPE: &str = "consumer";
 /// The version in which subscriptions are encoded. Every client can decode it.
@@ -84,9 +84,9 @@ impl Client {
         (member.id, member.generation) = (response.member_id.to_string(), response.generation_id);
         // A static leader that rejoins skips the assignment, because the existing one stays in place (KIP-814).
         let assigns = response.leader == response.member_id && !response.skip_assignment;
-        let assignments = if assigns { self.assign(&response.members).await? } else { Vec::new() };
+        let assignments = if assigns { self.compute_assignments(&response.members).await? } else { Vec::new() };
         let protocol = response.protocol_name.as_deref().unwrap_or(ASSIGNOR_NAME);
-        let joined = self.sync(&options.group, member, protocol, assignments).await?;
+        let joined = self.sync_group(&options.group, member, protocol, assignments).await?;
         // A static member inherits its predecessor's assignment even if the subscription has changed since, so check that it still fits.
         let (JoinOutcome::Assigned(partitions), Some(_)) = (&joined, &member.instance) else {
             return Ok(joined);
@@ -97,7 +97,7 @@ impl Client {
             return Ok(JoinOutcome::Retry);
         }
         if response.skip_assignment {
-            let fresh = self.assign(&response.members).await?;
+            let fresh = self.compute_assignments(&response.members).await?;
             let own = fresh.iter().find(|one| *one.member_id == *member.id);
             let own = own.map(|own| decode_assignment(&own.assignment)).transpose()?.unwrap_or_default();
             if own.iter().collect::<BTreeSet<_>>() != partitions.iter().collect() {
@@ -108,7 +108,7 @@ impl Client {
     }
 
     /// Sends SyncGroup, and returns this member's assignment. `assignments` is empty unless this member is the leader.
-    async fn sync(
+    async fn sync_group(
         &self,
         group: &str,
         member: &mut Member,
@@ -140,7 +140,7 @@ impl Client {
     }
 
     /// Computes the assignments of all members, as the group's leader.
-    async fn assign(
+    async fn compute_assignments(
         &self,
         members: &[JoinGroupResponseMember<'_>],
     ) -> Result<Vec<SyncGroupRequestAssignment<'static>>> {
@@ -242,7 +242,7 @@ impl Client {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if member.is_some() => ErrorCode::NONE,
             code => code,
         };
-        let raw_response = self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, retry_code).await?;
+        let raw_response = self.send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, retry_code).await?;
         Error::check(first_error(&raw_response.get()?), None, || {
             format!("committing offsets of group {group}")
         })
@@ -256,21 +256,21 @@ fn encode_with_version(version: i16, data: &impl klamm_protocol::Encode) -> Resu
     Ok([&version.to_be_bytes()[..], &encoder.finish().concat()].concat())
 }
 
-fn split_version(data: &[u8]) -> Option<(i16, Decoder<'_>)> {
+fn split_version_prefix(data: &[u8]) -> Option<(i16, Decoder<'_>)> {
     let (version, rest) = data.split_first_chunk::<2>()?;
     Some((i16::from_be_bytes(*version).clamp(0, 3), Decoder::trusting(rest)))
 }
 
 fn decode_subscription(metadata: &[u8]) -> Result<Vec<String>> {
     let malformed = || Error::Other("another member's subscription can't be read".to_owned());
-    let (version, mut decoder) = split_version(metadata).ok_or_else(malformed)?;
+    let (version, mut decoder) = split_version_prefix(metadata).ok_or_else(malformed)?;
     let decoded = ConsumerProtocolSubscription::decode(&mut decoder, version).map_err(|_| malformed())?;
     Ok(decoded.topics.into_iter().map(|topic| topic.into_owned()).collect())
 }
 
 /// Decodes the partitions of an encoded assignment. Empty bytes mean no partitions.
 pub(crate) fn decode_assignment(assignment: &[u8]) -> Result<Vec<TopicPartition>> {
-    let Some((version, mut decoder)) = split_version(assignment) else { return Ok(vec![]) };
+    let Some((version, mut decoder)) = split_version_prefix(assignment) else { return Ok(vec![]) };
     let decoded = ConsumerProtocolAssignment::decode(&mut decoder, version)
         .map_err(|error| Error::Other(format!("the group's assignment can't be read: {error}")))?;
     let to_partitions = |topic: AssignedPartition<'_>| {

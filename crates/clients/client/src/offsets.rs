@@ -60,7 +60,7 @@ impl Client {
         let mut backoff = self.backoff();
         while !remaining.is_empty() {
             let mut failed = None;
-            for (leader, partitions) in self.by_leader(remaining.iter().copied()) {
+            for (leader, partitions) in self.group_by_leader(remaining.iter().copied()) {
                 match self.list_offsets_at_leader(leader, partitions, at, committed, &mut found).await {
                     Ok(()) => {}
                     Err(error) => failed = Some(error),
@@ -68,7 +68,7 @@ impl Client {
             }
             remaining.retain(|partition| !found.contains_key(*partition));
             if let Some(error) = failed {
-                self.back_off(&mut backoff, "listing offsets", error).await?;
+                self.sleep_before_retry(&mut backoff, "listing offsets", error).await?;
                 let mut topics: Vec<_> = remaining.iter().map(|partition| partition.topic.clone()).collect();
                 topics.dedup();
                 let _ = self.refresh(Some(&topics), false).await;

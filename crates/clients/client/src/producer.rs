@@ -38,7 +38,7 @@ pub enum Acks {
 }
 
 impl Acks {
-    pub(crate) fn wire(self) -> i16 {
+    pub(crate) fn wire_value(self) -> i16 {
         match self {
             Self::None => 0,
             Self::Leader => 1,
@@ -116,7 +116,7 @@ pub struct Delivery<'a> {
 /// The capacity of the queue of closed batches that wait for the sender task.
 const QUEUED_BATCHES_MAX: usize = 16;
 /// The maximum total size of the open batches. Above it, all of them are closed and sent.
-const OPEN_BYTES_MAX: usize = 32 << 20;
+const OPEN_BATCHES_BYTES_MAX: usize = 32 << 20;
 
 /// A producer that batches records, and sends the batches from a background task.
 pub struct Producer {
@@ -197,7 +197,7 @@ impl Producer {
             }
             Some(client.init_transactional_producer(&transaction.id, timeout_ms, None).await?)
         } else if is_idempotent && client.serves(ApiKey::InitProducerId).await? {
-            Some(producer_id(&client).await?)
+            Some(init_producer_id(&client).await?)
         } else {
             None
         };
@@ -263,8 +263,8 @@ impl Producer {
             open.bytes()
         };
         self.open.record_added.notify_one();
-        if bytes > OPEN_BYTES_MAX {
-            self.close_all().await?;
+        if bytes > OPEN_BATCHES_BYTES_MAX {
+            self.close_all_batches().await?;
         }
         Ok(())
     }
@@ -299,7 +299,7 @@ impl Producer {
     }
 
     /// Closes all open batches, and queues them for the sender task. Does not wait for the broker.
-    async fn close_all(&self) -> Result<()> {
+    async fn close_all_batches(&self) -> Result<()> {
         loop {
             let permit = self.work.reserve().await.map_err(|_| sender_stopped_error())?;
             let mut open = self.open.batches.lock();
@@ -347,7 +347,7 @@ impl Producer {
 
     /// Queues all open batches and then a command for the sender task, and waits for the command's reply.
     async fn run_command<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> SenderCommand) -> Result<T> {
-        self.close_all().await?;
+        self.close_all_batches().await?;
         let (reply, result) = oneshot::channel();
         self.work.send(command(reply)).await.map_err(|_| sender_stopped_error())?;
         result.await.map_err(|_| sender_stopped_error())
@@ -360,7 +360,7 @@ impl Producer {
 
     /// Sends all records, waits for their outcomes, and returns the totals.
     pub async fn finish(self) -> Result<Summary> {
-        self.close_all().await?;
+        self.close_all_batches().await?;
         let Self { work, sender, summary, _linger_task: linger_task, .. } = self;
         drop((work, linger_task));
         sender.await.map_err(|error| Error::Other(format!("the sending task failed: {error}")))?;
@@ -372,7 +372,7 @@ fn sender_stopped_error() -> Error {
     Error::Other("the sending task has stopped".to_owned())
 }
 
-async fn producer_id(client: &Client) -> Result<ProducerId> {
+async fn init_producer_id(client: &Client) -> Result<ProducerId> {
     let mut backoff = client.backoff();
     loop {
         let request = InitProducerIdRequest {
@@ -391,7 +391,7 @@ async fn producer_id(client: &Client) -> Result<ProducerId> {
             Ok(id) => return Ok(id),
             Err(error @ Error::Connect { .. }) => return Err(error),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => return Err(error),
-            Err(error) => client.back_off(&mut backoff, what, error).await?,
+            Err(error) => client.sleep_before_retry(&mut backoff, what, error).await?,
         }
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn is_record_error(error: &Error) -> bool {
 
 /// The result of splitting a rejected batch.
 #[derive(Debug, Default)]
-pub(crate) struct SplitBatch {
+pub(crate) struct RejectedBatchSplit {
     /// The records that can't be written, each with its error.
     pub(crate) failed: Vec<(Origin, Error)>,
     /// The batches to retry, in order.
@@ -52,13 +52,13 @@ pub(crate) fn split_rejected_batch(
     error: &Error,
     record_errors: &RecordErrors,
     compression: Compression,
-) -> Result<SplitBatch, BatchError> {
-    let mut split = SplitBatch::default();
+) -> Result<RejectedBatchSplit, BatchError> {
+    let mut split = RejectedBatchSplit::default();
     if let [only] = origins {
         split.failed.push((*only, error_for_record(error, record_errors.get(&0))));
         return Ok(split);
     }
-    let records = decode::records(batch, 0, None, None, decode::BATCH_BYTES_MAX)?.records;
+    let records = decode::records(batch, 0, None, None, decode::UNCOMPRESSED_BATCH_BYTES_MAX)?.records;
     let splits_in_half = record_errors.range(..records.len()).next().is_none();
     let mut open = Batch::new(compression);
     for (index, (record, origin)) in records.iter().zip(origins).enumerate() {
@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(failures.join("; "), failed);
         let sent = split.retry.into_iter().map(|batch| {
             let records =
-                decode::records(&batch.builder.build().unwrap(), 0, None, None, decode::BATCH_BYTES_MAX)
+                decode::records(&batch.builder.build().unwrap(), 0, None, None, decode::UNCOMPRESSED_BATCH_BYTES_MAX)
                     .unwrap()
                     .records;
             let lines: Vec<_> = batch.origins.iter().map(|origin| origin.line.to_string()).collect();

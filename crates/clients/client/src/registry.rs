@@ -6,7 +6,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use crate::{Client, Error, Result};
 
 /// The key and the version of the private API.
-const API: (i16, i16) = (0x4b52, 0);
+const API_KEY_AND_VERSION: (i16, i16) = (0x4b52, 0);
 /// The maximum number of attempts for a request whose connection breaks.
 const ATTEMPTS_MAX: usize = 3;
 
@@ -36,12 +36,12 @@ impl Client {
             match self
                 .any_connection()
                 .await?
-                .call_extension(API.0, API.1, frame.clone(), self.timeout())
+                .call_extension(API_KEY_AND_VERSION.0, API_KEY_AND_VERSION.1, frame.clone(), self.timeout())
                 .await
             {
                 Err(error @ Error::Closed { .. }) if method != "DELETE" && attempts < ATTEMPTS_MAX => {
                     attempts += 1;
-                    self.back_off(&mut backoff, &what(), error).await?;
+                    self.sleep_before_retry(&mut backoff, &what(), error).await?;
                 }
                 response => break response?,
             }

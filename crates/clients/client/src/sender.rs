@@ -147,10 +147,10 @@ impl Sender {
                     None => break,
                 }
             }
-            self.send_round().await;
+            self.send_produce_round().await;
             if let Some(command) = command {
                 while self.unfinished_count() > 0 {
-                    self.send_round().await;
+                    self.send_produce_round().await;
                 }
                 self.execute(command).await;
             }
@@ -167,7 +167,7 @@ impl Sender {
                     (Some(transaction), Some(producer)) => {
                         transaction.add_offsets(&self.client, producer, &group, &offsets).await
                     }
-                    _ => Err(no_transactions()),
+                    _ => Err(not_transactional_error()),
                 };
                 _ = reply.send(result);
             }
@@ -183,7 +183,7 @@ impl Sender {
     async fn finish_transaction(&mut self, commits: bool) -> Result<()> {
         let failed = self.reporter.summary.lock().failed;
         let (Some(transaction), Some(before)) = (&mut self.transaction, self.id) else {
-            return Err(no_transactions());
+            return Err(not_transactional_error());
         };
         let mut producer = before;
         let ended = transaction.end(&self.client, &mut producer, failed, commits).await;
@@ -229,9 +229,9 @@ impl Sender {
         }
     }
 
-    async fn send_round(&mut self) {
+    async fn send_produce_round(&mut self) {
         let mut sends = JoinSet::new();
-        self.prepare();
+        self.prepare_next_batches();
         self.add_partitions().await;
         // An unresponsive leader may have been replaced, so an idempotent producer times out early and retries. Without a producer id a
         // retry could write duplicates, so the producer waits for the full timeout.
@@ -242,7 +242,7 @@ impl Sender {
         };
         let transactional_id =
             self.transaction.as_ref().map(|transaction| Arc::<str>::from(&*transaction.id));
-        for (leader, partitions) in self.client.by_leader(self.in_flight().map(|(tp, _)| tp)) {
+        for (leader, partitions) in self.client.group_by_leader(self.in_flight().map(|(tp, _)| tp)) {
             let (mut bytes, mut batches) = (0, PartitionBatches::new());
             for tp in partitions {
                 let Some(batch) = &self.partitions[tp].in_flight else { continue };
@@ -275,7 +275,7 @@ impl Sender {
     }
 
     /// Prepares the next batch of each partition that has none in flight: assigns its sequence number, and compresses it.
-    fn prepare(&mut self) {
+    fn prepare_next_batches(&mut self) {
         for (tp, partition) in &mut self.partitions {
             while partition.in_flight.is_none()
                 && let Some(Batch { mut builder, origins }) = partition.waiting.pop_front()
@@ -346,7 +346,7 @@ impl Sender {
     }
 }
 
-fn no_transactions() -> Error {
+fn not_transactional_error() -> Error {
     Error::Other("the producer has no transactional_id".to_owned())
 }
 
@@ -364,7 +364,7 @@ async fn send(
     options: ProduceOptions,
     batches: PartitionBatches,
 ) -> Vec<BatchOutcome> {
-    let error = match try_send(&client, leader, &options, &batches).await {
+    let error = match try_send_produce(&client, leader, &options, &batches).await {
         Ok(outcomes) => return outcomes,
         Err(error) => error,
     };
@@ -372,7 +372,7 @@ async fn send(
 }
 
 #[klamm_env::boxed]
-pub(crate) async fn try_send(
+pub(crate) async fn try_send_produce(
     client: &Client,
     leader: Option<i32>,
     options: &ProduceOptions,
@@ -397,7 +397,7 @@ pub(crate) async fn try_send(
     let timeout_ms = i32::try_from(client.timeout().as_millis()).unwrap_or(i32::MAX);
     let cap = transactional_id.as_ref().map_or(i16::MAX, |_| transaction::PRODUCE_VERSION_MAX);
     let transactional_id = transactional_id.as_deref().map(Into::into);
-    let request = ProduceRequest { transactional_id, acks: acks.wire(), timeout_ms, topic_data };
+    let request = ProduceRequest { transactional_id, acks: acks.wire_value(), timeout_ms, topic_data };
     let connection = client.broker_connection(leader).await?;
     if *acks == Acks::None {
         connection.send_without_response(&request, *wait).await?;

@@ -33,7 +33,7 @@ use self::{
 use crate::{
     Client, Error, Result,
     backoff::FETCH_BACKOFF,
-    heartbeats::{Assignment, Heartbeats, MemberStatus, PartitionId, Subscriber, new_member_id},
+    heartbeats::{Assignment, HeartbeatMembership, MemberStatus, PartitionId, HeartbeatSender, new_member_id},
 };
 
 /// The highest version of ShareFetch and ShareAcknowledge that this client implements.
@@ -112,7 +112,7 @@ pub struct ShareConsumer {
     member: String,
     /// Whether a join was attempted, so that the coordinator may know this member and `close` must leave the group.
     has_joined: bool,
-    heartbeats: Option<Heartbeats>,
+    heartbeats: Option<HeartbeatMembership>,
     assignment: Assignment,
     /// Signals when the assignment is out of date. None until an assignment is taken.
     health: Option<watch::Receiver<MemberStatus>>,
@@ -240,8 +240,8 @@ impl ShareConsumer {
         Ok(std::mem::take(&mut self.inbox.acknowledged))
     }
 
-    fn subscriber(&self) -> Subscriber {
-        Subscriber {
+    fn subscriber(&self) -> HeartbeatSender {
+        HeartbeatSender {
             group: self.options.group.clone(),
             member: self.member.clone(),
             topics: self.options.topics.clone(),
@@ -261,7 +261,7 @@ impl ShareConsumer {
             return Err(Error::Other(reason));
         }
         loop {
-            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(Heartbeats::take_assignment)
+            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
             {
                 self.inbox.topic_names.extend(assignment.iter().map(|(tp, id)| (*id, tp.topic.clone())));
                 (self.assignment, self.health) = (assignment, Some(health));
@@ -272,7 +272,7 @@ impl ShareConsumer {
                 self.client.topic(topic, false).await?;
             }
             self.has_joined = true;
-            let heartbeats = Heartbeats::join(&self.client, self.subscriber()).await?;
+            let heartbeats = HeartbeatMembership::join(&self.client, self.subscriber()).await?;
             self.heartbeats = Some(heartbeats);
         }
     }

@@ -94,7 +94,7 @@ impl TailSearch<'_> {
                     (format!("fetching {} at {next}", self.tp), ErrorCode::OFFSET_NOT_AVAILABLE);
                 // No progress: a broker that throttles the client responds without records.
                 let error = Error::Refused { what: what.clone(), code, message: None };
-                self.client.back_off(&mut backoff, &what, error).await?;
+                self.client.sleep_before_retry(&mut backoff, &what, error).await?;
             } else {
                 (next, backoff) = (fetched.next, self.client.backoff());
             }

@@ -40,7 +40,7 @@ fn handle(caller: Caller, request: Request) -> Option<Response> {
     let call = Envelope::decode(request.body)?;
     Some(Box::pin(async move {
         let response = dispatch(&caller, call).await;
-        response.unwrap_or_else(|failure| Envelope::encode(api::FAILURE, &failure, Vec::new()))
+        response.unwrap_or_else(|failure| Envelope::encode(api::FAILURE_TAG, &failure, Vec::new()))
     }))
 }
 
@@ -60,7 +60,7 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::ReadLogEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
         api::ReadBatches::METHOD => {
             let (batches, pieces) = read::read(caller, decode_request(message)?).await?;
-            Envelope::encode(api::REPLY, &batches, pieces)
+            Envelope::encode(api::REPLY_TAG, &batches, pieces)
         }
         api::Check::METHOD => encode_reply(&check::check(caller, decode_request(message)?).await?),
         api::ListFiles::METHOD => {
@@ -69,11 +69,11 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::ReadFile::METHOD => {
             let bytes = tables::read(caller, decode_request(message)?).await?;
             let chunk = api::FileChunk { is_missing: bytes.is_none() };
-            Envelope::encode(api::REPLY, &chunk, Vec::from_iter(bytes))
+            Envelope::encode(api::REPLY_TAG, &chunk, Vec::from_iter(bytes))
         }
         api::ExportRegistry::METHOD => {
             let (exported, pieces) = registry::export(caller, decode_request(message)?).await?;
-            Envelope::encode(api::REPLY, &exported, pieces)
+            Envelope::encode(api::REPLY_TAG, &exported, pieces)
         }
         api::BeginRestore::METHOD => encode_reply(&restore::begin(caller, decode_request(message)?).await?),
         api::ImportRegistry::METHOD => {
@@ -105,7 +105,7 @@ fn decode_request<C: Call>(message: Bytes) -> Result<C, Failure> {
 }
 
 fn encode_reply(message: &impl Message) -> Vec<Bytes> {
-    Envelope::encode(api::REPLY, message, Vec::new())
+    Envelope::encode(api::REPLY_TAG, message, Vec::new())
 }
 
 fn topic_id(bytes: &[u8]) -> Result<TopicId, Failure> {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use chrono::{DateTime, Datelike as _, Timelike as _};
-use klamm_backup_api::{ExportCatalog, File, LogEnd, PartitionKey, ReadLogEnds};
+use klamm_backup_api::{ExportCatalog, File, LogBounds, PartitionKey, ReadLogEnds};
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
@@ -128,7 +128,7 @@ impl BackupRun<'_> {
         &self,
         mut copy: LogCopy,
         topic: &str,
-        offsets: &LogEnd,
+        offsets: &LogBounds,
     ) -> Result<(PartitionKey, LogCopy)> {
         copy.catch_up(self, topic, offsets).await?;
         Ok((offsets.partition.clone(), copy))
@@ -152,7 +152,7 @@ impl BackupRun<'_> {
 
         let names = topic_names(&cut.catalog);
         let name_of =
-            |offsets: &LogEnd| names.get(offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+            |offsets: &LogBounds| names.get(offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
         copies.retain(|key, _| cut.ends.contains_key(key));
         for key in cut.ends.keys() {
             copies.entry(key.clone()).or_default();
@@ -196,7 +196,7 @@ impl BackupRun<'_> {
 }
 
 /// Returns whether the cluster has a store for SQL tables, and the end offsets of all partitions that have a leader.
-async fn read_log_ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogEnd>)> {
+async fn read_log_ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogBounds>)> {
     let status = cluster.status().await?;
     let logs =
         cluster.call_each(&status.brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|ends| ends.logs);

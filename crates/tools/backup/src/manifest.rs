@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_backup_api::{Catalog, Group, LogEnd, PartitionKey};
+use klamm_backup_api::{Catalog, Group, LogBounds, PartitionKey};
 use prost::Message;
 use serde::Serialize;
 
@@ -78,7 +78,7 @@ pub(crate) struct RegistryBackup {
 pub(crate) struct PartitionBackup {
     /// The partition's offsets at the cut.
     #[prost(message, required, tag = "1")]
-    pub(crate) offsets: LogEnd,
+    pub(crate) offsets: LogBounds,
     /// The chain of parts, in offset order. The first part may start before the log start offset.
     #[prost(message, repeated, tag = "2")]
     pub(crate) parts: Vec<Part>,

@@ -10,9 +10,9 @@ use klamm_protocol::{
 
 use crate::{Client, Error, Result, connection::Connection};
 
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-const BROKER_LOGGER: i8 = 8;
+const CONFIG_OPERATION_SET: i8 = 0;
+const CONFIG_OPERATION_DELETE: i8 = 1;
+const RESOURCE_TYPE_BROKER_LOGGER: i8 = 8;
 
 /// The resource that a configuration belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct ConfigEntry {
 }
 
 /// A configuration resource, as Kafka's protocol addresses it.
-struct Resource {
+struct ConfigResource {
     /// Kafka's resource type code.
     kind: i8,
     name: String,
@@ -62,14 +62,14 @@ struct Resource {
     description: String,
 }
 
-impl Resource {
+impl ConfigResource {
     fn of(owner: &ConfigOwner) -> Self {
         let (kind, name, own_source, broker, description) = match owner {
             ConfigOwner::Topic(name) => (2, name.clone(), 1, None, format!("topic {name}")),
             ConfigOwner::Brokers => (4, String::new(), 3, None, "all brokers".to_owned()),
             ConfigOwner::Broker(id) => (4, id.to_string(), 2, Some(*id), format!("broker {id}")),
             ConfigOwner::Logs(id) => {
-                (BROKER_LOGGER, id.to_string(), 6, Some(*id), format!("the log of broker {id}"))
+                (RESOURCE_TYPE_BROKER_LOGGER, id.to_string(), 6, Some(*id), format!("the log of broker {id}"))
             }
             ConfigOwner::ClientMetrics(name) => (16, name.clone(), 7, None, format!("client metrics {name}")),
         };
@@ -101,16 +101,16 @@ impl Client {
 
     /// Returns a resource's configuration, including defaults, sorted by name.
     pub async fn configs(&self, owner: &ConfigOwner) -> Result<Vec<ConfigEntry>> {
-        self.describe_resource(&Resource::of(owner)).await
+        self.describe_resource_configs(&ConfigResource::of(owner)).await
     }
 
     /// Returns a group's configuration, including defaults, sorted by name. The group need not exist.
     pub async fn group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>> {
-        self.describe_resource(&Resource::group(group)).await
+        self.describe_resource_configs(&ConfigResource::group(group)).await
     }
 
     #[klamm_env::boxed]
-    async fn describe_resource(&self, resource: &Resource) -> Result<Vec<ConfigEntry>> {
+    async fn describe_resource_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>> {
         let requested = DescribeConfigsResource {
             resource_type: resource.kind,
             resource_name: resource.name.clone().into(),
@@ -142,20 +142,20 @@ impl Client {
 
     /// Changes a configuration.
     pub async fn alter_configs(&self, owner: &ConfigOwner, changes: &[ConfigChange]) -> Result<()> {
-        self.alter_resource(&Resource::of(owner), changes).await
+        self.alter_resource_configs(&ConfigResource::of(owner), changes).await
     }
 
     /// Changes a group's configuration, such as `share.auto.offset.reset`. The group need not exist.
     pub async fn alter_group_configs(&self, group: &str, changes: &[ConfigChange]) -> Result<()> {
-        self.alter_resource(&Resource::group(group), changes).await
+        self.alter_resource_configs(&ConfigResource::group(group), changes).await
     }
 
     #[klamm_env::boxed]
-    async fn alter_resource(&self, resource: &Resource, changes: &[ConfigChange]) -> Result<()> {
+    async fn alter_resource_configs(&self, resource: &ConfigResource, changes: &[ConfigChange]) -> Result<()> {
         let change = |change: &ConfigChange| {
             let (name, config_operation, value) = match change {
-                ConfigChange::Set(name, value) => (name, SET, Some(value.clone().into())),
-                ConfigChange::Delete(name) => (name, DELETE, None),
+                ConfigChange::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value.clone().into())),
+                ConfigChange::Delete(name) => (name, CONFIG_OPERATION_DELETE, None),
             };
             AlterableConfig { name: name.clone().into(), config_operation, value }
         };
@@ -171,7 +171,7 @@ impl Client {
         };
         let raw_response = match resource.broker {
             // Log levels are local to each broker, so this request does not go to the controller.
-            Some(id) if resource.kind == BROKER_LOGGER => {
+            Some(id) if resource.kind == RESOURCE_TYPE_BROKER_LOGGER => {
                 self.registered_broker_connection(id)
                     .await?
                     .request(&request, i16::MAX, self.timeout())

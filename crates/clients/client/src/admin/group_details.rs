@@ -108,7 +108,7 @@ impl Client {
         if found.error_code == ErrorCode::GROUP_ID_NOT_FOUND || &*found.group_state == "Dead" {
             return Ok(None);
         }
-        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || describe_error_context(group))?;
         let mut members = Vec::new();
         for member in &found.members {
             members.push(MemberDetails {
@@ -138,7 +138,7 @@ impl Client {
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
-        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || describe_error_context(group))?;
         let members = found.members.iter().map(|member| MemberDetails {
             id: member.member_id.to_string(),
             instance: member.instance_id.as_deref().map(str::to_owned),
@@ -167,7 +167,7 @@ impl Client {
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
         let found = response.groups.first().ok_or_else(|| group_omitted_error(group))?;
-        Error::check(found.error_code, found.error_message.as_deref(), || error_context(group))?;
+        Error::check(found.error_code, found.error_message.as_deref(), || describe_error_context(group))?;
         let members = found.members.iter().map(|member| MemberDetails {
             id: member.member_id.to_string(),
             instance: None,
@@ -200,7 +200,7 @@ pub(super) fn group_omitted_error(group: &str) -> Error {
     Error::Other(format!("the broker's response omits group {group}"))
 }
 
-fn error_context(group: &str) -> String {
+fn describe_error_context(group: &str) -> String {
     format!("describing group {group}")
 }
 

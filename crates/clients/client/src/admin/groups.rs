@@ -8,7 +8,7 @@ use klamm_protocol::{
     offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics},
 };
 
-use crate::{Client, Error, Result, TopicPartition, membership::OFFSETS_VERSION_MAX};
+use crate::{Client, Error, Result, TopicPartition, membership::OFFSET_COMMIT_FETCH_VERSION_MAX};
 
 /// The type of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -150,7 +150,7 @@ impl Client {
             ..Default::default()
         };
         let version =
-            self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSETS_VERSION_MAX)?;
+            self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSET_COMMIT_FETCH_VERSION_MAX)?;
         let require_stable = wants_stable && version >= 7;
         let newer =
             OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
@@ -173,7 +173,7 @@ impl Client {
             codes.find(|code| *code == ErrorCode::UNSTABLE_OFFSET_COMMIT).unwrap_or_else(|| code(response))
         };
         let raw_response =
-            self.send_to_coordinator(group, &request, OFFSETS_VERSION_MAX, unstable_or_group_error).await?;
+            self.send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, unstable_or_group_error).await?;
         let response = raw_response.get()?;
         let what = || format!("fetching the offsets of group {group}");
         Error::check(code(&response), None, what)?;

@@ -67,11 +67,11 @@ impl Client {
     /// Returns the offsets and lag of a group of any type; empty if there is no such group. `only_committed` is as for [`Self::lag`], but
     /// the broker computes a share group's lag by its own rule.
     pub async fn group_offsets(&self, group: &str, only_committed: bool) -> Result<Vec<GroupOffset>> {
-        let mut lags = empty_if_other_type(Box::pin(self.lag(group, only_committed)).await)?;
+        let mut lags = empty_if_other_group_type(Box::pin(self.lag(group, only_committed)).await)?;
         let mut broker_lags = BTreeMap::new();
         if lags.is_empty() {
             let mut starts = BTreeMap::new();
-            for one in empty_if_other_type(Box::pin(self.share_offsets(group)).await)? {
+            for one in empty_if_other_group_type(Box::pin(self.share_offsets(group)).await)? {
                 broker_lags.extend(one.lag.map(|lag| (one.of.clone(), lag)));
                 starts.insert(one.of, one.start);
             }
@@ -178,7 +178,7 @@ impl Client {
 }
 
 /// Returns `list`, or an empty list if the request failed because the group has another type.
-fn empty_if_other_type<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
+fn empty_if_other_group_type<T>(list: Result<Vec<T>>) -> Result<Vec<T>> {
     match list {
         Err(error) if is_other_group_type(&error) => Ok(Vec::new()),
         list => list,

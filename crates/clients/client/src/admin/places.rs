@@ -23,7 +23,7 @@ impl Client {
     /// Returns the storage locations of a topic's partitions, or of all topics, as the leaders report them.
     pub async fn places(&self, topic: Option<&str>) -> Result<Vec<Place>> {
         let mut places = Vec::new();
-        self.visit_places(topic, |_, place| places.push(place)).await?;
+        self.visit_log_dir_partitions(topic, |_, place| places.push(place)).await?;
         Ok(places)
     }
 
@@ -31,12 +31,12 @@ impl Client {
     /// has.
     pub async fn topic_sizes(&self) -> Result<BTreeMap<String, u64>> {
         let mut sizes = BTreeMap::new();
-        self.visit_places(None, |topic, place| *sizes.entry(topic.to_owned()).or_default() += place.bytes)
+        self.visit_log_dir_partitions(None, |topic, place| *sizes.entry(topic.to_owned()).or_default() += place.bytes)
             .await?;
         Ok(sizes)
     }
 
-    async fn visit_places(&self, topic: Option<&str>, mut visit: impl FnMut(&str, Place)) -> Result<()> {
+    async fn visit_log_dir_partitions(&self, topic: Option<&str>, mut visit: impl FnMut(&str, Place)) -> Result<()> {
         let mut topics = None;
         if let Some(topic) = topic {
             let partitions = self.topic(topic, false).await?.partitions.iter().map(|one| one.index).collect();

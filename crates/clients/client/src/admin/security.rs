@@ -16,7 +16,7 @@ use klamm_security::{
 use crate::{Client, Error, ErrorCode, Result};
 
 /// The code that matches any value in a field of an ACL filter.
-const ANY: i8 = 1;
+const ACL_FILTER_ANY: i8 = 1;
 
 /// A user who has SCRAM credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct ListedUser {
     pub mechanisms: Vec<&'static str>,
 }
 
-fn acl(
+fn acl_from_wire(
     (resource, name, pattern): (i8, &str, i8),
     (principal, host, operation, permission): (&str, &str, i8, i8),
 ) -> Option<Acl> {
@@ -95,19 +95,19 @@ impl Client {
     /// Sends all credential changes in one request. Falls back to one request for each change, because Apache Kafka accepts only one change
     /// per user in a request.
     async fn alter_users(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<()> {
-        match self.alter_users_at_once(&request).await {
+        match self.send_credential_changes(&request).await {
             Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
             result => return result,
         }
         for one in request.deletions {
-            self.alter_users_at_once(&AlterUserScramCredentialsRequest {
+            self.send_credential_changes(&AlterUserScramCredentialsRequest {
                 deletions: vec![one],
                 ..Default::default()
             })
             .await?;
         }
         for one in request.upsertions {
-            self.alter_users_at_once(&AlterUserScramCredentialsRequest {
+            self.send_credential_changes(&AlterUserScramCredentialsRequest {
                 upsertions: vec![one],
                 ..Default::default()
             })
@@ -117,7 +117,7 @@ impl Client {
     }
 
     #[klamm_env::boxed]
-    async fn alter_users_at_once(&self, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
+    async fn send_credential_changes(&self, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
         let raw_response =
             self.controller_connection().await?.request(request, i16::MAX, self.timeout()).await?;
         for result in raw_response.get()?.results {
@@ -183,13 +183,13 @@ impl Client {
     /// Returns the ACLs that match a filter.
     pub async fn acls(&self, filter: &AclFilter) -> Result<Vec<Acl>> {
         let request = DescribeAclsRequest {
-            resource_type_filter: filter.resource.map_or(ANY, ResourceType::code),
+            resource_type_filter: filter.resource.map_or(ACL_FILTER_ANY, ResourceType::code),
             resource_name_filter: filter.name.as_deref().map(Into::into),
-            pattern_type_filter: filter.pattern.map_or(ANY, Pattern::code),
+            pattern_type_filter: filter.pattern.map_or(ACL_FILTER_ANY, Pattern::code),
             principal_filter: filter.principal.as_deref().map(Into::into),
             host_filter: filter.host.as_deref().map(Into::into),
-            operation: filter.operation.map_or(ANY, Operation::code),
-            permission_type: filter.permission.map_or(ANY, Permission::code),
+            operation: filter.operation.map_or(ACL_FILTER_ANY, Operation::code),
+            permission_type: filter.permission.map_or(ACL_FILTER_ANY, Permission::code),
         };
         let raw_response = self.send_to_any(&request).await?;
         let response = raw_response.get()?;
@@ -199,7 +199,7 @@ impl Client {
         let rules = response.resources.iter().flat_map(|resource| {
             resource.acls.iter().filter_map(|rule| {
                 let entry = (&*rule.principal, &*rule.host, rule.operation, rule.permission_type);
-                acl((resource.resource_type, &resource.resource_name, resource.pattern_type), entry)
+                acl_from_wire((resource.resource_type, &resource.resource_name, resource.pattern_type), entry)
             })
         });
         Ok(rules.collect())
@@ -207,14 +207,14 @@ impl Client {
 
     /// Creates ACLs.
     pub async fn add_acls(&self, acls: &[Acl]) -> Result<()> {
-        let creation = |acl: &Acl| AclCreation {
-            resource_type: acl.resource.code(),
-            resource_name: acl.name.clone().into(),
-            resource_pattern_type: acl.pattern.code(),
-            principal: acl.principal.clone().into(),
-            host: acl.host.clone().into(),
-            operation: acl.operation.code(),
-            permission_type: acl.permission.code(),
+        let creation = |acl_from_wire: &Acl| AclCreation {
+            resource_type: acl_from_wire.resource.code(),
+            resource_name: acl_from_wire.name.clone().into(),
+            resource_pattern_type: acl_from_wire.pattern.code(),
+            principal: acl_from_wire.principal.clone().into(),
+            host: acl_from_wire.host.clone().into(),
+            operation: acl_from_wire.operation.code(),
+            permission_type: acl_from_wire.permission.code(),
         };
         let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
         let raw_response =
@@ -228,14 +228,14 @@ impl Client {
 
     /// Deletes ACLs.
     pub async fn remove_acls(&self, acls: &[Acl]) -> Result<()> {
-        let exact_filter = |acl: &Acl| DeleteAclsFilter {
-            resource_type_filter: acl.resource.code(),
-            resource_name_filter: Some(acl.name.clone().into()),
-            pattern_type_filter: acl.pattern.code(),
-            principal_filter: Some(acl.principal.clone().into()),
-            host_filter: Some(acl.host.clone().into()),
-            operation: acl.operation.code(),
-            permission_type: acl.permission.code(),
+        let exact_filter = |acl_from_wire: &Acl| DeleteAclsFilter {
+            resource_type_filter: acl_from_wire.resource.code(),
+            resource_name_filter: Some(acl_from_wire.name.clone().into()),
+            pattern_type_filter: acl_from_wire.pattern.code(),
+            principal_filter: Some(acl_from_wire.principal.clone().into()),
+            host_filter: Some(acl_from_wire.host.clone().into()),
+            operation: acl_from_wire.operation.code(),
+            permission_type: acl_from_wire.permission.code(),
         };
         let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
         let raw_response =

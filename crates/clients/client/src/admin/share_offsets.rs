@@ -34,7 +34,7 @@ impl Client {
         let code = |response: &DescribeShareGroupOffsetsResponse<'_>| {
             let partitions =
                 response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
-            first_retriable(
+            first_retriable_code(
                 response
                     .groups
                     .iter()
@@ -90,7 +90,7 @@ impl Client {
         let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics };
         let code = |response: &AlterShareGroupOffsetsResponse<'_>| {
             let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-            first_retriable(partitions.map(|one| one.error_code).chain([response.error_code]))
+            first_retriable_code(partitions.map(|one| one.error_code).chain([response.error_code]))
         };
         let raw_response = self.send_to_coordinator(group, &request, i16::MAX, code).await?;
         let response = raw_response.get()?;
@@ -112,7 +112,7 @@ impl Client {
         let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: topic.into() }];
         let request = DeleteShareGroupOffsetsRequest { group_id: group.into(), topics };
         let code = |response: &DeleteShareGroupOffsetsResponse<'_>| {
-            first_retriable(
+            first_retriable_code(
                 response.responses.iter().map(|topic| topic.error_code).chain([response.error_code]),
             )
         };
@@ -132,6 +132,6 @@ fn is_unknown_topic(code: ErrorCode) -> bool {
 }
 
 /// Returns the first retriable error code, ignoring those of deleted topics, or NONE.
-fn first_retriable(mut codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
+fn first_retriable_code(mut codes: impl Iterator<Item = ErrorCode>) -> ErrorCode {
     codes.find(|code| code.is_retriable() && !is_unknown_topic(*code)).unwrap_or_default()
 }

@@ -43,7 +43,7 @@ impl Client {
             let (code, throttle_ms) =
                 raw_response.get().map(|response| (code(&response), response.throttle_time_ms()))?;
             if code == ErrorCode::THROTTLING_QUOTA_EXCEEDED
-                && self.wait_for_quota(&backoff, throttle_ms).await
+                && self.wait_out_throttle(&backoff, throttle_ms).await
             {
                 continue;
             }
@@ -52,12 +52,12 @@ impl Client {
             }
             let what = format!("{} at the controller", R::API);
             let error = Error::Refused { what: what.clone(), code, message: None };
-            self.back_off(&mut backoff, &what, error).await?;
+            self.sleep_before_retry(&mut backoff, &what, error).await?;
         }
     }
 
     /// Waits for the throttle time that a broker returned (KIP-599). Returns false immediately if the wait would exceed the deadline.
-    async fn wait_for_quota(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
+    async fn wait_out_throttle(&self, backoff: &Backoff, throttle_ms: i32) -> bool {
         let wait = Duration::from_millis(throttle_ms.max(1).unsigned_abs().into());
         let has_time = wait < backoff.left(self.env().clock.monotonic());
         if has_time {
@@ -100,7 +100,7 @@ impl Client {
                     let what = format!("waiting for topic {}", new.name);
                     let code = ErrorCode::LEADER_NOT_AVAILABLE;
                     let error = Error::Refused { what: what.clone(), code, message: None };
-                    self.back_off(&mut backoff, &what, error).await?;
+                    self.sleep_before_retry(&mut backoff, &what, error).await?;
                 }
                 Err(error) => return Err(error),
             }
@@ -111,12 +111,12 @@ impl Client {
     pub async fn delete_topics(&self, names: &[String]) -> Result<Vec<(String, Result<()>)>> {
         let (backoff, mut names, mut outcomes) = (self.backoff(), names.to_vec(), Vec::new());
         loop {
-            let (results, throttle_ms) = self.delete_once(&names).await?;
+            let (results, throttle_ms) = self.delete_topics_once(&names).await?;
             let is_throttled = |error: &Error| error.code() == Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
             let (throttled, finished): (Vec<_>, Vec<_>) =
                 results.into_iter().partition(|(_, result)| result.as_ref().is_err_and(is_throttled));
             outcomes.extend(finished);
-            if throttled.is_empty() || !self.wait_for_quota(&backoff, throttle_ms).await {
+            if throttled.is_empty() || !self.wait_out_throttle(&backoff, throttle_ms).await {
                 outcomes.extend(throttled);
                 return Ok(outcomes);
             }
@@ -126,7 +126,7 @@ impl Client {
 
     /// Sends one DeleteTopics request. Returns the result for each topic, and the throttle time.
     #[klamm_env::boxed]
-    async fn delete_once(&self, names: &[String]) -> Result<(Vec<(String, Result<()>)>, i32)> {
+    async fn delete_topics_once(&self, names: &[String]) -> Result<(Vec<(String, Result<()>)>, i32)> {
         let state =
             |name: &String| DeleteTopicState { name: Some(name.clone().into()), ..Default::default() };
         let request = DeleteTopicsRequest {

@@ -111,7 +111,7 @@ impl Client {
         let partitions: Vec<_> =
             metadata.partitions.iter().map(|one| TopicPartition::new(topic, one.index)).collect();
         let mut open = Vec::new();
-        for (leader, partitions) in self.by_leader(&partitions) {
+        for (leader, partitions) in self.group_by_leader(&partitions) {
             let Some(leader) = leader else { continue };
             let partition_indexes = partitions.iter().map(|tp| tp.partition).collect();
             let topics = vec![TopicRequest { name: topic.into(), partition_indexes }];
@@ -170,7 +170,7 @@ impl Client {
             transaction_version: 0,
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
-        let leader = self.by_leader([&tp]).into_keys().next().flatten().unwrap_or(-1);
+        let leader = self.group_by_leader([&tp]).into_keys().next().flatten().unwrap_or(-1);
         let raw_response =
             self.broker_connection(leader).await?.request(&request, i16::MAX, self.timeout()).await?;
         for result in

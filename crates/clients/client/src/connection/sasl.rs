@@ -59,7 +59,7 @@ impl Session {
     }
 
     /// Waits for earlier callers, re-authenticates if that is due, and returns the permit to queue one request.
-    pub(super) async fn acquire_permit(
+    pub(super) async fn acquire_send_permit(
         &self,
         connection: &Connection,
         wait_max: Duration,
@@ -91,12 +91,12 @@ async fn log_in(
     let lifetime_ms = match credentials {
         Credentials::Password(login) => {
             let error_context = format!("logging in at {} as {}", connection.address, login.user);
-            let exchange = Exchange { connection, error_context, wait_max };
-            exchange.with_password(login, env.entropy.bytes16()).await?
+            let exchange = SaslExchange { connection, error_context, wait_max };
+            exchange.authenticate_with_password(login, env.entropy.bytes16()).await?
         }
         Credentials::Token(source) => {
             let error_context = format!("logging in at {} with a token", connection.address);
-            let exchange = Exchange { connection, error_context, wait_max };
+            let exchange = SaslExchange { connection, error_context, wait_max };
             exchange.with_token(source).await?
         }
     };
@@ -105,16 +105,16 @@ async fn log_in(
 }
 
 /// The SASL message exchange of one login.
-struct Exchange<'a> {
+struct SaslExchange<'a> {
     connection: &'a Connection,
     /// The description of this login in error messages.
     error_context: String,
     wait_max: Duration,
 }
 
-impl Exchange<'_> {
+impl SaslExchange<'_> {
     /// Authenticates with PLAIN or SCRAM. Returns the session's lifetime in milliseconds; 0 for no limit.
-    async fn with_password(&self, login: &Login, nonce: [u8; 16]) -> Result<i64> {
+    async fn authenticate_with_password(&self, login: &Login, nonce: [u8; 16]) -> Result<i64> {
         self.handshake(login.mechanism.map_or("PLAIN", Mechanism::name)).await?;
         let Some(mechanism) = login.mechanism else {
             let message = plain::write(plain::Login { user: &login.user, password: &login.password });

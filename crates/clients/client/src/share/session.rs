@@ -27,7 +27,7 @@ use crate::{
     backoff::FETCH_BACKOFF,
     connection::Answer,
     decode,
-    heartbeats::{PartitionId, by_topic},
+    heartbeats::{PartitionId, group_by_topic},
 };
 
 /// The epoch that opens a session.
@@ -134,7 +134,7 @@ impl Session {
         self.is_busy = true;
         self.sent = self.pending.keys().copied().collect();
         let mut topics = Vec::new();
-        for (topic_id, indexes) in by_topic(&wanted) {
+        for (topic_id, indexes) in group_by_topic(&wanted) {
             let mut partitions = Vec::new();
             for partition_index in indexes {
                 let acks = self.pending.remove(&(topic_id, partition_index)).unwrap_or_default();
@@ -144,7 +144,7 @@ impl Session {
             topics.push(FetchTopic { topic_id, partitions });
         }
         let forgotten: BTreeSet<_> = self.partitions.difference(&wanted).copied().collect();
-        let forgotten = by_topic(&forgotten)
+        let forgotten = group_by_topic(&forgotten)
             .into_iter()
             .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions })
             .collect();
@@ -308,7 +308,7 @@ impl Session {
         };
         // No filtering is needed: in a `read_committed` group, the broker acquires no records of aborted transactions.
         let decoded =
-            decode::records(&data.records.in_frame(frame), first, None, None, decode::BATCH_BYTES_MAX)
+            decode::records(&data.records.in_frame(frame), first, None, None, decode::UNCOMPRESSED_BATCH_BYTES_MAX)
                 .map_err(|error| {
                     Error::Other(format!("a batch of {tp} after offset {first} is damaged: {error}"))
                 })?;

@@ -21,7 +21,7 @@ pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::C
     let (view, _) = located.leading_view(-1).map_err(|_| not_leader())?;
     let end = request.end.min(view.watermarks().high_watermark);
     let mut checked = api::CheckReply { next: request.offset, end, ..api::CheckReply::default() };
-    let range = |offsets: Range<i64>| api::CheckedRange { first: offsets.start, last: offsets.end - 1 };
+    let range = |offsets: Range<i64>| api::InclusiveOffsetRange { first: offsets.start, last: offsets.end - 1 };
     let deadline = broker.env.clock.monotonic() + CALL_MAX;
     while checked.next < end && checked.damaged.len() + checked.lost.len() < FINDINGS_MAX {
         let step = match located.shard.view.check(&view, checked.next).await {

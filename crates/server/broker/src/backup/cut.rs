@@ -179,14 +179,14 @@ pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
     api::LogEnds { logs }
 }
 
-fn log_end(view: &PartitionView) -> api::LogEnd {
+fn log_end(view: &PartitionView) -> api::LogBounds {
     let (offsets, transactions) = view.offsets_and_transactions();
     let open = transactions.all_open().map(|(producer_id, open)| api::OpenTransaction {
         producer_id,
         producer_epoch: open.epoch.into(),
         first_offset: open.first_offset,
     });
-    api::LogEnd {
+    api::LogBounds {
         partition: api::PartitionKey { topic_id: view.id.topic.0.to_vec(), index: view.id.index },
         start: offsets.start,
         stable: transactions.last_stable_offset(offsets.end).max(offsets.start),

@@ -23,7 +23,7 @@ pub(super) fn is_used(image: &Cluster) -> bool {
 pub(super) async fn export(
     caller: &Caller,
     request: api::ExportRegistry,
-) -> Result<(api::RegistryPieces, Vec<Bytes>), Failure> {
+) -> Result<(api::ExportRegistryReply, Vec<Bytes>), Failure> {
     let broker = &caller.broker;
     broker
         .local_shards
@@ -49,7 +49,7 @@ pub(super) async fn export(
         bytes <= EXPORT_BYTES_MAX
     };
     let pieces: Vec<Bytes> = all.into_iter().skip(request.first as usize).take_while(fits).collect();
-    let reply = api::RegistryPieces {
+    let reply = api::ExportRegistryReply {
         revision: registry.revision(),
         schemas: registry.counts().schemas,
         count,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_backup_api::{
-    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogEnd, PartitionKey, ReadGroups, ReadLogEnds,
+    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogBounds, PartitionKey, ReadGroups, ReadLogEnds,
     ReleaseCommits, Status, Topic,
 };
 
@@ -32,7 +32,7 @@ pub(super) struct Cut {
     pub(super) catalog: Catalog,
     pub(super) groups: Vec<Group>,
     /// The offsets of each partition in `catalog`, and of no others.
-    pub(super) ends: BTreeMap<PartitionKey, LogEnd>,
+    pub(super) ends: BTreeMap<PartitionKey, LogBounds>,
     pub(super) entries: Vec<SqlCatalogEntry>,
     pub(super) tables: Vec<Table>,
     pub(super) notes: Vec<String>,
@@ -95,7 +95,7 @@ async fn read_cut(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
     let request = ExportCatalog { with_security: true, knows_registry: true };
     let (catalog, _) = cluster.call_controller(&request, Bytes::new()).await?;
     let logs = cluster.call_each(brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|broker| broker.logs);
-    let mut found: BTreeMap<PartitionKey, LogEnd> = logs.map(|log| (log.partition.clone(), log)).collect();
+    let mut found: BTreeMap<PartitionKey, LogBounds> = logs.map(|log| (log.partition.clone(), log)).collect();
     let mut ends = BTreeMap::new();
     for topic in &catalog.topics {
         for index in 0..topic.partitions {
@@ -113,7 +113,7 @@ async fn read_cut(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
 fn clamp_offsets(
     groups: &mut Vec<Group>,
     topics: &[Topic],
-    ends: &BTreeMap<PartitionKey, LogEnd>,
+    ends: &BTreeMap<PartitionKey, LogBounds>,
 ) -> Vec<String> {
     let ids: BTreeMap<&str, &Vec<u8>> = topics.iter().map(|topic| (topic.name.as_str(), &topic.id)).collect();
     let mut notes = Vec::new();
@@ -148,7 +148,7 @@ mod tests {
     fn drops_offsets_of_deleted_topics_and_clamps_the_others() {
         let topics = [Topic { name: "t".to_owned(), id: vec![1; 16], partitions: 1, ..Topic::default() }];
         let key = PartitionKey { topic_id: vec![1; 16], index: 0 };
-        let ends = BTreeMap::from([(key, LogEnd { end: 10, ..LogEnd::default() })]);
+        let ends = BTreeMap::from([(key, LogBounds { end: 10, ..LogBounds::default() })]);
         let group = |name: &str, id: u8, offset: i64| {
             let committed = GroupOffset {
                 topic: "t".to_owned(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{Batches, LogEnd, PAYLOAD_BYTES_MAX, ReadBatches};
+use klamm_backup_api::{Batches, LogBounds, PAYLOAD_BYTES_MAX, ReadBatches};
 use klamm_records::{HEAD_BYTES, Limits, batches, validate};
 
 use super::{BackupRun, chain::chains};
@@ -102,7 +102,7 @@ impl LogCopy {
         &mut self,
         run: &BackupRun<'_>,
         topic: &str,
-        offsets: &LogEnd,
+        offsets: &LogBounds,
     ) -> Result<()> {
         self.trim(offsets);
         if !self.has_searched_archive && self.parts.is_empty() && offsets.start < offsets.stable {
@@ -125,7 +125,7 @@ impl LogCopy {
         &mut self,
         run: &BackupRun<'_>,
         topic: &str,
-        offsets: &LogEnd,
+        offsets: &LogBounds,
     ) -> Result<Option<String>> {
         self.trim(offsets);
         let outcome = self.extend(run, topic, offsets, offsets.end).await?;
@@ -143,7 +143,7 @@ impl LogCopy {
     }
 
     /// Drops the parts that are provisional, or no longer within the log's offsets.
-    fn trim(&mut self, offsets: &LogEnd) {
+    fn trim(&mut self, offsets: &LogBounds) {
         let kept =
             self.parts.iter().take_while(|part| !part.is_provisional && part.end <= offsets.end).count();
         self.parts.truncate(kept);
@@ -156,7 +156,7 @@ impl LogCopy {
         &mut self,
         run: &BackupRun<'_>,
         topic: &str,
-        offsets: &LogEnd,
+        offsets: &LogBounds,
         until: i64,
     ) -> Result<CopyOutcome> {
         let (folder, clock) = (log_folder(&run.cluster_id, &offsets.partition), &run.cluster.env().clock);
@@ -216,7 +216,7 @@ async fn write(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<B
 async fn read(
     run: &BackupRun<'_>,
     topic: &str,
-    offsets: &LogEnd,
+    offsets: &LogBounds,
     offset: i64,
     until: i64,
     bytes_max: usize,
@@ -228,7 +228,7 @@ async fn read(
 
 /// Returns the longest chain in the archive whose last batch matches the cluster's batch at that offset. The batch differs if the cluster
 /// lost its newest records and reused their offsets.
-async fn stored_chain(run: &BackupRun<'_>, topic: &str, offsets: &LogEnd) -> Result<Vec<Part>> {
+async fn stored_chain(run: &BackupRun<'_>, topic: &str, offsets: &LogBounds) -> Result<Vec<Part>> {
     let stored = run.archive.list_parts(&log_folder(&run.cluster_id, &offsets.partition)).await?;
     for chain in chains(stored, offsets.start, offsets.stable) {
         let Some(&last) = chain.last() else { continue };

@@ -4,14 +4,14 @@
 
 use std::collections::BTreeMap;
 
-use klamm_backup_api::{Group, LogEnd, PartitionKey, SharePartition, ShareTopic, Topic};
+use klamm_backup_api::{Group, LogBounds, PartitionKey, SharePartition, ShareTopic, Topic};
 
 /// Clamps the share groups' offsets to `ends`, and drops topics that were deleted or have no start offsets. Returns a note for each start
 /// offset that was lowered.
 pub(super) fn clamp_to_cut(
     groups: &mut [Group],
     topics: &[Topic],
-    ends: &BTreeMap<PartitionKey, LogEnd>,
+    ends: &BTreeMap<PartitionKey, LogBounds>,
 ) -> Vec<String> {
     let by_id: BTreeMap<&[u8], &Topic> = topics.iter().map(|topic| (topic.id.as_slice(), topic)).collect();
     let mut notes = Vec::new();
@@ -29,7 +29,7 @@ fn clamp_topic(
     group: &str,
     share_topic: &mut ShareTopic,
     topic: &Topic,
-    ends: &BTreeMap<PartitionKey, LogEnd>,
+    ends: &BTreeMap<PartitionKey, LogBounds>,
 ) -> Vec<String> {
     let mut by_index: BTreeMap<i32, SharePartition> = std::mem::take(&mut share_topic.partitions)
         .into_iter()
@@ -85,8 +85,8 @@ mod tests {
         partitions: Vec<SharePartition>,
     ) -> (Vec<SharePartition>, Vec<String>) {
         let topics = [Topic { name: "t".to_owned(), id: vec![1; 16], partitions: 3, ..Topic::default() }];
-        let log = LogEnd { start: 2, end: 10, ..LogEnd::default() };
-        let ends: BTreeMap<PartitionKey, LogEnd> =
+        let log = LogBounds { start: 2, end: 10, ..LogBounds::default() };
+        let ends: BTreeMap<PartitionKey, LogBounds> =
             (0..3).map(|index| (PartitionKey { topic_id: vec![1; 16], index }, log.clone())).collect();
         let share_topics = vec![ShareTopic { topic_id: vec![id; 16], first_count, partitions }];
         let mut groups = [Group { name: "g".to_owned(), share_topics, ..Group::default() }];

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{AbortedTransaction, ImportBatches, ImportProgress, LogEnd, PartitionKey, Seal};
+use klamm_backup_api::{AbortedTransaction, ImportBatches, ImportProgress, LogBounds, PartitionKey, Seal};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
 use super::{RestoreRun, until::truncate_batches};
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Returns the end offset of the restored log: the end at the cut, plus one abort marker for each open transaction.
-pub(super) fn restored_end(offsets: &LogEnd) -> i64 {
+pub(super) fn restored_end(offsets: &LogBounds) -> i64 {
     offsets.end + offsets.open.len() as i64
 }
 
@@ -29,7 +29,7 @@ pub(super) struct TargetTopic<'a> {
 struct Importer<'a> {
     run: &'a RestoreRun<'a>,
     target: TargetTopic<'a>,
-    offsets: &'a LogEnd,
+    offsets: &'a LogBounds,
     folder: String,
     /// The partition as `topic[index]`, for error messages.
     label: String,
@@ -125,7 +125,7 @@ fn skip_batches_before(body: Bytes, start: i64) -> Bytes {
 
 /// Builds an abort marker for each open transaction, and adds the transactions to `aborted`. The markers are identical in every run.
 fn abort_open_transactions(
-    offsets: &LogEnd,
+    offsets: &LogBounds,
     time_ms: i64,
     aborted: &mut Vec<AbortedTransaction>,
 ) -> Result<Bytes> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use klamm_backup_api::{LogEnd, OpenTransaction};
+use klamm_backup_api::{LogBounds, OpenTransaction};
 use klamm_records::{
     BatchError, DecompressCap, Limits, PatchedHead, batches, before, first_at_or_after, validate,
 };
@@ -19,7 +19,7 @@ fn damaged(error: BatchError) -> Error {
 
 /// A search through a log's parts, in order, for the first record at or after `time_ms`.
 pub(super) struct TimestampSearch<'a> {
-    log: &'a LogEnd,
+    log: &'a LogBounds,
     time_ms: i64,
     /// The end offset of the records scanned so far.
     end: i64,
@@ -28,12 +28,12 @@ pub(super) struct TimestampSearch<'a> {
 }
 
 impl<'a> TimestampSearch<'a> {
-    pub(super) fn new(log: &'a LogEnd, time_ms: i64) -> Self {
+    pub(super) fn new(log: &'a LogBounds, time_ms: i64) -> Self {
         Self { log, time_ms, end: log.start, open: BTreeMap::new() }
     }
 
     /// Scans the batches of the next part. Returns the offsets of the truncated log once it finds a record at or after `time_ms`.
-    pub(super) fn scan_part(&mut self, body: &Bytes) -> Result<Option<LogEnd>> {
+    pub(super) fn scan_part(&mut self, body: &Bytes) -> Result<Option<LogBounds>> {
         for batch in batches(body) {
             let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged)?;
             let header = batch.header();
@@ -55,7 +55,7 @@ impl<'a> TimestampSearch<'a> {
                     self.end = late.offset;
                 }
                 let open = self.open.values().cloned().collect();
-                return Ok(Some(LogEnd { end: self.end, open, ..self.log.clone() }));
+                return Ok(Some(LogBounds { end: self.end, open, ..self.log.clone() }));
             }
             let (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch.into());
             if header.attributes.is_control() {
@@ -117,7 +117,7 @@ mod tests {
 
     /// Searches `log` for `time`. Returns the truncated log's end offset, and the first offsets of its open transactions.
     fn search(log: &[Vec<u8>], start: i64, time: i64) -> Option<(i64, Vec<i64>)> {
-        let offsets = LogEnd { start, ..LogEnd::default() };
+        let offsets = LogBounds { start, ..LogBounds::default() };
         let found = TimestampSearch::new(&offsets, time).scan_part(&log.concat().into()).unwrap()?;
         Some((found.end, found.open.iter().map(|open| open.first_offset).collect()))
     }
