@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_broker::{
-    AllowClients, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig,
+    NoAclAuthorizer, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig,
     PartitionShard, ResponseAction, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};
@@ -98,7 +98,7 @@ pub async fn node(partitions: i32) -> Node {
         .await
         .expect("the cluster begins");
     let (parts, mut stores) = (LocalShards::new(Arc::clone(&image)), BTreeMap::new());
-    parts.set_cluster(Some(cluster));
+    parts.set_metadata_shard(Some(cluster));
     for (id, known) in image.load().shards() {
         match known.role {
             ShardRole::Partitions(_) => {
@@ -106,7 +106,7 @@ pub async fn node(partitions: i32) -> Node {
                 parts.set_shard(id, Some(&partition_shard(&env, id, &store).await));
                 stores.insert(id, store);
             }
-            ShardRole::Groups => parts.set_groups(id, Some(&group_shard(&env, id, &parts).await)),
+            ShardRole::Groups => parts.set_group_shard(id, Some(&group_shard(&env, id, &parts).await)),
         }
     }
     let tunables = Tunables {
@@ -114,7 +114,7 @@ pub async fn node(partitions: i32) -> Node {
         fetch_bytes_max: 64 << 20,
         ..Tunables::default()
     };
-    let broker = Broker::new(broker_config(), tunables, env, Arc::new(AllowClients), parts);
+    let broker = Broker::new(broker_config(), tunables, env, Arc::new(NoAclAuthorizer), parts);
     broker.start_controller_tasks().await;
     let node = Node { broker: Arc::new(broker), stores };
     call(&mut node.session(), request::body(request::create("bench", partitions, "memory"))).await;
@@ -129,7 +129,7 @@ pub fn observer(cluster: Arc<Cluster>) -> Node {
         broker_config(),
         Tunables::default(),
         Env::os(),
-        Arc::new(AllowClients),
+        Arc::new(NoAclAuthorizer),
         LocalShards::new(image),
     );
     Node { broker: Arc::new(broker), stores: BTreeMap::new() }

@@ -114,7 +114,7 @@ impl ProtobufSchema {
         let message = self.model.select_message(message).map_err(|error| Mismatch::new(error.0))?;
         let bytes = encode::from_json(&self.model, message, json)?;
         validate::check_message(&self.model, message, &bytes, 0)?;
-        Ok([wire::encode_indexes(&message.indexes), bytes].concat())
+        Ok([wire::encode_message_indexes(&message.indexes), bytes].concat())
     }
 
     pub(crate) fn shape(&self, message: Option<&str>) -> Result<Shape, InvalidSchema> {

@@ -85,7 +85,7 @@ impl Schema {
     /// # Errors
     /// If the schema is malformed, refers to something that is not in `imports`, or exceeds a limit.
     pub fn parse(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
-        Self::parse_from(Origin::Registered, kind, text, imports)
+        Self::parse_with_origin(Origin::Registered, kind, text, imports)
     }
 
     /// Like [`Self::parse`], but applies the stricter limits for a schema that is being registered.
@@ -93,10 +93,10 @@ impl Schema {
     /// # Errors
     /// The same as for [`Self::parse`].
     pub fn parse_new(kind: SchemaType, text: &str, imports: Vec<Import>) -> Result<Self, InvalidSchema> {
-        Self::parse_from(Origin::New, kind, text, imports)
+        Self::parse_with_origin(Origin::New, kind, text, imports)
     }
 
-    fn parse_from(
+    fn parse_with_origin(
         origin: Origin,
         kind: SchemaType,
         text: &str,

@@ -52,12 +52,12 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
     Ok(match tag {
         api::Probe::METHOD => encode_reply(&catalog::probe(&caller.broker)?),
         api::ExportCatalog::METHOD => encode_reply(&catalog::export(caller, decode_request(message)?).await?),
-        api::HoldCommits::METHOD => encode_reply(&cut::hold(caller, decode_request(message)?).await?),
+        api::HoldCommits::METHOD => encode_reply(&cut::hold_commits(caller, decode_request(message)?).await?),
         api::ReleaseCommits::METHOD => {
-            encode_reply(&cut::release(&caller.broker, decode_request(message)?).await?)
+            encode_reply(&cut::release_commits(&caller.broker, decode_request(message)?).await?)
         }
-        api::ReadGroups::METHOD => encode_reply(&cut::groups(caller, decode_request(message)?)?),
-        api::ReadLogEnds::METHOD => encode_reply(&cut::ends(&caller.broker).await),
+        api::ReadGroups::METHOD => encode_reply(&cut::read_groups(caller, decode_request(message)?)?),
+        api::ReadLogEnds::METHOD => encode_reply(&cut::read_log_ends(&caller.broker).await),
         api::ReadBatches::METHOD => {
             let (batches, pieces) = read::read(caller, decode_request(message)?).await?;
             Envelope::encode(api::REPLY_TAG, &batches, pieces)
@@ -83,13 +83,13 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
             encode_reply(&restore::create_topic(caller, decode_request(message)?).await?)
         }
         api::CreateClosedTopic::METHOD => {
-            encode_reply(&topics::create(caller, decode_request(message)?).await?)
+            encode_reply(&topics::create_closed_topic(caller, decode_request(message)?).await?)
         }
-        api::OpenTopics::METHOD => encode_reply(&topics::open(caller, decode_request(message)?).await?),
+        api::OpenTopics::METHOD => encode_reply(&topics::open_restored_topics(caller, decode_request(message)?).await?),
         api::ImportBatches::METHOD => {
-            encode_reply(&import::batches(caller, decode_request(message)?, payload).await?)
+            encode_reply(&import::import_batches(caller, decode_request(message)?, payload).await?)
         }
-        api::CommitGroups::METHOD => encode_reply(&import::groups(caller, decode_request(message)?).await?),
+        api::CommitGroups::METHOD => encode_reply(&import::restore_groups(caller, decode_request(message)?).await?),
         api::WriteFile::METHOD => {
             encode_reply(&tables::write(caller, decode_request(message)?, payload).await?)
         }
@@ -116,11 +116,11 @@ fn partition_id(key: &PartitionKey) -> Result<PartitionId, Failure> {
     Ok(PartitionId { topic: topic_id(&key.topic_id)?, index: key.index })
 }
 
-fn not_leader() -> Failure {
+fn not_leader_failure() -> Failure {
     Failure::retriable("this broker does not lead the partition")
 }
 
-fn no_space() -> Failure {
+fn store_full_failure() -> Failure {
     Failure::fatal("the broker's store is full; make room, and run the restore again")
 }
 

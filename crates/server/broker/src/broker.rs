@@ -24,7 +24,7 @@ use crate::{
     TableStore, Tunables,
     auth::sessions::LocalSessions,
     cluster::{
-        departed::DepartedBrokers, followers::Followers, mover::Mover, outbox::Outbox,
+        departed::DepartedBrokers, followers::MetadataFollowers, mover::Mover, outbox::Outbox,
         read_barrier::ReadBarrier,
     },
     fetch::{
@@ -98,7 +98,7 @@ pub struct Broker {
     pub(crate) replica_selector: ReplicaSelector,
     controller_tasks: ArcSwapOption<ControllerTasks>,
     /// On the controller: how far each other broker has read the metadata journal.
-    pub followers: Followers,
+    pub followers: MetadataFollowers,
     pub(crate) read_barrier: ReadBarrier,
     pub(crate) departed: DepartedBrokers,
     pub(crate) request_log: RequestLog,
@@ -183,7 +183,7 @@ impl Broker {
             local_shards,
             producer_ids: Arc::default(),
             controller_tasks: ArcSwapOption::empty(),
-            followers: Followers::default(),
+            followers: MetadataFollowers::default(),
             read_barrier: ReadBarrier::default(),
             departed: DepartedBrokers::default(),
             empty_name_log_limit: LogLimit::for_client_events(),
@@ -273,7 +273,7 @@ impl Broker {
     }
 
     /// Sends an event to a group's coordinator and waits for the reply.
-    pub(crate) async fn ask_group(
+    pub(crate) async fn send_group_event(
         &self,
         group: &str,
         event: impl FnOnce(Token) -> Event + Send + 'static,
@@ -337,7 +337,7 @@ impl Broker {
 impl LocatedPartition {
     /// Like [`Self::view`], for callers that report the partition's end offset. Also fails for a partition that is moving away, because its
     /// new shard may already accept writes.
-    pub(crate) fn leading_view(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
+    pub(crate) fn view_for_end_offset(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
         let found = self.view(client_epoch)?;
         if found.0.phase() == MovePhase::Serving { Ok(found) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }

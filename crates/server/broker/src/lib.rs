@@ -29,14 +29,14 @@ mod transactions;
 mod tests;
 
 pub use auth::authentication::{Identity, LoginError, Proof, SignOnError};
-pub use auth::authorizer::{AclAuthorizer, AllowClients, Authorizer, Operation, Resource};
+pub use auth::authorizer::{AclAuthorizer, NoAclAuthorizer, Authorizer, Operation, Resource};
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;
 pub use auth::sessions::LogoutError;
 pub use backup::tables::{TableStore, TableStoreError};
 pub use broker::{Broker, BrokerConfig};
 pub use cluster::calls::CALL_KIND_MIN;
-pub use cluster::followers::Followers;
+pub use cluster::followers::MetadataFollowers;
 pub use cluster::local_shards::{LocalShards, PartitionShard};
 pub use cluster::peer_rpc::PeerClient;
 pub use config::dynamic::{CopyRate, CopyRates, Tunables};

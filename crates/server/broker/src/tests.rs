@@ -76,7 +76,7 @@ impl Stores {
             .await
             .unwrap();
         let parts = LocalShards::new(Arc::clone(&image));
-        parts.set_cluster(Some(cluster));
+        parts.set_metadata_shard(Some(cluster));
         for (id, info) in image.load().shards() {
             let in_memory = info.role == ShardRole::Partitions(StorageClass::Memory);
             let store = if in_memory { MemoryStore::open(id) } else { self.of(id) };
@@ -91,7 +91,7 @@ impl Stores {
                 let shard = Shard::start(env.clone(), store, config, view);
                 shard.ready().await.unwrap();
                 let groups = GroupShard::start(env.clone(), shard, image, GroupConfig::default(), &parts);
-                parts.set_groups(id, Some(&groups));
+                parts.set_group_shard(id, Some(&groups));
             }
         }
         parts

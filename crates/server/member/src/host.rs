@@ -257,7 +257,7 @@ impl ShardHost {
                         running.is_served = true;
                         match &running.handle {
                             ShardHandle::Partitions(shard) => self.local_shards.set_shard(*id, Some(shard)),
-                            ShardHandle::Groups(groups) => self.local_shards.set_groups(*id, Some(groups)),
+                            ShardHandle::Groups(groups) => self.local_shards.set_group_shard(*id, Some(groups)),
                         }
                     }
                     status.serving.push(ServedShard { shard: *id, epoch, handovers: running.handovers });
@@ -308,7 +308,7 @@ impl ShardHost {
         for (id, RunningShard { handle, .. }) in &running {
             match handle {
                 ShardHandle::Partitions(_) => self.local_shards.set_shard(*id, None),
-                ShardHandle::Groups(_) => self.local_shards.set_groups(*id, None),
+                ShardHandle::Groups(_) => self.local_shards.set_group_shard(*id, None),
             }
         }
         join_all(running.iter().map(|(_, running)| running.stop())).await;

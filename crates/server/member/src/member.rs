@@ -91,7 +91,7 @@ impl State {
         let _ = self.common.succeed.notified().now_or_never();
         self.common.local_shards.set_down_broker(None);
         self.common.resume_serving().await;
-        self.common.local_shards.set_cluster(Some(cluster));
+        self.common.local_shards.set_metadata_shard(Some(cluster));
         let next = tokio::select! { biased;
             () = self.common.broker.start_controller_tasks() => None,
             next = controller.watch_stores(&self.common), if self.common.stores.are_shared() => Some(next),
@@ -101,7 +101,7 @@ impl State {
 
     fn resign(&self) {
         *self.leading.lock() = None;
-        self.common.local_shards.set_cluster(None);
+        self.common.local_shards.set_metadata_shard(None);
         self.common.broker.stop_controller_tasks();
     }
 
@@ -248,7 +248,7 @@ impl Member {
             failure: watch::Sender::new(None),
         });
         if let Role::Controller(cluster) = &role {
-            state.common.local_shards.set_cluster(Some(cluster.clone()));
+            state.common.local_shards.set_metadata_shard(Some(cluster.clone()));
             *state.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
         }
         // Start the peer server before the shards load, because brokers that can't register would depose this controller.

@@ -117,7 +117,7 @@ fn compile(
 }
 
 fn parse(text: &str) -> Result<FileDescriptorProto, CompileError> {
-    let text = source::prepare(text)?;
+    let text = source::prepare_for_parser(text)?;
     let file = File::from_source(ROOT_FILE_NAME, &text).map_err(|error| parser_error(&error))?;
     Ok(file.into())
 }

@@ -50,7 +50,7 @@ fn collect_values<'a>(
             let (number, raw) = fields.field()?;
             let Some(written) = written.field(number) else { continue };
             let position = read.position(number).unwrap_or(usize::MAX);
-            validate::each_value(written, raw, |raw| {
+            validate::for_each_unpacked_value(written, raw, |raw| {
                 items.push(FieldValue { position, written, raw });
                 Ok(())
             })?;

@@ -9,7 +9,7 @@ use prost_reflect::prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
-use super::source::{self, NAME_BYTES_MAX, NO_EDITIONS, TokenError};
+use super::source::{self, NAME_BYTES_MAX, EDITIONS_UNSUPPORTED_MESSAGE, SourceErrorKind};
 
 /// The maximum nesting depth of message declarations: `protoc`'s 31 levels, plus one for a map entry. It also limits the parts of a package
 /// name or option name, and the nesting of an option's value.
@@ -22,7 +22,7 @@ const RANGES_MAX: usize = 1000;
 /// An error in a declaration, found before its names are resolved. `name` and `scope` are full names, except for a reserved name.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DeclarationError {
-    #[error("{NO_EDITIONS}")]
+    #[error("{EDITIONS_UNSUPPORTED_MESSAGE}")]
     Editions,
     #[error("the syntax '{syntax:.50}' is neither proto2 nor proto3")]
     UnknownSyntax { syntax: String },
@@ -37,7 +37,7 @@ pub(super) enum DeclarationError {
     #[error("the name of an option of '{scope}' has more than {NESTING_MAX} parts")]
     OptionNameTooDeep { scope: String },
     #[error("in the value of an option of '{scope}', {cause}")]
-    OptionValue { scope: String, cause: TokenError },
+    OptionValue { scope: String, cause: SourceErrorKind },
     #[error("messages nest deeper than {NESTING_MAX} at {name}")]
     MessageTooDeep { name: String },
     #[error("the map entry {name} needs a key 1, which is an integer, a bool or a string, and a value 2")]
@@ -140,7 +140,7 @@ impl DeclarationChecker<'_> {
             if option.name.len() > NESTING_MAX {
                 return Err(DeclarationError::OptionNameTooDeep { scope: scope.to_owned() });
             }
-            source::check_aggregate(option.aggregate_value(), NESTING_MAX)
+            source::check_aggregate_nesting(option.aggregate_value(), NESTING_MAX)
                 .map_err(|cause| DeclarationError::OptionValue { scope: scope.to_owned(), cause })?;
             (self.visit)(option);
         }

@@ -80,7 +80,7 @@ macro_rules! member {
 }
 
 /// The declaration that introduces one of the messages in a scope: a `message`, a group extension, a map field or a group field.
-enum MessageSlot {
+enum MessageDeclaration {
     Message(MessageDescriptor),
     Extension(ExtensionDescriptor),
     /// Any map field. Records never refer to a map entry by index, so entries may swap positions with each other.
@@ -90,8 +90,8 @@ enum MessageSlot {
 }
 
 /// The declarations of a file or message that remain to be printed.
-struct Scope {
-    slots: VecDeque<MessageSlot>,
+struct PendingDeclarations {
+    slots: VecDeque<MessageDeclaration>,
     /// The numbers of the fields that are printed as `map<…>`.
     maps: HashSet<u32>,
     extensions: Vec<ExtensionDescriptor>,
@@ -134,7 +134,7 @@ impl Printer<'_> {
     }
 
     /// Formats the options of a declaration. Every declaration passes through here, so this also enforces the limit on the output's size.
-    fn assignments(&self, options: &DynamicMessage, owner: &str) -> PrintResult<Vec<String>> {
+    fn format_options(&self, options: &DynamicMessage, owner: &str) -> PrintResult<Vec<String>> {
         if self.out.len() > CLOSURE_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "with full names, the schema has more than {CLOSURE_BYTES_MAX} bytes"
@@ -148,7 +148,7 @@ impl Printer<'_> {
     }
 
     fn print_option_statements(&mut self, options: &DynamicMessage, owner: &str) -> PrintResult {
-        self.assignments(options, owner)?.iter().for_each(|option| self.line(&format!("option {option};")));
+        self.format_options(options, owner)?.iter().for_each(|option| self.line(&format!("option {option};")));
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl Printer<'_> {
         messages: Vec<MessageDescriptor>,
         mut extensions: Vec<ExtensionDescriptor>,
         fields: &[FieldDescriptor],
-    ) -> Scope {
+    ) -> PendingDeclarations {
         let type_name = |proto: &FieldDescriptorProto| proto.type_name().trim_start_matches('.').to_owned();
         let declaring = fields.iter().filter(|field| field.is_group() || is_plain_map(field));
         let declaring: HashMap<_, _> =
@@ -172,14 +172,14 @@ impl Printer<'_> {
         let mut maps = HashSet::new();
         let slots = messages.into_iter().enumerate().map(|(index, message)| {
             match declaring.get(message.full_name()) {
-                Some(field) if field.is_group() => MessageSlot::Group(field.number()),
+                Some(field) if field.is_group() => MessageDeclaration::Group(field.number()),
                 Some(field) if last_named.is_none_or(|last| last < index) => {
                     maps.insert(field.number());
-                    MessageSlot::Map
+                    MessageDeclaration::Map
                 }
                 _ => extending
                     .remove(message.full_name())
-                    .map_or(MessageSlot::Message(message), MessageSlot::Extension),
+                    .map_or(MessageDeclaration::Message(message), MessageDeclaration::Extension),
             }
         });
         let slots = slots.collect();
@@ -187,26 +187,26 @@ impl Printer<'_> {
         self.sort_if_normalized(&mut extensions, |field| {
             (field.containing_message().full_name().to_owned(), field.number())
         });
-        Scope { slots, maps, extensions }
+        PendingDeclarations { slots, maps, extensions }
     }
 
     /// Prints the pending messages of a scope, up to the next one that a map or group field declares.
-    fn print_messages(&mut self, scope: &mut Scope) -> PrintResult {
-        while let Some(MessageSlot::Message(_) | MessageSlot::Extension(_)) = scope.slots.front() {
+    fn print_messages(&mut self, scope: &mut PendingDeclarations) -> PrintResult {
+        while let Some(MessageDeclaration::Message(_) | MessageDeclaration::Extension(_)) = scope.slots.front() {
             match scope.slots.pop_front() {
-                Some(MessageSlot::Message(message)) => {
+                Some(MessageDeclaration::Message(message)) => {
                     self.block(&format!("message {}", message.name()), |printer| {
                         printer.print_message_body(&message)
                     })?;
                 }
-                Some(MessageSlot::Extension(field)) => self.print_extensions(&[field])?,
+                Some(MessageDeclaration::Extension(field)) => self.print_extensions(&[field])?,
                 _ => {}
             }
         }
         Ok(())
     }
 
-    fn print_remaining(&mut self, scope: &mut Scope, mut enums: Vec<EnumDescriptor>) -> PrintResult {
+    fn print_remaining(&mut self, scope: &mut PendingDeclarations, mut enums: Vec<EnumDescriptor>) -> PrintResult {
         self.print_messages(scope)?;
         self.sort_if_normalized(&mut enums, |declared| declared.name().to_owned());
         enums.iter().try_for_each(|declared| self.print_enum(declared))?;
@@ -241,7 +241,7 @@ impl Printer<'_> {
             let Some(oneof) =
                 field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
             else {
-                self.take_slot(&mut scope, field)?;
+                self.consume_implicit_message(&mut scope, field)?;
                 self.print_field(member!(field), scope.maps.contains(&field.number()))?;
                 continue;
             };
@@ -250,7 +250,7 @@ impl Printer<'_> {
                 if !members.iter().any(FieldDescriptor::is_group) {
                     self.sort_if_normalized(&mut members, FieldDescriptor::number);
                 }
-                members.iter().try_for_each(|field| self.take_slot(&mut scope, field))?;
+                members.iter().try_for_each(|field| self.consume_implicit_message(&mut scope, field))?;
                 self.block(&format!("oneof {}", oneof.name()), |printer| {
                     printer.print_option_statements(&oneof.options(), oneof.full_name())?;
                     members.iter().try_for_each(|field| printer.print_field(member!(field), false))
@@ -258,24 +258,24 @@ impl Printer<'_> {
             }
         }
         for (index, range) in proto.extension_range.iter().enumerate() {
-            let options = range.options.as_ref().and_then(|_| self.range_options(message, index));
+            let options = range.options.as_ref().and_then(|_| self.extension_range_options(message, index));
             let options =
-                options.map_or(Ok(Vec::new()), |options| self.assignments(&options, message.full_name()))?;
+                options.map_or(Ok(Vec::new()), |options| self.format_options(&options, message.full_name()))?;
             let numbers = format_range((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX);
-            self.line(&format!("extensions {numbers}{};", bracketed(&options)));
+            self.line(&format!("extensions {numbers}{};", format_option_list(&options)));
         }
         self.print_remaining(&mut scope, message.child_enums().collect())
     }
 
     /// If `field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
-    fn take_slot(&mut self, scope: &mut Scope, field: &FieldDescriptor) -> PrintResult {
+    fn consume_implicit_message(&mut self, scope: &mut PendingDeclarations, field: &FieldDescriptor) -> PrintResult {
         if !field.is_group() && !scope.maps.contains(&field.number()) {
             return Ok(());
         }
         self.print_messages(scope)?;
         match scope.slots.pop_front() {
-            Some(MessageSlot::Group(number)) if number == field.number() => Ok(()),
-            Some(MessageSlot::Map) if !field.is_group() => Ok(()),
+            Some(MessageDeclaration::Group(number)) if number == field.number() => Ok(()),
+            Some(MessageDeclaration::Map) if !field.is_group() => Ok(()),
             _ => Err(InvalidSchema(format!(
                 "the message of {} is not declared where the field is",
                 field.full_name()
@@ -283,9 +283,9 @@ impl Printer<'_> {
         }
     }
 
-    fn range_options(&mut self, message: &MessageDescriptor, index: usize) -> Option<DynamicMessage> {
+    fn extension_range_options(&mut self, message: &MessageDescriptor, index: usize) -> Option<DynamicMessage> {
         const FILE: &str = "google.protobuf.FileDescriptorProto";
-        const RANGES: i32 = 5;
+        const EXTENSION_RANGE_FIELD_NUMBER: i32 = 5;
         if self.encoded.is_none() {
             let file = message
                 .parent_pool()
@@ -294,7 +294,7 @@ impl Printer<'_> {
             self.encoded = DynamicMessage::decode(file, &self.compiled.file.encode_to_vec()[..]).ok();
         }
         let mut current = self.encoded.as_ref()?;
-        for step in [message.path(), &[RANGES, index as i32]].concat().chunks(2) {
+        for step in [message.path(), &[EXTENSION_RANGE_FIELD_NUMBER, index as i32]].concat().chunks(2) {
             let (_, list) = current.fields().find(|(field, _)| field.number() == step[0].cast_unsigned())?;
             current = list.as_list()?.get(step[1] as usize)?.as_message()?;
         }
@@ -317,7 +317,7 @@ impl Printer<'_> {
         if proto.extendee.is_none() && proto.json_name() != camel_case(proto.name(), false) {
             assignments.push(format!("json_name = {}", quoted(proto.json_name())));
         }
-        assignments.extend(self.assignments(&options, full_name)?);
+        assignments.extend(self.format_options(&options, full_name)?);
         let is_proto2 = self.compiled.file.syntax() == Syntax::Proto2;
         let label = match proto.label() {
             Label::Repeated => "repeated ",
@@ -327,7 +327,7 @@ impl Printer<'_> {
             }
             Label::Optional => "",
         };
-        let (name, tail) = (proto.name(), format!("= {}{}", proto.number(), bracketed(&assignments)));
+        let (name, tail) = (proto.name(), format!("= {}{}", proto.number(), format_option_list(&assignments)));
         match &kind {
             Kind::Message(group) if proto.r#type() == Type::Group => {
                 let is_beside = full_name.strip_suffix(name) == group.full_name().strip_suffix(group.name());
@@ -372,8 +372,8 @@ impl Printer<'_> {
             let ranges = proto.reserved_range.iter().map(|range| (range.start(), range.end()));
             printer.print_reserved(ranges.collect(), i32::MAX, &proto.reserved_name);
             for value in values {
-                let options = printer.assignments(&value.options(), value.full_name())?;
-                printer.line(&format!("{} = {}{};", value.name(), value.number(), bracketed(&options)));
+                let options = printer.format_options(&value.options(), value.full_name())?;
+                printer.line(&format!("{} = {}{};", value.name(), value.number(), format_option_list(&options)));
             }
             Ok(())
         })
@@ -392,7 +392,7 @@ impl Printer<'_> {
                     method.name(),
                     side(method.is_server_streaming(), method.output())
                 );
-                if printer.assignments(&method.options(), method.full_name())?.is_empty() {
+                if printer.format_options(&method.options(), method.full_name())?.is_empty() {
                     printer.line(&format!("{head};"));
                 } else {
                     printer.block(&head, |printer| {
@@ -437,6 +437,6 @@ fn format_range((first, last): (i32, i32), max: i32) -> String {
     }
 }
 
-fn bracketed(options: &[String]) -> String {
+fn format_option_list(options: &[String]) -> String {
     if options.is_empty() { String::new() } else { format!(" [{}]", options.join(", ")) }
 }

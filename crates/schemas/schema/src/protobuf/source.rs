@@ -11,7 +11,7 @@ pub(super) const NAME_BYTES_MAX: usize = 512;
 /// its ranges but the first.
 const SHARED_OPTIONS_BYTES_MAX: usize = 64 << 10;
 
-pub(super) const NO_EDITIONS: &str = "Protobuf editions are not supported: use the syntax proto2 or proto3";
+pub(super) const EDITIONS_UNSUPPORTED_MESSAGE: &str = "Protobuf editions are not supported: use the syntax proto2 or proto3";
 
 /// A token of a .proto text: a word, a number, a string literal or any other single byte.
 #[derive(Clone, Copy)]
@@ -35,13 +35,13 @@ impl Token<'_> {
 #[error("line {line}: {cause}")]
 pub(super) struct SourceError {
     line: usize,
-    cause: TokenError,
+    cause: SourceErrorKind,
 }
 
 /// The reasons for rejecting a .proto text before it is parsed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum TokenError {
-    #[error("{NO_EDITIONS}")]
+pub(super) enum SourceErrorKind {
+    #[error("{EDITIONS_UNSUPPORTED_MESSAGE}")]
     Editions,
     #[error("'{closer}' closes no '{opener}'")]
     UnmatchedBracket { closer: char, opener: char },
@@ -58,16 +58,16 @@ pub(super) enum TokenError {
 }
 
 /// A byte offset in the text, and the error at that offset.
-type ErrorAtOffset = (usize, TokenError);
+type ErrorAtOffset = (usize, SourceErrorKind);
 
 /// Checks a file's text against the limits, and returns it in a form that the parser accepts.
-pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, SourceError> {
+pub(super) fn prepare_for_parser(text: &str) -> Result<Cow<'_, str>, SourceError> {
     let prepared = tokenize(text).and_then(|tokens| {
         if let Some(first) = tokens.first().filter(|first| first.bytes == b"edition") {
-            return Err((first.offset, TokenError::Editions));
+            return Err((first.offset, SourceErrorKind::Editions));
         }
         check_brackets(&tokens, b"{[", DEPTH_MAX)?;
-        check_names(&tokens)?;
+        check_name_lengths(&tokens)?;
         prepare_extension_ranges(text, &tokens)
     });
     prepared.map_err(|(at, cause)| SourceError {
@@ -77,7 +77,7 @@ pub(super) fn prepare(text: &str) -> Result<Cow<'_, str>, SourceError> {
 }
 
 /// Checks the bracket nesting of an option's aggregate value. `text` excludes the outer braces.
-pub(super) fn check_aggregate(text: &str, depth_max: usize) -> Result<(), TokenError> {
+pub(super) fn check_aggregate_nesting(text: &str, depth_max: usize) -> Result<(), SourceErrorKind> {
     tokenize(&format!("{{{text}}}"))
         .and_then(|tokens| check_brackets(&tokens, b"{[<", depth_max))
         .map_err(|(_, error)| error)
@@ -93,11 +93,11 @@ fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ErrorAtOffset> {
             [b'/', b'*', comment @ ..] => {
                 match comment.windows(2).position(|pair| pair == b"*/" || pair == b"/*") {
                     Some(end) if comment[end] == b'*' => (end + 4, false),
-                    _ => return Err((offset, TokenError::UnterminatedComment)),
+                    _ => return Err((offset, SourceErrorKind::UnterminatedComment)),
                 }
             }
             [b'"' | b'\'', ..] => {
-                (string_length(rest).ok_or((offset, TokenError::UnterminatedString))?, true)
+                (string_literal_length(rest).ok_or((offset, SourceErrorKind::UnterminatedString))?, true)
             }
             [b' ' | b'\t'..=b'\r', ..] => (1, false),
             _ => (rest.iter().take_while(|byte| is_word(byte)).count().max(1), true),
@@ -111,7 +111,7 @@ fn tokenize(text: &str) -> Result<Vec<Token<'_>>, ErrorAtOffset> {
 }
 
 /// Returns the length of the string literal at the start of `text`, including its quotes, or `None` if it is not closed on the same line.
-fn string_length(text: &[u8]) -> Option<usize> {
+fn string_literal_length(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     while *text.get(at)? != text[0] {
         at += usize::from(text[at] == b'\\');
@@ -130,7 +130,7 @@ fn check_brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<
             [b']'] => b'[',
             [b'>'] => b'<',
             [byte] if openers.contains(byte) && open.len() == depth_max => {
-                return Err((*at, TokenError::TooDeep { depth_max }));
+                return Err((*at, SourceErrorKind::TooDeep { depth_max }));
             }
             [byte] if openers.contains(byte) => {
                 open.push(*byte);
@@ -141,7 +141,7 @@ fn check_brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<
         if openers.contains(&opener) && open.pop() != Some(opener) {
             return Err((
                 *at,
-                TokenError::UnmatchedBracket { closer: bytes[0].into(), opener: opener.into() },
+                SourceErrorKind::UnmatchedBracket { closer: bytes[0].into(), opener: opener.into() },
             ));
         }
     }
@@ -149,7 +149,7 @@ fn check_brackets(tokens: &[Token], openers: &[u8], depth_max: usize) -> Result<
 }
 
 /// Checks the length of each dotted name.
-fn check_names(tokens: &[Token]) -> Result<(), ErrorAtOffset> {
+fn check_name_lengths(tokens: &[Token]) -> Result<(), ErrorAtOffset> {
     let is_word = |token: &Token| token.bytes[0].is_ascii_alphabetic() || token.bytes[0] == b'_';
     let is_dot = |token: &Token| token.bytes == b".";
     for name in tokens.chunk_by(|one, next| is_word(one) && is_dot(next) || is_dot(one) && is_word(next)) {
@@ -159,7 +159,7 @@ fn check_names(tokens: &[Token]) -> Result<(), ErrorAtOffset> {
         if bytes > NAME_BYTES_MAX
             || name.iter().any(|part| is_word(part) && part.bytes.len() > NAME_BYTES_MAX)
         {
-            return Err((name[0].offset, TokenError::NameTooLong));
+            return Err((name[0].offset, SourceErrorKind::NameTooLong));
         }
     }
     Ok(())
@@ -175,13 +175,13 @@ fn prepare_extension_ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<C
         let in_list =
             |token: &&Token| token.is_number() || matches!(token.bytes, b"," | b"-" | b"to" | b"max");
         let (list, rest) = tokens.split_at(tokens.iter().take_while(in_list).count());
-        let (options, rest) = rest.split_at(bracketed_length(rest));
+        let (options, rest) = rest.split_at(bracketed_token_count(rest));
         tokens = rest;
         let (Some(first), Some(last)) = (options.first(), options.last()) else { continue };
         let copies = list.iter().filter(|token| token.bytes == b",").count();
         shared = shared.saturating_add(copies.saturating_mul(last.end() - first.offset));
         if shared > SHARED_OPTIONS_BYTES_MAX {
-            return Err((first.offset, TokenError::SharedOptionsTooLarge));
+            return Err((first.offset, SourceErrorKind::SharedOptionsTooLarge));
         }
         if let Some([single]) = list.rsplit(|token| token.bytes == b",").next() {
             out.extend([&text[copied..single.end()], " to "]);
@@ -192,7 +192,7 @@ fn prepare_extension_ranges<'a>(text: &'a str, mut tokens: &[Token]) -> Result<C
 }
 
 /// Returns the number of tokens in the square-bracketed list at the start of `tokens`, including the brackets, or 0 if there is none.
-fn bracketed_length(tokens: &[Token]) -> usize {
+fn bracketed_token_count(tokens: &[Token]) -> usize {
     let mut depth = 0;
     let is_inside = |token: &&Token| {
         depth += usize::from(token.bytes == b"[");

@@ -41,7 +41,7 @@ pub(super) fn check_message(
         }
         let mut done = 0;
         let checked = fields.value(number, wire).and_then(|raw| {
-            each_value(field, raw, |raw| check_value(model, field, raw, level).map(|()| done += 1))
+            for_each_unpacked_value(field, raw, |raw| check_value(model, field, raw, level).map(|()| done += 1))
         });
         checked.map_err(|error| with_field_path(error, field, before, done))?;
     }
@@ -55,7 +55,7 @@ pub(super) fn check_message(
 }
 
 /// Calls `visit` with a field's value, or with each of its values if they are packed.
-pub(super) fn each_value<'a>(
+pub(super) fn for_each_unpacked_value<'a>(
     field: &Field,
     raw: WireValue<'a>,
     mut visit: impl FnMut(WireValue<'a>) -> Result<(), Mismatch>,
@@ -106,7 +106,7 @@ fn with_field_path(error: Mismatch, field: &Field, before: &[u8], mut done: usiz
     let mut before = FieldReader(before);
     while let Ok((number, raw)) = before.field() {
         if number == field.number {
-            _ = each_value(field, raw, |_| {
+            _ = for_each_unpacked_value(field, raw, |_| {
                 done += 1;
                 Ok(())
             });

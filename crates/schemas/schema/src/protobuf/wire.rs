@@ -13,7 +13,7 @@ pub(super) enum WireType {
 }
 
 /// The wire type of the tag that ends a group.
-pub(super) const GROUP_END: u64 = 4;
+pub(super) const END_GROUP_WIRE_TYPE: u64 = 4;
 
 impl WireType {
     pub(super) fn name(self) -> &'static str {
@@ -76,7 +76,7 @@ impl<'a> FieldReader<'a> {
             1 => Some(WireType::Fixed64),
             2 => Some(WireType::Delimited),
             3 => Some(WireType::Group),
-            GROUP_END => None,
+            END_GROUP_WIRE_TYPE => None,
             5 => Some(WireType::Fixed32),
             other => {
                 return Err(Mismatch::new(format!("a tag has the wire type {other}, which does not exist")));
@@ -157,7 +157,7 @@ pub(super) fn put_field(out: &mut Vec<u8>, number: u32, raw: WireValue) {
     put_varint(out, u64::from(number) << 3 | raw.wire as u64);
     put_value(out, raw);
     if raw.wire == WireType::Group {
-        put_varint(out, u64::from(number) << 3 | GROUP_END);
+        put_varint(out, u64::from(number) << 3 | END_GROUP_WIRE_TYPE);
     }
 }
 
@@ -167,7 +167,7 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
 
 /// Encodes the message indexes that identify a record's message: their count and then each index, as zigzag varints. The first message is
 /// encoded as a single 0.
-pub(super) fn encode_indexes(indexes: &[usize]) -> Vec<u8> {
+pub(super) fn encode_message_indexes(indexes: &[usize]) -> Vec<u8> {
     let indexes = if indexes == [0] { &[] } else { indexes };
     let mut out = Vec::new();
     [indexes.len()].iter().chain(indexes).for_each(|number| put_varint(&mut out, zigzag(*number as i64)));

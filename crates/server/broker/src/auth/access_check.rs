@@ -10,12 +10,12 @@ use klamm_security::{ANY, Acl, Operation, Pattern, Permission, ResourceType, Ver
 use crate::{Broker, Principal, Resource};
 
 /// A principal with an empty type and name, which no client can authenticate as. It has only the permissions that everyone has.
-const NOBODY: &str = ":";
+const EMPTY_PRINCIPAL: &str = ":";
 const RULES_MAX: usize = 1000;
 const GROUPS_MAX: usize = 1000;
 
 /// A parsed and validated access check.
-struct ParsedCheck<'a> {
+struct ParsedAccessCheck<'a> {
     principal: Principal,
     address: IpAddr,
     operation: Operation,
@@ -23,7 +23,7 @@ struct ParsedCheck<'a> {
     name: &'a str,
 }
 
-impl<'a> ParsedCheck<'a> {
+impl<'a> ParsedAccessCheck<'a> {
     fn parse(check: &'a Check, caller_address: IpAddr) -> Result<Self, Failure> {
         let invalid = |field: &str, value: &str, expected: &str| {
             Failure::Invalid(format!("\"{value:.255}\" is not a valid {field}; expected {expected}"))
@@ -45,7 +45,7 @@ impl<'a> ParsedCheck<'a> {
             Some(host) => host.parse().map_err(|_| invalid("host", host, "an IP address"))?,
             None => caller_address,
         };
-        let principal = Principal::named(principal).in_groups(groups.iter().map(String::as_str));
+        let principal = Principal::named(principal).with_groups(groups.iter().map(String::as_str));
         Ok(Self { principal, address: address.to_canonical(), operation, kind, name })
     }
 
@@ -67,8 +67,8 @@ impl Broker {
     /// # Errors
     /// If a field of the check is invalid.
     pub fn check_access(&self, check: &Check, caller_address: IpAddr) -> Result<Decision<Acl>, Failure> {
-        let parsed = ParsedCheck::parse(check, caller_address)?;
-        let ParsedCheck { ref principal, address, operation, kind, name } = parsed;
+        let parsed = ParsedAccessCheck::parse(check, caller_address)?;
+        let ParsedAccessCheck { ref principal, address, operation, kind, name } = parsed;
         let may = |principal: &Principal| self.may(principal, address, operation, parsed.resource());
         let (allowed, host) = (may(principal), address.to_string());
         if !self.authorizer.has_acls() {
@@ -82,7 +82,7 @@ impl Broker {
         let reason = match (allowed, rules.first().map(|acl| acl.permission)) {
             _ if allowed != may(principal) => Reason::Unknown,
             (true, Some(Permission::Allow)) => Reason::AllowRule,
-            (true, None) if has_no_acls && may(&Principal::named(NOBODY)) => Reason::AllowEveryone,
+            (true, None) if has_no_acls && may(&Principal::named(EMPTY_PRINCIPAL)) => Reason::AllowEveryone,
             (true, _) => Reason::SuperUser,
             (false, Some(Permission::Deny)) => Reason::DenyRule,
             (false, Some(Permission::Allow)) if !self.is_audit_topic(parsed.resource()) => Reason::Unknown,

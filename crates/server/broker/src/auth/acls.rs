@@ -8,10 +8,10 @@ use klamm_security::{
 
 use crate::{Broker, request::errors};
 
-/// Kafka's code `ANY`: the filter field matches every value.
-const ANY: i8 = 1;
-/// Kafka's pattern type `MATCH`: the filter matches all ACLs that apply to a resource name, including wildcard and prefixed ones.
-const MATCH: i8 = 2;
+/// Kafka's code `FILTER_ANY`: the filter field matches every value.
+const FILTER_ANY: i8 = 1;
+/// Kafka's pattern type `PATTERN_TYPE_MATCH`: the filter matches all ACLs that apply to a resource name, including wildcard and prefixed ones.
+const PATTERN_TYPE_MATCH: i8 = 2;
 
 /// The error code and message for a rejected ACL, filter or other security change.
 pub(crate) type Refusal = (ErrorCode, String);
@@ -80,11 +80,11 @@ impl AclFields<'_> {
     pub(crate) fn filter(&self) -> Result<AclFilter, Refusal> {
         fn parse_field<T>(code: i8, of: fn(i8) -> Option<T>, what: &str) -> Result<Option<T>, Refusal> {
             match code {
-                ANY => Ok(None),
+                FILTER_ANY => Ok(None),
                 code => of(code).map(Some).ok_or_else(|| invalid(format!("Invalid {what}"))),
             }
         }
-        let concerns = self.pattern == MATCH;
+        let concerns = self.pattern == PATTERN_TYPE_MATCH;
         Ok(AclFilter {
             resource: parse_field(self.resource, ResourceType::of, "resourceType")?,
             name: self.name.map(str::to_owned),
@@ -115,7 +115,7 @@ impl Broker {
     /// Creates these users, given as name and password, if the cluster has no user yet. They can then create further users. Does nothing
     /// unless this broker is the controller.
     #[klamm_env::boxed]
-    pub async fn add_first_users(&self, users: &[(String, String)]) {
+    pub async fn create_initial_users(&self, users: &[(String, String)]) {
         if users.is_empty() {
             return;
         }

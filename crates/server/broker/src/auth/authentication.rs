@@ -13,7 +13,7 @@ use klamm_security::{Credential, Mechanism};
 
 use crate::{
     Broker, Principal, Sasl,
-    auth::sasl::{FAILURE_DELAY, lifetime},
+    auth::sasl::{FAILED_LOGIN_DELAY, lifetime},
     observability::audit_queue::AuditQueue,
 };
 
@@ -161,7 +161,7 @@ impl Broker {
             Ok(identity) => self.log_login(&identity.principal, address, mechanism),
             Err(error) => {
                 self.log_failed_login(user, address, &error.to_string());
-                tokio::time::sleep(FAILURE_DELAY).await;
+                tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             }
         }
         identity
@@ -224,7 +224,7 @@ impl Broker {
             Proof::Token(_) if !is_enabled(Sasl::Token) => Err(LoginError::TokensDisabled),
             Proof::Token(token) => {
                 let (principal, expires_ms) = self
-                    .check_token(logins.tokens.as_deref(), token)
+                    .verify_bearer_token(logins.tokens.as_deref(), token)
                     .map_err(|error| LoginError::BadToken(error.to_string()))?;
                 Ok((principal, VerifiedCredential::Token { expires_ms }))
             }

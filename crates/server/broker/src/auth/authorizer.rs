@@ -1,5 +1,5 @@
 //! Authorization. Every handler gets a principal and checks it with the authorizer. [`AclAuthorizer`] decides by access control lists. Without
-//! them, [`AllowClients`] allows every operation that clients use, and denies those that only brokers use.
+//! them, [`NoAclAuthorizer`] allows every operation that clients use, and denies those that only brokers use.
 
 use std::{collections::BTreeSet, net::IpAddr};
 
@@ -69,9 +69,9 @@ pub trait Authorizer: Send + Sync + 'static {
 
 /// The authorizer of a cluster without ACLs. It allows every operation except `ClusterAction`.
 #[derive(Debug)]
-pub struct AllowClients;
+pub struct NoAclAuthorizer;
 
-impl Authorizer for AllowClients {
+impl Authorizer for NoAclAuthorizer {
     fn allows(&self, _: &Principal, _: IpAddr, operation: Operation, _: Resource<'_>) -> bool {
         operation != Operation::ClusterAction
     }

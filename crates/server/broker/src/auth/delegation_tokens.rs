@@ -10,10 +10,10 @@ use crate::{Broker, request::context::Incoming};
 /// The maximum lifetime of a token, including renewals (Kafka's default of `delegation.token.max.lifetime.ms`).
 pub(crate) const LIFETIME_MAX_MS: i64 = 7 * 86_400_000;
 /// How long a token is valid before it must be renewed (Kafka's default of `delegation.token.expiry.time.ms`).
-pub(crate) const EXPIRY_MS: i64 = 86_400_000;
+pub(crate) const RENEWAL_PERIOD_MS: i64 = 86_400_000;
 
 /// The first API version whose responses include the token's requester.
-const REQUESTER_SINCE: i16 = 3;
+const REQUESTER_SINCE_VERSION: i16 = 3;
 
 /// Splits a principal into the type and name fields of a response. The type defaults to `User`.
 pub(crate) fn split_principal(principal: &str) -> (Str<'static>, Str<'static>) {
@@ -23,7 +23,7 @@ pub(crate) fn split_principal(principal: &str) -> (Str<'static>, Str<'static>) {
 
 /// Returns the type and name of a token's requester, or empty strings if the request's version lacks these fields.
 pub(crate) fn requester(incoming: &Incoming, principal: &str) -> (Str<'static>, Str<'static>) {
-    if incoming.version < REQUESTER_SINCE { Default::default() } else { split_principal(principal) }
+    if incoming.version < REQUESTER_SINCE_VERSION { Default::default() } else { split_principal(principal) }
 }
 
 impl Broker {
@@ -35,7 +35,7 @@ impl Broker {
 
 /// Finds the token with this HMAC, and checks that the client may renew or expire it.
 pub(crate) fn find(incoming: &Incoming, hmac: &[u8]) -> Result<Arc<DelegationToken>, ErrorCode> {
-    if !incoming.principal.may_have_tokens() {
+    if !incoming.principal.may_use_delegation_tokens() {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
     let (image, secret) = (incoming.broker.local_shards.image.load(), incoming.broker.token_secret());

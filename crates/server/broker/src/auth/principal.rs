@@ -6,7 +6,7 @@ use klamm_cluster::Cluster;
 use klamm_security::{GROUP_PREFIX, Subject};
 
 /// The terminator after each group in [`Principal::to_text`]. No group name contains it.
-const GROUP_END: char = '\0';
+const GROUP_NAME_TERMINATOR: char = '\0';
 
 /// The identity of a caller. Equality compares only the names.
 #[derive(Debug, Clone)]
@@ -40,7 +40,7 @@ impl Principal {
     }
 
     /// Returns the principal with its groups replaced by these.
-    pub(crate) fn in_groups<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
+    pub(crate) fn with_groups<'a>(self, names: impl IntoIterator<Item = &'a str>) -> Self {
         let mut groups: Vec<_> = names.into_iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
         groups.sort();
         groups.dedup();
@@ -53,11 +53,11 @@ impl Principal {
     }
 
     /// Whether the principal may use the delegation token APIs (KIP-48). It must be authenticated, and not with a delegation token.
-    pub(crate) fn may_have_tokens(&self) -> bool {
+    pub(crate) fn may_use_delegation_tokens(&self) -> bool {
         !self.by_token && *self != Self::anonymous()
     }
 
-    pub(crate) fn is_by_token(&self) -> bool {
+    pub(crate) fn is_token_authenticated(&self) -> bool {
         self.by_token
     }
 
@@ -91,7 +91,7 @@ impl Principal {
         let mut text = String::new();
         for group in self.groups() {
             text.push_str(group);
-            text.push(GROUP_END);
+            text.push(GROUP_NAME_TERMINATOR);
         }
         text + self.as_str()
     }
@@ -100,12 +100,12 @@ impl Principal {
     pub fn from_text(mut text: &str) -> Self {
         let mut groups = Vec::new();
         while let Some((group, rest)) =
-            text.strip_prefix(GROUP_PREFIX).and_then(|text| text.split_once(GROUP_END))
+            text.strip_prefix(GROUP_PREFIX).and_then(|text| text.split_once(GROUP_NAME_TERMINATOR))
         {
             groups.push(group);
             text = rest;
         }
-        Self::named(text).in_groups(groups)
+        Self::named(text).with_groups(groups)
     }
 }
 
@@ -126,7 +126,7 @@ impl fmt::Display for Principal {
 #[cfg(test)]
 #[test]
 fn text_round_trips_and_name_cannot_inject_groups() {
-    let principal = Principal::user("a\0Group:admins\0User:root").in_groups(["h", "g", "h"]);
+    let principal = Principal::user("a\0Group:admins\0User:root").with_groups(["h", "g", "h"]);
     let read = Principal::from_text(&principal.to_text());
     assert_eq!((read.as_str(), read.group_names().collect()), (principal.as_str(), vec!["g", "h"]));
     assert_eq!(Principal::user("a").to_text(), "User:a");

@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 use crate::{Broker, Listener, Principal, TokenValidator, request::listener::Sasl};
 
 /// The delay after each failed authentication, which slows down password guessing.
-pub(crate) const FAILURE_DELAY: Duration = Duration::from_millis(100);
+pub(crate) const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(100);
 
 /// The reason why an identity provider's token is rejected. The message is sent to the client.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TokenError {
+pub(crate) enum BearerTokenError {
     /// The listener has no keys to verify tokens with.
     #[error("OAUTHBEARER is not configured")]
     NotConfigured,
@@ -28,9 +28,9 @@ pub(crate) enum TokenError {
 }
 
 /// The authentication state of a connection.
-pub(crate) struct Login(Mutex<State>);
+pub(crate) struct Login(Mutex<LoginState>);
 
-struct State {
+struct LoginState {
     /// Whether the listener requires SASL authentication.
     has_sasl: bool,
     /// The client's principal. None until the client has authenticated.
@@ -55,7 +55,7 @@ enum Exchange {
         pending: Box<scram::AwaitingClientFinal>,
     },
     /// The broker has reported that the client's token is invalid. The client must respond once more before the login fails (RFC 7628).
-    BadToken(TokenError),
+    BadToken(BearerTokenError),
     /// Authentication failed. The client can't retry on this connection.
     Failed,
 }
@@ -94,7 +94,7 @@ impl Login {
     pub(crate) fn new(has_sasl: bool) -> Self {
         let principal = (!has_sasl).then(Principal::anonymous);
         let exchange = Exchange::None;
-        Self(Mutex::new(State {
+        Self(Mutex::new(LoginState {
             has_sasl,
             principal,
             expires_at: None,
@@ -215,7 +215,7 @@ impl Login {
     }
 }
 
-impl State {
+impl LoginState {
     /// Advances the exchange by one token. Returns the response token, and the user if the exchange is complete.
     fn advance(
         &mut self,
@@ -276,7 +276,7 @@ impl State {
             Exchange::Chosen(Sasl::Token) => {
                 let token = klamm_bearer::extract_token(token)
                     .map_err(|error| SaslError::Failed(error.to_string()))?;
-                match broker.check_token(listener.tokens.as_deref(), token) {
+                match broker.verify_bearer_token(listener.tokens.as_deref(), token) {
                     Ok((principal, expires_ms)) => {
                         Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
                     }
@@ -307,12 +307,12 @@ pub(crate) fn lifetime(limit: Option<Duration>, expires_ms: Option<i64>, now_ms:
 
 impl Broker {
     /// Verifies a bearer token. Returns its principal and its expiry time.
-    pub(crate) fn check_token(
+    pub(crate) fn verify_bearer_token(
         &self,
         tokens: Option<&dyn TokenValidator>,
         token: &str,
-    ) -> Result<(Principal, i64), TokenError> {
-        let bearer = tokens.ok_or(TokenError::NotConfigured)?.check(token).map_err(TokenError::Invalid)?;
+    ) -> Result<(Principal, i64), BearerTokenError> {
+        let bearer = tokens.ok_or(BearerTokenError::NotConfigured)?.check(token).map_err(BearerTokenError::Invalid)?;
         Ok((self.principal_of(&bearer)?, bearer.expires_ms))
     }
 
@@ -323,7 +323,7 @@ impl Broker {
             let level = self.local_shards.image.load().format_level();
             level.require(FormatLevel::ROLES, "a token with groups")?;
         }
-        Ok(Principal::user(&bearer.user).in_groups(bearer.groups.iter().map(String::as_str)))
+        Ok(Principal::user(&bearer.user).with_groups(bearer.groups.iter().map(String::as_str)))
     }
 
     /// Returns the user's credential for the first of `mechanisms` that has one, if the password matches it. Takes about a millisecond.

@@ -26,10 +26,10 @@ use parking_lot::Mutex;
 use super::authentication::VerifiedCredential;
 use crate::{Broker, Identity, Principal, Sasl, cluster::calls::EndSession, observability::audit};
 
-const VERSION: u8 = 1;
+const CLAIMS_FORMAT_VERSION: u8 = 1;
 /// How long a logout waits for the controller.
 const LOGOUT_TIMEOUT: Duration = Duration::from_secs(8);
-const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
+const LOGOUT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
 /// A logout did not reach the other brokers.
 #[derive(Debug, thiserror::Error)]
@@ -61,17 +61,17 @@ impl LoginMethod {
 }
 
 /// The signed contents of a session.
-struct Claims {
+struct SessionClaims {
     id: SessionId,
     expires_ms: i64,
     method: LoginMethod,
     principal: Principal,
 }
 
-impl Claims {
+impl SessionClaims {
     fn encode(&self) -> Vec<u8> {
         let mut out = PayloadWriter::default();
-        out.u8(VERSION);
+        out.u8(CLAIMS_FORMAT_VERSION);
         out.i64(self.id.issued_ms);
         out.u64(self.id.nonce);
         out.i64(self.expires_ms);
@@ -82,7 +82,7 @@ impl Claims {
 
     fn decode(bytes: &[u8]) -> Result<Self, Corrupt> {
         let mut input = PayloadReader::new(Bytes::copy_from_slice(bytes));
-        if input.u8()? != VERSION {
+        if input.u8()? != CLAIMS_FORMAT_VERSION {
             return Err(Corrupt::Malformed("a session's version"));
         }
         let id = SessionId { issued_ms: input.i64()?, nonce: input.u64()? };
@@ -93,7 +93,7 @@ impl Claims {
     }
 }
 
-fn shares_sessions(image: &Cluster) -> bool {
+fn sessions_are_cluster_wide(image: &Cluster) -> bool {
     image.format_level() >= FormatLevel::SHARED_SESSIONS
 }
 
@@ -113,10 +113,10 @@ impl Broker {
         let lifetime_ms =
             remaining.and_then(|remaining| i64::try_from(remaining.as_millis()).ok()).unwrap_or(i64::MAX);
         let id = SessionId { issued_ms: clock.wall_ms(), nonce: self.env.entropy.u64() };
-        let binding = self.binding(&identity.verified, &principal);
+        let binding = self.credential_binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
-        let claims = Claims { id, expires_ms, method, principal }.encode();
-        let signature = session::sign(&self.session_key(&self.local_shards.image.load()), &binding, &claims);
+        let claims = SessionClaims { id, expires_ms, method, principal }.encode();
+        let signature = session::sign(&self.session_signing_key(&self.local_shards.image.load()), &binding, &claims);
         Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
     }
 
@@ -139,7 +139,7 @@ impl Broker {
     /// If the session was ended only on this broker.
     #[klamm_env::boxed]
     pub async fn end_session(&self, session: &str, address: SocketAddr) -> Result<(), LogoutError> {
-        let Some((Claims { id, principal, .. }, _)) = self.verify_session(session) else { return Ok(()) };
+        let Some((SessionClaims { id, principal, .. }, _)) = self.verify_session(session) else { return Ok(()) };
         // The margin of one more lifetime covers brokers whose clocks are behind.
         let expired_before_ms = self.env.clock.wall_ms() - 2 * LIFETIME_MS_MAX;
         let is_new = {
@@ -152,14 +152,14 @@ impl Broker {
         if is_new {
             audit::logged_out(self, &principal, address);
         }
-        if !shares_sessions(&self.local_shards.image.load()) {
+        if !sessions_are_cluster_wide(&self.local_shards.image.load()) {
             return Ok(());
         }
         let change =
             SecurityChange::EndSession { user: principal.as_str().to_owned(), id, expired_before_ms };
         let shared = async {
             while self.propagate_logout(&change).await.is_none() {
-                tokio::time::sleep(BACKOFF.initial()).await;
+                tokio::time::sleep(LOGOUT_BACKOFF.initial()).await;
             }
         };
         tokio::time::timeout(LOGOUT_TIMEOUT, shared).await.map_err(|_| LogoutError)
@@ -183,20 +183,20 @@ impl Broker {
 
     /// Verifies a session's signature and returns its claims. Returns None if the session is invalid, has expired, or was ended
     /// cluster-wide.
-    fn verify_session(&self, session: &str) -> Option<(Claims, VerifiedCredential)> {
+    fn verify_session(&self, session: &str) -> Option<(SessionClaims, VerifiedCredential)> {
         let bytes = BASE64_URL_SAFE_NO_PAD.decode(session).ok()?;
         let (signature, signed) = bytes.split_at_checked(SIGNATURE_BYTES)?;
-        let (claims, image) = (Claims::decode(signed).ok()?, self.local_shards.image.load());
+        let (claims, image) = (SessionClaims::decode(signed).ok()?, self.local_shards.image.load());
         let verified = self.current_credential(&claims, &image)?;
-        let binding = self.binding(&verified, &claims.principal);
+        let binding = self.credential_binding(&verified, &claims.principal);
         let is_valid = claims.expires_ms > self.env.clock.wall_ms()
-            && session::verify(&self.session_key(&image), &binding, signed, signature)
+            && session::verify(&self.session_signing_key(&image), &binding, signed, signature)
             && !image.ended_sessions().contains(claims.principal.as_str(), claims.id);
         is_valid.then_some((claims, verified))
     }
 
     /// Looks up the current credential for a session's user. Returns None if the user was deleted or the mechanism is disabled.
-    fn current_credential(&self, claims: &Claims, image: &Cluster) -> Option<VerifiedCredential> {
+    fn current_credential(&self, claims: &SessionClaims, image: &Cluster) -> Option<VerifiedCredential> {
         let (logins, user, expires_ms) = (&self.config.logins, claims.principal.name(), claims.expires_ms);
         let is_enabled = |sasl| logins.mechanisms.contains(&sasl);
         let password = |mechanism| {
@@ -219,7 +219,7 @@ impl Broker {
     }
 
     /// Returns the extra signed bytes that tie a session to the user's current password, or to the current OpenID provider.
-    fn binding(&self, verified: &VerifiedCredential, principal: &Principal) -> Vec<u8> {
+    fn credential_binding(&self, verified: &VerifiedCredential, principal: &Principal) -> Vec<u8> {
         let logins = &self.config.logins;
         match verified {
             VerifiedCredential::Password(_, credential) => {
@@ -233,8 +233,8 @@ impl Broker {
         }
     }
 
-    fn session_key(&self, image: &Cluster) -> [u8; 32] {
-        image.secret().filter(|_| shares_sessions(image)).unwrap_or_else(|| {
+    fn session_signing_key(&self, image: &Cluster) -> [u8; 32] {
+        image.secret().filter(|_| sessions_are_cluster_wide(image)).unwrap_or_else(|| {
             *self.sessions.key.get_or_init(|| {
                 let mut key = [0; 32];
                 self.env.entropy.fill(&mut key);

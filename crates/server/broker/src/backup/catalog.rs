@@ -42,7 +42,7 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
             "the restore of backup {backup} into this cluster is unfinished"
         )));
     }
-    if !request.knows_registry && registry::is_used(&image) {
+    if !request.knows_registry && registry::is_registry_used(&image) {
         return Err(Failure::fatal(
             "the cluster has a schema registry, which this klamm would leave out; back up with the brokers' release",
         ));
@@ -63,7 +63,7 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
             id: topic.id.0.to_vec(),
             partitions: topic.partitions.len() as i32,
             configs: topic.configs.clone(),
-            retention: retention(&tunables.log.with(&topic.configs)),
+            retention: retention_configs(&tunables.log.with(&topic.configs)),
         });
     }
     for (owner, configs) in image.config_owners() {
@@ -90,7 +90,7 @@ pub(super) async fn export(caller: &Caller, request: api::ExportCatalog) -> Resu
         catalog.omitted.push("delegation tokens".to_owned());
     }
     if request.with_security {
-        catalog.security = security_changes(&image).iter().map(SecurityChange::to_bytes).collect();
+        catalog.security = export_security_changes(&image).iter().map(SecurityChange::to_bytes).collect();
         caller.audit("metadata and credentials exported", &catalog.cluster_id);
     }
     Ok(catalog)
@@ -102,7 +102,7 @@ pub(super) fn cluster_id(image: &Cluster) -> String {
 }
 
 /// Returns the topic configurations that decide which records are deleted.
-pub(super) fn retention(log: &LogConfig) -> Configs {
+pub(super) fn retention_configs(log: &LogConfig) -> Configs {
     let policies = [log.cleanup_compact.then_some("compact"), log.cleanup_delete.then_some("delete")];
     let policies: Vec<_> = policies.into_iter().flatten().collect();
     let bytes = log.retention_bytes.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string());
@@ -114,7 +114,7 @@ pub(super) fn retention(log: &LogConfig) -> Configs {
 }
 
 /// Returns the changes that recreate this cluster's users, ACLs, roles and quotas in another cluster.
-fn security_changes(image: &Cluster) -> Vec<SecurityChange> {
+fn export_security_changes(image: &Cluster) -> Vec<SecurityChange> {
     let mut changes: Vec<_> = image.acls().iter().cloned().map(SecurityChange::AddAcl).collect();
     changes.extend(image.roles().iter().map(SecurityChange::AddMember));
     for (user, mechanism, credential) in image.credentials() {

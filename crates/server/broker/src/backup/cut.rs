@@ -19,16 +19,16 @@ use super::{Caller, share_groups};
 use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE_DURATION};
 
 /// How often a hold checks whether the transaction markers have been written.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<api::Coordinators, Failure> {
+pub(super) async fn hold_commits(caller: &Caller, request: api::HoldCommits) -> Result<api::Coordinators, Failure> {
     let broker = &caller.broker;
     if !broker.commit_gate.close(request.lease, broker.env.clock.monotonic()) {
         return Err(Failure::retriable("too many backups are taking their cuts"));
     }
     caller.audit("commits held", &format!("lease {:016x}", request.lease));
     let epochs = epochs(broker);
-    let reason = match timeout(LEASE_DURATION, drain(broker, &epochs)).await {
+    let reason = match timeout(LEASE_DURATION, await_unfinished_commits(broker, &epochs)).await {
         Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
         Ok(Err(error)) => error.to_string(),
         Err(_) => "a committed transaction can't write its markers; see `klamm txn list`".to_owned(),
@@ -37,7 +37,7 @@ pub(super) async fn hold(caller: &Caller, request: api::HoldCommits) -> Result<a
     Err(Failure::retriable(reason))
 }
 
-pub(super) async fn release(
+pub(super) async fn release_commits(
     broker: &Broker,
     request: api::ReleaseCommits,
 ) -> Result<api::Coordinators, Failure> {
@@ -61,7 +61,7 @@ pub(super) async fn release(
 }
 
 /// Returns the epoch of each group shard that this broker serves, by shard id.
-fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
+fn group_shard_epochs(broker: &Broker) -> BTreeMap<u32, u32> {
     let mut epochs = BTreeMap::new();
     for (id, groups) in broker.local_shards.groups().iter() {
         if let ShardState::Serving(epoch) = groups.shard.state() {
@@ -71,21 +71,21 @@ fn epochs(broker: &Broker) -> BTreeMap<u32, u32> {
     epochs
 }
 
-async fn drain(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
+async fn await_unfinished_commits(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
     broker.commit_gate.drained().await;
     let shards = broker.local_shards.groups();
     let mut drains = Vec::new();
     for id in epochs.keys() {
-        drains.push(drain_shard(shards.get(&ShardId(*id)).ok_or(ShardError::NotServing)?));
+        drains.push(await_shard_commits(shards.get(&ShardId(*id)).ok_or(ShardError::NotServing)?));
     }
     join_all(drains).await.into_iter().collect()
 }
 
-async fn drain_shard(groups: &GroupShard) -> Result<(), ShardError> {
+async fn await_shard_commits(groups: &GroupShard) -> Result<(), ShardError> {
     // A request whose connection broke has released its commit permit, but its command may still be in the shard's queue.
     groups.shard.wait_until_durable().await?;
     while has_unfinished_commit(groups) {
-        sleep(POLL_INTERVAL).await;
+        sleep(MARKER_POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -95,7 +95,7 @@ fn has_unfinished_commit(groups: &GroupShard) -> bool {
     image.transactions.ending().any(|(_, transaction)| transaction.stage == Stage::PrepareCommit)
 }
 
-pub(super) fn groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
+pub(super) fn read_groups(caller: &Caller, request: api::ReadGroups) -> Result<api::Groups, Failure> {
     let mut groups = Vec::new();
     for shard in caller.broker.local_shards.groups().values() {
         if !matches!(shard.shard.state(), ShardState::Serving(_)) {
@@ -147,7 +147,7 @@ fn has_group_configs(broker: &Broker) -> bool {
 }
 
 /// Returns the end offsets of the partitions that this broker leads. Skips shards whose ownership can't be confirmed.
-pub(super) async fn ends(broker: &Broker) -> api::LogEnds {
+pub(super) async fn read_log_ends(broker: &Broker) -> api::LogEnds {
     let (image, mut shards) = (broker.local_shards.image.load(), Vec::new());
     for (id, metadata) in image.shards() {
         shards.extend(

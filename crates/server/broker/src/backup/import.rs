@@ -13,7 +13,7 @@ use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
 
-use super::{Caller, no_space, not_leader, partition_id, share_groups};
+use super::{Caller, store_full_failure, not_leader_failure, partition_id, share_groups};
 use crate::{Operation, PartitionShard, Resource};
 
 /// The move number of a newly created partition, before any import.
@@ -21,7 +21,7 @@ const MOVE_NUMBER_CREATED: u64 = 0;
 /// The move number of an import.
 const MOVE_NUMBER_IMPORT: u64 = 1;
 
-pub(super) async fn batches(
+pub(super) async fn import_batches(
     caller: &Caller,
     request: api::ImportBatches,
     payload: Bytes,
@@ -29,14 +29,14 @@ pub(super) async fn batches(
     let (broker, id) = (&caller.broker, partition_id(&request.partition)?);
     caller.require(Operation::Alter, Resource::Cluster)?;
     let image = broker.local_shards.image.load();
-    let (topic, location) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader)?;
+    let (topic, location) = image.topic(id.topic).zip(image.partition(id)).ok_or_else(not_leader_failure)?;
     if image.restoring_topic(id.topic) != Some(request.backup.as_str()) {
         caller.require_restoring(&request.backup)?;
     }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
-    let shard = broker.local_shards.shard(location.shard).ok_or_else(not_leader)?;
+    let shard = broker.local_shards.shard(location.shard).ok_or_else(not_leader_failure)?;
     let mut batches =
-        in_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
+        parse_batches_with_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
     if request.start < 0 {
         return Err(Failure::fatal("a partition can't begin below offset 0"));
     }
@@ -48,9 +48,9 @@ pub(super) async fn batches(
         step: MoveStep::Arrive { stored_id, start: request.start },
     };
     let forget = Move { partition: id, number: MOVE_NUMBER_CREATED, step: MoveStep::Forget };
-    let mut standing = submit(&shard, vec![forget, arrive()]).await?;
+    let mut standing = submit_move_steps(&shard, vec![forget, arrive()]).await?;
     if standing.partition.phase != MovePhase::Arriving || standing.partition.next_offset < request.after {
-        return Ok(position(&standing));
+        return Ok(import_progress(&standing));
     }
     batches.retain(|batch| batch.header().base_offset >= standing.partition.next_offset);
     if !batches.is_empty() {
@@ -60,10 +60,10 @@ pub(super) async fn batches(
         }
         // A repeated `Arrive` changes nothing, but its reply reports the partition's end offset.
         steps.push(arrive());
-        standing = submit(&shard, steps).await?;
+        standing = submit_move_steps(&shard, steps).await?;
     }
 
-    let Some(seal) = &request.seal else { return Ok(position(&standing)) };
+    let Some(seal) = &request.seal else { return Ok(import_progress(&standing)) };
     let offsets = standing.partition.log_start_offset..=standing.partition.next_offset;
     if seal.end != *offsets.end() || !offsets.contains(&seal.start) {
         let (name, start, end) = (&topic.name, seal.start, seal.end);
@@ -87,10 +87,10 @@ pub(super) async fn batches(
     };
     let from = MoveState::restored(seal.start..seal.end, aborted, forgotten_below);
     let step = MoveStep::Serve { from, reserved_end: location.reserved_end };
-    Ok(position(&submit(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
+    Ok(import_progress(&submit_move_steps(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
 }
 
-fn position(standing: &MoveState) -> api::ImportProgress {
+fn import_progress(standing: &MoveState) -> api::ImportProgress {
     let partition = &standing.partition;
     api::ImportProgress {
         next_offset: partition.next_offset,
@@ -99,7 +99,7 @@ fn position(standing: &MoveState) -> api::ImportProgress {
 }
 
 /// Parses and validates the batches, with their leader epoch set to 0 (see `MoveState::restored`). The CRC does not cover that field.
-fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
+fn parse_batches_with_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     let (mut copy, mut at) = (payload.to_vec(), 0);
     for batch in klamm_records::batches(payload) {
         let bytes = batch?.bytes().len();
@@ -110,7 +110,7 @@ fn in_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
 }
 
 /// Submits move steps to the shard, and returns the partition's state after the last one.
-async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, Failure> {
+async fn submit_move_steps(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, Failure> {
     let bytes = steps.iter().map(Move::bytes).sum();
     let commands = steps.into_iter().map(Command::Move).collect();
     let mut last = None;
@@ -118,14 +118,14 @@ async fn submit(shard: &PartitionShard, steps: Vec<Move>) -> Result<MoveState, F
         last = match reply {
             Reply::MoveState(standing) => standing,
             Reply::Imported => None,
-            Reply::Full => return Err(no_space()),
+            Reply::Full => return Err(store_full_failure()),
             _ => return Err(Failure::fatal("a batch or a partition's state is too large for the journal")),
         };
     }
     last.ok_or_else(|| Failure::retriable("the partition changed during its import"))
 }
 
-pub(super) async fn groups(
+pub(super) async fn restore_groups(
     caller: &Caller,
     request: api::CommitGroups,
 ) -> Result<api::CommittedGroups, Failure> {
@@ -133,7 +133,7 @@ pub(super) async fn groups(
     let mut commits = Vec::new();
     for group in request.groups {
         if caller.broker.coordinator_shard(&group.name).is_ok() {
-            commits.push(commit(caller, group));
+            commits.push(restore_group_offsets(caller, group));
         }
     }
     let groups: Result<Vec<String>, Failure> = join_all(commits).await.into_iter().collect();
@@ -173,7 +173,7 @@ async fn create_consumer_group(caller: &Caller, name: &str) -> Result<(), Failur
 }
 
 /// Restores the offsets of one consumer group or share group, and returns the group's name.
-async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
+async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<String, Failure> {
     let api::Group { name, offsets: backed_up, share_topics, is_consumer } = group;
     caller.require(Operation::Read, Resource::Group(&name))?;
     if !share_topics.is_empty() {
@@ -201,7 +201,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
     {
         create_consumer_group(caller, &name).await?;
     }
-    let commit = Commit {
+    let restore_group_offsets = Commit {
         group: name.as_str().into(),
         member: "".into(),
         instance: None,
@@ -211,7 +211,7 @@ async fn commit(caller: &Caller, group: api::Group) -> Result<String, Failure> {
         transaction: None,
         offsets,
     };
-    let error = match caller.broker.ask_group(&name, move |token| Event::Commit(token, commit)).await {
+    let error = match caller.broker.send_group_event(&name, move |token| Event::Commit(token, restore_group_offsets)).await {
         Ok(GroupResponse::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
         Ok(GroupResponse::Offsets(Err(error))) => Some(error),
         Ok(_) | Err(_) => Some(GroupError::NotCoordinator),

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use klamm_backup_api::{self as api, Failure};
 use klamm_shard::{ReadError, ReadLimits};
 
-use super::{Caller, not_leader, partition_id};
+use super::{Caller, not_leader_failure, partition_id};
 use crate::{Operation, Resource};
 
 /// The maximum number of reads in one call. Each may be a request to a remote store.
-const READS_MAX: usize = 128;
+const READS_PER_CALL_MAX: usize = 128;
 
 pub(super) async fn read(
     caller: &Caller,
@@ -24,8 +24,8 @@ pub(super) async fn read(
     };
     caller.require(Operation::Read, Resource::Topic(topic.name.as_str()))?;
     let delete_retention_ms = broker.tunables().log.with(&topic.configs).delete_retention_ms;
-    let located = broker.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader())?;
-    let (view, epoch) = located.leading_view(-1).map_err(|_| not_leader())?;
+    let located = broker.locate(Arc::clone(&topic), id.index).map_err(|_| not_leader_failure())?;
+    let (view, epoch) = located.view_for_end_offset(-1).map_err(|_| not_leader_failure())?;
 
     let compacted = view.dirty_stats().compacted;
     let (offsets, transactions) = view.offsets_and_transactions();
@@ -44,7 +44,7 @@ pub(super) async fn read(
     }
     let mut bytes_left = request.bytes_max.min(api::PAYLOAD_BYTES_MAX as u64) as usize;
     let (mut next, mut pieces) = (from, Vec::new());
-    for _ in 0..READS_MAX {
+    for _ in 0..READS_PER_CALL_MAX {
         let is_first = pieces.is_empty();
         if next >= end || (bytes_left == 0 && !is_first) {
             break;
@@ -57,7 +57,7 @@ pub(super) async fn read(
         {
             Ok(fetched) => fetched,
             Err(ReadError::Storage(reason)) => return Err(Failure::retriable(reason)),
-            Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader()),
+            Err(ReadError::OutOfRange | ReadError::Dropped) => return Err(not_leader_failure()),
         };
         if fetched.bytes == 0 {
             break;

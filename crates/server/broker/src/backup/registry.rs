@@ -16,7 +16,7 @@ const EXPORT_BYTES_MAX: usize = 256 << 20;
 
 /// Whether the registry was ever changed. If so, it must be backed up even if it is now empty, because the ids of deleted schemas must not
 /// be reused.
-pub(super) fn is_used(image: &Cluster) -> bool {
+pub(super) fn is_registry_used(image: &Cluster) -> bool {
     image.registry().revision() > 0
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn export(
         .await
         .map_err(Failure::retriable)?;
     let image = broker.local_shards.image.load();
-    if !is_used(&image) {
+    if !is_registry_used(&image) {
         return Ok(Default::default());
     }
     let registry = image.registry();

@@ -15,8 +15,8 @@ use klamm_shard::Ack;
 
 use super::{
     Caller,
-    catalog::{cluster_id, retention},
-    no_space, registry, share_groups, tables, topic_id,
+    catalog::{cluster_id, retention_configs},
+    store_full_failure, registry, share_groups, tables, topic_id,
 };
 use crate::{Broker, Operation, Resource, config::group_keys::OWNER_KEY, observability::telemetry};
 
@@ -25,7 +25,7 @@ const SECURITY_CHANGES_PER_RECORD_MAX: usize = 1000;
 /// The maximum next producer id of a backup. It keeps ids within the range that every client's number type represents exactly.
 const PRODUCER_ID_MAX: ProducerId = 1 << 52;
 /// The maximum length of a backup id, in bytes.
-const ID_BYTES_MAX: usize = 64;
+const BACKUP_ID_BYTES_MAX: usize = 64;
 
 pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
@@ -37,40 +37,40 @@ pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result
         .await
         .map_err(Failure::retriable)?;
     check_permissions(caller, &request)?;
-    check_contents(broker, &request)?;
+    check_backup_contents(broker, &request)?;
     let image = broker.local_shards.image.load();
     let is_resumed = image.restoring_backup() == Some(request.backup.as_str());
     if is_resumed {
-        check_retention(broker, &image, &request.catalog)?;
+        check_retention_unchanged(broker, &image, &request.catalog)?;
     } else {
-        check_empty(broker, &image, &request.catalog)?;
-        if request.has_registry && registry::is_used(&image) {
-            return Err(not_empty("used its schema registry"));
+        check_cluster_empty(broker, &image, &request.catalog)?;
+        if request.has_registry && registry::is_registry_used(&image) {
+            return Err(cluster_not_empty_failure("used its schema registry"));
         }
     }
     if !request.sql_entries.is_empty() {
         let store = tables::store(broker)?;
-        if !is_resumed && !store.list(tables::CATALOG).await.map_err(Failure::fatal)?.is_empty() {
-            return Err(not_empty("SQL tables or views in its sql.store"));
+        if !is_resumed && !store.list(tables::CATALOG_FOLDER).await.map_err(Failure::fatal)?.is_empty() {
+            return Err(cluster_not_empty_failure("SQL tables or views in its sql.store"));
         }
     }
-    let (configure, notes) = configurations(broker, &image, &request.catalog);
+    let (configure, notes) = dynamic_config_commands(broker, &image, &request.catalog);
     if request.validate_only {
         return Ok(api::Notes::default());
     }
 
     submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
-    if !is_resumed && any_client_topic(broker, &broker.local_shards.image.load()).is_some() {
+    if !is_resumed && any_non_audit_topic(broker, &broker.local_shards.image.load()).is_some() {
         submit(broker, vec![Command::set_restoring(None)]).await?;
-        return Err(not_empty("a topic that a client has just created"));
+        return Err(cluster_not_empty_failure("a topic that a client has just created"));
     }
-    if !is_resumed && request.has_registry && registry::is_used(&broker.local_shards.image.load()) {
+    if !is_resumed && request.has_registry && registry::is_registry_used(&broker.local_shards.image.load()) {
         submit(broker, vec![Command::set_restoring(None)]).await?;
-        return Err(not_empty("a schema that a client has just registered"));
+        return Err(cluster_not_empty_failure("a schema that a client has just registered"));
     }
     caller.audit("restore begun", &request.backup);
     submit(broker, configure).await?;
-    skip_producer_ids(broker, request.catalog.next_producer_id).await?;
+    advance_next_producer_id(broker, request.catalog.next_producer_id).await?;
     Ok(api::Notes { notes })
 }
 
@@ -85,7 +85,7 @@ fn check_permissions(caller: &Caller, request: &api::BeginRestore) -> Result<(),
         caller.require(Operation::Write, Resource::Topic(&topic.name))?;
     }
     for entry in &request.sql_entries {
-        caller.require(Operation::Write, Resource::Topic(tables::table_of(entry)?))?;
+        caller.require(Operation::Write, Resource::Topic(tables::table_name_in_path(entry)?))?;
     }
     for configured in &request.catalog.group_configs {
         caller.require(Operation::Read, Resource::Group(&configured.group))?;
@@ -93,9 +93,9 @@ fn check_permissions(caller: &Caller, request: &api::BeginRestore) -> Result<(),
     request.groups.iter().try_for_each(|group| caller.require(Operation::Read, Resource::Group(group)))
 }
 
-fn check_contents(broker: &Broker, request: &api::BeginRestore) -> Result<(), Failure> {
+fn check_backup_contents(broker: &Broker, request: &api::BeginRestore) -> Result<(), Failure> {
     let is_plain = request.backup.bytes().all(|byte| byte.is_ascii_graphic());
-    if !is_plain || !(1..=ID_BYTES_MAX).contains(&request.backup.len()) {
+    if !is_plain || !(1..=BACKUP_ID_BYTES_MAX).contains(&request.backup.len()) {
         return Err(Failure::fatal("the backup's id is malformed"));
     }
     if request.catalog.next_producer_id > PRODUCER_ID_MAX {
@@ -109,7 +109,7 @@ fn check_contents(broker: &Broker, request: &api::BeginRestore) -> Result<(), Fa
         registry::check_level(&broker.local_shards.image.load())?;
     }
     for topic in &request.catalog.topics {
-        plan(broker, topic)?;
+        plan_restored_topic(broker, topic)?;
     }
     if let Some(topic) =
         request.catalog.topics.iter().find(|topic| broker.audit_topic() == Some(topic.name.as_str()))
@@ -135,7 +135,7 @@ pub(super) fn check_part_size(broker: &Broker, part_bytes_max: u64) -> Result<()
     Ok(())
 }
 
-fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+fn check_cluster_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
     if let Some(other) = image.restoring_backup() {
         return Err(Failure::fatal(format!(
             "the restore of backup {other} into this cluster is unfinished; finish it with --backup {other}, or \
@@ -144,25 +144,25 @@ fn check_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Resu
     }
     // Rejected even if the restored topics have since been deleted: segments may still hold batches under the same topic ids.
     if let Some(earlier) = image.restored_backup() {
-        return Err(not_empty(&format!("been restored from backup {earlier} completely")));
+        return Err(cluster_not_empty_failure(&format!("been restored from backup {earlier} completely")));
     }
     if cluster_id(image) == catalog.cluster_id {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
-    any_client_topic(broker, image).map_or(Ok(()), |topic| Err(not_empty(&format!("the topic {topic}"))))
+    any_non_audit_topic(broker, image).map_or(Ok(()), |topic| Err(cluster_not_empty_failure(&format!("the topic {topic}"))))
 }
 
 /// Returns the name of any topic except the audit topic, which a new cluster creates by itself.
-fn any_client_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
+fn any_non_audit_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a str> {
     image.topics().map(|topic| topic.name.as_str()).find(|name| broker.audit_topic() != Some(*name))
 }
 
 /// Rejects a resumed restore whose retention differs from the earlier run's. The topics that run created keep their retention, which may
 /// already have deleted records.
-fn check_retention(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+fn check_retention_unchanged(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
     for topic in &catalog.topics {
         let Some(existing) = image.topic(topic_id(&topic.id)?) else { continue };
-        let effective = retention(&broker.tunables().log.with(&existing.configs));
+        let effective = retention_configs(&broker.tunables().log.with(&existing.configs));
         if let Some((key, value)) =
             topic.retention.iter().find(|(key, value)| effective.get(*key) != Some(value))
         {
@@ -176,12 +176,12 @@ fn check_retention(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> 
     Ok(())
 }
 
-fn not_empty(what: &str) -> Failure {
+fn cluster_not_empty_failure(what: &str) -> Failure {
     Failure::fatal(format!("the cluster is not empty: it has {what}; restore into a new cluster"))
 }
 
 /// Returns the commands that restore the dynamic configurations that are valid in this cluster, and a note for each skipped one.
-fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (Vec<Command>, Vec<String>) {
+fn dynamic_config_commands(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (Vec<Command>, Vec<String>) {
     let brokers = image.brokers().count().max(1);
     let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
         if *owner != ConfigOwner::Brokers {
@@ -231,7 +231,7 @@ fn configurations(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (
 }
 
 /// Advances the cluster's next producer id to at least `next`.
-async fn skip_producer_ids(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
+async fn advance_next_producer_id(broker: &Broker, next: ProducerId) -> Result<(), Failure> {
     // A new cluster's first producer id is known only after a reservation.
     submit(broker, vec![Command::ReserveProducerIds { count: 1 }]).await?;
     let count = next.saturating_sub(broker.local_shards.image.load().next_producer_id());
@@ -245,7 +245,7 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::Create, Resource::Cluster)?;
     let broker = &caller.broker;
-    let (new, notes) = plan(broker, &request.topic)?;
+    let (new, notes) = plan_restored_topic(broker, &request.topic)?;
     let (id, name) = (new.id, new.name.clone());
     if broker.local_shards.image.load().topic(id).is_some_and(|existing| existing.name != name) {
         return Err(Failure::fatal(format!("another topic has the id of {name}")));
@@ -277,7 +277,7 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
 }
 
 /// Adapts a backed-up topic to this cluster. Returns the topic to create, and a note for each difference.
-pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
+pub(super) fn plan_restored_topic(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
     let (image, mut configs, mut notes) =
         (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
@@ -288,7 +288,7 @@ pub(super) fn plan(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec
         configs.remove(STORAGE_CLASS);
     }
     // Pin the source cluster's retention, so that different defaults here don't delete records that it retained.
-    let effective = retention(&broker.tunables().log.with(&configs));
+    let effective = retention_configs(&broker.tunables().log.with(&configs));
     for (key, value) in &topic.retention {
         if effective.get(key) != Some(value) {
             notes.push(format!("topic {name} now sets {key}={value}: this cluster has another default"));
@@ -367,7 +367,7 @@ pub(super) async fn submit(broker: &Broker, commands: Vec<Command>) -> Result<()
     for reply in cluster.submit(commands, Ack::Durable).await.map_err(Failure::retriable)? {
         match reply {
             Reply::Done | Reply::ProducerIds(_) | Reply::Configured(Ok(())) => {}
-            Reply::Full => return Err(no_space()),
+            Reply::Full => return Err(store_full_failure()),
             other => return Err(Failure::fatal(format!("the controller refused a change: {other:?}"))),
         }
     }

@@ -25,11 +25,11 @@ fn export_topic(id: TopicId, topic: &ShareTopic) -> api::ShareTopic {
     api::ShareTopic {
         topic_id: id.0.to_vec(),
         first_count: topic.initial_partition_count(),
-        partitions: topic.windows().map(|(index, window)| export_window(index, window)).collect(),
+        partitions: topic.windows().map(|(index, window)| export_share_partition(index, window)).collect(),
     }
 }
 
-fn export_window(index: i32, window: &Window) -> api::SharePartition {
+fn export_share_partition(index: i32, window: &Window) -> api::SharePartition {
     let done = window.done().map(|done| api::OffsetRange { start: done.start, end: done.end });
     api::SharePartition { index, start: window.start(), done: done.collect() }
 }
@@ -43,7 +43,7 @@ pub(super) fn check_level(broker: &Broker) -> Result<(), Failure> {
 pub(super) async fn import(broker: &Broker, group: &str, topics: &[api::ShareTopic]) -> Result<(), Failure> {
     check_level(broker)?;
     let all = positions(broker, group, topics)?;
-    for batch in batched(all) {
+    for batch in split_into_journal_records(all) {
         if let Err((code, reason)) =
             broker.call_share_coordinator(group, ShareOperation::SetOffsets(batch)).await
         {
@@ -73,7 +73,7 @@ fn positions(
             if image.partition(id).is_none() {
                 return Err(Failure::retriable(format!("this broker lacks a topic of share group {group}")));
             }
-            if !is_ascending(partition) {
+            if !has_ascending_ranges(partition) {
                 return Err(Failure::fatal(format!("the offsets of share group {group} are malformed")));
             }
             let done: Vec<_> = partition.done.iter().map(|done| done.start..done.end).collect();
@@ -85,13 +85,13 @@ fn positions(
 
 /// Whether the ranges are non-empty, disjoint, and ascending from the start offset. A record with other ranges could be written, but not
 /// replayed.
-fn is_ascending(partition: &api::SharePartition) -> bool {
+fn has_ascending_ranges(partition: &api::SharePartition) -> bool {
     let follows =
         |at: Offset, done: &api::OffsetRange| (at <= done.start && done.start < done.end).then_some(done.end);
     partition.start >= 0 && partition.done.iter().try_fold(partition.start, follows).is_some()
 }
 
-fn batched(positions: Vec<PartitionProgress>) -> Vec<Vec<PartitionProgress>> {
+fn split_into_journal_records(positions: Vec<PartitionProgress>) -> Vec<Vec<PartitionProgress>> {
     let (mut batches, mut batch, mut ranges) = (Vec::new(), Vec::new(), 0_usize);
     for position in positions {
         if ranges >= RANGES_PER_RECORD_MAX {
@@ -113,7 +113,7 @@ mod tests {
     fn ranges_ascend_from_the_start_offset() {
         let check = |start: Offset, done: &[(Offset, Offset)]| {
             let done = done.iter().map(|&(start, end)| api::OffsetRange { start, end }).collect();
-            is_ascending(&api::SharePartition { index: 0, start, done })
+            has_ascending_ranges(&api::SharePartition { index: 0, start, done })
         };
         assert!(check(0, &[]) && check(3, &[(5, 7), (7, 9)]));
         assert!(!check(-1, &[]) && !check(6, &[(5, 7)]) && !check(3, &[(5, 5)]));
@@ -124,7 +124,7 @@ mod tests {
     fn many_partitions_take_several_records() {
         let id = PartitionId { topic: TopicId([1; 16]), index: 0 };
         let positions: Vec<PartitionProgress> = vec![(id, 0, Vec::new()); RANGES_PER_RECORD_MAX + 1];
-        let sizes: Vec<usize> = batched(positions).iter().map(Vec::len).collect();
+        let sizes: Vec<usize> = split_into_journal_records(positions).iter().map(Vec::len).collect();
         assert_eq!(sizes, [RANGES_PER_RECORD_MAX, 1]);
     }
 }

@@ -11,7 +11,7 @@ use super::Caller;
 use crate::{Broker, Operation, Resource};
 
 /// The folder that holds the catalog's entries.
-pub(super) const CATALOG: &str = "_catalog";
+pub(super) const CATALOG_FOLDER: &str = "_catalog";
 
 /// The error of a [`TableStore`], whose type depends on its backend. The broker only reports it.
 pub type TableStoreError = Box<dyn std::error::Error + Send + Sync>;
@@ -50,9 +50,9 @@ pub(super) fn store(broker: &Broker) -> Result<Arc<dyn TableStore>, Failure> {
 }
 
 /// Returns the table name in a path of the form `_catalog/NAME.json` or `NAME-ID/…`.
-pub(super) fn table_of(path: &str) -> Result<&str, Failure> {
+pub(super) fn table_name_in_path(path: &str) -> Result<&str, Failure> {
     let name = match path.split_once('/') {
-        Some((CATALOG, entry)) => entry.strip_suffix(".json"),
+        Some((CATALOG_FOLDER, entry)) => entry.strip_suffix(".json"),
         Some((folder, _)) => folder.rsplit_once('-').map(|(name, _)| name),
         None => None,
     };
@@ -67,7 +67,7 @@ pub(super) async fn list(broker: &Broker, request: api::ListFiles) -> Result<api
 }
 
 pub(super) async fn read(caller: &Caller, request: api::ReadFile) -> Result<Option<Bytes>, Failure> {
-    caller.require(Operation::Read, Resource::Topic(table_of(&request.path)?))?;
+    caller.require(Operation::Read, Resource::Topic(table_name_in_path(&request.path)?))?;
     let store = store(&caller.broker)?;
     let end = request.position.saturating_add(request.bytes.min(api::PAYLOAD_BYTES_MAX as u64));
     store.read(&request.path, request.position..end).await.map_err(Failure::fatal)
@@ -79,14 +79,14 @@ pub(super) async fn write(
     bytes: Bytes,
 ) -> Result<api::Notes, Failure> {
     caller.require_restoring(&request.backup)?;
-    let table = table_of(&request.path)?;
+    let table = table_name_in_path(&request.path)?;
     caller.require(Operation::Write, Resource::Topic(table))?;
     if request.chunk >= request.chunks {
         return Err(Failure::fatal("a chunk lies beyond the end of its file"));
     }
     let store = store(&caller.broker)?;
     store.write(&request.path, request.chunk, request.chunks, bytes).await.map_err(Failure::fatal)?;
-    if request.path.split('/').next() == Some(CATALOG) {
+    if request.path.split('/').next() == Some(CATALOG_FOLDER) {
         caller.audit("SQL catalog entry restored", table);
     }
     Ok(api::Notes::default())

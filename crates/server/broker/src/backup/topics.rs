@@ -10,7 +10,7 @@ use klamm_protocol::ErrorCode;
 
 use super::{
     Caller,
-    restore::{check_part_size, plan, reserve_offsets, submit},
+    restore::{check_part_size, plan_restored_topic, reserve_offsets, submit},
     topic_id,
 };
 use crate::{Broker, Operation, Resource, request::restoring};
@@ -18,7 +18,7 @@ use crate::{Broker, Operation, Resource, request::restoring};
 /// The maximum length of a restore's name, in bytes.
 const RESTORE_NAME_BYTES_MAX: usize = 512;
 
-pub(super) async fn create(
+pub(super) async fn create_closed_topic(
     caller: &Caller,
     request: api::CreateClosedTopic,
 ) -> Result<api::ClosedTopic, Failure> {
@@ -38,8 +38,8 @@ pub(super) async fn create(
         return Err(Failure::fatal("the backup's id is malformed"));
     }
     check_part_size(broker, request.part_bytes_max)?;
-    let (new, notes) = plan(broker, &request.topic)?;
-    let id = match earlier_topic(broker, &request)? {
+    let (new, notes) = plan_restored_topic(broker, &request.topic)?;
+    let id = match topic_from_earlier_run(broker, &request)? {
         Some(id) => id,
         None => {
             let id = TopicId(broker.env.entropy.bytes16());
@@ -48,7 +48,7 @@ pub(super) async fn create(
                 .and(broker.check_name(&new.name))
                 .map_err(|(_, reason)| Failure::fatal(reason))?;
             if !request.validate_only {
-                create_closed(caller, NewTopic { id, ..new }, &request.restore).await?;
+                submit_closed_topic(caller, NewTopic { id, ..new }, &request.restore).await?;
             }
             id
         }
@@ -72,7 +72,7 @@ async fn require_controller(broker: &Broker) -> Result<(), Failure> {
 }
 
 /// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.
-fn earlier_topic(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Option<TopicId>, Failure> {
+fn topic_from_earlier_run(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Option<TopicId>, Failure> {
     let (image, name) = (broker.local_shards.image.load(), &request.topic.name);
     let Some(topic) = image.topic_named(name) else { return Ok(None) };
     match image.restoring_topic(topic.id) {
@@ -86,7 +86,7 @@ fn earlier_topic(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Op
     }
 }
 
-async fn create_closed(caller: &Caller, new: NewTopic, restore: &str) -> Result<(), Failure> {
+async fn submit_closed_topic(caller: &Caller, new: NewTopic, restore: &str) -> Result<(), Failure> {
     let (broker, name) = (&caller.broker, new.name.clone());
     submit(broker, vec![Command::mark_topic(new.id, restore)]).await?;
     match broker.create_topic(new).await {
@@ -102,7 +102,7 @@ async fn create_closed(caller: &Caller, new: NewTopic, restore: &str) -> Result<
     }
 }
 
-pub(super) async fn open(caller: &Caller, request: api::OpenTopics) -> Result<api::Notes, Failure> {
+pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopics) -> Result<api::Notes, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Alter, Resource::Cluster)?;
     require_controller(broker).await?;

@@ -35,7 +35,7 @@ pub(crate) struct Assignment {
 impl Broker {
     /// Chooses a shard for each validated replica list. For storage on the brokers' own disks, it adds a shard for each leader that has no
     /// eligible one.
-    pub(crate) async fn assign(
+    pub(crate) async fn choose_shards_for_replicas(
         &self,
         pool: Pool,
         replica_lists: Vec<Vec<BrokerId>>,
@@ -48,7 +48,7 @@ impl Broker {
                 pins: BTreeMap::new(),
             });
         }
-        self.fill_pool(pool).await?;
+        self.add_missing_pool_shards(pool).await?;
         let image = self.local_shards.image.load();
         let leaders: Vec<_> = replica_lists.iter().map(|list| image.leader_among(list)).collect();
         let distinct: BTreeSet<BrokerId> = leaders.iter().flatten().copied().collect();
@@ -62,14 +62,14 @@ impl Broker {
     }
 
     /// Like [`Self::create_topic`], with an explicit replica list for each partition.
-    pub(crate) async fn create_assigned(
+    pub(crate) async fn create_topic_with_replicas(
         self: &Arc<Self>,
         new: NewTopic,
         lists: Vec<Vec<BrokerId>>,
     ) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
         let failed = |_| errors::timed_out("the topic may have been created");
-        let assignment = self.assign(new.pool(), lists).await.map_err(failed)?;
+        let assignment = self.choose_shards_for_replicas(new.pool(), lists).await.map_err(failed)?;
         let command = Command::CreateAssigned { new, shards: assignment.shards.clone() };
         check_created(&name, self.change_topic(id, command).await.map_err(failed)?)?;
         self.pin_leaders(id, 0, assignment).await;
@@ -87,13 +87,13 @@ impl Broker {
             orders.chunks(REPLICA_ORDERS_PER_RECORD_MAX).map(|chunk| Command::OrderReplicas(chunk.to_vec())),
         );
         if cluster.submit(commands, Ack::Durable).await.is_ok() {
-            self.await_pins(&pins).await;
+            self.await_pinned_leaders(&pins).await;
             self.followers.await_propagation(cluster.durable()).await;
         }
     }
 
     /// Waits, for a few seconds at most, until each shard is served by the broker that it is pinned to.
-    pub(crate) async fn await_pins(&self, pins: &BTreeMap<ShardId, BrokerId>) {
+    pub(crate) async fn await_pinned_leaders(&self, pins: &BTreeMap<ShardId, BrokerId>) {
         let image = &self.local_shards.image;
         let is_pending = || {
             let image = image.load();

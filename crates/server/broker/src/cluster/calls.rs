@@ -38,7 +38,7 @@ klamm_peer::calls! {
         TakeMoveSteps = 19: (ShardId, Repeated<Move>) => Option<MoveState>,
         /// To a shard's owner: read from a partition that is being moved. The response has its log start, its high watermark and the
         /// batches.
-        ReadBatches = 20: BatchesRequest => (Offset, Offset, Bytes),
+        ReadBatches = 20: MoveBatchesRequest => (Offset, Offset, Bytes),
         /// To a leader: find the offset at which a fork diverges from its source. If the fork point is inside a batch, the response also
         /// has the part of that batch before it.
         FindForkCut = 21: (PartitionId, ForkPoint) => (Offset, Bytes),
@@ -56,13 +56,13 @@ klamm_peer::calls! {
         ForwardToBroker = 27: ForwardedRequest => ResponseAction,
         /// To the target shard's owner: copy the next batches from the source shard, which is the second one. The response has the next
         /// offset and the bytes copied, or None if the source is unreachable. Since format level 2.
-        PullBatches = 32: (ShardId, ShardId, CopyCursor) => Option<(Offset, usize)>,
+        PullBatches = 32: (ShardId, ShardId, MoveCopyCursor) => Option<(Offset, usize)>,
         /// To the source shard's owner: return the first offset to copy, and the high watermark. Since format level 2.
         GetOffsetRange = 33: (ShardId, PartitionId) => (Offset, Offset),
         /// To a broker in a consumer's rack: start a read replica.
-        StartReadReplica = 48: StartReplicaRequest => (),
+        StartReadReplica = 48: StartReadReplicaRequest => (),
         /// To a shard's owner, from a read replica: return the slot up to which the journal is durable.
-        PollDurable = 49: PollRequest => DurableSlot,
+        PollDurable = 49: ReplicaPollRequest => DurableSlot,
         /// To the coordinator of a share group: acquire and acknowledge records. Since format level 2.
         DeliverShares = 50: Delivery => Vec<Delivered>,
         /// To a leader: return the log start and high watermark of the given partitions. Since format level 2.
@@ -87,7 +87,7 @@ pub(crate) struct ForwardedRequest {
 }
 
 /// A request for batches of a partition that is being moved.
-pub(crate) struct BatchesRequest {
+pub(crate) struct MoveBatchesRequest {
     pub(crate) shard: ShardId,
     pub(crate) id: PartitionId,
     /// The offset to read from, or None for the log start offset.
@@ -97,7 +97,7 @@ pub(crate) struct BatchesRequest {
 
 /// The position at which the copy of a moving partition continues.
 #[derive(Clone, Copy)]
-pub(crate) struct CopyCursor {
+pub(crate) struct MoveCopyCursor {
     pub(crate) id: PartitionId,
     /// The number of the move attempt.
     pub(crate) number: u64,
@@ -135,11 +135,11 @@ impl EndTransactionRequest {
 }
 
 /// A request to start a read replica of this shard.
-pub(crate) struct StartReplicaRequest(pub(crate) ShardId);
+pub(crate) struct StartReadReplicaRequest(pub(crate) ShardId);
 
 /// A read replica's request for the slot up to which the owner's journal is durable.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct PollRequest {
+pub(crate) struct ReplicaPollRequest {
     pub(crate) shard: ShardId,
     pub(crate) follower: BrokerId,
     /// The replica has all entries below this slot.
@@ -148,7 +148,7 @@ pub(crate) struct PollRequest {
     pub(crate) is_serving: bool,
 }
 
-/// The response to a [`PollRequest`]: all slots below this one are durable.
+/// The response to a [`ReplicaPollRequest`]: all slots below this one are durable.
 pub(crate) struct DurableSlot(pub(crate) Slot);
 
 /// The controller's decision about a command of the schema registry.

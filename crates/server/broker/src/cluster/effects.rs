@@ -69,7 +69,7 @@ impl LocalShards {
                 }
                 return Ok(());
             }
-            EffectKind::Create(partitions) => create_commands(effect.topic, partitions, forgotten_below),
+            EffectKind::Create(partitions) => create_partition_commands(effect.topic, partitions, forgotten_below),
             EffectKind::Fork { source, partitions } => {
                 let fork = |&(index, end, reserved_end): &(i32, Offset, Offset)| Fork {
                     source: PartitionId { topic: *source, index },
@@ -101,7 +101,7 @@ impl LocalShards {
 }
 
 /// Returns the commands that create these partitions, split so that each has a bounded size.
-pub(crate) fn create_commands(
+pub(crate) fn create_partition_commands(
     topic: TopicId,
     partitions: &[(i32, Offset, Offset)],
     forgotten_below: ProducerId,

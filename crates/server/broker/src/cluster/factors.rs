@@ -20,7 +20,7 @@ impl Broker {
 
     /// Sets a new topic's replication factor to the requested one. Without a request, the factor in its configurations applies, or else the
     /// default.
-    pub(crate) fn set_factor(&self, new: &mut NewTopic, requested: Option<usize>) {
+    pub(crate) fn set_replication_factor(&self, new: &mut NewTopic, requested: Option<usize>) {
         if !self.supports_replication_factor(new.class)
             || (requested.is_none() && new.configs.contains_key(REPLICATION_FACTOR))
         {
@@ -34,7 +34,7 @@ impl Broker {
     }
 
     /// Rejects a request whose replication factor contradicts the one in the topic configurations of `new`.
-    pub(crate) fn check_factors_agree(
+    pub(crate) fn check_replication_factors_agree(
         &self,
         new: &NewTopic,
         requested: usize,
@@ -50,7 +50,7 @@ impl Broker {
     }
 
     /// Rejects a replica list that is longer than the topic's replication factor. `current` is the partition's current replica list.
-    pub(crate) fn check_list_length(
+    pub(crate) fn check_replica_list_length(
         &self,
         topic: &Topic,
         list: &[BrokerId],
@@ -71,7 +71,7 @@ impl Broker {
     }
 
     /// Adds a shard to the pool for each broker that has none in it. Effects on the new shards wait until they are served.
-    pub(crate) async fn fill_pool(&self, pool: Pool) -> Result<(), ShardError> {
+    pub(crate) async fn add_missing_pool_shards(&self, pool: Pool) -> Result<(), ShardError> {
         let brokers = self.local_shards.image.load().brokers_without_shard(pool);
         self.add_homed_shards(pool, brokers).await
     }

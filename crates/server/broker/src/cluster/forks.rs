@@ -25,12 +25,12 @@ use crate::{
 };
 
 /// The configuration key that names the source topic. It is not stored with the new topic.
-pub(crate) const FORK: &str = "klamm.fork";
+pub(crate) const FORK_CONFIG_KEY: &str = "klamm.fork";
 
-/// A value of [`FORK`] that can't be parsed.
+/// A value of [`FORK_CONFIG_KEY`] that can't be parsed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{FORK}={value} is invalid; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS")]
-struct InvalidFork {
+#[error("{FORK_CONFIG_KEY}={value} is invalid; write TOPIC, TOPIC@OFFSET or TOPIC@time=MILLISECONDS")]
+struct InvalidForkConfig {
     value: String,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Fork {
     until: ForkPoint,
 }
 
-fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidFork> {
+fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidForkConfig> {
     let Some((name, until)) = value.split_once('@') else { return Ok((value, ForkPoint::Now)) };
     let (number, until): (_, fn(i64) -> ForkPoint) = match until.strip_prefix("time=") {
         Some(time) => (time, ForkPoint::Time),
@@ -48,15 +48,15 @@ fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidFork> {
     };
     match number.parse() {
         Ok(number) if number >= 0 => Ok((name, until(number))),
-        _ => Err(InvalidFork { value: value.to_owned() }),
+        _ => Err(InvalidForkConfig { value: value.to_owned() }),
     }
 }
 
 impl Fork {
-    /// Removes `FORK` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's configurations
+    /// Removes `FORK_CONFIG_KEY` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's configurations
     /// for keys that the new topic does not set.
     pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
-        let Some(value) = configs.remove(FORK) else { return Ok(None) };
+        let Some(value) = configs.remove(FORK_CONFIG_KEY) else { return Ok(None) };
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let source = incoming.find_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
@@ -88,7 +88,7 @@ impl Broker {
     pub(crate) async fn fork_topic(self: &Arc<Self>, fork: &Fork, new: NewTopic) -> Result<(), TopicError> {
         let mut cuts = Vec::with_capacity(fork.source.partitions.len());
         for index in 0..fork.source.partitions.len() as i32 {
-            let cut = self.find_cut(PartitionId { topic: fork.source.id, index }, fork.until).await;
+            let cut = self.find_fork_boundary(PartitionId { topic: fork.source.id, index }, fork.until).await;
             cuts.push(cut.map_err(|code| {
                 (code, format!("partition {index} of topic '{}' can't be read", fork.source.name))
             })?);

@@ -37,16 +37,16 @@ pub struct PartitionShard {
 pub struct LocalShards {
     /// The current image of the cluster's metadata.
     pub image: Arc<Image<Cluster>>,
-    served: Arc<Served>,
+    served: Arc<ServingState>,
 }
 
 #[derive(Default)]
-struct Served {
+struct ServingState {
     cluster: ArcSwapOption<Shard<Cluster>>,
     shards: ArcSwap<BTreeMap<ShardId, PartitionShard>>,
     groups: ArcSwap<BTreeMap<ShardId, GroupShard>>,
     /// Shards whose replica on this broker has not caught up since the broker started.
-    catching_up: ArcSwap<BTreeMap<ShardId, ()>>,
+    catching_up_shards: ArcSwap<BTreeMap<ShardId, ()>>,
     peers: ArcSwapOption<PeerClient>,
     tunables: ArcSwapOption<Tunables>,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
@@ -72,7 +72,7 @@ fn update_map<T: Clone>(map: &ArcSwap<BTreeMap<ShardId, T>>, id: ShardId, value:
 impl LocalShards {
     /// Creates an empty set of shards.
     pub fn new(image: Arc<Image<Cluster>>) -> Self {
-        let served = Served { down_broker: AtomicI32::new(NO_BROKER), ..Served::default() };
+        let served = ServingState { down_broker: AtomicI32::new(NO_BROKER), ..ServingState::default() };
         Self { image, served: Arc::new(served) }
     }
 
@@ -85,7 +85,7 @@ impl LocalShards {
     }
 
     /// Registers shard 0 when this broker becomes the controller. None removes it.
-    pub fn set_cluster(&self, shard: Option<Shard<Cluster>>) {
+    pub fn set_metadata_shard(&self, shard: Option<Shard<Cluster>>) {
         self.served.cluster.store(shard.map(Arc::new));
     }
 
@@ -130,12 +130,12 @@ impl LocalShards {
 
     /// Records whether this broker's replica of a shard is still catching up.
     pub fn set_catching_up(&self, id: ShardId, is_catching_up: bool) {
-        update_map(&self.served.catching_up, id, is_catching_up.then_some(&()));
+        update_map(&self.served.catching_up_shards, id, is_catching_up.then_some(&()));
     }
 
     /// The shards whose replicas on this broker have not caught up.
-    pub(crate) fn catching_up(&self) -> Vec<ShardId> {
-        self.served.catching_up.load().keys().copied().collect()
+    pub(crate) fn catching_up_shards(&self) -> Vec<ShardId> {
+        self.served.catching_up_shards.load().keys().copied().collect()
     }
 
     /// Whether a broker is known to have stopped. Its partitions are reported as leaderless, which makes clients refresh their metadata
@@ -175,7 +175,7 @@ impl LocalShards {
     }
 
     /// Registers a group shard as served by this broker. None removes it.
-    pub fn set_groups(&self, id: ShardId, shard: Option<&GroupShard>) {
+    pub fn set_group_shard(&self, id: ShardId, shard: Option<&GroupShard>) {
         update_map(&self.served.groups, id, shard);
     }
 

@@ -24,14 +24,14 @@ use klamm_model::{BrokerId, PartitionId, TopicId};
 use klamm_shard::{Image, Shard, ShardError};
 use tokio::{sync::Notify, task::JoinHandle};
 
-use self::{error::MoveError, partition::move_partition, throttles::Throttles};
+use self::{error::MoveError, partition::move_partition, throttles::MoveThrottles};
 use crate::LocalShards;
 
 /// The maximum number of partitions that are copied at the same time.
 const CONCURRENT_MOVES_MAX: usize = 16;
 
 /// The delay before a failed move is retried.
-const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
+const MOVE_RETRY_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 
 /// The handle of the mover's task. Dropping it aborts the task.
 pub(crate) struct Mover {
@@ -50,7 +50,7 @@ impl Mover {
     ) -> Self {
         let wake = Arc::new(Notify::new());
         let mover = MoverTask {
-            throttles: Arc::new(Throttles::new(local_shards.clone(), Arc::clone(&env.clock), controller)),
+            throttles: Arc::new(MoveThrottles::new(local_shards.clone(), Arc::clone(&env.clock), controller)),
             local_shards,
             env,
             outbox_waker,
@@ -76,7 +76,7 @@ impl Drop for Mover {
 }
 
 /// Makes shard 0 choose target shards for all misplaced partitions. Returns whether any topic was misplaced.
-pub(crate) async fn place_partitions(
+pub(crate) async fn choose_move_targets(
     cluster: &Shard<Cluster>,
     image: &Image<Cluster>,
 ) -> Result<bool, ShardError> {
@@ -95,7 +95,7 @@ pub(crate) async fn place_partitions(
 type MoveOutcome = (PartitionId, Result<u64, MoveError>);
 
 /// The totals of a topic's move, which are logged once all its partitions have moved.
-struct TopicProgress {
+struct TopicMoveTotals {
     started_at: Duration,
     partitions: usize,
     bytes: u64,
@@ -103,13 +103,13 @@ struct TopicProgress {
 
 struct MoverTask {
     local_shards: LocalShards,
-    throttles: Arc<Throttles>,
+    throttles: Arc<MoveThrottles>,
     env: Env,
     outbox_waker: Arc<Notify>,
     in_progress: BTreeSet<PartitionId>,
     /// Partitions whose move failed, and is retried after the backoff.
     failed: BTreeSet<PartitionId>,
-    topics: BTreeMap<TopicId, TopicProgress>,
+    topics: BTreeMap<TopicId, TopicMoveTotals>,
     log_limit: LogLimit,
 }
 
@@ -120,7 +120,7 @@ impl MoverTask {
         let mut retry = pin!(Fuse::terminated());
         loop {
             let placed = match self.local_shards.cluster() {
-                Ok(cluster) => place_partitions(&cluster, &self.local_shards.image).await,
+                Ok(cluster) => choose_move_targets(&cluster, &self.local_shards.image).await,
                 Err(error) => Err(error),
             };
             if placed == Ok(true) {
@@ -131,7 +131,7 @@ impl MoverTask {
             if placed.is_ok() && self.failed.is_empty() {
                 retry.set(Fuse::terminated());
             } else if retry.is_terminated() {
-                retry.set(tokio::time::sleep(BACKOFF.initial()).fuse());
+                retry.set(tokio::time::sleep(MOVE_RETRY_BACKOFF.initial()).fuse());
             }
             tokio::select! { biased;
                 Some((id, result)) = moves.next(), if !moves.is_empty() => self.finish_move(id, result),
@@ -166,7 +166,7 @@ impl MoverTask {
                 let partitions = image.moves().filter(|(partition, _)| partition.topic == id).count();
                 tracing::info!(topic = %topic.name, class = topic.class.name(), partitions, "topic moves");
             }
-            TopicProgress { started_at, partitions: 0, bytes: 0 }
+            TopicMoveTotals { started_at, partitions: 0, bytes: 0 }
         });
     }
 
@@ -197,7 +197,7 @@ impl MoverTask {
         {
             return;
         }
-        if let Some(TopicProgress { started_at, partitions, bytes }) = self.topics.remove(&id.topic)
+        if let Some(TopicMoveTotals { started_at, partitions, bytes }) = self.topics.remove(&id.topic)
             && partitions > 0
         {
             let took_ms = self.env.clock.monotonic().saturating_sub(started_at).as_millis() as u64;

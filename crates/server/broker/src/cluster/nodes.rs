@@ -66,7 +66,7 @@ const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// With at least this many live brokers, a partition in a shared store lists only some of them as its replicas.
 const LARGE_CLUSTER_BROKERS_MIN: usize = 10;
-const LARGE_CLUSTER_REPLICAS: usize = 3;
+const LARGE_CLUSTER_LISTED_REPLICAS: usize = 3;
 
 /// The errors that make a client look up the partition's leader again.
 const LEADER_CHANGED_ERRORS: [ErrorCode; 2] =
@@ -179,11 +179,11 @@ impl Broker {
     /// Returns the brokers to list as the replicas of a partition in a shared store. Any broker can take it over, but in a large cluster,
     /// listing them all would make Metadata grow with brokers times partitions. With read replicas, all are listed, because Java's consumer
     /// fetches only from listed followers.
-    fn shared_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
+    fn shared_store_replicas(&self, image: &Cluster, leader: Option<BrokerId>) -> Vec<BrokerId> {
         let limit = if self.read_replicas.is_enabled() { usize::MAX } else { LARGE_CLUSTER_BROKERS_MIN };
         let mut live: Vec<BrokerId> = image.live_brokers_from(leader.unwrap_or(0)).take(limit).collect();
         if live.len() == limit {
-            return live[..LARGE_CLUSTER_REPLICAS].to_vec();
+            return live[..LARGE_CLUSTER_LISTED_REPLICAS].to_vec();
         }
         live.sort_unstable();
         live
@@ -234,7 +234,7 @@ impl Broker {
         } else if image.class_of(location.shard) == Some(StorageClass::Memory) {
             [Vec::new(), Vec::new()]
         } else {
-            let live = self.shared_replicas(&image, leader.map(|(leader, _)| leader));
+            let live = self.shared_store_replicas(&image, leader.map(|(leader, _)| leader));
             [live.clone(), live]
         };
         let offline = replicas.iter().copied().filter(|id| !is_live(id)).collect();

@@ -19,27 +19,27 @@ use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
     Broker, LocalShards,
-    cluster::effects::{EffectError, check_not_full, create_commands},
+    cluster::effects::{EffectError, check_not_full, create_partition_commands},
     produce::producer_ids::ProducerIds,
 };
 
 /// The maximum time that a request waits for the effects that it caused.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+const EFFECT_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The timeout of one delivery. After it, the effects for other shards get their turn, and this one is retried later.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(4);
 const _: () = assert!(
-    2 * DELIVERY_TIMEOUT.as_secs() < WAIT_MAX.as_secs(),
+    2 * DELIVERY_TIMEOUT.as_secs() < EFFECT_WAIT_MAX.as_secs(),
     "one stuck shard must not make requests for other shards time out"
 );
 
 /// The delay before a failed effect is retried.
-const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
+const DELIVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 /// The shorter retry delay that applies while an effect waits for its shard to get an owner.
-const WAITING_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
+const NO_OWNER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 
 /// Whether an effect only frees space in a homed shard whose brokers are down. That may last for days, so nothing waits for it.
-fn is_deferred(image: &Cluster, effect: &Effect) -> bool {
+fn is_deferrable_cleanup(image: &Cluster, effect: &Effect) -> bool {
     // A late `Forget` is safe: a partition that has since moved back to the shard rejects it by its move number.
     let frees_space = matches!(effect.kind, EffectKind::DropTopic | EffectKind::DropPartitions(_));
     frees_space && effect.shard.is_homed() && image.lacks_quorum(effect.shard)
@@ -48,13 +48,13 @@ fn is_deferred(image: &Cluster, effect: &Effect) -> bool {
 /// The handle of the outbox's task. Dropping it aborts the task.
 pub(crate) struct Outbox {
     wake: Arc<Notify>,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<DeliveryProgress>,
     task: JoinHandle<()>,
 }
 
 /// The delivery state of effects, by sequence number.
 #[derive(Debug, Default)]
-struct Progress {
+struct DeliveryProgress {
     rounds: u64,
     /// All effects up to and including this sequence number have been tried.
     tried_up_to: Option<u64>,
@@ -72,7 +72,7 @@ enum DeliveryOutcome {
     Waiting,
 }
 
-impl Progress {
+impl DeliveryProgress {
     fn is_delivered(&self, sequence: u64) -> bool {
         let is_pending = self.failed.contains(&sequence) || self.waiting.contains(&sequence);
         self.tried_up_to.is_some_and(|last| sequence <= last) && !is_pending
@@ -97,7 +97,7 @@ impl Outbox {
         producer_ids: Arc<ProducerIds>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        let (progress_sender, progress) = watch::channel(Progress::default());
+        let (progress_sender, progress) = watch::channel(DeliveryProgress::default());
         let wake = Arc::new(Notify::new());
         let next_producer_id_at_start = local_shards.image.load().next_producer_id();
         let worker = OutboxWorker {
@@ -122,10 +122,10 @@ impl Outbox {
     }
 
     /// Waits until a topic's pending effects in this image are delivered. Fails as soon as an attempt to deliver one of them fails, or
-    /// after `WAIT_MAX`.
+    /// after `EFFECT_WAIT_MAX`.
     async fn await_delivery(&self, image: &Cluster, topic: TopicId) -> Result<(), ShardError> {
         let of_topic =
-            image.outbox().filter(|(_, effect)| effect.topic == topic && !is_deferred(image, effect));
+            image.outbox().filter(|(_, effect)| effect.topic == topic && !is_deferrable_cleanup(image, effect));
         let sequences: BTreeSet<u64> = of_topic.map(|(sequence, _)| sequence).collect();
         self.wake.notify_one();
         let mut progress = self.progress.clone();
@@ -133,7 +133,7 @@ impl Outbox {
             let failed = sequences.iter().any(|sequence| progress.failed.contains(sequence));
             failed || sequences.iter().all(|sequence| progress.is_delivered(*sequence))
         });
-        match tokio::time::timeout(WAIT_MAX, attempted).await {
+        match tokio::time::timeout(EFFECT_WAIT_MAX, attempted).await {
             Ok(Ok(progress)) if progress.failed.is_disjoint(&sequences) => Ok(()),
             Ok(_) | Err(_) => Err(ShardError::NotServing),
         }
@@ -157,7 +157,7 @@ struct OutboxWorker {
     next_producer_id_at_start: ProducerId,
     /// For each in-memory shard, the epoch in which its topics were last revived.
     revived: BTreeMap<ShardId, Epoch>,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<DeliveryProgress>,
     clock: Arc<dyn Clock>,
     /// Rate-limits warnings about in-memory topics that can't be revived.
     log_limit: LogLimit,
@@ -172,9 +172,9 @@ impl OutboxWorker {
                 match is_done {
                     true => std::future::pending().await,
                     false if self.progress.borrow().waiting.is_empty() => {
-                        tokio::time::sleep(BACKOFF.initial()).await
+                        tokio::time::sleep(DELIVERY_BACKOFF.initial()).await
                     }
-                    false => tokio::time::sleep(WAITING_BACKOFF.initial()).await,
+                    false => tokio::time::sleep(NO_OWNER_BACKOFF.initial()).await,
                 }
             };
             tokio::select! { biased;
@@ -186,7 +186,7 @@ impl OutboxWorker {
 
     /// Tries to deliver every pending effect in the image. Returns true if nothing is left to retry.
     async fn deliver_pending(&mut self) -> bool {
-        let revived = self.revive_memory().await;
+        let revived = self.recreate_in_memory_partitions().await;
         if let Err(error) = &revived
             && self.log_limit.allows(self.clock.monotonic())
         {
@@ -199,7 +199,7 @@ impl OutboxWorker {
         let mut has_deferred = false;
         for (sequence, effect) in image.outbox() {
             let mut delivered = self.progress.borrow().is_delivered(sequence);
-            if !delivered && is_deferred(&image, effect) {
+            if !delivered && is_deferrable_cleanup(&image, effect) {
                 has_deferred = true;
                 self.progress
                     .send_modify(|progress| progress.record_attempt(sequence, DeliveryOutcome::Failed));
@@ -264,7 +264,7 @@ impl OutboxWorker {
         {
             return Ok(());
         }
-        if self.is_memory(image, effect.shard) {
+        if self.is_in_memory_shard(image, effect.shard) {
             let epoch = self.epoch(image, effect.shard);
             if epoch.is_none() || self.revived.get(&effect.shard).copied() != epoch {
                 return Err(EffectError::NotRevived);
@@ -289,7 +289,7 @@ impl OutboxWorker {
         self.producer_ids.first_unused(image).await.min(image.forgotten_below())
     }
 
-    fn is_memory(&self, image: &Cluster, shard: ShardId) -> bool {
+    fn is_in_memory_shard(&self, image: &Cluster, shard: ShardId) -> bool {
         image.class_of(shard) == Some(StorageClass::Memory)
     }
 
@@ -304,10 +304,10 @@ impl OutboxWorker {
 
     /// Recreates the partitions of each in-memory shard that has restarted, at offsets that were never used. If a full disk prevents
     /// reserving offsets, the partition gets none, and accepts no records until there is space.
-    async fn revive_memory(&mut self) -> Result<(), EffectError> {
+    async fn recreate_in_memory_partitions(&mut self) -> Result<(), EffectError> {
         let image = self.local_shards.image.load();
         for (shard, metadata) in
-            image.shards().filter(|(shard, _)| self.is_memory(&image, *shard)).collect::<Vec<_>>()
+            image.shards().filter(|(shard, _)| self.is_in_memory_shard(&image, *shard)).collect::<Vec<_>>()
         {
             let Some(epoch) = self.epoch(&image, shard) else { continue };
             let last = self.revived.get(&shard);
@@ -320,7 +320,7 @@ impl OutboxWorker {
             // Skip empty shards: every broker has an in-memory shard, and most hold no partitions.
             if metadata.partitions > 0 {
                 for topic in image.topics() {
-                    self.revive(&image, topic, shard, forgotten_below).await?;
+                    self.recreate_topic_partitions(&image, topic, shard, forgotten_below).await?;
                 }
             }
             self.revived.insert(shard, epoch);
@@ -329,7 +329,7 @@ impl OutboxWorker {
     }
 
     /// Recreates those partitions of a topic that are in this shard, with a new block of reserved offsets.
-    async fn revive(
+    async fn recreate_topic_partitions(
         &self,
         image: &Cluster,
         topic: &Topic,
@@ -355,7 +355,7 @@ impl OutboxWorker {
         if self.local_shards.serves(shard) {
             return self
                 .local_shards
-                .submit_commands(shard, create_commands(topic.id, &partitions, forgotten_below))
+                .submit_commands(shard, create_partition_commands(topic.id, &partitions, forgotten_below))
                 .await;
         }
         let (owner, _) = image.owner(shard).ok_or(EffectError::NoOwner)?;
@@ -398,7 +398,7 @@ impl Broker {
 impl LocalShards {
     /// On the controller: reserves another block of offsets for an in-memory partition in shard 0. Returns the new end of the reserved
     /// offsets.
-    pub(crate) async fn reserve_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
+    pub(crate) async fn reserve_offset_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
         let location = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
         let end = location.reserved_end + OFFSETS_RESERVED;
         match self.cluster()?.submit_one(Command::ReserveOffsets { partition: id, end }).await? {
@@ -414,7 +414,7 @@ impl LocalShards {
         let Some(location) = image.partition(id) else { return Ok(()) };
         let end = match self.peers().filter(|_| self.cluster().is_err()) {
             Some(peers) => peers.reserve_offsets(&image, id).await?,
-            None => self.reserve_block(id).await?,
+            None => self.reserve_offset_block(id).await?,
         };
         let shard = self.shard(location.shard).ok_or(ShardError::NotServing)?;
         check_not_full(&shard.shard.submit_one(PartitionCommand::Reserve { partition: id, end }).await?)

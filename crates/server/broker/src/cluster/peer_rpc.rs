@@ -13,12 +13,12 @@ use super::calls::{self, ForwardedRequest, Kind};
 use crate::{Broker, ResponseAction, Session};
 
 /// The timeout of a forwarded request. It allows for topic changes, which wait up to 10 s for their effects.
-const FORWARD_MAX: Duration = Duration::from_secs(30);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout of the other calls in this module.
-const CALL_MAX: Duration = Duration::from_secs(4);
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum delay of a duplicated call, when tests duplicate calls on purpose.
-const DUPLICATE_DELAY_MAX_MS: u64 = 20_000;
+const INJECTED_DUPLICATE_DELAY_MAX_MS: u64 = 20_000;
 
 /// The client for calling the other brokers of the cluster. Cheap to clone.
 #[derive(Clone)]
@@ -103,13 +103,13 @@ impl PeerClient {
         effect: &Effect,
         forgotten_below: ProducerId,
     ) -> Result<(), PeerError> {
-        self.call(calls::ApplyEffect, image, owner, &(number, forgotten_below, effect.clone()), CALL_MAX)
+        self.call(calls::ApplyEffect, image, owner, &(number, forgotten_below, effect.clone()), CALL_TIMEOUT)
             .await
     }
 
     /// Reserves a block of producer ids at the controller, and returns its first id.
     pub(crate) async fn reserve_producer_ids(&self, image: &Cluster) -> Result<ProducerId, PeerError> {
-        self.call(calls::ReserveProducerIds, image, controller(image)?, &(), CALL_MAX).await
+        self.call(calls::ReserveProducerIds, image, controller(image)?, &(), CALL_TIMEOUT).await
     }
 
     /// Reserves more offsets for an in-memory partition at the controller, and returns the new end of the reserved offsets.
@@ -118,7 +118,7 @@ impl PeerClient {
         image: &Cluster,
         id: PartitionId,
     ) -> Result<Offset, PeerError> {
-        self.call(calls::ReserveOffsets, image, controller(image)?, &id, CALL_MAX).await
+        self.call(calls::ReserveOffsets, image, controller(image)?, &id, CALL_TIMEOUT).await
     }
 
     /// Forwards a client's request to the controller.
@@ -127,7 +127,7 @@ impl PeerClient {
         image: &Cluster,
         request: &ForwardedRequest,
     ) -> Result<ResponseAction, PeerError> {
-        self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_MAX).await
+        self.call(calls::ForwardToController, image, controller(image)?, request, FORWARD_TIMEOUT).await
     }
 
     /// Forwards a client's request to the broker `to`.
@@ -137,7 +137,7 @@ impl PeerClient {
         to: BrokerId,
         request: &ForwardedRequest,
     ) -> Result<ResponseAction, PeerError> {
-        self.call(calls::ForwardToBroker, image, to, request, FORWARD_MAX).await
+        self.call(calls::ForwardToBroker, image, to, request, FORWARD_TIMEOUT).await
     }
 }
 
@@ -170,7 +170,7 @@ impl Broker {
             let Some(kind) = Kind::from_number(kind) else { return Err(Refusal::new(UnknownKind(kind))) };
             if repeats_calls() && matches!(kind, Kind::ApplyEffect | Kind::EndTransaction) {
                 let (broker, body) = (Arc::clone(self), body.clone());
-                let delay = Duration::from_millis(self.env.entropy.u64() % DUPLICATE_DELAY_MAX_MS);
+                let delay = Duration::from_millis(self.env.entropy.u64() % INJECTED_DUPLICATE_DELAY_MAX_MS);
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
                     broker.dispatch_call(kind, PayloadReader::new(body)).await
@@ -188,10 +188,10 @@ impl Broker {
             }
             // Both calls have the same request and response types.
             Kind::ForwardToController | Kind::ForwardToBroker => {
-                serve(calls::ForwardToBroker, input, |request| self.handle_forwarded(request)).await
+                serve(calls::ForwardToBroker, input, |request| self.handle_forwarded_request(request)).await
             }
             Kind::ApplyEffect => {
-                serve(calls::ApplyEffect, input, |request| self.handle_effect(request)).await
+                serve(calls::ApplyEffect, input, |request| self.handle_apply_effect(request)).await
             }
             Kind::ReserveProducerIds => {
                 serve(calls::ReserveProducerIds, input, |()| self.handle_reserve_producer_ids()).await
@@ -203,10 +203,10 @@ impl Broker {
                 serve(calls::ReadBatches, input, |request| local_shards.handle_read_batches(request)).await
             }
             Kind::FindForkCut => {
-                serve(calls::FindForkCut, input, |request| self.handle_find_cut(request)).await
+                serve(calls::FindForkCut, input, |request| self.handle_find_fork_boundary(request)).await
             }
             Kind::AppendBatch => {
-                serve(calls::AppendBatch, input, |request| self.handle_append(request)).await
+                serve(calls::AppendBatch, input, |request| self.handle_append_batch(request)).await
             }
             Kind::ReserveOffsets => {
                 serve(calls::ReserveOffsets, input, |id| self.handle_reserve_offsets(id)).await
@@ -220,7 +220,7 @@ impl Broker {
             }
             Kind::Relay => serve(calls::Relay, input, |request| self.handle_relay(request)).await,
             Kind::PullBatches => {
-                serve(calls::PullBatches, input, |request| Box::pin(local_shards.handle_pull(request))).await
+                serve(calls::PullBatches, input, |request| Box::pin(local_shards.handle_pull_batches(request))).await
             }
             Kind::GetOffsetRange => {
                 serve(calls::GetOffsetRange, input, |request| {
@@ -253,7 +253,7 @@ impl Broker {
         }
     }
 
-    async fn handle_forwarded(
+    async fn handle_forwarded_request(
         self: &Arc<Self>,
         request: ForwardedRequest,
     ) -> Result<ResponseAction, Refusal> {
@@ -263,7 +263,7 @@ impl Broker {
         Ok(session.call(frame).1.await)
     }
 
-    async fn handle_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
+    async fn handle_apply_effect(&self, request: (u64, ProducerId, Effect)) -> Result<(), Refusal> {
         let (number, forgotten_below, effect) = request;
         Ok(self.local_shards.apply_effect(number, &effect, forgotten_below).await?)
     }
@@ -273,12 +273,12 @@ impl Broker {
     }
 
     async fn handle_reserve_offsets(&self, id: PartitionId) -> Result<Offset, Refusal> {
-        Ok(self.local_shards.reserve_block(id).await?)
+        Ok(self.local_shards.reserve_offset_block(id).await?)
     }
 
     async fn handle_relay(&self, (to, kind, body): (BrokerId, u32, Bytes)) -> Result<Raw, Refusal> {
         let peers = self.local_shards.peers().ok_or(RoutingError::NoPeers)?;
         let kind = u16::try_from(kind).map_err(|_| RoutingError::InvalidKind)?;
-        Ok(Raw(peers.send(&self.local_shards.image.load(), to, kind, body, CALL_MAX).await?))
+        Ok(Raw(peers.send(&self.local_shards.image.load(), to, kind, body, CALL_TIMEOUT).await?))
     }
 }

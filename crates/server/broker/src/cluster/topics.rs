@@ -139,7 +139,7 @@ impl Broker {
     pub(crate) async fn create_topic(self: &Arc<Self>, new: NewTopic) -> Result<(), TopicError> {
         let (name, id) = (new.name.clone(), new.id);
         let failed = |_| errors::timed_out("the topic may have been created");
-        self.fill_pool(new.pool()).await.map_err(failed)?;
+        self.add_missing_pool_shards(new.pool()).await.map_err(failed)?;
         check_created(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
     }
 

@@ -258,7 +258,7 @@ async fn alter_topic(
                 if result.is_ok() {
                     audit::configs_changed(incoming, topic);
                     // The storage class may have changed. If placing the partitions fails here, the mover does it later.
-                    let _ = mover::place_partitions(&cluster, &broker.local_shards.image).await;
+                    let _ = mover::choose_move_targets(&cluster, &broker.local_shards.image).await;
                     broker.wake_controller_tasks();
                     broker.followers.await_propagation(cluster.durable()).await;
                 }

@@ -22,7 +22,7 @@ use tokio::{
 
 use crate::{
     Broker, PartitionShard,
-    cluster::calls::{PollDurable, PollRequest, StartReplicaRequest},
+    cluster::calls::{PollDurable, ReplicaPollRequest, StartReadReplicaRequest},
     fetch::replica_calls::{CALL_MAX, can_follow},
 };
 
@@ -140,7 +140,7 @@ impl Broker {
     /// Starts a read replica at the owner's request, unless it runs already.
     pub(crate) fn handle_follow(
         &self,
-        StartReplicaRequest(shard): StartReplicaRequest,
+        StartReadReplicaRequest(shard): StartReadReplicaRequest,
     ) -> Result<(), Refusal> {
         let starts = self.read_replicas.starts.get().ok_or(StartError::Disabled)?;
         let used_at = self.env.clock.monotonic();
@@ -257,7 +257,7 @@ impl ReplicaTask {
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
         let (image, peers) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
-        let poll = PollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
+        let poll = ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
         peers.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
     }
 }

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::calls::{DurableSlot, PollRequest, StartReadReplica, StartReplicaRequest},
+    cluster::calls::{DurableSlot, ReplicaPollRequest, StartReadReplica, StartReadReplicaRequest},
     fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
 };
 
@@ -56,7 +56,7 @@ impl ReplicaSelector {
         candidates.iter().copied().find(serves)
     }
 
-    fn record_poll(&self, poll: &PollRequest, now: Duration) {
+    fn record_poll(&self, poll: &ReplicaPollRequest, now: Duration) {
         let mut serving = self.serving.lock();
         if poll.is_serving {
             serving.insert((poll.shard, poll.follower), now);
@@ -122,7 +122,7 @@ impl Broker {
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) =
-                peers.call(StartReadReplica, &image, follower, &StartReplicaRequest(shard), CALL_MAX).await
+                peers.call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_MAX).await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {
@@ -134,7 +134,7 @@ impl Broker {
     }
 
     /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`POLL_WAIT`].
-    pub(crate) async fn handle_poll(&self, poll: PollRequest) -> Result<DurableSlot, Refusal> {
+    pub(crate) async fn handle_poll(&self, poll: ReplicaPollRequest) -> Result<DurableSlot, Refusal> {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.record_poll(&poll, self.env.clock.monotonic());
         if poll.is_serving {
@@ -158,7 +158,7 @@ mod tests {
     #[test]
     fn selects_only_replicas_that_just_reported() {
         let (selector, at) = (ReplicaSelector::new(), Duration::from_secs);
-        let poll = |is_serving| PollRequest { shard: SHARD, follower: 5, next: Slot(0), is_serving };
+        let poll = |is_serving| ReplicaPollRequest { shard: SHARD, follower: 5, next: Slot(0), is_serving };
         assert_eq!(selector.serving(SHARD, &[4, 5], at(10)), None);
         selector.record_poll(&poll(true), at(10));
         assert_eq!(selector.serving(SHARD, &[4, 5], at(12)), Some(5));

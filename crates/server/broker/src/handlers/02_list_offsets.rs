@@ -158,7 +158,7 @@ async fn find_offset(
     if incoming.broker.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let (view, epoch) = located.leading_view(requested.current_leader_epoch)?;
+    let (view, epoch) = located.view_for_end_offset(requested.current_leader_epoch)?;
     let response = empty_response(requested.partition_index);
     if settled_shards.insert(located.shard_id) {
         located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;

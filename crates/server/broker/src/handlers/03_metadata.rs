@@ -130,7 +130,7 @@ async fn find_or_create_topic(
     let mut plan =
         broker.plan_topic(name, -1, Configs::new(), broker.config.storage_class).map_err(|(code, _)| code)?;
     broker.check_replication(-1).map_err(|(code, _)| code)?;
-    broker.set_factor(&mut plan, None);
+    broker.set_replication_factor(&mut plan, None);
     let created = broker.create_topic(plan.clone()).await.map(|()| {
         audit::topic_created(incoming, &plan);
         incoming.charge(Quota::Mutations, plan.partitions.into());

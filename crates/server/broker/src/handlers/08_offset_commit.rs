@@ -91,7 +91,7 @@ pub(crate) async fn handle<'a>(
 pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode> {
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
-    match incoming.broker.ask_group(&group, move |token| Event::Commit(token, commit)).await {
+    match incoming.broker.send_group_event(&group, move |token| Event::Commit(token, commit)).await {
         Ok(GroupResponse::Offsets(Ok(results))) => results
             .into_iter()
             .map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code))

@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
         needs_member_id: version >= 4,
         can_skip_assignment: version >= 9,
     };
-    let pending = incoming.broker.ask_group(&request.group_id, move |token| Event::Join(token, join));
+    let pending = incoming.broker.send_group_event(&request.group_id, move |token| Event::Join(token, join));
     match incoming.wait_for(pending).await {
         Ok(GroupResponse::Join(Ok(joined))) => Ok(success_response(version, joined)),
         Ok(GroupResponse::Join(Err(refused))) => {

@@ -36,7 +36,7 @@ pub(crate) async fn handle<'a>(
     let leave =
         Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
     let results =
-        match incoming.broker.ask_group(&request.group_id, move |token| Event::Leave(token, leave)).await {
+        match incoming.broker.send_group_event(&request.group_id, move |token| Event::Leave(token, leave)).await {
             Ok(GroupResponse::Leave(Ok(results))) => results,
             Ok(GroupResponse::Leave(Err(error))) => return respond(groups::wire_code(error)),
             Ok(_) => return respond(ErrorCode::UNKNOWN_SERVER_ERROR),

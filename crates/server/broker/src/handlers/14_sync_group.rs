@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
         assignments: request.assignments.iter().map(assignment).collect(),
     };
     let text = |text: std::sync::Arc<str>| text.to_string().into();
-    let pending = incoming.broker.ask_group(&request.group_id, move |token| Event::Sync(token, sync));
+    let pending = incoming.broker.send_group_event(&request.group_id, move |token| Event::Sync(token, sync));
     match incoming.wait_for(pending).await {
         Ok(GroupResponse::Sync(Ok(synced))) => Ok(SyncGroupResponse {
             protocol_type: synced.protocol_type.map(text),

@@ -84,11 +84,11 @@ async fn create(
     if let Some(factor) = factor
         && topic.configs.iter().any(|config| &*config.name == REPLICATION_FACTOR)
     {
-        broker.check_factors_agree(&plan, factor)?;
+        broker.check_replication_factors_agree(&plan, factor)?;
     }
     // By default, a fork has the replication factor of its source topic.
     if factor.is_some() || fork.is_none() {
-        broker.set_factor(&mut plan, factor);
+        broker.set_replication_factor(&mut plan, factor);
     }
     configs.remove(REPLICATION_FACTOR);
     configs.extend(
@@ -106,7 +106,7 @@ async fn create(
         match &fork {
             Some(fork) => broker.fork_topic(fork, plan.clone()).await?,
             None if topic.assignments.is_empty() => broker.create_topic(plan.clone()).await?,
-            None => Box::pin(broker.create_assigned(plan.clone(), replica_lists(topic))).await?,
+            None => Box::pin(broker.create_topic_with_replicas(plan.clone(), replica_lists(topic))).await?,
         }
         incoming.charge(Quota::Mutations, plan.partitions.into());
         audit::topic_created(incoming, &plan);

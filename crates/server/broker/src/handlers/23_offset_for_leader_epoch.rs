@@ -73,7 +73,7 @@ async fn find_epoch_end(
         return find_derived_epoch_end(incoming, &topic, requested).await;
     }
     let located = incoming.broker.locate(topic, requested.partition)?;
-    let (view, epoch) = located.leading_view(requested.current_leader_epoch)?;
+    let (view, epoch) = located.view_for_end_offset(requested.current_leader_epoch)?;
     let Ok(requested_epoch) = u32::try_from(requested.leader_epoch) else { return Ok(UNDEFINED_EPOCH_END) };
     let found = view.end_of_epoch(Epoch(requested_epoch), epoch);
     Ok(found.map_or(UNDEFINED_EPOCH_END, |(epoch, end)| (epoch.leader_epoch(), end)))

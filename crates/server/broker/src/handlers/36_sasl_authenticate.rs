@@ -3,7 +3,7 @@
 use klamm_protocol::{ErrorCode, SaslAuthenticateRequest, SaslAuthenticateResponse};
 
 use crate::{
-    auth::sasl::{FAILURE_DELAY, SaslError},
+    auth::sasl::{FAILED_LOGIN_DELAY, SaslError},
     request::context::{Incoming, NoResponse},
 };
 
@@ -26,7 +26,7 @@ pub(crate) async fn handle<'a>(
         }
         Err(SaslError::IllegalState(message)) => (ErrorCode::ILLEGAL_SASL_STATE, message.to_owned()),
         Err(SaslError::Failed(message)) => {
-            tokio::time::sleep(FAILURE_DELAY).await;
+            tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             (ErrorCode::SASL_AUTHENTICATION_FAILED, message)
         }
     };

@@ -78,7 +78,7 @@ async fn add_partitions(
         .map_err(refused)?;
     for assignment in requested.assignments.iter().flatten() {
         broker.check_assignment(&assignment.broker_ids)?;
-        broker.check_list_length(&topic, &assignment.broker_ids, &[])?;
+        broker.check_replica_list_length(&topic, &assignment.broker_ids, &[])?;
     }
     if validate_only {
         return Ok(());
@@ -88,7 +88,7 @@ async fn add_partitions(
     let assignment = match &requested.assignments {
         Some(lists) => {
             let lists: Vec<_> = lists.iter().map(|list| list.broker_ids.clone()).collect();
-            Some(broker.assign(topic.pool(), lists).await.map_err(failed)?)
+            Some(broker.choose_shards_for_replicas(topic.pool(), lists).await.map_err(failed)?)
         }
         None => None,
     };

@@ -4,7 +4,7 @@ use klamm_cluster::SecurityChange;
 use klamm_protocol::{ErrorCode, RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use crate::{
-    auth::delegation_tokens::{EXPIRY_MS, find},
+    auth::delegation_tokens::{RENEWAL_PERIOD_MS, find},
     observability::audit,
     request::context::{Incoming, NoResponse},
 };
@@ -15,7 +15,7 @@ pub(crate) async fn handle(
 ) -> Result<RenewDelegationTokenResponse, NoResponse> {
     let renewed = async {
         let token = find(incoming, &request.hmac)?;
-        let period_ms = if request.renew_period_ms < 0 { EXPIRY_MS } else { request.renew_period_ms };
+        let period_ms = if request.renew_period_ms < 0 { RENEWAL_PERIOD_MS } else { request.renew_period_ms };
         let expires_ms =
             incoming.broker.env.clock.wall_ms().saturating_add(period_ms).min(token.max_expires_ms);
         incoming

@@ -18,7 +18,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeDelegationTokenRequest<'a>,
 ) -> Result<DescribeDelegationTokenResponse<'a>, NoResponse> {
-    if !incoming.principal.may_have_tokens() {
+    if !incoming.principal.may_use_delegation_tokens() {
         let error_code = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED;
         return Ok(DescribeDelegationTokenResponse { error_code, ..Default::default() });
     }

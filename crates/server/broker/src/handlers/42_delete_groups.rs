@@ -36,7 +36,7 @@ async fn delete(incoming: &Incoming, group: &str) -> Result<(), ErrorCode> {
         return Err(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
     let id = GroupId::from(group);
-    match incoming.broker.ask_group(group, move |token| Event::DeleteGroup(token, id)).await? {
+    match incoming.broker.send_group_event(group, move |token| Event::DeleteGroup(token, id)).await? {
         GroupResponse::DeleteGroup(result) => {
             result.map_err(groups::wire_code).map(|()| audit::group_deleted(incoming, group))
         }

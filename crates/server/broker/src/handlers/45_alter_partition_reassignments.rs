@@ -51,7 +51,7 @@ pub(crate) async fn handle<'a>(
         response.responses.push(reassign(incoming, &mut shard_loads, topic).await);
     }
     // Wait for the shard transfers before responding, because ListPartitionReassignments does not show them.
-    incoming.wait_for(incoming.broker.await_pins(&transfers)).await;
+    incoming.wait_for(incoming.broker.await_pinned_leaders(&transfers)).await;
     Ok(response)
 }
 
@@ -87,7 +87,7 @@ fn check_replica_list(
     let partition = image.partition(PartitionId { topic: topic.id, index });
     let current = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
     let current: Vec<BrokerId> = current.iter().map(|replica| replica.broker).collect();
-    incoming.broker.check_list_length(topic, replicas, &current)
+    incoming.broker.check_replica_list_length(topic, replicas, &current)
 }
 
 /// The pool, owner and partition count of each partition shard, including the changes that this request is about to make.

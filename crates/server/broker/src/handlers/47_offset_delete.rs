@@ -50,7 +50,7 @@ pub(crate) async fn handle<'a>(
     let delete = DeleteOffsets { group: (&*request.group_id).into(), partitions };
     let results = match incoming
         .broker
-        .ask_group(&request.group_id, move |token| Event::DeleteOffsets(token, delete))
+        .send_group_event(&request.group_id, move |token| Event::DeleteOffsets(token, delete))
         .await
     {
         Ok(GroupResponse::Offsets(Ok(results))) => results,

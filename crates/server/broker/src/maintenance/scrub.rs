@@ -48,7 +48,7 @@ impl Broker {
     async fn scrub(&self, topic: &Arc<Topic>, index: i32, throttle: &Throttle) {
         let (mut offset, mut end) = (0, i64::MAX);
         while let Ok(located) = self.locate(Arc::clone(topic), index)
-            && let Ok((view, _)) = located.leading_view(-1)
+            && let Ok((view, _)) = located.view_for_end_offset(-1)
             && let Some(StorageClass::Disk | StorageClass::Replicated | StorageClass::Tiered) =
                 self.class_of(located.shard_id)
         {

@@ -50,7 +50,7 @@ impl Host {
     fn locate(&self, id: PartitionId) -> Result<(ShardId, PartitionShard, Arc<PartitionView>), WriteError> {
         let topic = self.image().topic(id.topic).cloned().ok_or(WriteError::Stale)?;
         let located = self.0.locate(topic, id.index).map_err(|_| WriteError::Stale)?;
-        let (view, _) = located.leading_view(-1).map_err(|_| WriteError::Stale)?;
+        let (view, _) = located.view_for_end_offset(-1).map_err(|_| WriteError::Stale)?;
         Ok((located.shard_id, located.shard, view))
     }
 

@@ -128,7 +128,7 @@ impl Broker {
             return Err(WriteError::ReservedName);
         }
         let mut topic = self.plan_topic(name.as_str(), 1, configs, self.config.storage_class)?;
-        self.set_factor(&mut topic, None);
+        self.set_replication_factor(&mut topic, None);
         Ok(self.create_topic(topic).await?)
     }
 }

@@ -74,15 +74,15 @@ impl<'r> Admission<'r> {
     /// Checks all batches of the request. The plan has an error response for each refused batch, and an empty one for each admitted batch.
     pub(crate) async fn admit_topics<'a>(&mut self, topics: Vec<TopicProduceData<'a>>) -> AppendPlan<'a> {
         let topics = deduplicate(topics);
-        let mut plan = AppendPlan::with_topic_capacity(topics.len());
+        let mut plan_restored_topic = AppendPlan::with_topic_capacity(topics.len());
         for data in topics {
             let topic = self.authorize_topic(&data);
             let mut partition_responses = Vec::with_capacity(data.partition_data.len());
             for partition in data.partition_data {
-                let at = ResponseIndex { topic: plan.responses.len(), partition: partition_responses.len() };
+                let at = ResponseIndex { topic: plan_restored_topic.responses.len(), partition: partition_responses.len() };
                 let mut predecessor = Ok(());
                 if let Some(sequence) = self.sequence_of(&data.name, data.topic_id, &partition) {
-                    plan.idempotent.push((at, sequence));
+                    plan_restored_topic.idempotent.push((at, sequence));
                     predecessor = self.check_predecessor(sequence);
                 }
                 let admitted = match (&topic, predecessor) {
@@ -92,7 +92,7 @@ impl<'r> Admission<'r> {
                 };
                 partition_responses.push(match admitted {
                     Ok(batch) => {
-                        plan.add(at, batch);
+                        plan_restored_topic.add(at, batch);
                         empty_response(partition.index)
                     }
                     Err(refused) => error_response(partition.index, refused),
@@ -101,10 +101,10 @@ impl<'r> Admission<'r> {
             // As in Kafka, the response omits a topic that the request names without partitions.
             if !partition_responses.is_empty() {
                 let (name, topic_id) = (data.name, data.topic_id);
-                plan.responses.push(TopicProduceResponse { name, topic_id, partition_responses });
+                plan_restored_topic.responses.push(TopicProduceResponse { name, topic_id, partition_responses });
             }
         }
-        plan
+        plan_restored_topic
     }
 
     /// Looks a topic up for writing. A denial is audited even if the whole request fails anyway.

@@ -51,12 +51,12 @@ struct ShardResult {
 /// queued are revoked.
 pub(crate) async fn append<'a>(
     incoming: &Incoming,
-    plan: AppendPlan<'a>,
+    plan_restored_topic: AppendPlan<'a>,
     mut enqueue_guard: EnqueueGuard<'_>,
     acks: i16,
     timeout_ms: i32,
 ) -> Vec<TopicProduceResponse<'a>> {
-    let AppendPlan { shards, idempotent, mut responses } = plan;
+    let AppendPlan { shards, idempotent, mut responses } = plan_restored_topic;
     let is_idempotent = !idempotent.is_empty();
     let completion = is_idempotent.then(|| enqueue_guard.reserve_completion());
     let blocks_next_request = can_be_overtaken(incoming, &shards);

@@ -23,7 +23,7 @@ use crate::{
     Broker, Listener, PeerClient, Principal, ServedApi,
     auth::{
         access_api,
-        sasl::{FAILURE_DELAY, Login, SaslError, SaslStep},
+        sasl::{FAILED_LOGIN_DELAY, Login, SaslError, SaslStep},
     },
     backup,
     cluster::calls::ForwardedRequest,
@@ -269,7 +269,7 @@ impl Session {
                 }
                 Err(action) => {
                     if is_raw && matches!(action, ResponseAction::Close(_)) {
-                        tokio::time::sleep(FAILURE_DELAY).await;
+                        tokio::time::sleep(FAILED_LOGIN_DELAY).await;
                     }
                     action
                 }

@@ -26,7 +26,7 @@ impl Broker {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
         let located = self.locate(self.topic("", Uuid(id.topic.0))?, id.index)?;
-        let (view, epoch) = located.leading_view(-1)?;
+        let (view, epoch) = located.view_for_end_offset(-1)?;
         Ok(LeaderPartition { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
     }
 }

@@ -79,7 +79,7 @@ impl Broker {
         }
         let id = GroupId::from(group);
         match self
-            .ask_group(group, move |token| Event::Share(token, id, operation))
+            .send_group_event(group, move |token| Event::Share(token, id, operation))
             .await
             .map_err(|code| (code, None))?
         {

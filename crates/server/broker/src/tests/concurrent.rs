@@ -12,11 +12,11 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, append, broker, new_topic, outbox::GatedJournal, send_request};
-use crate::{AllowClients, Broker, groups::coordinators::ask_groups};
+use crate::{NoAclAuthorizer, Broker, groups::coordinators::ask_groups};
 
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker(mut stores: Stores) -> Arc<Broker> {
-    let broker = broker(stores.start().await, Arc::new(AllowClients)).await;
+    let broker = broker(stores.start().await, Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }

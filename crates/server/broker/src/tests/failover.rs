@@ -3,7 +3,7 @@
 use futures_util::{FutureExt as _, future::BoxFuture};
 
 use super::*;
-use crate::AllowClients;
+use crate::NoAclAuthorizer;
 
 const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 
@@ -17,7 +17,7 @@ struct Connection {
 impl Connection {
     async fn open() -> Self {
         let local_shards = Stores::default().start().await;
-        let broker = broker(local_shards.clone(), Arc::new(AllowClients)).await;
+        let broker = broker(local_shards.clone(), Arc::new(NoAclAuthorizer)).await;
         broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
         let id = local_shards.image.load().topic(TOPIC).unwrap().partitions[0].shard;
         let address = SocketAddr::from(([127, 0, 0, 1], 9092));

@@ -6,7 +6,7 @@ use klamm_model::FormatLevel;
 use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
 
 use super::{Stores, broker, send_request};
-use crate::{AllowClients, Broker};
+use crate::{NoAclAuthorizer, Broker};
 
 const UPGRADE: i8 = 1;
 const DOWNGRADE: i8 = 2;
@@ -15,7 +15,7 @@ const ENABLE: (&str, i16, i8) = ("group.version", 1, UPGRADE);
 const DISABLE: (&str, i16, i8) = ("group.version", 0, DOWNGRADE);
 
 async fn broker_at_first_format_level() -> Arc<Broker> {
-    broker(Stores::default().start().await, Arc::new(AllowClients)).await
+    broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await
 }
 
 async fn update(broker: &Arc<Broker>, updates: &[(&'static str, i16, i8)]) -> Result<(), String> {

@@ -15,7 +15,7 @@ use klamm_store_blobs::BlockCache;
 use tokio::time::Instant;
 
 use super::{Stores, TOPIC, broker, frame, new_topic, read, two_records};
-use crate::{AllowClients, ResponseAction, Session};
+use crate::{NoAclAuthorizer, ResponseAction, Session};
 
 /// A clock that follows Tokio's paused time.
 struct PausedClock(Instant);
@@ -41,7 +41,7 @@ async fn time_to_produce(request_bytes: usize) -> Duration {
     #[expect(clippy::disallowed_methods, reason = "this is the clock")]
     let clock: Arc<dyn Clock> = Arc::new(PausedClock(Instant::now()));
     let env = Env { clock: Arc::clone(&clock), ..Env::os() };
-    let broker = broker(stores.start_in(env).await, Arc::new(AllowClients)).await;
+    let broker = broker(stores.start_in(env).await, Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let mut session = Session::open(broker, Arc::default(), address(9092), address(50_000));

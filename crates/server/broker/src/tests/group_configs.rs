@@ -7,7 +7,7 @@ use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
 use super::{Stores, broker, send_request};
-use crate::{AllowClients, Broker, ConfigSource, ConfigType, Setting, Tunables, config::entries::GROUP};
+use crate::{NoAclAuthorizer, Broker, ConfigSource, ConfigType, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";
@@ -21,7 +21,7 @@ type Operation = (&'static str, i8, &'static str);
 async fn broker_at_level(level: FormatLevel) -> Arc<Broker> {
     let parts = Stores::default().start().await;
     parts.cluster().unwrap().submit_one(Command::RaiseFormatLevel(level)).await.unwrap();
-    broker(parts, Arc::new(AllowClients)).await
+    broker(parts, Arc::new(NoAclAuthorizer)).await
 }
 
 async fn send(

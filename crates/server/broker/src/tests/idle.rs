@@ -25,7 +25,7 @@ use klamm_store_blobs::BlockCache;
 use tokio::time::sleep;
 
 use super::{Stores, TOPIC, append, broker, new_topic, send_request};
-use crate::{AllowClients, Retention};
+use crate::{NoAclAuthorizer, Retention};
 
 /// A wrapper around a remote store that counts its requests.
 struct CountingStore<T>(T, Arc<AtomicU64>);
@@ -84,7 +84,7 @@ async fn idle_broker_sends_no_store_requests() {
     let (requests, mut stores) = (Arc::<AtomicU64>::default(), Stores::default());
     stores.0.extend((0..4).map(ShardId).map(|id| (id, remote(id, &requests))));
     let parts = stores.start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let _retention = Retention::start(Arc::clone(&broker), Duration::from_secs(300));
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 3)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());

@@ -7,7 +7,7 @@ use klamm_model::{FormatLevel, Offset, PartitionId, Replica, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::{AllowClients, CopyRate, CopyRates, LocalShards, Tunables, cluster::mover};
+use crate::{NoAclAuthorizer, CopyRate, CopyRates, LocalShards, Tunables, cluster::mover};
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -16,7 +16,7 @@ async fn relocate(parts: &LocalShards, class: StorageClass) {
     let set = ConfigChange::Set(class.name().to_owned());
     let change = ConfigsChange::Incremental(vec![("klamm.storage.class".to_owned(), set)]);
     parts.cluster().unwrap().submit_one(Command::AlterConfigs { topic: TOPIC, change }).await.unwrap();
-    mover::place_partitions(&parts.cluster().unwrap(), &parts.image).await.unwrap();
+    mover::choose_move_targets(&parts.cluster().unwrap(), &parts.image).await.unwrap();
 }
 
 /// Waits until the topic is in the storage class. Returns its log start offset and high watermark there.
@@ -38,7 +38,7 @@ async fn wait_for_move(parts: &LocalShards, class: StorageClass) -> (Offset, Off
 #[tokio::test]
 async fn a_log_that_starts_within_a_batch_moves() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let shard = parts.image.load().partition(PARTITION).unwrap().shard;
@@ -55,7 +55,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
         [CopyRate { follower: 1, ..CopyRate::default() }, CopyRate { local: 1, ..CopyRate::default() }]
     {
         let parts = Stores::default().start().await;
-        let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+        let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
         let copy_rates = CopyRates { by_broker: [(1, rate)].into(), ..CopyRates::default() };
         broker.set_tunables(Tunables { copy_rates, ..Tunables::default() });
         broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
 #[tokio::test(start_paused = true)]
 async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let target = parts.image.load().shard_for(StorageClass::Memory).unwrap();
     let served = parts.shard(target).unwrap();
@@ -94,7 +94,7 @@ async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
 #[tokio::test]
 async fn replicas_are_listed_in_the_order_of_their_reassignment() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     let location = parts.image.load().partition(PARTITION).unwrap();
     let replicas = [1, 2, 3].map(|broker| Replica { broker, is_in_sync: true }).to_vec();

@@ -10,11 +10,11 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, broker, new_topic, send_request};
-use crate::{AllowClients, Broker, config::entries};
+use crate::{NoAclAuthorizer, Broker, config::entries};
 
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker() -> Arc<Broker> {
-    let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
+    let broker = broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }
@@ -55,7 +55,7 @@ async fn too_many_unknown_partitions_close_the_connection() {
 #[tokio::test]
 async fn errors_without_messages_are_bounded_too() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     // The outbox is not woken, so the topic is in the metadata but not yet in its shard.
     parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
     let response = send_request(&broker, 0, &describe_producers([0; 100].into_iter())).await.unwrap();

@@ -20,12 +20,12 @@ use tokio::time::{sleep, timeout};
 
 use super::{Stores, TOPIC, append, broker, new_topic, send_request, two_records};
 use crate::{
-    AllowClients, Broker, Either,
+    NoAclAuthorizer, Broker, Either,
     offsets_topic::{ID, NAME},
 };
 
 async fn start(stores: &mut Stores) -> Arc<Broker> {
-    broker(stores.start().await, Arc::new(AllowClients)).await
+    broker(stores.start().await, Arc::new(NoAclAuthorizer)).await
 }
 
 fn commit(partition: i32, offset: i64, transaction: Option<Transaction>) -> Request {

@@ -23,7 +23,7 @@ use klamm_store::{
 use tokio::sync::Semaphore;
 
 use super::{Stores, TOPIC, append, broker, new_topic, send_request};
-use crate::AllowClients;
+use crate::NoAclAuthorizer;
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -99,7 +99,7 @@ async fn partitions_are_created_after_the_caller_gives_up() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
     let parts = stores.start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let closed = gate.permits.acquire().await.unwrap();
     let create = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1));
     tokio::time::timeout(Duration::from_millis(30), create).await.expect_err("it is not durable");
@@ -114,7 +114,7 @@ async fn change_with_unknown_outcome_still_has_its_effects() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId::CLUSTER);
     let parts = stores.start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     gate.unacknowledged.store(1, Ordering::Relaxed);
     let changed = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(changed, Err(ShardError::NotServing));
@@ -127,7 +127,7 @@ async fn failed_effect_is_retried() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId(1));
     let parts = stores.start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     gate.refused.store(1, Ordering::Relaxed);
     let topic = CreatableTopic {
         name: "late".into(),
@@ -149,7 +149,7 @@ async fn stuck_shard_does_not_delay_other_shards() {
     let mut stores = Stores::default();
     let gate = GatedJournal::of(&mut stores, ShardId(1));
     let parts = stores.start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let closed = gate.permits.acquire().await.unwrap();
     let stuck = broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await;
     assert_eq!(stuck, Err(ShardError::NotServing));
@@ -171,7 +171,7 @@ async fn redelivered_effect_does_not_recreate_a_deleted_topic() {
     parts.cluster().unwrap().submit_one(new_topic(StorageClass::Disk, 1)).await.unwrap();
     parts.cluster().unwrap().submit_one(ClusterCommand::DeleteTopic(TOPIC)).await.unwrap();
     assert!(parts.image.load().outbox().count() > 1, "made and deleted, and nothing was delivered");
-    let _broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let _broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     eventually(|| parts.image.load().outbox().next().is_none()).await;
     assert!(parts.shards().values().all(|shard| shard.view.get(PARTITION).is_none()));
 }
@@ -186,7 +186,7 @@ async fn in_memory_topics_restart_at_unused_offsets() {
     assert!(reserved > 0);
     // The effect that creates the partition at offset 0 is still in the outbox.
     let parts = stores.start().await;
-    let _broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let _broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let shard = &parts.shards()[&parts.image.load().partition(PARTITION).unwrap().shard];
     assert_eq!(shard.view.get(PARTITION).unwrap().watermarks().log_start, reserved);
     assert!(parts.image.load().partition(PARTITION).unwrap().reserved_end > reserved);
@@ -196,7 +196,7 @@ async fn in_memory_topics_restart_at_unused_offsets() {
 #[tokio::test]
 async fn a_partition_has_no_leader_until_its_shard_has_it() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let leader = async || {
         let response =
             send_request(&broker, 12, &MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
@@ -223,7 +223,7 @@ async fn producer_created_before_in_memory_topics_are_restored_counts_as_new() {
     stores.start().await.cluster().unwrap().submit_one(new_topic(StorageClass::Memory, 1)).await.unwrap();
     let parts = stores.start().await;
     gate.refused.store(1, Ordering::Relaxed);
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     let producer = broker.producer_id().await.unwrap();
     let is_back = || parts.shards().values().any(|shard| shard.view.get(PARTITION).is_some());
     assert!(!is_back(), "the first try failed");

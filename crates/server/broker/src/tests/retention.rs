@@ -7,12 +7,12 @@ use klamm_cluster::{Command, ConfigChange, ConfigsChange};
 use klamm_model::{PartitionId, StorageClass};
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::AllowClients;
+use crate::NoAclAuthorizer;
 
 #[tokio::test]
 async fn raising_retention_during_a_pass_prevents_deletion() {
     let parts = Stores::default().start().await;
-    let broker = broker(parts.clone(), Arc::new(AllowClients)).await;
+    let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
     assert!(append(&broker, -1, None).await.is_ok());
     let set_retention_ms = async |ms: &str| {

@@ -18,7 +18,7 @@ use super::{
     Stores, TOPIC, append, broker, call, frame, new_topic, outbox::GatedJournal, read, send_request,
     two_records,
 };
-use crate::{AllowClients, Broker, ResponseAction, Session};
+use crate::{NoAclAuthorizer, Broker, ResponseAction, Session};
 
 /// Starts a broker on which the share group `g` is at the start of two partitions with four batches each.
 async fn broker_with_backlog() -> Arc<Broker> {
@@ -33,7 +33,7 @@ async fn broker_with_backlog_in(mut stores: Stores) -> Arc<Broker> {
         .submit_one(klamm_cluster::Command::RaiseFormatLevel(FormatLevel::SHARE_GROUPS))
         .await
         .unwrap();
-    let broker = broker(parts, Arc::new(AllowClients)).await;
+    let broker = broker(parts, Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     for number in 0..8 {
         let mut request = two_records(-1, None);

@@ -10,7 +10,7 @@ use klamm_protocol::{
 use klamm_records::{BatchBuilder, Codec, Compression};
 
 use super::{Stores, TOPIC, broker, new_topic, send_request};
-use crate::{AllowClients, Broker};
+use crate::{NoAclAuthorizer, Broker};
 
 /// A producer with a transactional id.
 struct Client {
@@ -161,7 +161,7 @@ async fn wait_for_markers(broker: &Arc<Broker>) {
 }
 
 async fn start_broker() -> Arc<Broker> {
-    let broker = broker(Stores::default().start().await, Arc::new(AllowClients)).await;
+    let broker = broker(Stores::default().start().await, Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 2)).await.unwrap();
     broker
 }

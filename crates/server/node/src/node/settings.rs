@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{AclAuthorizer, AllowClients, Authorizer, BrokerConfig, LocalShards, Sasl};
+use klamm_broker::{AclAuthorizer, NoAclAuthorizer, Authorizer, BrokerConfig, LocalShards, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};
@@ -110,7 +110,7 @@ impl StartContext<'_> {
                     "INSECURE: the cluster has ACLs, and they are not enforced; set authorization=acls"
                 );
             }
-            return Arc::new(AllowClients);
+            return Arc::new(NoAclAuthorizer);
         }
         let named = config.super_users.split(';').map(|user| user.trim().to_owned());
         let first = config.sasl_first_user.split_once(':').map(|(user, _)| format!("User:{user}"));

@@ -179,7 +179,7 @@ impl Klamm {
         })?;
         broker.set_shard_dirs(stores.shard_dirs());
 
-        broker.add_first_users(&config.initial_users()?).await;
+        broker.create_initial_users(&config.initial_users()?).await;
 
         let mirroring = Mirroring::start(Arc::clone(&broker), env.clone());
         let served = listeners.into_iter().map(|(listener_config, listener)| {

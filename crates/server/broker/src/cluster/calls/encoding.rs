@@ -11,8 +11,8 @@ use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
 use super::{
-    BatchesRequest, CopyCursor, DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest,
-    JoinTransactionRequest, Kind, PollRequest, RegistryDecision, StartReplicaRequest,
+    MoveBatchesRequest, MoveCopyCursor, DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest,
+    JoinTransactionRequest, Kind, ReplicaPollRequest, RegistryDecision, StartReadReplicaRequest,
 };
 use crate::{Principal, ResponseAction};
 
@@ -22,7 +22,7 @@ impl Wire<Kind> for ForwardedRequest {
         out.bytes(self.listener.as_bytes());
         out.bytes(self.local.to_string().as_bytes());
         out.bytes(self.peer.to_string().as_bytes());
-        out.u8(self.principal.is_by_token().into());
+        out.u8(self.principal.is_token_authenticated().into());
         out.bytes(&self.frame);
     }
 
@@ -95,7 +95,7 @@ impl Wire<Kind> for Option<MoveState> {
     }
 }
 
-impl Wire<Kind> for BatchesRequest {
+impl Wire<Kind> for MoveBatchesRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         out.raw(&self.id.to_bytes());
@@ -110,7 +110,7 @@ impl Wire<Kind> for BatchesRequest {
     }
 }
 
-impl Wire<Kind> for CopyCursor {
+impl Wire<Kind> for MoveCopyCursor {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.id.to_bytes());
         out.u64(self.number);
@@ -217,7 +217,7 @@ impl Wire<Kind> for EndTransactionRequest {
     }
 }
 
-impl Wire<Kind> for StartReplicaRequest {
+impl Wire<Kind> for StartReadReplicaRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.0.0);
@@ -228,7 +228,7 @@ impl Wire<Kind> for StartReplicaRequest {
     }
 }
 
-impl Wire<Kind> for PollRequest {
+impl Wire<Kind> for ReplicaPollRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         use_format_level(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.shard.0);
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn a_poll_ignores_later_fields_and_refuses_a_short_body() {
         let decode = |body: &[u8]| PollDurable::decode_request(PayloadReader::new(body.to_vec().into()));
-        let poll = PollRequest { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
+        let poll = ReplicaPollRequest { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
         let body = PollDurable::encode_request(&poll);
         assert!(decode(&body[..body.len() - 1]).is_err());
         assert_eq!(decode(&[&body[..], &[8, 1][..]].concat()).ok(), Some(poll));

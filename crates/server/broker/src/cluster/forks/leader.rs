@@ -19,10 +19,10 @@ use crate::{
 };
 
 /// The timeout of a call to another broker.
-const CALL_MAX: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The offset at which a forked partition stops sharing batches with its source.
-pub(super) struct Cut {
+pub(super) struct ForkBoundary {
     pub(super) end: Offset,
     /// If the fork point is inside the batch that starts at `end`: that batch's records before the fork point.
     pub(super) partial_batch: Option<ValidBatch>,
@@ -34,7 +34,7 @@ fn validate_batch(batch: &Bytes) -> Result<ValidBatch, BatchError> {
 
 /// Returns the highest offset up to `end` that is not inside an aborted transaction. The fork would inherit that transaction's records
 /// without the abort marker that hides them.
-fn before_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
+fn last_offset_outside_aborted(transactions: &Transactions, mut end: Offset) -> Offset {
     while let Some(first) = transactions.aborted(end, end).first() {
         end = first.first_offset;
     }
@@ -59,25 +59,25 @@ impl Broker {
     }
 
     /// Finds the offset at which a fork of this partition diverges, calling the partition's leader if that is another broker.
-    pub(super) async fn find_cut(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
+    pub(super) async fn find_fork_boundary(&self, id: PartitionId, until: ForkPoint) -> Result<ForkBoundary, ErrorCode> {
         let Some((peers, image, leader)) = self.remote_leader(id)? else {
-            return self.find_cut_locally(id, until).await;
+            return self.find_fork_boundary_locally(id, until).await;
         };
-        let (end, rest) = match peers.call(FindForkCut, &image, leader, &(id, until), CALL_MAX).await {
+        let (end, rest) = match peers.call(FindForkCut, &image, leader, &(id, until), CALL_TIMEOUT).await {
             Ok(response) => response,
             Err(PeerError::BadResponse(_)) => return Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Err(_) => return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
         };
         let rest = (!rest.is_empty()).then(|| validate_batch(&rest)).transpose();
-        Ok(Cut { end, partial_batch: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
+        Ok(ForkBoundary { end, partial_batch: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
     }
 
-    async fn find_cut_locally(&self, id: PartitionId, until: ForkPoint) -> Result<Cut, ErrorCode> {
+    async fn find_fork_boundary_locally(&self, id: PartitionId, until: ForkPoint) -> Result<ForkBoundary, ErrorCode> {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // The fork must include all records that were acknowledged before this call.
         located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;
-        let (view, _) = located.leading_view(-1)?;
+        let (view, _) = located.view_for_end_offset(-1)?;
         let (reader, watermarks) = (&located.shard.view, view.watermarks());
         let offset = match until {
             ForkPoint::Now => watermarks.last_stable_offset,
@@ -90,17 +90,17 @@ impl Broker {
                 found.map_or(end, |(found, _)| found.offset.min(end))
             }
         };
-        let offset = before_aborted(&view.transactions(), offset).max(watermarks.log_start);
+        let offset = last_offset_outside_aborted(&view.transactions(), offset).max(watermarks.log_start);
         let fetched = reader.read(&view, offset, 1, true).await.map_err(|error| errors::of_read(&error))?;
         if fetched.bytes == 0 {
-            return Ok(Cut { end: offset, partial_batch: None });
+            return Ok(ForkBoundary { end: offset, partial_batch: None });
         }
         let damaged = |_| ErrorCode::KAFKA_STORAGE_ERROR;
         let batch = validate_batch(&Bytes::from(fetched.pieces.concat())).map_err(damaged)?;
         let end = batch.header().base_offset;
         let rest = (end < offset && offset > watermarks.log_start)
             .then(|| before(&batch, offset, DecompressCap::default()));
-        Ok(Cut { end, partial_batch: rest.transpose().map_err(damaged)? })
+        Ok(ForkBoundary { end, partial_batch: rest.transpose().map_err(damaged)? })
     }
 
     /// Appends a batch that the broker built itself, calling the partition's leader if that is another broker.
@@ -113,7 +113,7 @@ impl Broker {
             return self.append_locally(id, batch).await;
         };
         let request = (id, batch.bytes().clone());
-        let response = peers.call(AppendBatch, &image, leader, &request, CALL_MAX).await;
+        let response = peers.call(AppendBatch, &image, leader, &request, CALL_TIMEOUT).await;
         response.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
@@ -140,17 +140,17 @@ impl Broker {
     }
 
     /// Serves [`FindForkCut`].
-    pub(crate) async fn handle_find_cut(
+    pub(crate) async fn handle_find_fork_boundary(
         &self,
         (id, until): (PartitionId, ForkPoint),
     ) -> Result<(Offset, Bytes), Refusal> {
-        let Cut { end, partial_batch } =
-            self.find_cut_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
+        let ForkBoundary { end, partial_batch } =
+            self.find_fork_boundary_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
         Ok((end, partial_batch.map(|batch| batch.bytes().clone()).unwrap_or_default()))
     }
 
     /// Serves [`AppendBatch`].
-    pub(crate) async fn handle_append(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
+    pub(crate) async fn handle_append_batch(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
         let batch = validate_batch(&batch)?;
         self.append_locally(id, batch).await.map_err(|code| Refusal::new(code.text()))
     }

@@ -17,9 +17,9 @@ use klamm_shard::ShardError;
 use super::{
     error::MoveError,
     site::{MoveShard, SMALL_CHUNK_BYTES},
-    throttles::Throttles,
+    throttles::MoveThrottles,
 };
-use crate::{LocalShards, cluster::calls::CopyCursor};
+use crate::{LocalShards, cluster::calls::MoveCopyCursor};
 
 /// The maximum time that writes to the partition are blocked. After that, the attempt fails and the source shard resumes them.
 const WRITE_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -28,7 +28,7 @@ const WRITE_PAUSE_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn move_partition(
     local_shards: &LocalShards,
     env: &Env,
-    throttles: &Throttles,
+    throttles: &MoveThrottles,
     id: PartitionId,
 ) -> Result<u64, MoveError> {
     let cluster = local_shards.cluster()?;
@@ -43,7 +43,7 @@ pub(super) async fn move_partition(
     let mut attempt =
         MoveAttempt { id, number: pending.number, from, to, in_memory, is_relayed: false, bytes: 0 };
     let stored = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
-    let result = attempt.until_served(stored, pending.to, throttles).await;
+    let result = attempt.run_until_target_serves(stored, pending.to, throttles).await;
     let Ok((reserved_end, served)) = result else {
         // Resume writes at the source, because producers are waiting. If this step is lost, the next attempt repeats it.
         attempt.step(&attempt.from, MoveStep::Stay).await?;
@@ -91,15 +91,15 @@ impl MoveAttempt {
 
     /// Runs the move until the target shard serves the partition. Returns the end of the partition's reserved offsets, and its state in the
     /// target shard.
-    async fn until_served(
+    async fn run_until_target_serves(
         &mut self,
         stored: PartitionId,
         shard: ShardId,
-        throttles: &Throttles,
+        throttles: &MoveThrottles,
     ) -> Result<(Offset, MoveState), MoveError> {
         // An earlier attempt may have left the partition with no shard that accepts writes.
         self.step(&self.from, MoveStep::Stay).await?;
-        let mut next = self.arrive(stored).await?;
+        let mut next = self.prepare_target_partition(stored).await?;
         let mut was_small = false;
         loop {
             let (after, bytes) = self.copy(next).await?;
@@ -137,7 +137,7 @@ impl MoveAttempt {
 
     /// Makes the target shard create the partition, or resume the copy of an earlier attempt. Returns the next offset that the target
     /// needs.
-    async fn arrive(&self, stored_id: PartitionId) -> Result<Offset, MoveError> {
+    async fn prepare_target_partition(&self, stored_id: PartitionId) -> Result<Offset, MoveError> {
         let offsets = self.from.offset_range(self.id).await?;
         let start = *offsets.start();
         let arrive = || MoveStep::Arrive { stored_id, start };
@@ -154,7 +154,7 @@ impl MoveAttempt {
 
     /// Copies the next batches. Returns the offset after them, and their size in bytes.
     async fn copy(&mut self, from: Offset) -> Result<(Offset, usize), MoveError> {
-        let cursor = CopyCursor { id: self.id, number: self.number, offset: from };
+        let cursor = MoveCopyCursor { id: self.id, number: self.number, offset: from };
         let pulled = if self.is_relayed { None } else { Box::pin(self.to.pull(&self.from, cursor)).await? };
         self.is_relayed = pulled.is_none();
         let (next, bytes) = match pulled {

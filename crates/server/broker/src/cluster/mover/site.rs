@@ -14,11 +14,11 @@ use tokio::time::timeout;
 use super::error::MoveError;
 use crate::{
     LocalShards, PeerClient,
-    cluster::calls::{BatchesRequest, CopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
+    cluster::calls::{MoveBatchesRequest, MoveCopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
 };
 
 /// The timeout of one call to a shard.
-const CALL_MAX: Duration = Duration::from_secs(8);
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The size in bytes below which a copied chunk counts as small. Each read requests twice this size.
 pub(super) const SMALL_CHUNK_BYTES: usize = 2 << 20;
@@ -32,13 +32,13 @@ pub(crate) struct MoveShard {
 }
 
 /// Consecutive batches of a partition, with the partition's log start and high watermark.
-pub(crate) struct Chunk {
+pub(crate) struct PartitionChunk {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) batches: Vec<ValidBatch>,
 }
 
-impl Chunk {
+impl PartitionChunk {
     /// Returns the offset range of the whole partition. Valid only for a chunk that was read from the log start.
     fn offset_range(&self) -> RangeInclusive<Offset> {
         // The first batch may start below the log start, or compaction may have left a gap before it.
@@ -67,27 +67,27 @@ impl MoveShard {
     pub(super) async fn apply_steps(&self, steps: Vec<Move>) -> Result<Option<MoveState>, MoveError> {
         let Some((peers, owner)) = &self.remote else {
             // The timeout keeps an unavailable store from blocking the moves of other partitions.
-            let result = timeout(CALL_MAX, self.local_shards.apply_steps(self.shard, steps)).await;
+            let result = timeout(CALL_TIMEOUT, self.local_shards.apply_steps(self.shard, steps)).await;
             return result.unwrap_or(Err(MoveError::TimedOut));
         };
         let (image, request) = (self.local_shards.image.load(), (self.shard, Repeated(steps)));
-        peers.call(TakeMoveSteps, &image, *owner, &request, CALL_MAX).await.map_err(call_error)
+        peers.call(TakeMoveSteps, &image, *owner, &request, CALL_TIMEOUT).await.map_err(call_error)
     }
 
     /// Returns the shard's owner if it is another broker, and the format level allows the calls that copy batches without passing through
     /// the controller.
-    fn delegate(&self, image: &Cluster) -> Option<&(PeerClient, BrokerId)> {
+    fn direct_copy_peer(&self, image: &Cluster) -> Option<&(PeerClient, BrokerId)> {
         self.remote.as_ref().filter(|_| image.format_level() >= FormatLevel::SCALE_OUT)
     }
 
     /// Returns the range from the first offset to copy to the partition's high watermark.
     pub(super) async fn offset_range(&self, id: PartitionId) -> Result<RangeInclusive<Offset>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((peers, owner)) = self.delegate(&image) else {
+        let Some((peers, owner)) = self.direct_copy_peer(&image) else {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
         use_format_level(FormatLevel::SCALE_OUT);
-        let response = peers.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_MAX).await;
+        let response = peers.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_TIMEOUT).await;
         response.map(|(first, end)| first..=end).map_err(call_error)
     }
 
@@ -95,10 +95,10 @@ impl MoveShard {
     pub(super) async fn import(
         &self,
         source: &Self,
-        cursor: CopyCursor,
+        cursor: MoveCopyCursor,
     ) -> Result<(Offset, usize), MoveError> {
-        let CopyCursor { id, number, offset } = cursor;
-        let Chunk { batches, .. } = source.read(id, Some(offset), 2 * SMALL_CHUNK_BYTES).await?;
+        let MoveCopyCursor { id, number, offset } = cursor;
+        let PartitionChunk { batches, .. } = source.read(id, Some(offset), 2 * SMALL_CHUNK_BYTES).await?;
         let Some(last) = batches.last() else { return Ok((offset, 0)) };
         let next = last.header().next_offset();
         let bytes: usize = batches.iter().map(|batch| batch.bytes().len()).sum();
@@ -112,15 +112,15 @@ impl MoveShard {
     pub(super) async fn pull(
         &self,
         source: &Self,
-        cursor: CopyCursor,
+        cursor: MoveCopyCursor,
     ) -> Result<Option<(Offset, usize)>, MoveError> {
         let image = self.local_shards.image.load();
-        let Some((peers, owner)) = self.delegate(&image).filter(|_| source.remote.is_some()) else {
+        let Some((peers, owner)) = self.direct_copy_peer(&image).filter(|_| source.remote.is_some()) else {
             return self.import(source, cursor).await.map(Some);
         };
         use_format_level(FormatLevel::SCALE_OUT);
         let request = (self.shard, source.shard, cursor);
-        peers.call(PullBatches, &image, *owner, &request, 2 * CALL_MAX).await.map_err(call_error)
+        peers.call(PullBatches, &image, *owner, &request, 2 * CALL_TIMEOUT).await.map_err(call_error)
     }
 
     /// Reads a partition's batches starting at `from`, or at the log start if `from` is None.
@@ -129,15 +129,15 @@ impl MoveShard {
         id: PartitionId,
         from: Option<Offset>,
         bytes_max: usize,
-    ) -> Result<Chunk, MoveError> {
+    ) -> Result<PartitionChunk, MoveError> {
         let Some((peers, owner)) = &self.remote else {
             return self.local_shards.read(self.shard, id, from, bytes_max).await;
         };
         let (image, request) =
-            (self.local_shards.image.load(), BatchesRequest { shard: self.shard, id, from, bytes_max });
-        let response = peers.call(ReadBatches, &image, *owner, &request, CALL_MAX).await;
+            (self.local_shards.image.load(), MoveBatchesRequest { shard: self.shard, id, from, bytes_max });
+        let response = peers.call(ReadBatches, &image, *owner, &request, CALL_TIMEOUT).await;
         let (log_start, high_watermark, bytes) = response.map_err(call_error)?;
-        Ok(Chunk { log_start, high_watermark, batches: validate_batches(&bytes)? })
+        Ok(PartitionChunk { log_start, high_watermark, batches: validate_batches(&bytes)? })
     }
 }
 
@@ -183,7 +183,7 @@ impl LocalShards {
         id: PartitionId,
         from: Option<Offset>,
         bytes_max: usize,
-    ) -> Result<Chunk, MoveError> {
+    ) -> Result<PartitionChunk, MoveError> {
         let shard = self.shard(shard).ok_or(ShardError::NotServing)?;
         let view = shard.view.get(id).ok_or(MoveError::Changed)?;
         let watermarks = view.watermarks();
@@ -194,7 +194,7 @@ impl LocalShards {
         }
         let fetched = shard.view.read(&view, from, bytes_max, true).await?;
         let batches = validate_batches(&Bytes::from(fetched.pieces.concat()))?;
-        Ok(Chunk {
+        Ok(PartitionChunk {
             log_start: watermarks.log_start,
             high_watermark: view.watermarks().high_watermark,
             batches,
@@ -218,9 +218,9 @@ impl LocalShards {
     }
 
     /// Serves [`PullBatches`]. A late call is harmless, because its imports carry the number of their attempt.
-    pub(crate) async fn handle_pull(
+    pub(crate) async fn handle_pull_batches(
         &self,
-        (shard, source, cursor): (ShardId, ShardId, CopyCursor),
+        (shard, source, cursor): (ShardId, ShardId, MoveCopyCursor),
     ) -> Result<Option<(Offset, usize)>, Refusal> {
         let source = MoveShard::find(self, &self.image.load(), source)?;
         let target = MoveShard { local_shards: self.clone(), shard, remote: None };
@@ -234,10 +234,10 @@ impl LocalShards {
     /// Serves [`ReadBatches`].
     pub(crate) async fn handle_read_batches(
         &self,
-        request: BatchesRequest,
+        request: MoveBatchesRequest,
     ) -> Result<(Offset, Offset, Bytes), Refusal> {
-        let BatchesRequest { shard, id, from, bytes_max } = request;
-        let Chunk { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
+        let MoveBatchesRequest { shard, id, from, bytes_max } = request;
+        let PartitionChunk { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
         let bytes: Vec<&[u8]> = batches.iter().map(|batch| &batch.bytes()[..]).collect();
         Ok((log_start, high_watermark, bytes.concat().into()))
     }

@@ -19,7 +19,7 @@ enum CopyRole {
     Local,
 }
 
-pub(super) struct Throttles {
+pub(super) struct MoveThrottles {
     local_shards: LocalShards,
     clock: Arc<dyn Clock>,
     /// The controller's id, which is used as the owner of a shard that has none.
@@ -27,7 +27,7 @@ pub(super) struct Throttles {
     by_role: Mutex<BTreeMap<(BrokerId, CopyRole), Arc<Throttle>>>,
 }
 
-impl Throttles {
+impl MoveThrottles {
     pub(super) fn new(local_shards: LocalShards, clock: Arc<dyn Clock>, controller: BrokerId) -> Self {
         Self { local_shards, clock, controller, by_role: Mutex::default() }
     }
