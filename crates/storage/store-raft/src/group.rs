@@ -37,7 +37,7 @@ use crate::{
     placement::{Membership, Nodes},
     rpc::{GroupHeader, ReadIndex, RequestLeadership, Routed},
     staged_snapshot::StagedSnapshot,
-    timing::{ELECTION_MS, HEARTBEAT_MS},
+    timing::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS},
     types::Types,
     values::Usage,
 };
@@ -98,8 +98,8 @@ impl Group {
         let config = Config {
             cluster_name: format!("shard {id}"),
             heartbeat_interval: HEARTBEAT_MS,
-            election_timeout_min: ELECTION_MS.start,
-            election_timeout_max: ELECTION_MS.end,
+            election_timeout_min: ELECTION_TIMEOUT_MS.start,
+            election_timeout_max: ELECTION_TIMEOUT_MS.end,
             max_payload_entries: 256,
             snapshot_policy: SnapshotPolicy::Never,
             // Entries are retained as long as their file of the shared log: see `Group::purge_below`.

@@ -12,7 +12,7 @@ use klamm_peer::phase;
 use openraft::{Instant as _, async_runtime::WatchReceiver as _};
 use tokio::time::sleep;
 
-use crate::{group::Group, node::Node, timing::ELECTION_MS};
+use crate::{group::Group, node::Node, timing::ELECTION_TIMEOUT_MS};
 
 const PERIOD_MS: u64 = phase::PERIOD.as_millis() as u64;
 /// A replica's ticks resume after it has been out of contact for this long.
@@ -22,8 +22,8 @@ const ROUND_TRIP_MAX_MS: u64 = 300;
 /// A replica whose ticks are switched on gets the first one within this time.
 const FIRST_TICK_MS: u64 = 60;
 
-const _: () = assert!(PERIOD_MS + ROUND_TRIP_MAX_MS < ELECTION_MS.end);
-const _: () = assert!(SILENCE_MAX_MS + PERIOD_MS + FIRST_TICK_MS < ELECTION_MS.end + ELECTION_MS.start);
+const _: () = assert!(PERIOD_MS + ROUND_TRIP_MAX_MS < ELECTION_TIMEOUT_MS.end);
+const _: () = assert!(SILENCE_MAX_MS + PERIOD_MS + FIRST_TICK_MS < ELECTION_TIMEOUT_MS.end + ELECTION_TIMEOUT_MS.start);
 
 impl Node {
     /// Runs the shared timer for as long as the node lives.

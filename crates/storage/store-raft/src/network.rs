@@ -33,7 +33,7 @@ use crate::{
         TransferLeader, peer_at,
     },
     state::State,
-    timing::{APPEND_MAX, VOTE_MAX},
+    timing::{APPEND_ENTRIES_TIMEOUT, VOTE_TIMEOUT},
     types::{LogId, Snapshot, Types, Vote},
 };
 
@@ -204,7 +204,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let mut call = Transport::send(&*self, &request, APPEND_MAX).await?;
+        let mut call = Transport::send(&*self, &request, APPEND_ENTRIES_TIMEOUT).await?;
         call.response().await
     }
 
@@ -228,7 +228,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
         self.check_caught_up(&request)?;
-        self.call(RequestVote, &request, VOTE_MAX).await
+        self.call(RequestVote, &request, VOTE_TIMEOUT).await
     }
 
     async fn pre_vote(
@@ -240,7 +240,7 @@ impl RaftNetworkV2<Types> for RaftClient {
             return Err(NetworkError::from_string("the last election may not be over").into());
         }
         self.check_caught_up(&request)?;
-        self.call(PreVote, &request, VOTE_MAX).await
+        self.call(PreVote, &request, VOTE_TIMEOUT).await
     }
 
     async fn full_snapshot(
@@ -265,6 +265,6 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        self.call(TransferLeader, &request, VOTE_MAX).await.map(Ok)
+        self.call(TransferLeader, &request, VOTE_TIMEOUT).await.map(Ok)
     }
 }

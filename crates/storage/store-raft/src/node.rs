@@ -28,7 +28,7 @@ use crate::{
     machine::ValueStorage,
     network::Network,
     placement::{NO_BROKER_ID, NodeInfo, place_replicas},
-    verification_progress::Verifications,
+    verification_progress::VerificationJobsByDisk,
 };
 
 /// How long a shutdown waits for leadership to transfer to other brokers.
@@ -59,7 +59,7 @@ pub(crate) struct Node {
     pub(crate) large_put_lock: tokio::sync::Mutex<()>,
     /// Limits how many large values are held in memory at a time for copying or verification.
     pub(crate) large_value_permits: Semaphore,
-    pub(crate) verifications: Verifications,
+    pub(crate) verifications: VerificationJobsByDisk,
     pub(crate) change_requests: ChangeRequests,
     /// The connections to the other brokers. Groups hold weak references to them, so they send nothing once the node is dropped.
     pub(crate) connections: Arc<Connections>,
@@ -98,7 +98,7 @@ impl Node {
             single_replica_disks: Mutex::default(),
             large_put_lock: tokio::sync::Mutex::default(),
             large_value_permits: Semaphore::new(settings.copies_max),
-            verifications: Verifications::default(),
+            verifications: VerificationJobsByDisk::default(),
             change_requests: ChangeRequests::default(),
             connections,
             groups: Mutex::default(),

@@ -25,7 +25,7 @@ use openraft::{
 use tokio::time::sleep;
 
 use crate::{
-    timing::APPEND_MAX,
+    timing::APPEND_ENTRIES_TIMEOUT,
     types::{LogId, Types, value_bytes_of},
 };
 
@@ -166,7 +166,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
 
     async fn send(&mut self, request: Request) -> Result<(), RPCError<Types>> {
         // Allow one extra second for each MiB that is in flight ahead of this request.
-        let time_limit = APPEND_MAX + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
+        let time_limit = APPEND_ENTRIES_TIMEOUT + Duration::from_secs((self.bytes_in_flight() >> 20) as u64);
         let transport = self.transport;
         let call = transport.send(&request, time_limit).await?;
         let (prev, entries) = (request.prev_log_id, &request.entries);

@@ -206,7 +206,7 @@ impl Group {
                     return self.change_membership(ChangeMembers::RemoveNodes([*disk].into())).await;
                 }
             }
-            Box::pin(node.give_up_orphans(self, cluster)).await?;
+            Box::pin(node.abandon_orphaned_groups(self, cluster)).await?;
         }
         Ok(())
     }

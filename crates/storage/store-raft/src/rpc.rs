@@ -206,7 +206,7 @@ encodings! {
     AppendEntriesResponse<Types>: |value, out| wire::write_append_response(out, value), |input| wire::read_append_response(input);
     VoteRequest<Types>: |value, out| wire::write_vote_request(out, value), |input| wire::read_vote_request(input);
     VoteResponse<Types>: |value, out| wire::write_vote_response(out, value), |input| wire::read_vote_response(input);
-    TransferLeaderRequest<Types>: |value, out| wire::write_transfer(out, value), |input| wire::read_transfer(input);
+    TransferLeaderRequest<Types>: |value, out| wire::write_transfer_leader_request(out, value), |input| wire::read_transfer_leader_request(input);
     SnapshotResponse<Types>: |value, out| wire::write_vote(out, &value.vote), |input| wire::read_vote(input).map(Self::new);
     Vec<u64>: |value, out| write_list(out, value), |input| read_list(input, 8);
     Vec<ValueName>: |value, out| write_list(out, value), |input| read_list(input, 5);

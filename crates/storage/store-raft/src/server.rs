@@ -87,13 +87,13 @@ impl RpcHandler {
                 let leaving = Verify::decode_request(input)?;
                 Ok(Verify::encode_response(&node.verify_step(leaving).await?))
             }
-            _ => pass_to_group(&node, kind, input).await,
+            _ => dispatch_to_group(&node, kind, input).await,
         }
     }
 }
 
 /// Finds the replica that a call is addressed to, and dispatches the call to it.
-async fn pass_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) -> Result<Bytes, ReplicaError> {
+async fn dispatch_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) -> Result<Bytes, ReplicaError> {
     // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
     node.cluster().await?;
     let to = GroupHeader::decode(&mut input)?;

@@ -18,10 +18,10 @@ use crate::{
 };
 
 /// The name prefix under which the metadata group marks the groups that have been given up.
-pub(crate) const GIVEN_UP_PREFIX: &str = "given-up/";
+pub(crate) const ABANDONED_GROUP_PREFIX: &str = "given-up/";
 
-fn given_up_marker(id: u32) -> ValueName {
-    ValueName::Blob(format!("{GIVEN_UP_PREFIX}{id}").into())
+fn abandoned_group_marker(id: u32) -> ValueName {
+    ValueName::Blob(format!("{ABANDONED_GROUP_PREFIX}{id}").into())
 }
 
 impl Node {
@@ -67,7 +67,7 @@ impl Node {
 
     /// Gives up the groups that a disk founded just as it left the cluster, because no operator can name that disk any more. `metadata` is
     /// the metadata group.
-    pub(crate) async fn give_up_orphans(
+    pub(crate) async fn abandon_orphaned_groups(
         self: &Arc<Self>,
         metadata: &Group,
         cluster: &Cluster,
@@ -83,12 +83,12 @@ impl Node {
 
     fn is_given_up(&self, id: u32) -> bool {
         self.running_group(ShardId::CLUSTER.0)
-            .is_some_and(|metadata| metadata.find(&given_up_marker(id)).is_some())
+            .is_some_and(|metadata| metadata.find(&abandoned_group_marker(id)).is_some())
     }
 
     /// Records in the metadata group that a group is no longer needed.
     pub(crate) async fn give_up(self: &Arc<Self>, id: u32) -> Result<(), Failure> {
-        let command = Command::Put { name: given_up_marker(id), value: vec![Bytes::from_static(&[1])] };
+        let command = Command::Put { name: abandoned_group_marker(id), value: vec![Bytes::from_static(&[1])] };
         self.route(ShardId::CLUSTER.0).await?.propose(command).await.map(drop)
     }
 }

@@ -54,10 +54,10 @@ impl Group {
         let mut sources = self.sources(node, Some(vote.leader_id.voted_for), members);
         // A value is verified against its index, so indexes are copied first.
         let (indexed, others) = missing.into_iter().partition(|(name, _)| node.index_name(name).is_some());
-        self.fetch_all(node, &mut sources, others).await?;
-        self.fetch_all(node, &mut sources, indexed).await?;
+        self.fetch_and_stage_values(node, &mut sources, others).await?;
+        self.fetch_and_stage_values(node, &mut sources, indexed).await?;
         *self.staged.awaited_value.lock() = None;
-        let state = self.assemble(&manifest).await?;
+        let state = self.state_from_manifest(&manifest).await?;
         let installed = self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: state }).await;
         let response = installed.map_err(ReplicaError::raft)?;
         if response.vote == vote {
@@ -76,7 +76,7 @@ impl Group {
     }
 
     /// Builds the state that a snapshot's manifest describes, from the current and staged values.
-    async fn assemble(&self, manifest: &[(ValueName, u64)]) -> Result<State, ReplicaError> {
+    async fn state_from_manifest(&self, manifest: &[(ValueName, u64)]) -> Result<State, ReplicaError> {
         let _deletion_guard = self.machine.storage.deletion_lock.read().await;
         let known = |(name, bytes): &(ValueName, u64)| {
             let stored = self.find_current_or_staged(name, *bytes).ok_or(SnapshotError::ValueGone)?;
@@ -89,7 +89,7 @@ impl Group {
 
     /// Copies values from the leader, which is the first of `sources`. The other sources supply the values that the leader has lost or
     /// damaged.
-    async fn fetch_all(
+    async fn fetch_and_stage_values(
         &self,
         node: &Node,
         sources: &mut Vec<u64>,
@@ -119,15 +119,15 @@ impl Group {
             small.push((name.clone(), *bytes));
             small_bytes += bytes;
             if small_bytes > PART_BYTES || small.len() >= FETCH_BATCH_VALUES_MAX {
-                self.fetch_small(node, sources, std::mem::take(&mut small)).await?;
+                self.fetch_small_values(node, sources, std::mem::take(&mut small)).await?;
                 small_bytes = 0;
             }
         }
-        if small.is_empty() { Ok(()) } else { self.fetch_small(node, sources, small).await }
+        if small.is_empty() { Ok(()) } else { self.fetch_small_values(node, sources, small).await }
     }
 
     /// Copies a batch of small values into one value file.
-    async fn fetch_small(
+    async fn fetch_small_values(
         &self,
         node: &Node,
         sources: &mut Vec<u64>,
@@ -180,7 +180,7 @@ impl Group {
             };
         let may_improve = damaged.is_none() || !unresponsive.is_empty();
         if unresponsive.contains(&sources[0])
-            || may_improve && self.staged.await_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
+            || may_improve && self.staged.record_missing_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
         {
             return Err(error);
         }

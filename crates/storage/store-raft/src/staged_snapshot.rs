@@ -28,7 +28,7 @@ impl StagedSnapshot {
     }
 
     /// Records that no intact copy of a value was found. Returns the time since that first happened.
-    pub(crate) fn await_value(&self, name: &ValueName, now: Duration) -> Duration {
+    pub(crate) fn record_missing_value(&self, name: &ValueName, now: Duration) -> Duration {
         let mut awaited = self.awaited_value.lock();
         awaited.take_if(|(other, _)| other != name);
         now - awaited.get_or_insert_with(|| (name.clone(), now)).1

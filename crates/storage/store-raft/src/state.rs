@@ -27,7 +27,7 @@ impl State {
                 let bytes = value.iter().map(|piece| piece.len() as u64).sum();
                 (name, Some(StoredValue::new([Piece { location, bytes }])))
             }
-            Command::Compose { name, parts } => (name, self.compose(parts)),
+            Command::Compose { name, parts } => (name, self.compose_value(parts)),
             Command::Delete { names } => {
                 names.iter().for_each(|name| self.values.remove(name));
                 return Outcome::Done;
@@ -41,7 +41,7 @@ impl State {
         Outcome::Done
     }
 
-    fn compose(&self, parts: &[Part]) -> Option<StoredValue> {
+    fn compose_value(&self, parts: &[Part]) -> Option<StoredValue> {
         let (mut pieces, mut indirect) = (Vec::new(), Vec::new());
         for part in parts {
             let found = self.values.get(&part.value_name)?.slice(part.offset..part.offset + part.bytes);

@@ -33,14 +33,14 @@ use crate::{
     piece_table::PieceTables,
     pieces::Location,
     placement::{NodeInfo, Nodes, encode_nodes, place_replicas},
-    single::GIVEN_UP_PREFIX,
+    single::ABANDONED_GROUP_PREFIX,
     state::State,
     wire::to_bytes,
 };
 
 /// The gap between the old logs' last indexes and the new logs' first. Given two clusters, an empty broker joins the one whose membership
 /// has the higher index.
-const INDEX_MARGIN: u64 = 1 << 32;
+const LOG_INDEX_GAP: u64 = 1 << 32;
 
 /// The Raft logs of all groups on a disk, which are rebuilt by replaying its shared log.
 #[derive(Debug, Default)]
@@ -144,7 +144,7 @@ impl Survivor {
 
     /// Builds the writes that make this disk the only member of all groups, and that append `journals` to their shards. A shard that has no
     /// replica here gets one. The first record must go to the slot `first` of the shared log.
-    pub fn force(
+    pub fn force_single_member(
         mut self,
         env: &Env,
         first: Slot,
@@ -172,9 +172,9 @@ impl Survivor {
         }
         let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.
-        let is_stale = |name: &str| name.starts_with(FOUNDERS_PREFIX) || name.starts_with(GIVEN_UP_PREFIX);
+        let is_stale = |name: &str| name.starts_with(FOUNDERS_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
         metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
-        let version = metadata.index + INDEX_MARGIN;
+        let version = metadata.index + LOG_INDEX_GAP;
 
         let mut records = Vec::new();
         for (id, name, value) in values {
@@ -183,7 +183,7 @@ impl Survivor {
             records.push(record);
         }
         for (id, group) in &self.groups {
-            let term_and_index = (group.term + 1, group.index + INDEX_MARGIN);
+            let term_and_index = (group.term + 1, group.index + LOG_INDEX_GAP);
             records.extend(snapshot_records(*id, &group.state, term_and_index, (disk, &info)));
         }
         let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };
@@ -231,12 +231,12 @@ impl LocalReplica {
     }
 }
 
-const READ_ONLY: &str = "the replica is open for reading only";
+const READ_ONLY_MESSAGE: &str = "the replica is open for reading only";
 
 #[async_trait]
 impl Driver for LocalReplica {
     async fn put(&self, _: Name, _: Value, _: Written) -> Result<(), PutError> {
-        Err(PutError::Refused(READ_ONLY.to_owned()))
+        Err(PutError::Refused(READ_ONLY_MESSAGE.to_owned()))
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
@@ -261,6 +261,6 @@ impl Driver for LocalReplica {
     }
 
     async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
-        Err(DriverError(READ_ONLY.to_owned()))
+        Err(DriverError(READ_ONLY_MESSAGE.to_owned()))
     }
 }

@@ -4,13 +4,13 @@ use std::{ops::Range, time::Duration};
 
 pub(crate) const HEARTBEAT_MS: u64 = 150;
 /// A follower stands for election this long after the leader's lease has expired.
-pub(crate) const ELECTION_MS: Range<u64> = 500..800;
+pub(crate) const ELECTION_TIMEOUT_MS: Range<u64> = 500..800;
 /// The leader's lease, which `openraft` sets to the longest election timeout. A heartbeat response that takes longer can't renew it.
-const LEASE: Duration = Duration::from_millis(ELECTION_MS.end);
+const LEADER_LEASE: Duration = Duration::from_millis(ELECTION_TIMEOUT_MS.end);
 /// The timeout of AppendEntries, including the follower's write.
-pub(crate) const APPEND_MAX: Duration = Duration::from_secs(5);
+pub(crate) const APPEND_ENTRIES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a vote request, including the voter's sync.
-pub(crate) const VOTE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the timeout to use in place of the one that `openraft` requested.
 ///
@@ -19,8 +19,8 @@ pub(crate) const VOTE_MAX: Duration = Duration::from_secs(3);
 /// would delay every failover, so these two calls get their own timeouts.
 pub(crate) fn rpc_timeout(requested: Duration) -> Duration {
     match u64::try_from(requested.as_millis()) {
-        Ok(HEARTBEAT_MS) => LEASE,
-        Ok(ms) if ms == ELECTION_MS.start => VOTE_MAX,
+        Ok(HEARTBEAT_MS) => LEADER_LEASE,
+        Ok(ms) if ms == ELECTION_TIMEOUT_MS.start => VOTE_TIMEOUT,
         _ => requested,
     }
 }

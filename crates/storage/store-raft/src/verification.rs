@@ -15,14 +15,14 @@ use crate::{
 /// The duration of one step: a call starts no further value after this time.
 const STEP_DURATION: Duration = Duration::from_secs(1);
 /// A verification's progress is dropped if it gets no call for this long.
-const IDLE_MAX: Duration = Duration::from_secs(600);
+const JOB_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Node {
     /// Handles [`Verify`](crate::rpc::Verify).
     pub(crate) async fn verify_step(self: &Arc<Self>, leaving: u64) -> Result<Verification, ReplicaError> {
         let (mut jobs, clock) = (self.verifications.lock().await, &self.env.clock);
         let started = clock.monotonic();
-        jobs.retain(|_, job| started < job.last_called + IDLE_MAX);
+        jobs.retain(|_, job| started < job.last_called + JOB_IDLE_TIMEOUT);
         let job = jobs.entry(leaving).or_insert_with(|| {
             let [groups, _] = self.known_and_settled_groups(0);
             VerificationJob {

@@ -30,4 +30,4 @@ pub(crate) struct VerificationJob {
 }
 
 /// The verifications of this broker, by the disk that is to be retired.
-pub(crate) type Verifications = tokio::sync::Mutex<BTreeMap<u64, VerificationJob>>;
+pub(crate) type VerificationJobsByDisk = tokio::sync::Mutex<BTreeMap<u64, VerificationJob>>;

@@ -5,12 +5,12 @@ use std::time::Duration;
 use klamm_store::ConnectError;
 use redis::{Client, ConnectionAddr, IntoConnectionInfo as _, io::tcp::TcpSettings};
 
-const PREFIX_DEFAULT: &str = "klamm";
+const DEFAULT_KEY_PREFIX: &str = "klamm";
 /// The TCP user timeout: a connection is closed if the server's host acknowledges nothing for this long.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The location of a Redis store and the settings for connecting to it.
-pub(crate) struct Address {
+pub(crate) struct ConnectionSettings {
     pub(crate) client: Client,
     pub(crate) prefix: String,
     /// Whether to accept a server that may lose acknowledged records.
@@ -21,14 +21,14 @@ pub(crate) struct Address {
     pub(crate) display_url: String,
 }
 
-fn refused(reason: &str) -> ConnectError {
+fn invalid_url(reason: &str) -> ConnectError {
     ConnectError::Refused(format!("the URL of Redis: {reason}"))
 }
 
-impl Address {
+impl ConnectionSettings {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
         let malformed = || {
-            refused(
+            invalid_url(
                 "it can't be read; it looks like redis://user:password@host:6379/0?prefix=klamm, and what is special \
                  in a password is written as %40 for @, %2F for /, %3F for ?, %23 for #",
             )
@@ -39,28 +39,28 @@ impl Address {
             // Part of the password would be parsed as another component of the URL.
             return Err(malformed());
         }
-        let (mut prefix, mut relaxed, mut replicas) = (PREFIX_DEFAULT.to_owned(), false, 0);
+        let (mut prefix, mut relaxed, mut replicas) = (DEFAULT_KEY_PREFIX.to_owned(), false, 0);
         for (name, value) in parsed.query_pairs() {
             match &*name {
                 "prefix" => prefix = value.into_owned(),
-                "relaxed" => relaxed = value.parse().map_err(|_| refused("relaxed must be true or false"))?,
-                "replicas" => replicas = value.parse().map_err(|_| refused("replicas must be a number"))?,
+                "relaxed" => relaxed = value.parse().map_err(|_| invalid_url("relaxed must be true or false"))?,
+                "replicas" => replicas = value.parse().map_err(|_| invalid_url("replicas must be a number"))?,
                 "protocol" => {}
                 _ => {
-                    return Err(refused(&format!(
+                    return Err(invalid_url(&format!(
                         "there is no option {name}; there are prefix, relaxed and replicas"
                     )));
                 }
             }
         }
         if prefix.is_empty() || !prefix.chars().all(|c| c.is_ascii_alphanumeric() || "._:-".contains(c)) {
-            return Err(refused("prefix must be a word of A-Z, a-z, 0-9 and . _ : -"));
+            return Err(invalid_url("prefix must be a word of A-Z, a-z, 0-9 and . _ : -"));
         }
         let info = parsed.into_connection_info().map_err(|_| malformed())?;
         let (scheme, host, port) = match info.addr() {
             ConnectionAddr::Tcp(host, port) => ("redis", host, port),
             ConnectionAddr::TcpTls { host, port, .. } => ("rediss", host, port),
-            _ => return Err(refused("it must name a host")),
+            _ => return Err(invalid_url("it must name a host")),
         };
         let display_url = format!("{scheme}://{host}:{port}/{}", info.redis_settings().db());
         let tcp = TcpSettings::default().set_nodelay(true).set_user_timeout(TCP_USER_TIMEOUT);
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     fn parsed(url: &str) -> String {
-        match Address::parse(url) {
+        match ConnectionSettings::parse(url) {
             Ok(address) => format!("{} {} {}", address.display_url, address.prefix, address.relaxed),
             Err(error) => error.to_string(),
         }

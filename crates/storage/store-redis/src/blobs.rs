@@ -11,15 +11,15 @@ use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, SharedConnection, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, Pipeline, aio::MultiplexedConnection, cmd, pipe};
 
-use crate::server::{Server, Traffic};
+use crate::server::{Server, TrafficKind};
 
-const PIECE_BYTES: usize = 1 << 20;
+const BLOB_CHUNK_BYTES: usize = 1 << 20;
 /// The time to live of a partly written blob that never got its final key.
-const UNFINISHED_TTL_SECONDS: u32 = 3600;
+const PARTIAL_BLOB_TTL_SECONDS: u32 = 3600;
 const DELETE_BATCH_MAX: usize = 100;
 
 /// A script that renames a completely written blob to its final key, and adds it to the listing. It returns 0 if the pieces are gone.
-const FINISH: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
+const COMMIT_BLOB_SCRIPT: &str = "if redis.call('EXISTS', KEYS[1]) == 0 then return 0 end \
     redis.call('RENAME', KEYS[1], KEYS[2]) redis.call('PERSIST', KEYS[2]) \
     redis.call('ZADD', KEYS[3], 0, ARGV[1]) return 1";
 
@@ -28,29 +28,29 @@ pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
 
 impl RedisBlobs {
     async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Failure> {
-        let mut line = self.0.connection_for(Traffic::Other).await?;
-        let response = with_deadline(PIECE_BYTES as u64, command.query_async(&mut line.connection)).await;
-        self.0.finish_call(&line, response)
+        let mut connection = self.0.connection_for(TrafficKind::Other).await?;
+        let response = with_deadline(BLOB_CHUNK_BYTES as u64, command.query_async(&mut connection.connection)).await;
+        self.0.convert_response(&connection, response)
     }
 
     /// Runs several commands as one atomic transaction.
     async fn query_atomic<T: FromRedisValue>(&self, commands: &mut Pipeline) -> Result<T, Failure> {
-        let mut line = self.0.connection_for(Traffic::Other).await?;
-        self.query_on(&mut line, commands.atomic()).await
+        let mut connection = self.0.connection_for(TrafficKind::Other).await?;
+        self.query_on(&mut connection, commands.atomic()).await
     }
 
     async fn query_on<T: FromRedisValue>(
         &self,
-        line: &mut SharedConnection<MultiplexedConnection>,
+        connection: &mut SharedConnection<MultiplexedConnection>,
         commands: &Pipeline,
     ) -> Result<T, Failure> {
-        let response = with_deadline(PIECE_BYTES as u64, commands.query_async(&mut line.connection)).await;
-        self.0.finish_call(line, response)
+        let response = with_deadline(BLOB_CHUNK_BYTES as u64, commands.query_async(&mut connection.connection)).await;
+        self.0.convert_response(connection, response)
     }
 
     /// Returns the key of the sorted set that lists all blobs with the same first path component as `name`.
     fn listing_key(&self, name: &str) -> String {
-        format!("{}:{{{}}}", self.0.prefix, first_component(name))
+        format!("{}:{{{}}}", self.0.prefix, first_path_component(name))
     }
 
     fn key(&self, name: &str) -> String {
@@ -60,39 +60,39 @@ impl RedisBlobs {
     /// Makes one attempt to put a blob, on a single connection. Another connection might lead to a promoted replica that lacks some of the
     /// pieces.
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {
-        let mut line = self.0.connection_for(Traffic::Other).await?;
-        self.write(&mut line, name, value).await?;
-        self.0.wait_for_replicas(&mut line).await
+        let mut connection = self.0.connection_for(TrafficKind::Other).await?;
+        self.write(&mut connection, name, value).await?;
+        self.0.wait_for_replicas(&mut connection).await
     }
 
     async fn write(
         &self,
-        line: &mut SharedConnection<MultiplexedConnection>,
+        connection: &mut SharedConnection<MultiplexedConnection>,
         name: &str,
         value: &[u8],
     ) -> Result<(), Failure> {
         let (index, key, listed) =
             (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
-        if value.len() <= PIECE_BYTES {
+        if value.len() <= BLOB_CHUNK_BYTES {
             return self
-                .query_on(line, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
+                .query_on(connection, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
                 .await;
         }
         let text = format!("{index}: an unfinished blob was dropped; the server needs more memory");
         let dropped = Failure { text, refused: false };
-        let (number,): (u64,) = self.query_on(line, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
+        let (number,): (u64,) = self.query_on(connection, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
         let unfinished = format!("{index}#{number}");
         // Write the last piece first, so that the server allocates the complete string once. This also detects a string that was evicted
         // meanwhile, because it is shorter when it is recreated.
-        for offset in (0..value.len()).step_by(PIECE_BYTES).rev() {
-            let piece = &value[offset..value.len().min(offset + PIECE_BYTES)];
+        for offset in (0..value.len()).step_by(BLOB_CHUNK_BYTES).rev() {
+            let piece = &value[offset..value.len().min(offset + BLOB_CHUNK_BYTES)];
             let (bytes,): (usize,) = self
                 .query_on(
-                    line,
+                    connection,
                     pipe()
                         .atomic()
                         .setrange(&unfinished, offset as isize, piece)
-                        .expire(&unfinished, UNFINISHED_TTL_SECONDS.into())
+                        .expire(&unfinished, PARTIAL_BLOB_TTL_SECONDS.into())
                         .ignore(),
                 )
                 .await?;
@@ -101,15 +101,15 @@ impl RedisBlobs {
             }
         }
         let mut finish = pipe();
-        finish.cmd("EVAL").arg(FINISH).arg(3).arg(unfinished).arg(key).arg(index).arg(listed);
-        let (is_finished,): (bool,) = self.query_on(line, &finish).await?;
+        finish.cmd("EVAL").arg(COMMIT_BLOB_SCRIPT).arg(3).arg(unfinished).arg(key).arg(index).arg(listed);
+        let (is_finished,): (bool,) = self.query_on(connection, &finish).await?;
         if is_finished { Ok(()) } else { Err(dropped) }
     }
 
     async fn get_once(&self, name: &str, range: &Range<u64>) -> Result<Option<Bytes>, Failure> {
         let (key, mut value, mut offset) = (self.key(name), BytesMut::new(), range.start);
         loop {
-            let end = range.end.min(offset + PIECE_BYTES as u64);
+            let end = range.end.min(offset + BLOB_CHUNK_BYTES as u64);
             // GETRANGE includes its end. An end before the start selects an empty range.
             let (first, last) = if offset < end { (offset, end - 1) } else { (1, 0) };
             let (exists, piece): (bool, Vec<u8>) =
@@ -149,7 +149,7 @@ impl RedisBlobs {
     }
 }
 
-fn first_component(name: &str) -> &str {
+fn first_path_component(name: &str) -> &str {
     name.split('/').next().unwrap_or_default()
 }
 
@@ -174,7 +174,7 @@ impl Blobs for RedisBlobs {
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         // In a Redis cluster, blobs with different first path components may be on different nodes, so they are deleted separately.
-        for same_node in names.chunk_by(|one, other| first_component(one) == first_component(other)) {
+        for same_node in names.chunk_by(|one, other| first_path_component(one) == first_path_component(other)) {
             for batch in same_node.chunks(DELETE_BATCH_MAX) {
                 retry(|| self.delete_once(batch)).await?;
             }

@@ -9,14 +9,14 @@ use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Valu
 use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, cmd};
 
-use crate::server::{Server, Traffic};
+use crate::server::{Server, TrafficKind};
 
 /// The most fields that one command deletes. The server is blocked while it frees their memory.
 const DELETE_BATCH_MAX: usize = 100;
 
 /// A script that compares the start of a field's value, and then makes a write with no lasting effect. The server syncs and replicates that
 /// write together with all earlier ones. Deleting first lets the script run when `maxmemory` is reached.
-const CONFIRM: &str = "local value = redis.call('HGET', KEYS[1], ARGV[1]) \
+const CONFIRM_DURABLE_SCRIPT: &str = "local value = redis.call('HGET', KEYS[1], ARGV[1]) \
     if not value or string.sub(value, 1, #ARGV[2]) ~= ARGV[2] then return 0 end \
     redis.call('HDEL', KEYS[1], 'confirm') redis.call('HSET', KEYS[1], 'confirm', '') \
     return redis.call('HDEL', KEYS[1], 'confirm')";
@@ -35,16 +35,16 @@ impl RedisDriver {
     }
 
     async fn query<T: FromRedisValue>(&self, bytes: u64, command: &Cmd) -> Result<T, Failure> {
-        let mut line = self.server.connection_for(Traffic::Other).await?;
+        let mut line = self.server.connection_for(TrafficKind::Other).await?;
         let response = with_deadline(bytes, command.query_async(&mut line.connection)).await;
-        self.server.finish_call(&line, response)
+        self.server.convert_response(&line, response)
     }
 
     /// Runs a command that returns whether it wrote, and waits until the write is durable.
     async fn write(&self, bytes: u64, command: &Cmd) -> Result<bool, Failure> {
-        let mut line = self.server.connection_for(Traffic::Appends).await?;
+        let mut line = self.server.connection_for(TrafficKind::Appends).await?;
         let response = with_deadline(bytes, command.query_async(&mut line.connection)).await;
-        let wrote: bool = self.server.finish_call(&line, response)?;
+        let wrote: bool = self.server.convert_response(&line, response)?;
         if wrote {
             self.server.wait_for_replicas(&mut line).await?;
         }
@@ -120,7 +120,7 @@ impl Driver for RedisDriver {
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         let mut confirm = cmd("EVAL");
-        confirm.arg(CONFIRM).arg(1).arg(self.hash(name)).arg(field(name)).arg(prefix);
+        confirm.arg(CONFIRM_DURABLE_SCRIPT).arg(1).arg(self.hash(name)).arg(field(name)).arg(prefix);
         Ok(retry(|| self.write(prefix.len() as u64, &confirm)).await?)
     }
 

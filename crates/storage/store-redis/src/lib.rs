@@ -27,19 +27,19 @@ use async_trait::async_trait;
 use klamm_model::ShardId;
 use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
-use crate::{address::Address, blobs::RedisBlobs, driver::RedisDriver, server::Server};
+use crate::{address::ConnectionSettings, blobs::RedisBlobs, driver::RedisDriver, server::Server};
 
 /// Opens the store at a URL such as `redis://user:password@host:port/db?prefix=klamm`, or `rediss://` for TLS. With `relaxed=true`, a
 /// server that may lose acknowledged records in a crash is accepted too. With `replicas=N`, a write succeeds only when N replicas have it.
 /// The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Redis(Arc::new(Server::new(Address::parse(url)?)))))
+    Ok(Arc::new(RedisBackend(Arc::new(Server::new(ConnectionSettings::parse(url)?)))))
 }
 
-struct Redis(Arc<Server>);
+struct RedisBackend(Arc<Server>);
 
 #[async_trait]
-impl Backend for Redis {
+impl Backend for RedisBackend {
     async fn check(&self) -> Result<(), ConnectError> {
         Ok(self.0.check().await?)
     }

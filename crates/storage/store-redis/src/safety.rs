@@ -2,11 +2,11 @@
 
 use std::collections::HashMap;
 
-const VERSION_MIN: u32 = 7;
+const SERVER_VERSION_MIN: u32 = 7;
 
 /// The settings that determine whether acknowledged writes are durable, each with its required value. `no-appendfsync-on-rewrite` would
 /// suspend syncs while the append-only file is rewritten, and policies other than `noeviction` drop keys.
-pub(crate) const SETTINGS: [(&str, &str); 4] = [
+pub(crate) const DURABILITY_SETTINGS: [(&str, &str); 4] = [
     ("appendonly", "yes"),
     ("appendfsync", "always"),
     ("no-appendfsync-on-rewrite", "no"),
@@ -15,17 +15,17 @@ pub(crate) const SETTINGS: [(&str, &str); 4] = [
 
 /// Returns the reason why a server can't be used, or None. `info` is its response to INFO and CLUSTER INFO, and `config` its response to
 /// CONFIG GET, which some servers refuse.
-pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, relaxed: bool) -> Option<String> {
+pub(crate) fn rejection_reason(info: &str, config: Option<&HashMap<String, String>>, relaxed: bool) -> Option<String> {
     let info_field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let version = info_field("redis_version").unwrap_or("unknown");
     if version
         .split('.')
         .next()
         .and_then(|major| major.parse().ok())
-        .is_none_or(|major: u32| major < VERSION_MIN)
+        .is_none_or(|major: u32| major < SERVER_VERSION_MIN)
     {
         return Some(format!(
-            "its version is {version}; Klamm needs Redis {VERSION_MIN} or later, or Valkey"
+            "its version is {version}; Klamm needs Redis {SERVER_VERSION_MIN} or later, or Valkey"
         ));
     }
     if info_field("role") != Some("master") {
@@ -63,7 +63,7 @@ pub(crate) fn refusal(info: &str, config: Option<&HashMap<String, String>>, rela
         );
     };
     let unsafe_settings =
-        SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
+        DURABILITY_SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
     let remedy: Vec<_> = unsafe_settings.map(|(name, value)| format!("CONFIG SET {name} {value}")).collect();
     (!remedy.is_empty()).then(|| {
         let remedy = remedy.join(", ");
@@ -81,7 +81,7 @@ mod tests {
     const INFO: &str = "# Server\r\nredis_version:7.0.15\r\n# Replication\r\nrole:master\r\n";
 
     fn config(changed: &[(&str, &str)]) -> HashMap<String, String> {
-        SETTINGS
+        DURABILITY_SETTINGS
             .iter()
             .chain(changed)
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn each_way_to_lose_records_is_refused() {
-        assert_eq!(refusal(INFO, Some(&config(&[])), false), None);
+        assert_eq!(rejection_reason(INFO, Some(&config(&[])), false), None);
         for (name, value, expected) in [
             ("appendonly", "no", "SET appendonly yes and"),
             ("appendfsync", "everysec", "SET appendfsync always and"),
@@ -98,11 +98,11 @@ mod tests {
             ("maxmemory-policy", "volatile-lru", "SET maxmemory-policy noeviction and"),
         ] {
             let config = config(&[(name, value)]);
-            let reason = refusal(INFO, Some(&config), false).expect(name);
+            let reason = rejection_reason(INFO, Some(&config), false).expect(name);
             assert!(reason.contains(expected), "{reason}");
-            assert_eq!(refusal(INFO, Some(&config), true), None, "relaxed takes {name} {value}");
+            assert_eq!(rejection_reason(INFO, Some(&config), true), None, "relaxed takes {name} {value}");
         }
-        let both = refusal(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
+        let both = rejection_reason(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
         assert!(
             both.is_some_and(
                 |reason| reason.contains("SET appendonly yes, CONFIG SET appendfsync always and")
@@ -113,24 +113,24 @@ mod tests {
     #[test]
     fn eviction_is_refused_even_when_relaxed() {
         let info = format!("{INFO}maxmemory_policy:allkeys-lfu\r\n");
-        assert!(refusal(&info, None, true).is_some_and(|reason| reason.contains("allkeys-lfu")));
-        assert!(refusal(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some());
-        assert_eq!(refusal(&info.replace("allkeys", "volatile"), None, true), None);
+        assert!(rejection_reason(&info, None, true).is_some_and(|reason| reason.contains("allkeys-lfu")));
+        assert!(rejection_reason(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some());
+        assert_eq!(rejection_reason(&info.replace("allkeys", "volatile"), None, true), None);
     }
 
     #[test]
     fn refuses_a_server_that_hides_its_settings() {
-        assert!(refusal(INFO, None, false).is_some_and(|reason| reason.contains("CONFIG GET")));
-        assert_eq!(refusal(INFO, None, true), None);
+        assert!(rejection_reason(INFO, None, false).is_some_and(|reason| reason.contains("CONFIG GET")));
+        assert_eq!(rejection_reason(INFO, None, true), None);
     }
 
     #[test]
     fn relaxed_still_refuses_unusable_servers() {
         let replica = INFO.replace("master", "slave") + "master_host:10.0.0.5\r\n";
-        assert!(refusal(&replica, None, true).is_some_and(|reason| reason.contains("10.0.0.5")));
+        assert!(rejection_reason(&replica, None, true).is_some_and(|reason| reason.contains("10.0.0.5")));
         let one_of_three = format!("{INFO}cluster_state:ok\r\ncluster_size:3\r\n");
-        assert!(refusal(&one_of_three, None, true).is_some_and(|reason| reason.contains("one of 3")));
+        assert!(rejection_reason(&one_of_three, None, true).is_some_and(|reason| reason.contains("one of 3")));
         let old = INFO.replace("7.0.15", "6.2.1");
-        assert!(refusal(&old, None, true).is_some_and(|reason| reason.contains("6.2.1")));
+        assert!(rejection_reason(&old, None, true).is_some_and(|reason| reason.contains("6.2.1")));
     }
 }

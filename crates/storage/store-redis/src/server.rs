@@ -9,14 +9,14 @@ use redis::{
     aio::MultiplexedConnection, cmd,
 };
 
-use crate::{address::Address, safety};
+use crate::{address::ConnectionSettings, safety};
 
 /// The number of connections for appends. The server reads 16 KB from each connection per round and syncs after each round, so small
 /// appends need several connections.
 const APPEND_CONNECTIONS: usize = 4;
 const OTHER_CONNECTIONS: usize = 2;
 /// The longest time that WAIT may block a connection.
-const WAIT_MS_MAX: u32 = 1000;
+const REPLICA_WAIT_MS_MAX: u32 = 1000;
 
 /// The connections to one server. Responses arrive in request order, so appends have dedicated connections and never wait behind large
 /// reads.
@@ -32,14 +32,14 @@ pub(crate) struct Server {
 
 /// The kind of traffic that a connection carries.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Traffic {
+pub(crate) enum TrafficKind {
     Appends,
     Other,
 }
 
 impl Server {
-    pub(crate) fn new(address: Address) -> Self {
-        let Address { client, prefix, relaxed, replicas, display_url } = address;
+    pub(crate) fn new(address: ConnectionSettings) -> Self {
+        let ConnectionSettings { client, prefix, relaxed, replicas, display_url } = address;
         let [appends, others] = [APPEND_CONNECTIONS, OTHER_CONNECTIONS].map(RoundRobinPool::new);
         Self { client, relaxed, replicas, display_url, prefix, appends, others }
     }
@@ -58,13 +58,13 @@ impl Server {
             // CLUSTER INFO fails if the server is not in cluster mode.
             let cluster = cmd("CLUSTER").arg("INFO").query_async::<String>(&mut connection).await;
             info += &cluster.unwrap_or_default();
-            let names = safety::SETTINGS.map(|(name, _)| name);
+            let names = safety::DURABILITY_SETTINGS.map(|(name, _)| name);
             let settings = cmd("CONFIG").arg("GET").arg(&names).query_async(&mut connection).await;
             let settings: Option<HashMap<String, String>> = match settings {
                 Err(error) if error.is_io_error() => return Err(error),
                 settings => settings.ok(),
             };
-            Ok((connection, safety::refusal(&info, settings.as_ref(), self.relaxed)))
+            Ok((connection, safety::rejection_reason(&info, settings.as_ref(), self.relaxed)))
         });
         match handshake.await {
             Some(Ok((connection, None))) => Ok(connection),
@@ -79,11 +79,11 @@ impl Server {
     /// Returns a connection for the given kind of traffic.
     pub(crate) async fn connection_for(
         &self,
-        traffic: Traffic,
+        traffic: TrafficKind,
     ) -> Result<SharedConnection<MultiplexedConnection>, Failure> {
         let pool = match traffic {
-            Traffic::Appends => &self.appends,
-            Traffic::Other => &self.others,
+            TrafficKind::Appends => &self.appends,
+            TrafficKind::Other => &self.others,
         };
         pool.next(|| self.timeout_error(), || self.connect()).await
     }
@@ -91,20 +91,20 @@ impl Server {
     /// Waits until the replicas have the writes that were made on this connection. WAIT does not cover other connections' writes.
     pub(crate) async fn wait_for_replicas(
         &self,
-        line: &mut SharedConnection<MultiplexedConnection>,
+        connection: &mut SharedConnection<MultiplexedConnection>,
     ) -> Result<(), Failure> {
         if self.replicas == 0 {
             return Ok(());
         }
         let mut wait = cmd("WAIT");
-        wait.arg(self.replicas).arg(WAIT_MS_MAX);
-        let response = with_deadline(0, wait.query_async(&mut line.connection)).await;
-        let reached: u16 = self.finish_call(line, response)?;
+        wait.arg(self.replicas).arg(REPLICA_WAIT_MS_MAX);
+        let response = with_deadline(0, wait.query_async(&mut connection.connection)).await;
+        let reached: u16 = self.convert_response(connection, response)?;
         if reached >= self.replicas {
             return Ok(());
         }
         // Reconnect, because the replicas may be following a new master, to which the URL's host name now resolves.
-        line.mark_broken();
+        connection.mark_broken();
         let (url, required) = (&self.display_url, self.replicas);
         let text = format!(
             "{url}: {reached} of {required} replicas have the write; start them, or lower replicas in the URL"
@@ -113,26 +113,26 @@ impl Server {
     }
 
     /// Converts the result of a call, which is None after a timeout. Discards the connection if it is no longer usable.
-    pub(crate) fn finish_call<T>(
+    pub(crate) fn convert_response<T>(
         &self,
-        line: &SharedConnection<MultiplexedConnection>,
+        connection: &SharedConnection<MultiplexedConnection>,
         response: Option<RedisResult<T>>,
     ) -> Result<T, Failure> {
         let Some(response) = response else {
-            line.mark_broken();
+            connection.mark_broken();
             return Err(self.timeout_error());
         };
         response.map_err(|error| {
             // Reconnect if the server has become a replica, because the URL's host name may now resolve to the new master.
             if error.is_io_error() || error.kind() == ErrorKind::Server(ServerErrorKind::ReadOnly) {
-                line.mark_broken();
+                connection.mark_broken();
             }
             self.failure(&error)
         })
     }
 
     fn failure(&self, error: &RedisError) -> Failure {
-        let (refused, advice) = explain(error);
+        let (refused, advice) = classify_error(error);
         let message = error.to_string().replace(['\r', '\n'], " ");
         let separator = if advice.is_empty() { "" } else { "; " };
         Failure {
@@ -154,7 +154,7 @@ fn is_at_client_limit(error: &RedisError) -> bool {
 }
 
 /// Returns whether an error is permanent, and advice for the user.
-fn explain(error: &RedisError) -> (bool, &'static str) {
+fn classify_error(error: &RedisError) -> (bool, &'static str) {
     match (error.kind(), error.code()) {
         _ if is_at_client_limit(error) => (false, "raise maxclients"),
         (ErrorKind::AuthenticationFailed, _) | (_, Some("NOAUTH" | "WRONGPASS")) => {

@@ -17,7 +17,7 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 pub const GETS_AHEAD: usize = 16;
 /// The base deadline of an append with all its retries, excluding transfer time. When it expires, the shard's owner is notified and
 /// restarts with a scan.
-const APPEND_MAX: Duration = Duration::from_secs(60);
+const BASE_APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The slowest transfer rate that deadlines allow for: 4 MiB/s.
 const BYTES_PER_MS_MIN: u64 = 4 << 10;
 /// The maximum number of attempts for one call.
@@ -64,7 +64,7 @@ pub async fn with_deadline<T>(bytes: u64, call: impl Future<Output = T>) -> Opti
 /// Returns the deadline for an append of `bytes` bytes, including all its retries.
 pub fn append_max(bytes: usize) -> Duration {
     // The bytes may be transferred twice: once to write them, and once to read them back for a check.
-    APPEND_MAX + 2 * transfer_time(bytes as u64)
+    BASE_APPEND_TIMEOUT + 2 * transfer_time(bytes as u64)
 }
 
 /// Sleeps for the delay that follows `failures` consecutive failures.

@@ -28,7 +28,7 @@ use tokio::{
 };
 
 /// A database is closed after one to two of these intervals without a call. While it is in use, its garbage is collected once per interval.
-const IDLE_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const IDLE_CLOSE_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time limit for one garbage collection run.
 const GC_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// The interval at which an open database polls for compaction work and for another writer. Both are also detected on demand.
@@ -37,13 +37,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 const OBSOLETE_FILE_RETENTION: Duration = Duration::from_secs(15 * 60);
 /// How long fence files in the WAL are retained. An old writer that stalls for longer may lose its next writes, which is harmless because
 /// it has been replaced.
-const FENCE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
+const WAL_FENCE_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// The size at which SlateDB flushes its memtable to a level-0 file.
 const MEMTABLE_BYTES: usize = 16 << 20;
 const UNFLUSHED_BYTES_MAX: usize = 8 * MEMTABLE_BYTES;
 /// The number of writes after which the memtable is flushed. This bounds crash recovery, which reads one WAL object for each unflushed
 /// write.
-const WAL_WRITES_MAX: u32 = 128;
+const WRITES_PER_MEMTABLE_FLUSH: u32 = 128;
 /// The maximum number of level-0 files. A compaction may take three poll intervals, and this leaves capacity for about 8,000 writes in the
 /// meantime.
 const L0_FILES_MAX: usize = 64;
@@ -102,7 +102,7 @@ impl Database {
             }
         };
         self.execute(bytes, write).await?;
-        if self.writes.fetch_add(1, Ordering::Relaxed) % WAL_WRITES_MAX == WAL_WRITES_MAX - 1 {
+        if self.writes.fetch_add(1, Ordering::Relaxed) % WRITES_PER_MEMTABLE_FLUSH == WRITES_PER_MEMTABLE_FLUSH - 1 {
             let flush = |db: Arc<Db>| async move {
                 db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await
             };
@@ -199,7 +199,7 @@ impl Database {
 /// Periodically collects a database's garbage, and closes the database when it is idle. Exits once the handle `open` has been dropped.
 async fn run_maintenance(database: Weak<Database>, open: Weak<Db>) {
     loop {
-        sleep(IDLE_INTERVAL).await;
+        sleep(IDLE_CLOSE_INTERVAL).await;
         let Some(database) = database.upgrade().filter(|_| open.strong_count() > 0) else { return };
         let is_used = database.used.swap(false, Ordering::Relaxed);
         if !is_used {
@@ -242,7 +242,7 @@ fn gc_options(boundary_files_enabled: bool, retention: Duration) -> GarbageColle
     GarbageCollectorOptions {
         manifest_options: older_than(retention),
         wal_options: older_than(retention),
-        wal_fence_options: older_than(FENCE_RETENTION),
+        wal_fence_options: older_than(WAL_FENCE_RETENTION),
         compacted_options: older_than(retention),
         compactions_options: older_than(retention),
         detach_options: None,
@@ -284,9 +284,9 @@ mod tests {
         let is_open = async || database.open.read().await.is_some();
         for round in 0..3 {
             write(&database, round).await;
-            sleep(IDLE_INTERVAL + POLL_INTERVAL).await;
+            sleep(IDLE_CLOSE_INTERVAL + POLL_INTERVAL).await;
             assert!(is_open().await, "it was used");
-            sleep(IDLE_INTERVAL).await;
+            sleep(IDLE_CLOSE_INTERVAL).await;
             assert!(!is_open().await);
             assert_eq!(read(&database).await, round);
         }

@@ -26,12 +26,12 @@ use klamm_store::{Backend, Blobs, ConnectError, Driver, Pace, Usage};
 use crate::blobs::SlateBlobs;
 
 /// The prefix of an object store's URL that selects SlateDB.
-const SCHEME: &str = "slatedb+";
+const URL_SCHEME_PREFIX: &str = "slatedb+";
 
 /// Creates the backend for a URL that consists of `slatedb+` and the URL of any object store. `options` are passed to that store. No
 /// database is opened before the first call.
 pub fn open(url: &str, options: &BTreeMap<String, String>) -> Result<Arc<dyn Backend>, ConnectError> {
-    let objects = klamm_store_object::objects(url.strip_prefix(SCHEME).unwrap_or(url), options)?;
+    let objects = klamm_store_object::objects(url.strip_prefix(URL_SCHEME_PREFIX).unwrap_or(url), options)?;
     Ok(Arc::new(SlateBackend {
         objects: Arc::clone(&objects.backend),
         blobs: Arc::new(SlateBlobs::new(objects)),

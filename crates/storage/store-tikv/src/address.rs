@@ -5,21 +5,21 @@ use std::path::PathBuf;
 use klamm_store::ConnectError;
 use url::form_urlencoded;
 
-const DEFAULT_PREFIX: &str = "klamm";
-const DEFAULT_PORT: &str = "2379";
+const DEFAULT_KEY_PREFIX: &str = "klamm";
+const DEFAULT_PD_PORT: &str = "2379";
 
 /// The connection settings from a `tikv://` URL.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct ConnectionSettings {
     /// `host:port` of each PD.
     pub(crate) pds: Vec<String>,
     pub(crate) prefix: String,
-    pub(crate) tls: Option<Tls>,
+    pub(crate) tls: Option<TlsFilePaths>,
 }
 
 /// The paths of the PEM files for TLS. TiKV also requires a client certificate.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Tls {
+pub(crate) struct TlsFilePaths {
     /// The certificate of the cluster's CA.
     pub(crate) ca: PathBuf,
     /// The broker's client certificate, whose private key is in `key`.
@@ -27,7 +27,7 @@ pub(crate) struct Tls {
     pub(crate) key: PathBuf,
 }
 
-impl Tls {
+impl TlsFilePaths {
     fn parse(options: &str) -> Result<Option<Self>, ConnectError> {
         let (mut files, names) = ([None, None, None], ["ca", "cert", "key"]);
         for (name, value) in form_urlencoded::parse(options.as_bytes()) {
@@ -49,7 +49,7 @@ fn invalid_url(problem: &str) -> ConnectError {
     ConnectError::Refused(format!("the URL of TiKV: {problem}"))
 }
 
-impl Address {
+impl ConnectionSettings {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
         let malformed =
             || invalid_url("it is malformed; a valid URL looks like tikv://pd1:2379,pd2:2379/prefix");
@@ -62,17 +62,17 @@ impl Address {
         let pds = hosts.split(',').map(|host| {
             let (name, port) = match host.rsplit_once(':') {
                 Some((name, port)) if !host.ends_with(']') => (name, port),
-                _ => (host, DEFAULT_PORT),
+                _ => (host, DEFAULT_PD_PORT),
             };
             let is_host = !name.is_empty() && !name.contains(char::is_whitespace);
             (is_host && port.parse::<u16>().is_ok()).then(|| format!("{name}:{port}"))
         });
         let pds = pds.collect::<Option<Vec<_>>>().ok_or_else(malformed)?;
-        let prefix = if prefix.is_empty() { DEFAULT_PREFIX } else { prefix };
+        let prefix = if prefix.is_empty() { DEFAULT_KEY_PREFIX } else { prefix };
         if !prefix.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
             return Err(invalid_url("the prefix must be a word of A-Z, a-z, 0-9 and . _ -"));
         }
-        Ok(Self { pds, prefix: prefix.to_owned(), tls: Tls::parse(options)? })
+        Ok(Self { pds, prefix: prefix.to_owned(), tls: TlsFilePaths::parse(options)? })
     }
 }
 
@@ -88,10 +88,10 @@ mod tests {
             ("tikv://[::1]:7,[::2]/x", &["[::1]:7", "[::2]:2379"], "x"),
         ] {
             let pds = pds.iter().map(|&pd| pd.to_owned()).collect();
-            assert_eq!(Address::parse(url), Ok(Address { pds, prefix: prefix.to_owned(), tls: None }));
+            assert_eq!(ConnectionSettings::parse(url), Ok(ConnectionSettings { pds, prefix: prefix.to_owned(), tls: None }));
         }
-        let tls = Address::parse("tikv://pd?ca=/a%20b&cert=c&key=d").unwrap().tls;
-        assert_eq!(tls, Some(Tls { ca: "/a b".into(), cert: "c".into(), key: "d".into() }));
+        let tls = ConnectionSettings::parse("tikv://pd?ca=/a%20b&cert=c&key=d").unwrap().tls;
+        assert_eq!(tls, Some(TlsFilePaths { ca: "/a b".into(), cert: "c".into(), key: "d".into() }));
     }
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
             ("tikv://a/x?ca=geheim", "all of ca, cert and key"),
             ("tikv://a/x/y", "prefix must be a word"),
         ] {
-            let text = Address::parse(url).unwrap_err().to_string();
+            let text = ConnectionSettings::parse(url).unwrap_err().to_string();
             assert!(text.contains(expected) && !text.contains("geheim"), "{url}: {text}");
         }
     }

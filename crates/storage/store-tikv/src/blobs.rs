@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The age at which an unfinished blob counts as abandoned. No put takes this long.
-const ABANDONED_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
+const BLOB_ABANDONED_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
 const CONCURRENT_DELETES: usize = 16;
 
 /// The blob store under one key prefix.
@@ -71,7 +71,7 @@ impl TikvBlobs {
     /// Deletes the parts of blobs that were abandoned because a broker stopped while writing them.
     pub(crate) async fn delete_abandoned(&self) -> Result<(), Failure> {
         let folder = self.key("unfinished", "");
-        for (marker_key, started) in self.server.pairs(prefix_range(folder.trim_end_matches('/'))).await? {
+        for (marker_key, started) in self.server.scan_pairs(prefix_range(folder.trim_end_matches('/'))).await? {
             let (Some(name), Some((started, bytes))) =
                 (marker_key.strip_prefix(&folder), started.split_at_checked(8))
             else {
@@ -79,7 +79,7 @@ impl TikvBlobs {
             };
             let (started, bytes) =
                 (decode_u64(started).unwrap_or_default(), decode_u64(bytes).unwrap_or_default());
-            if started.saturating_add_signed(ABANDONED_AFTER_MS) > self.clock.wall_ms() as u64 {
+            if started.saturating_add_signed(BLOB_ABANDONED_AFTER_MS) > self.clock.wall_ms() as u64 {
                 continue;
             }
             // The blob may be complete, with only its marker left behind. Its parts must then stay.
@@ -112,7 +112,7 @@ impl Blobs for TikvBlobs {
 
     async fn list(&self, folder: &str) -> Result<Vec<BlobInfo>, BlobError> {
         let values = self.key("value", "");
-        let pairs = self.server.pairs(prefix_range(&self.key("value", folder))).await?;
+        let pairs = self.server.scan_pairs(prefix_range(&self.key("value", folder))).await?;
         let info = |(key, size): (String, Vec<u8>)| {
             Some(BlobInfo { name: key.strip_prefix(&values)?.to_owned(), bytes: decode_u64(&size)? })
         };

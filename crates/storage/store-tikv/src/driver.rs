@@ -86,7 +86,7 @@ impl TikvDriver {
             .max();
         let (mut obsolete, mut previous) = (Vec::new(), None);
         for part in parts {
-            let Some(key) = keys::entry(&part, &folder).filter(|key| Some(key.slot) <= last_slot) else {
+            let Some(key) = keys::parse_entry_key(&part, &folder).filter(|key| Some(key.slot) <= last_slot) else {
                 continue;
             };
             let is_obsolete = match previous {
@@ -155,7 +155,7 @@ impl Driver for TikvDriver {
             range.start = self.keys.key_for(Name::Entry(key));
         }
         let entries = self.server.keys(range).await?;
-        let entries = entries.iter().filter_map(|entry| keys::entry(entry, &folder));
+        let entries = entries.iter().filter_map(|entry| keys::parse_entry_key(entry, &folder));
         let is_wanted = |key: &Key| !matches!(listing, Listing::EntriesBelow(slot) if key.slot >= slot);
         Ok(entries.filter(is_wanted).map(Name::Entry).collect())
     }

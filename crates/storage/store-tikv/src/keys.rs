@@ -26,7 +26,7 @@ pub(crate) fn prefix_range(folder: &str) -> Range<String> {
 }
 
 /// Returns the key of one part. The number has a fixed width, so that the parts sort in order.
-pub(crate) fn part(prefix: &str, number: u64) -> String {
+pub(crate) fn part_key(prefix: &str, number: u64) -> String {
     format!("{prefix}:{number:08x}")
 }
 
@@ -70,7 +70,7 @@ fn format_key(Key { epoch, slot }: Key) -> String {
 }
 
 /// Parses the entry's epoch and slot from a key in the `entries` or `parts` folder.
-pub(crate) fn entry(key: &str, folder: &str) -> Option<Key> {
+pub(crate) fn parse_entry_key(key: &str, folder: &str) -> Option<Key> {
     let component = key.strip_prefix(folder)?.strip_prefix('/')?.split('/').next()?;
     let (epoch, slot) = component.split_once('-')?;
     let epoch = Epoch(u32::from_str_radix(epoch, 16).ok()?);
@@ -93,11 +93,11 @@ mod tests {
         let name = keys.key_for(Name::Entry(key));
         assert_eq!(name, "klamm/journal/0000000a/entry/00000003-000000000000002a");
         assert!(prefix_range(&keys.entries()).contains(&name));
-        assert_eq!(entry(&name, &keys.entries()), Some(key));
-        let part = part(&keys.parts_prefix(key, 5), 1);
-        assert!(part.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
-        assert_eq!(entry(&part, &keys.parts()), Some(key));
+        assert_eq!(parse_entry_key(&name, &keys.entries()), Some(key));
+        let part_key = part_key(&keys.parts_prefix(key, 5), 1);
+        assert!(part_key.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
+        assert_eq!(parse_entry_key(&part_key, &keys.parts()), Some(key));
         assert_eq!(head(&keys.key_for(Name::Head(Slot(7))), &keys.heads()), Some(Slot(7)));
-        assert_eq!((entry("klamm/x", &keys.entries()), head("klamm/x", &keys.heads())), (None, None));
+        assert_eq!((parse_entry_key("klamm/x", &keys.entries()), head("klamm/x", &keys.heads())), (None, None));
     }
 }

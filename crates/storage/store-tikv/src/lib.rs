@@ -24,19 +24,19 @@ use klamm_env::OsClock;
 use klamm_model::ShardId;
 use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
-use crate::{address::Address, blobs::TikvBlobs, driver::TikvDriver, server::Server};
+use crate::{address::ConnectionSettings, blobs::TikvBlobs, driver::TikvDriver, server::Server};
 
 /// Creates the backend for a URL such as `tikv://pd1:2379,pd2:2379/prefix`, which lists the PD addresses. For TLS, append
 /// `?ca=FILE&cert=FILE&key=FILE`. The backend connects on its first use.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    let server = Arc::new(Server::new(Address::parse(url)?));
-    Ok(Arc::new(Tikv(TikvBlobs { server, clock: Arc::new(OsClock::new()) })))
+    let server = Arc::new(Server::new(ConnectionSettings::parse(url)?));
+    Ok(Arc::new(TikvBackend(TikvBlobs { server, clock: Arc::new(OsClock::new()) })))
 }
 
-struct Tikv(TikvBlobs);
+struct TikvBackend(TikvBlobs);
 
 #[async_trait]
-impl Backend for Tikv {
+impl Backend for TikvBackend {
     async fn check(&self) -> Result<(), ConnectError> {
         self.0.server.check().await?;
         Ok(self.0.delete_abandoned().await?)

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use klamm_store_remote::{Failure, retry};
 
 use crate::{
-    keys::{PART_BYTES, part},
+    keys::{PART_BYTES, part_key},
     server::Server,
 };
 
@@ -23,7 +23,7 @@ pub(crate) async fn put(server: &Server, prefix: &str, value: &Bytes) -> Result<
     let puts = (0..part_count(value.len() as u64)).map(|number| {
         let start = (number * PART_BYTES) as usize;
         let bytes = value.slice(start..value.len().min(start + PART_BYTES as usize));
-        async move { retry(|| server.put(part(prefix, number), bytes.to_vec())).await }
+        async move { retry(|| server.put(part_key(prefix, number), bytes.to_vec())).await }
     });
     stream::iter(puts).buffer_unordered(CONCURRENT_PARTS).try_collect().await
 }
@@ -40,17 +40,17 @@ pub(crate) async fn get(
         return Ok(Some(Bytes::new()));
     }
     let (first, end) = (range.start / PART_BYTES, part_count(range.end));
-    let gets = (first..end).map(|number| async move { retry(|| server.get(part(prefix, number))).await });
+    let gets = (first..end).map(|number| async move { retry(|| server.get(part_key(prefix, number))).await });
     let mut parts = stream::iter(gets).buffered(CONCURRENT_PARTS);
     let (mut value, mut at) = (BytesMut::new(), first * PART_BYTES);
-    while let Some(part) = parts.try_next().await? {
-        let Some(part) = part else { return Ok(None) };
+    while let Some(part_key) = parts.try_next().await? {
+        let Some(part_key) = part_key else { return Ok(None) };
         let [from, to] =
-            [range.start, range.end].map(|bound| bound.saturating_sub(at).min(part.len() as u64));
+            [range.start, range.end].map(|bound| bound.saturating_sub(at).min(part_key.len() as u64));
         if first + 1 == end {
-            return Ok(Some(Bytes::from(part).slice(from as usize..to as usize)));
+            return Ok(Some(Bytes::from(part_key).slice(from as usize..to as usize)));
         }
-        value.extend_from_slice(&part[from as usize..to as usize]);
+        value.extend_from_slice(&part_key[from as usize..to as usize]);
         at += PART_BYTES;
     }
     Ok(Some(value.freeze()))
@@ -58,5 +58,5 @@ pub(crate) async fn get(
 
 /// Deletes all parts of a value whose total size is `bytes`.
 pub(crate) async fn delete(server: &Server, prefix: &str, bytes: u64) -> Result<(), Failure> {
-    server.delete((0..part_count(bytes)).map(|number| part(prefix, number)).collect()).await
+    server.delete((0..part_count(bytes)).map(|number| part_key(prefix, number)).collect()).await
 }

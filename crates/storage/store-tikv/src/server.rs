@@ -7,16 +7,16 @@ use klamm_store_remote::{Failure, RoundRobinPool, SharedConnection, retry, with_
 use tikv_client::{Config, Error, KvPair, ProtoRegionError, RawClient};
 
 use crate::{
-    address::{Address, Tls},
+    address::{ConnectionSettings, TlsFilePaths},
     keys::PART_BYTES,
 };
 
 /// The timeout of a request to one store. After it, the client queries PD for a new leader.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+const STORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The size limit of a response, which may hold a journal entry or a page of a listing.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The number of keys in one page of a scan.
-const PAGE_KEYS: u32 = 1000;
+const SCAN_PAGE_KEYS: u32 = 1000;
 /// The number of keys in one batch delete, and the number of concurrent single-key deletes.
 const DELETE_BATCH_KEYS: usize = 256;
 const CONCURRENT_DELETES: usize = 16;
@@ -26,22 +26,22 @@ pub(crate) struct Server {
     pds: Vec<String>,
     pub(crate) prefix: String,
     display_url: String,
-    tls: Option<Tls>,
+    tls: Option<TlsFilePaths>,
     /// A pool of one client. That client has a connection to each store, and all calls share it.
     clients: RoundRobinPool<RawClient>,
 }
 
 impl Server {
-    pub(crate) fn new(Address { pds, prefix, tls }: Address) -> Self {
+    pub(crate) fn new(ConnectionSettings { pds, prefix, tls }: ConnectionSettings) -> Self {
         let display_url = format!("tikv://{}/{prefix}", pds.join(","));
         Self { pds, prefix, display_url, tls, clients: RoundRobinPool::new(1) }
     }
 
     async fn connect(&self) -> Result<RawClient, Failure> {
         let mut config = Config::default()
-            .with_timeout(STORE_TIMEOUT)
+            .with_timeout(STORE_REQUEST_TIMEOUT)
             .with_grpc_max_decoding_message_size(RESPONSE_BYTES_MAX);
-        if let Some(Tls { ca, cert, key }) = &self.tls {
+        if let Some(TlsFilePaths { ca, cert, key }) = &self.tls {
             config = config.with_security(ca, cert, key);
         }
         let connected = with_deadline(0, RawClient::new_with_config(self.pds.clone(), config)).await;
@@ -71,8 +71,8 @@ impl Server {
         match retry(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
-                let text = format!("{}: it does not return a value just written", self.display_url);
-                Err(Failure { text, refused: true })
+                let key_to_string = format!("{}: it does not return a value just written", self.display_url);
+                Err(Failure { key_to_string, refused: true })
             }
         }
     }
@@ -120,15 +120,15 @@ impl Server {
     }
 
     /// Returns all keys in a range with their values, sorted by key.
-    pub(crate) async fn pairs(&self, range: Range<String>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
-        let scan = |client: RawClient, range| async move { client.batch_scan([range], PAGE_KEYS).await };
+    pub(crate) async fn scan_pairs(&self, range: Range<String>) -> Result<Vec<(String, Vec<u8>)>, Failure> {
+        let scan = |client: RawClient, range| async move { client.batch_scan([range], SCAN_PAGE_KEYS).await };
         self.scan_pages(range, scan).await
     }
 
     /// Returns all keys in a range, sorted.
     pub(crate) async fn keys(&self, range: Range<String>) -> Result<Vec<String>, Failure> {
         let scan = |client: RawClient, range| async move {
-            let keys = client.batch_scan_keys([range], PAGE_KEYS).await?;
+            let keys = client.batch_scan_keys([range], SCAN_PAGE_KEYS).await?;
             Ok(keys.into_iter().map(|key| KvPair(key, Vec::new())).collect())
         };
         Ok(self.scan_pages(range, scan).await?.into_iter().map(|(key, _)| key).collect())
@@ -147,11 +147,11 @@ impl Server {
         let (mut all, mut start) = (Vec::new(), range.start);
         loop {
             let page = || self.execute(0, |client| scan(client, start.clone()..range.end.clone()));
-            let mut pairs: Vec<_> = retry(page).await?.into_iter().map(|KvPair(k, v)| (text(k), v)).collect();
+            let mut pairs: Vec<_> = retry(page).await?.into_iter().map(|KvPair(k, v)| (key_to_string(k), v)).collect();
             pairs.sort_unstable();
-            let is_last = pairs.len() < PAGE_KEYS as usize;
-            // The limit applies to each region, so keys may be missing after the first `PAGE_KEYS` of the merged result.
-            pairs.truncate(PAGE_KEYS as usize);
+            let is_last = pairs.len() < SCAN_PAGE_KEYS as usize;
+            // The limit applies to each region, so keys may be missing after the first `SCAN_PAGE_KEYS` of the merged result.
+            pairs.truncate(SCAN_PAGE_KEYS as usize);
             all.append(&mut pairs);
             match all.last() {
                 Some((last, _)) if !is_last => start = format!("{last}\0"),
@@ -168,13 +168,13 @@ impl Server {
     }
 
     fn timeout_error(&self) -> Failure {
-        let text =
+        let key_to_string =
             format!("{}: no response in time; check the cluster's load and the network", self.display_url);
-        Failure { text, refused: false }
+        Failure { key_to_string, refused: false }
     }
 }
 
-fn text(key: tikv_client::Key) -> String {
+fn key_to_string(key: tikv_client::Key) -> String {
     String::from_utf8_lossy(&Vec::from(key)).into_owned()
 }
 

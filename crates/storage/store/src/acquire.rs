@@ -9,7 +9,7 @@ use crate::{
 };
 
 /// The number of takeover attempts before a candidate that keeps losing the race gives up.
-const TRIES_MAX: u32 = 8;
+const TAKEOVER_ATTEMPTS_MAX: u32 = 8;
 
 /// A broker's request to become the owner of a shard.
 #[derive(Debug, Clone, Copy)]
@@ -73,7 +73,7 @@ pub async fn acquire_when<F: Future<Output = ()>>(
     claim: Claim,
     permitted: impl Fn() -> F,
 ) -> Result<Ownership, AcquireError> {
-    for attempt in 0..TRIES_MAX {
+    for attempt in 0..TAKEOVER_ATTEMPTS_MAX {
         let tail = journal.tail().await?;
         if claim.only_at.is_some_and(|at| tail.next.slot > at) {
             return Err(AcquireError::Overtaken);

@@ -19,7 +19,7 @@ use crate::{
     chain::Chain,
     entry::{self, EntryError},
     flatten,
-    unconfirmed::{Unconfirmed, confirm},
+    unconfirmed::{UnconfirmedHeaders, confirm},
 };
 
 /// The number of attempts at a put whose outcome is unknown, before the owner gives up and drops its state.
@@ -42,12 +42,12 @@ pub struct Carrier<D> {
 /// The state of the key at which a scan of the chain stopped.
 enum ChainEnd {
     Absent,
-    Bad(BadEntry),
+    Bad(BadEntryReason),
 }
 
 /// The reason why the value under a key is not the next entry of the chain.
 #[derive(Debug, thiserror::Error)]
-enum BadEntry {
+enum BadEntryReason {
     #[error(transparent)]
     Undecodable(#[from] EntryError),
     #[error("the entry at {key:?} says that it belongs to {claimed:?}")]
@@ -66,39 +66,39 @@ impl<D: Driver> Carrier<D> {
     }
 
     /// Converts a bad entry to the released error, and records its cause for [`Journal::is_newer`].
-    fn bad_entry_error(&self, slot: Slot, bad: &BadEntry) -> ReadError {
-        if matches!(bad, BadEntry::Undecodable(error) if error.is_newer()) {
+    fn bad_entry_error(&self, slot: Slot, bad: &BadEntryReason) -> ReadError {
+        if matches!(bad, BadEntryReason::Undecodable(error) if error.is_newer()) {
             self.newer.insert(slot);
         }
         ReadError::Damaged { slot, what: bad.to_string() }
     }
 
-    async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntry>>, ReadError> {
+    async fn get_entry(&self, key: Key) -> Result<Option<Result<Entry, BadEntryReason>>, ReadError> {
         let value = self.driver.get(Name::Entry(key)).await.map_err(io_error)?;
         Ok(value.map(|value| self.decode(key, &value)))
     }
 
     /// Decodes the value under `key`, and checks that its header matches the key and the shard.
-    fn decode(&self, key: Key, value: &Value) -> Result<Entry, BadEntry> {
+    fn decode(&self, key: Key, value: &Value) -> Result<Entry, BadEntryReason> {
         let entry = Entry::decode(value)?;
         if entry.header.key != key || entry.header.shard != self.shard || key.slot >= SLOT_END {
-            return Err(BadEntry::WrongKey { key, claimed: entry.header.key });
+            return Err(BadEntryReason::WrongKey { key, claimed: entry.header.key });
         }
         let takeover = entry.header.kind == EntryKind::Takeover;
         let is_epoch_valid =
             if takeover { entry.header.epoch > key.epoch } else { entry.header.epoch == key.epoch };
         if !is_epoch_valid || entry.header.epoch >= EPOCH_END {
-            return Err(BadEntry::WrongEpoch { key, epoch: entry.header.epoch });
+            return Err(BadEntryReason::WrongEpoch { key, epoch: entry.header.epoch });
         }
         Ok(entry)
     }
 
     /// Walks the chain from a head marker to its end. Returns the chain, the next key, the last entry's hash, and the state of the next
     /// key.
-    async fn walk(
+    async fn walk_chain(
         &self,
         head: Option<&Head>,
-        unconfirmed: &mut Unconfirmed,
+        unconfirmed: &mut UnconfirmedHeaders,
     ) -> Result<(Chain, Key, EntryHash, ChainEnd), ReadError> {
         let mut next = match head {
             Some(head) => Key { epoch: head.key_epoch, slot: head.slot },
@@ -126,7 +126,7 @@ impl<D: Driver> Carrier<D> {
             };
             if !is_chained && !planted(Bug::IgnoreHashChain) {
                 unconfirmed.push_unchained(entry.header);
-                return Ok((chain, next, hash, ChainEnd::Bad(BadEntry::WrongHash)));
+                return Ok((chain, next, hash, ChainEnd::Bad(BadEntryReason::WrongHash)));
             }
             hash = entry_hash;
             unconfirmed.push(entry.header);
@@ -135,11 +135,11 @@ impl<D: Driver> Carrier<D> {
     }
 
     /// Reads entries starting at `from`, whether they are durable or not. Entries beyond the known chain are added to `unconfirmed`.
-    async fn read_visible(
+    async fn read_including_unconfirmed(
         &self,
         from: Slot,
         bytes_max: usize,
-        unconfirmed: &mut Unconfirmed,
+        unconfirmed: &mut UnconfirmedHeaders,
     ) -> Result<Vec<Entry>, ReadError> {
         let (first, end) = {
             let chain = self.chain.lock();
@@ -198,7 +198,7 @@ impl<D: Driver> Carrier<D> {
     /// Looks for proof that the entry at `next` was lost (rule 10), and returns the proof's slot. The proof is a later entry, under the
     /// same key-epoch or a later one, whose writer knew that the slot of `next` was durable. Entries under earlier key-epochs are leftovers
     /// of fenced owners.
-    async fn find_loss_proof(&self, next: Key) -> Result<Option<Slot>, ReadError> {
+    async fn find_proof_of_lost_entry(&self, next: Key) -> Result<Option<Slot>, ReadError> {
         let names = self.driver.list(Listing::EntriesFrom(next)).await.map_err(io_error)?;
         let beyond = |name: &Name| match *name {
             Name::Entry(key) if key.slot > next.slot => Some(key),
@@ -219,7 +219,7 @@ impl<D: Driver> Carrier<D> {
 
     /// Puts an entry, and retries until the outcome is known. `last_error` receives the most recent failure, which the caller reports on a
     /// timeout.
-    async fn put_until_known(
+    async fn put_until_outcome_known(
         &self,
         entry: &Entry,
         mut written: Written,
@@ -288,7 +288,7 @@ impl<D: Driver> Carrier<D> {
         let mut unknown = Vec::new();
         for name in self.driver.list(Listing::EntriesBelow(slot)).await? {
             let Name::Entry(key) = name else { continue };
-            match self.chain.lock().trimmable(key) {
+            match self.chain.lock().is_key_trimmable(key) {
                 Some(true) => names.push(name),
                 Some(false) => {}
                 None => unknown.push(key),
@@ -320,7 +320,7 @@ impl<D: Driver> Journal for Carrier<D> {
         let (slot, bytes) =
             (entry.header.key.slot, entry::HEADER_BYTES + entry.header.payload_bytes as usize);
         let mut last_error = String::new();
-        let put = self.put_until_known(&entry, written, &mut last_error);
+        let put = self.put_until_outcome_known(&entry, written, &mut last_error);
         let Some(time_max) = self.driver.append_max(bytes) else { return put.await };
         match timeout(time_max, put).await {
             Ok(result) => result,
@@ -334,8 +334,8 @@ impl<D: Driver> Journal for Carrier<D> {
 
     async fn read(&self, from: Slot, bytes_max: usize) -> Result<Vec<Entry>, ReadError> {
         for _ in 0..SCAN_TRIES_MAX {
-            let mut unconfirmed = Unconfirmed::default();
-            let read = self.read_visible(from, bytes_max, &mut unconfirmed).await;
+            let mut unconfirmed = UnconfirmedHeaders::default();
+            let read = self.read_including_unconfirmed(from, bytes_max, &mut unconfirmed).await;
             if matches!(read, Err(ReadError::Io(_))) {
                 return read;
             }
@@ -359,8 +359,8 @@ impl<D: Driver> Journal for Carrier<D> {
             {
                 continue;
             }
-            let mut unconfirmed = Unconfirmed::default();
-            let (chain, next, hash, end) = self.walk(head.as_ref(), &mut unconfirmed).await?;
+            let mut unconfirmed = UnconfirmedHeaders::default();
+            let (chain, next, hash, end) = self.walk_chain(head.as_ref(), &mut unconfirmed).await?;
             if !unconfirmed.confirm(&*self.driver).await.map_err(io_error)? {
                 continue;
             }
@@ -381,7 +381,7 @@ impl<D: Driver> Journal for Carrier<D> {
                 let what = "the entry that the head marker names is gone".to_owned();
                 return Err(ReadError::Damaged { slot: next.slot, what });
             }
-            if let Some(beyond) = self.find_loss_proof(next).await? {
+            if let Some(beyond) = self.find_proof_of_lost_entry(next).await? {
                 // The later entry proves no loss if the slot has since been written, or written and trimmed.
                 if self.get_entry(next).await?.is_none() {
                     if self.head().await? != current_head {

@@ -61,7 +61,7 @@ impl Chain {
 
     /// Returns whether a trim may delete this key once its slot is below the head: true for an entry of the chain, unless it is a Takeover.
     /// Returns `None` if the key is not in the known chain, such as an older entry or a fenced owner's leftover.
-    pub(crate) fn trimmable(&self, key: Key) -> Option<bool> {
+    pub(crate) fn is_key_trimmable(&self, key: Key) -> Option<bool> {
         if key.slot >= self.end || self.key(key.slot)? != key {
             return None;
         }
@@ -102,17 +102,17 @@ mod tests {
         assert_eq!(chain.step(&header(EntryKind::Records, key(1, 1), 1)), key(1, 2));
         assert_eq!(chain.step(&header(EntryKind::Takeover, key(1, 2), 4)), key(4, 3));
         assert_eq!([0, 1, 2, 3, 9].map(|s| chain.key(Slot(s)).unwrap().epoch.0), [0, 1, 1, 4, 4]);
-        assert_eq!(chain.trimmable(key(1, 1)), Some(true));
-        assert_eq!(chain.trimmable(key(1, 2)), Some(false), "a takeover stays");
-        assert_eq!(chain.trimmable(key(1, 3)), None, "a zombie's leftovers");
-        assert_eq!(chain.trimmable(key(4, 3)), None, "not walked: it may be another's takeover");
+        assert_eq!(chain.is_key_trimmable(key(1, 1)), Some(true));
+        assert_eq!(chain.is_key_trimmable(key(1, 2)), Some(false), "a takeover stays");
+        assert_eq!(chain.is_key_trimmable(key(1, 3)), None, "a zombie's leftovers");
+        assert_eq!(chain.is_key_trimmable(key(4, 3)), None, "not walked: it may be another's takeover");
     }
 
     #[test]
     fn end_advances_over_walked_and_durable_slots() {
         let key = |slot| Key { epoch: Epoch(1), slot: Slot(slot) };
         let mut chain = Chain::from(key(0));
-        let known = |chain: &Chain| (0..9).filter(|slot| chain.trimmable(key(*slot)).is_some()).count();
+        let known = |chain: &Chain| (0..9).filter(|slot| chain.is_key_trimmable(key(*slot)).is_some()).count();
         chain.step(&header(EntryKind::Records, key(0), 1));
         chain.step(&header(EntryKind::Records, key(3), 1));
         assert_eq!(known(&chain), 1, "1 and 2 are still on their way");

@@ -16,13 +16,13 @@ use std::{
 
 use klamm_model::{Offset, Slot};
 
-use self::codec::{Decoder, Entry};
+use self::codec::{PageDecoder, Entry};
 use crate::{Extent, SegmentId};
 
 const PAGE_EXTENTS_MAX: usize = 64;
 
 #[derive(Debug, Clone)]
-struct Page {
+struct ExtentPage {
     encoded: Arc<[u8]>,
     /// The first slot of the segment that holds the page's last extent.
     last_slot: Slot,
@@ -31,7 +31,7 @@ struct Page {
     bytes: u64,
 }
 
-impl Page {
+impl ExtentPage {
     fn new(entries: &[Entry]) -> Self {
         let (id, last) = entries.last().expect("a page is not empty");
         Self {
@@ -43,8 +43,8 @@ impl Page {
         }
     }
 
-    fn entries(&self) -> Decoder<'_> {
-        Decoder::new(&self.encoded)
+    fn entries(&self) -> PageDecoder<'_> {
+        PageDecoder::new(&self.encoded)
     }
 }
 
@@ -58,7 +58,7 @@ fn bytes_of(entries: &[Entry]) -> u64 {
 /// A clone shares the pages, so it is a snapshot whose cost does not depend on the length.
 #[derive(Debug, Clone, Default)]
 pub struct ExtentList {
-    pages: Arc<VecDeque<Page>>,
+    pages: Arc<VecDeque<ExtentPage>>,
     /// The newest extents. They stay unencoded until they fill a page.
     tail: Vec<Entry>,
     bytes: u64,
@@ -68,7 +68,7 @@ impl ExtentList {
     /// Builds the list for a segment's directory. Nothing will be appended to it, so all extents are encoded.
     pub fn of_segment(id: SegmentId, extents: &[Extent]) -> Self {
         let entries: Vec<Entry> = extents.iter().map(|extent| (id, *extent)).collect();
-        let pages: VecDeque<Page> = entries.chunks(PAGE_EXTENTS_MAX).map(Page::new).collect();
+        let pages: VecDeque<ExtentPage> = entries.chunks(PAGE_EXTENTS_MAX).map(ExtentPage::new).collect();
         Self { pages: Arc::new(pages), tail: Vec::new(), bytes: bytes_of(&entries) }
     }
 
@@ -77,7 +77,7 @@ impl ExtentList {
         self.bytes += extent.bytes;
         self.tail.push((id, extent));
         if self.tail.len() >= PAGE_EXTENTS_MAX {
-            Arc::make_mut(&mut self.pages).push_back(Page::new(&self.tail));
+            Arc::make_mut(&mut self.pages).push_back(ExtentPage::new(&self.tail));
             self.tail.clear();
         }
     }
@@ -90,7 +90,7 @@ impl ExtentList {
     /// Returns the list's heap usage in bytes, without the allocator's overhead.
     pub fn memory_bytes(&self) -> usize {
         let encoded: usize = self.pages.iter().map(|page| page.encoded.len() + size_of::<[usize; 2]>()).sum();
-        encoded + self.pages.capacity() * size_of::<Page>() + self.tail.capacity() * size_of::<Entry>()
+        encoded + self.pages.capacity() * size_of::<ExtentPage>() + self.tail.capacity() * size_of::<Entry>()
     }
 
     /// Returns the first extent.
@@ -105,7 +105,7 @@ impl ExtentList {
 
     /// Iterates over the extents that end at or after `offset`.
     pub fn iter_from_offset(&self, offset: Offset) -> ExtentIter<'_> {
-        let mut iter = self.iter_pages(self.page_of(offset));
+        let mut iter = self.iter_pages(self.page_index_for_offset(offset));
         iter.peeked = iter.find(|(_, extent)| extent.last_offset >= offset);
         iter
     }
@@ -119,7 +119,7 @@ impl ExtentList {
 
     /// Returns the total size of the extents that end before `offset`.
     pub fn bytes_before(&self, offset: Offset) -> u64 {
-        let page_index = self.page_of(offset);
+        let page_index = self.page_index_for_offset(offset);
         let last_page = self.iter_pages(page_index).take_while(|(_, extent)| extent.last_offset < offset);
         let full_pages_bytes: u64 = self.pages.range(..page_index).map(|page| page.bytes).sum();
         full_pages_bytes + last_page.map(|(_, extent)| extent.bytes).sum::<u64>()
@@ -127,7 +127,7 @@ impl ExtentList {
 
     /// Returns the largest timestamp of the extents that end within `offsets`, or `None` if there are no such extents.
     pub fn max_timestamp(&self, offsets: Range<Offset>) -> Option<i64> {
-        let (first, last) = (self.page_of(offsets.start), self.page_of(offsets.end));
+        let (first, last) = (self.page_index_for_offset(offsets.start), self.page_index_for_offset(offsets.end));
         let at_edge = |at: usize| -> Option<i64> {
             let entries = self.iter_pages(at).take(PAGE_EXTENTS_MAX);
             let inside = entries.filter(|(_, extent)| offsets.contains(&extent.last_offset));
@@ -139,8 +139,8 @@ impl ExtentList {
 
     /// Returns the first extent that ends at or after `offset`, and whose largest timestamp is at least `timestamp`.
     pub fn find_timestamp(&self, offset: Offset, timestamp: i64) -> Option<(SegmentId, Extent)> {
-        let pages = self.pages.range(self.page_of(offset)..).filter(|page| page.max_timestamp >= timestamp);
-        let mut entries = pages.flat_map(Page::entries).chain(self.tail.iter().copied());
+        let pages = self.pages.range(self.page_index_for_offset(offset)..).filter(|page| page.max_timestamp >= timestamp);
+        let mut entries = pages.flat_map(ExtentPage::entries).chain(self.tail.iter().copied());
         entries.find(|(_, extent)| extent.last_offset >= offset && extent.max_timestamp >= timestamp)
     }
 
@@ -166,13 +166,13 @@ impl ExtentList {
             return;
         }
         self.bytes -= self.bytes_before(offset);
-        let (removed_pages, is_kept) = (self.page_of(offset), |entry: &Entry| entry.1.last_offset >= offset);
+        let (removed_pages, is_kept) = (self.page_index_for_offset(offset), |entry: &Entry| entry.1.last_offset >= offset);
         let pages = Arc::make_mut(&mut self.pages);
         pages.drain(..removed_pages);
         match pages.front_mut() {
             Some(page) => {
                 let kept: Vec<Entry> = page.entries().filter(is_kept).collect();
-                *page = Page::new(&kept);
+                *page = ExtentPage::new(&kept);
             }
             None => self.tail.retain(is_kept),
         }
@@ -205,19 +205,19 @@ impl ExtentList {
             self.tail.extend(entries.drain(full..));
         }
         for (at, chunk) in (start..).zip(entries.chunks(PAGE_EXTENTS_MAX)) {
-            pages.insert(at, Page::new(chunk));
+            pages.insert(at, ExtentPage::new(chunk));
         }
         result
     }
 
     /// Returns the index of the first page that ends at or after `offset`, or the number of pages if there is none.
-    fn page_of(&self, offset: Offset) -> usize {
+    fn page_index_for_offset(&self, offset: Offset) -> usize {
         self.pages.partition_point(|page| page.last_offset < offset)
     }
 
     fn iter_pages(&self, first: usize) -> ExtentIter<'_> {
         let (pages, tail) = (self.pages.range(first..), self.tail.iter());
-        ExtentIter { peeked: None, page: Decoder::new(&[]), pages, tail }
+        ExtentIter { peeked: None, page: PageDecoder::new(&[]), pages, tail }
     }
 }
 
@@ -235,8 +235,8 @@ impl FromIterator<(SegmentId, Extent)> for ExtentList {
 #[derive(Debug)]
 pub struct ExtentIter<'a> {
     peeked: Option<Entry>,
-    page: Decoder<'a>,
-    pages: vec_deque::Iter<'a, Page>,
+    page: PageDecoder<'a>,
+    pages: vec_deque::Iter<'a, ExtentPage>,
     tail: slice::Iter<'a, Entry>,
 }
 

@@ -8,7 +8,7 @@ use crate::{EntryHash, entry::crc32c};
 
 const VERSION: u8 = 1;
 /// The size of the fields that precede the checkpoint's bytes.
-const FIXED_BYTES: usize = 1 + 8 + 4 + 16 + 4;
+const FIXED_FIELDS_BYTES: usize = 1 + 8 + 4 + 16 + 4;
 const CRC_BYTES: usize = 4;
 
 /// A head marker. It points to the entry at which a scan starts; a checkpoint covers all earlier entries.
@@ -27,7 +27,7 @@ pub struct Head {
 impl Head {
     /// Returns the marker's persisted form.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(FIXED_BYTES + self.checkpoint.len() + CRC_BYTES);
+        let mut out = BytesMut::with_capacity(FIXED_FIELDS_BYTES + self.checkpoint.len() + CRC_BYTES);
         out.put_u8(VERSION);
         out.put_u64(self.slot.0);
         out.put_u32(self.key_epoch.0);
@@ -50,7 +50,7 @@ impl Head {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
         let mut input = bytes.clone();
         let mut crc = input.split_off(body);
-        if crc.get_u32() != crc32c([&input[..]]) || input.len() < FIXED_BYTES || input.get_u8() != VERSION {
+        if crc.get_u32() != crc32c([&input[..]]) || input.len() < FIXED_FIELDS_BYTES || input.get_u8() != VERSION {
             return None;
         }
         let (slot, key_epoch, hash) =
@@ -69,7 +69,7 @@ mod tests {
             let (slot, key_epoch) = (Slot(u64::MAX - 5), Epoch(7));
             let head = Head { slot, key_epoch, hash: EntryHash(1 << 100), checkpoint: checkpoint.into() };
             let bytes = head.encode();
-            assert_eq!(bytes.len(), FIXED_BYTES + checkpoint.len() + CRC_BYTES);
+            assert_eq!(bytes.len(), FIXED_FIELDS_BYTES + checkpoint.len() + CRC_BYTES);
             assert_eq!(Head::decode(&bytes), Some(head));
             for at in 0..bytes.len() {
                 assert_eq!(Head::decode(&bytes.slice(..at)), None, "cut at {at}");

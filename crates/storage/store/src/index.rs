@@ -11,11 +11,11 @@ use crate::{BatchAt, BatchTime, Extent, Place, SegmentId, entry::crc32c, extents
 
 const BLOCK_MAGIC: u32 = 0x4b4c_4258; // "KLBX"
 const DIRECTORY_MAGIC: u32 = 0x4b4c_4432; // "KLD2"
-const DIRECTORY_1_MAGIC: u32 = 0x4b4c_4449; // "KLDI"
+const DIRECTORY_V1_MAGIC: u32 = 0x4b4c_4449; // "KLDI"
 /// The size of a block without its batches: magic number, partition, count and CRC.
-const BLOCK_FRAME_BYTES: u64 = 4 + PartitionId::BYTES as u64 + 4 + 4;
-const BATCH_BYTES: usize = 36;
-const EXTENT_BYTES: usize = PartitionId::BYTES + 52;
+const BLOCK_OVERHEAD_BYTES: u64 = 4 + PartitionId::BYTES as u64 + 4 + 4;
+const BATCH_ENTRY_BYTES: usize = 36;
+const EXTENT_ENTRY_BYTES: usize = PartitionId::BYTES + 52;
 
 /// The reason why bytes can't be decoded as an index.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -23,19 +23,19 @@ const EXTENT_BYTES: usize = PartitionId::BYTES + 52;
 pub struct IndexError(pub &'static str);
 
 /// The error for an index of an unknown version. The last byte of a magic number identifies the version.
-const NEWER_INDEX: IndexError =
+const UNKNOWN_VERSION_ERROR: IndexError =
     IndexError("written by a newer Klamm: the index has an unknown version; use a newer release");
 
 impl IndexError {
     /// True if a later release wrote the index. The released type has no variants, so one value is reserved for this cause.
     pub fn is_newer(&self) -> bool {
-        *self == NEWER_INDEX
+        *self == UNKNOWN_VERSION_ERROR
     }
 }
 
 /// Returns the size of an extent's index block.
 pub fn block_bytes(extent: &Extent) -> u64 {
-    BLOCK_FRAME_BYTES + u64::from(extent.batches) * BATCH_BYTES as u64
+    BLOCK_OVERHEAD_BYTES + u64::from(extent.batches) * BATCH_ENTRY_BYTES as u64
 }
 
 /// Encodes the index blocks for the file position `at`, and returns them with the extents that point to them. The batches must be sorted by
@@ -79,7 +79,7 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
     let mut body = body;
     let magic = body.get_u32();
     if magic != BLOCK_MAGIC && magic >> 8 == BLOCK_MAGIC >> 8 {
-        return Err(NEWER_INDEX);
+        return Err(UNKNOWN_VERSION_ERROR);
     }
     let (partition, count) = body.split_at(PartitionId::BYTES);
     if magic != BLOCK_MAGIC
@@ -89,7 +89,7 @@ pub fn check_block(extent: &Extent, block: &[u8], directory_at: u64) -> Result<(
         return Err(IndexError("it is another partition's"));
     }
     let mut previous_last_offset = None;
-    for mut batch in count[4..].chunks_exact(BATCH_BYTES) {
+    for mut batch in count[4..].chunks_exact(BATCH_ENTRY_BYTES) {
         let (base_offset, last_offset) = (batch.get_i64(), batch.get_i64());
         if previous_last_offset >= Some(base_offset) || base_offset > last_offset || last_offset == i64::MAX {
             return Err(IndexError("its batches are not in order"));
@@ -109,7 +109,7 @@ fn split_blocks(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     let mut blocks = Vec::new();
     while !rest.is_empty() {
         let count = rest.get(4 + PartitionId::BYTES..)?.first_chunk()?;
-        let bytes = BLOCK_FRAME_BYTES + u64::from(u32::from_be_bytes(*count)) * BATCH_BYTES as u64;
+        let bytes = BLOCK_OVERHEAD_BYTES + u64::from(u32::from_be_bytes(*count)) * BATCH_ENTRY_BYTES as u64;
         let block;
         (block, rest) = rest.split_at_checked(bytes as usize)?;
         let (body, crc) = block.split_at(block.len() - 4);
@@ -142,8 +142,8 @@ pub fn base_offsets(blocks: &Bytes) -> Option<Vec<(u64, Offset)>> {
 /// Decodes the batches of a block that has passed `check_block`.
 pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
     let mut body = &block[8 + PartitionId::BYTES..block.len() - 4];
-    let mut batches = Vec::with_capacity(body.len() / BATCH_BYTES);
-    while body.len() >= BATCH_BYTES {
+    let mut batches = Vec::with_capacity(body.len() / BATCH_ENTRY_BYTES);
+    while body.len() >= BATCH_ENTRY_BYTES {
         batches.push(BatchAt {
             base_offset: body.get_i64(),
             last_offset: body.get_i64(),
@@ -157,7 +157,7 @@ pub fn decode_block(id: SegmentId, block: &Bytes) -> Vec<BatchAt> {
 
 /// Returns the encoded size of a directory with this number of extents.
 pub fn directory_bytes(extents: usize) -> usize {
-    12 + extents * EXTENT_BYTES
+    12 + extents * EXTENT_ENTRY_BYTES
 }
 
 /// Encodes a segment's directory.
@@ -196,10 +196,10 @@ pub fn decode_directory(bytes: &[u8], directory_at: u64) -> Result<Vec<Extent>, 
     let mut body = &bytes[..body];
     let (magic, count) = (body.get_u32(), body.get_u32() as usize);
     let has_ages = magic == DIRECTORY_MAGIC;
-    let extent_bytes = if has_ages { EXTENT_BYTES } else { EXTENT_BYTES - 8 };
-    let is_known = has_ages || magic == DIRECTORY_1_MAGIC;
+    let extent_bytes = if has_ages { EXTENT_ENTRY_BYTES } else { EXTENT_ENTRY_BYTES - 8 };
+    let is_known = has_ages || magic == DIRECTORY_V1_MAGIC;
     if !is_known && magic >> 8 == DIRECTORY_MAGIC >> 8 {
-        return Err(NEWER_INDEX);
+        return Err(UNKNOWN_VERSION_ERROR);
     }
     if !is_known || body.len() != count * extent_bytes {
         return Err(IndexError("it is not a directory"));
@@ -304,8 +304,8 @@ mod tests {
     fn version_1_has_no_ages() {
         let (_, mut extents) = encode_blocks(1000, &[batch(1, 0, 500), batch(2, 9, 600)]);
         let directory = encode_directory(&extents);
-        let mut older = [&DIRECTORY_1_MAGIC.to_be_bytes(), &directory[4..8]].concat();
-        for extent in directory[8..directory.len() - 4].chunks_exact(EXTENT_BYTES) {
+        let mut older = [&DIRECTORY_V1_MAGIC.to_be_bytes(), &directory[4..8]].concat();
+        for extent in directory[8..directory.len() - 4].chunks_exact(EXTENT_ENTRY_BYTES) {
             let age_at = PartitionId::BYTES + 24;
             older.extend([&extent[..age_at], &extent[age_at + 8..]].concat());
         }
@@ -324,11 +324,11 @@ mod tests {
             bytes
         };
         let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
-        assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(NEWER_INDEX));
-        assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(NEWER_INDEX));
-        assert!(NEWER_INDEX.is_newer() && !IndexError("it is cut short").is_newer());
+        assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(UNKNOWN_VERSION_ERROR));
+        assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(UNKNOWN_VERSION_ERROR));
+        assert!(UNKNOWN_VERSION_ERROR.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
-        let message = crate::SegmentError::Damaged { id, what: NEWER_INDEX.to_string() }.to_string();
+        let message = crate::SegmentError::Damaged { id, what: UNKNOWN_VERSION_ERROR.to_string() }.to_string();
         assert!(message.contains(klamm_model::NEWER) && !message.contains("damaged"), "{message}");
     }
 

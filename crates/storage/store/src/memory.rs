@@ -169,7 +169,7 @@ impl Segments for MemoryStore {
     }
 
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        let inputs = self.state.lock().inputs(merge)?;
+        let inputs = self.state.lock().resolve_merge_inputs(merge)?;
         let mut sink = MergeBuffer { id: merge.output()?, batches: Vec::new(), bytes: Vec::new() };
         merge.copy(self, &inputs, &mut sink).await?;
         if sink.batches.is_empty() {
@@ -181,7 +181,7 @@ impl Segments for MemoryStore {
         let batches = sink.batches.into_iter().map(|(_, batch)| batch).collect();
         let segment = Segment { info: info.clone(), batches, bytes: sink.bytes };
         let mut state = self.state.lock();
-        state.inputs(merge)?;
+        state.resolve_merge_inputs(merge)?;
         state.segments.insert(info.id, segment);
         Ok(Some(info))
     }
@@ -235,7 +235,7 @@ impl State {
     }
 
     /// Looks up the input segments of a merge, and checks that they may be merged.
-    fn inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
+    fn resolve_merge_inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
         let find =
             |id| self.segments.get(id).map(|segment| segment.info.clone()).ok_or(SegmentError::Gone(*id));
         let inputs: Vec<_> = merge.inputs.iter().map(find).collect::<Result<_, _>>()?;

@@ -11,9 +11,9 @@ use crate::{Driver, DriverError, Header, Name};
 
 /// The headers of entries that were read but are not known to be durable, in slot order.
 #[derive(Default)]
-pub(crate) struct Unconfirmed(VecDeque<Header>);
+pub(crate) struct UnconfirmedHeaders(VecDeque<Header>);
 
-impl Unconfirmed {
+impl UnconfirmedHeaders {
     /// Adds the next entry of the chain, and drops the earlier ones that its header declares durable.
     pub(crate) fn push(&mut self, header: Header) {
         let durable = self.0.partition_point(|earlier| earlier.key.slot < header.durable);

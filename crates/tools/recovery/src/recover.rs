@@ -73,7 +73,7 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
 
     let mut chain =
         EntryChain::take_over(LOG_SHARD, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
-    let forced = survivor.force(env, next.slot.next(), &journals);
+    let forced = survivor.force_single_member(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
     let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
     let mut exchange = FileExchange::default();

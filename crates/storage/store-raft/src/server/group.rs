@@ -46,12 +46,12 @@ pub(super) async fn dispatch(
         Kind::PreVote => serve(PreVote, input, |request| pre_vote(group, request)).await,
         Kind::TransferLeader => serve(TransferLeader, input, |request| transfer_leader(group, request)).await,
         Kind::InstallSnapshot => install_snapshot(node, group, input).await,
-        Kind::FetchValue => serve(FetchValue, input, |range| fetch_value(group, range)).await,
-        Kind::FetchValues => serve(FetchValues, input, |names| fetch_values(group, names)).await,
+        Kind::FetchValue => serve(FetchValue, input, |range| serve_value_range(group, range)).await,
+        Kind::FetchValues => serve(FetchValues, input, |names| serve_value_batch(group, names)).await,
         Kind::Propose => serve(Propose, input, |command| group.commit_if_leader(command)).await,
         Kind::ReadIndex => serve(ReadIndex, input, |()| group.read_index()).await,
         Kind::RequestLeadership => {
-            serve(RequestLeadership, input, |disk| grant_leadership(group, disk)).await
+            serve(RequestLeadership, input, |disk| transfer_if_caught_up(group, disk)).await
         }
         Kind::SetNode => serve(SetNode, input, |(disk, info)| set_node(group, disk, info)).await,
         Kind::Get => serve(Get, input, |range| get(node, group, range)).await,
@@ -97,7 +97,7 @@ async fn install_snapshot(node: &Weak<Node>, group: &Group, input: PayloadReader
     Ok(InstallSnapshot::encode_response(&group.install_snapshot(&node, request).await?))
 }
 
-async fn fetch_value(group: &Group, request: ValueRange) -> HandlerResult<Raw> {
+async fn serve_value_range(group: &Group, request: ValueRange) -> HandlerResult<Raw> {
     let ValueRange { name, start, bytes } = request;
     let range = start..start + bytes.min(PART_BYTES);
     if let Some(value) = group.read(&name, range.clone()).await? {
@@ -110,7 +110,7 @@ async fn fetch_value(group: &Group, request: ValueRange) -> HandlerResult<Raw> {
     Ok(Raw(flatten(group.machine.storage.read(&stored).await?)))
 }
 
-async fn fetch_values(group: &Group, names: Vec<ValueName>) -> HandlerResult<Repeated<Bytes>> {
+async fn serve_value_batch(group: &Group, names: Vec<ValueName>) -> HandlerResult<Repeated<Bytes>> {
     let saved = group.machine.log.index.lock().saved_snapshot.clone();
     let (mut values, mut payloads) = (Vec::with_capacity(names.len()), BTreeMap::new());
     for name in names {
@@ -132,7 +132,7 @@ async fn fetch_values(group: &Group, names: Vec<ValueName>) -> HandlerResult<Rep
 }
 
 /// Transfers leadership to a disk, unless its replica lags: a group accepts no writes until its new leader has caught up.
-async fn grant_leadership(group: &Group, to: u64) -> HandlerResult<()> {
+async fn transfer_if_caught_up(group: &Group, to: u64) -> HandlerResult<()> {
     let lags = group.voters().into_iter().flatten().any(|(disk, replica)| disk == to && !replica.is_in_sync);
     if !lags {
         group.raft.trigger().transfer_leader(to).await.map_err(ReplicaError::raft)?;

@@ -11,9 +11,9 @@ use crate::{Extent, SegmentId};
 pub(super) type Entry = (SegmentId, Extent);
 
 const COLUMNS: usize = 13;
-const BASE_OFFSET: usize = 5;
+const BASE_OFFSET_COLUMN: usize = 5;
 /// The column that holds the last offset minus the base offset.
-const SPAN: usize = 6;
+const OFFSET_SPAN_COLUMN: usize = 6;
 
 type Row = [u64; COLUMNS];
 
@@ -53,8 +53,8 @@ fn entry(row: Row) -> Entry {
 }
 
 /// Predicts the next row: it equals this one, except that its base offset follows this row's last offset.
-fn predict(mut row: Row) -> Row {
-    row[BASE_OFFSET] = row[BASE_OFFSET].wrapping_add(row[SPAN]).wrapping_add(1);
+fn predict_next_row(mut row: Row) -> Row {
+    row[BASE_OFFSET_COLUMN] = row[BASE_OFFSET_COLUMN].wrapping_add(row[OFFSET_SPAN_COLUMN]).wrapping_add(1);
     row
 }
 
@@ -76,24 +76,24 @@ pub(super) fn encode(entries: &[Entry]) -> Vec<u8> {
             }
         }
         out[mask_at..mask_at + 2].copy_from_slice(&mask.to_le_bytes());
-        predicted = predict(row);
+        predicted = predict_next_row(row);
     }
     out
 }
 
 /// An iterator over the entries of a page that [`encode`] produced.
 #[derive(Debug)]
-pub(super) struct Decoder<'a> {
+pub(super) struct PageDecoder<'a> {
     rest: &'a [u8],
     predicted: Row,
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> PageDecoder<'a> {
     pub(super) fn new(encoded: &'a [u8]) -> Self {
         Self { rest: encoded, predicted: [0; COLUMNS] }
     }
 
-    fn delta(&mut self) -> u64 {
+    fn read_delta(&mut self) -> u64 {
         let (mut zigzag, mut shift) = (0_u64, 0);
         loop {
             let byte = self.rest[0];
@@ -107,7 +107,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl Iterator for Decoder<'_> {
+impl Iterator for PageDecoder<'_> {
     type Item = Entry;
 
     fn next(&mut self) -> Option<Entry> {
@@ -116,10 +116,10 @@ impl Iterator for Decoder<'_> {
         self.rest = rest;
         while mask != 0 {
             let column = mask.trailing_zeros() as usize;
-            row[column] = row[column].wrapping_add(self.delta());
+            row[column] = row[column].wrapping_add(self.read_delta());
             mask &= mask - 1;
         }
-        self.predicted = predict(row);
+        self.predicted = predict_next_row(row);
         Some(entry(row))
     }
 }

@@ -101,7 +101,7 @@ fn extreme_values_round_trip() {
         extreme(-1, 1 << 63, Some(0)),
         extreme(-1, 1 << 63, Some(-1)),
     ];
-    assert_eq!(Decoder::new(&codec::encode(&all)).collect::<Vec<_>>(), all);
+    assert_eq!(PageDecoder::new(&codec::encode(&all)).collect::<Vec<_>>(), all);
 }
 
 #[test]

@@ -28,7 +28,7 @@ async fn write_trimmed_journal<H: Harness>(harness: &H) {
 }
 
 /// Asserts that the damage is detected: either the store refuses to restart, or scans and takeovers report damage at `slot`.
-async fn assert_halts<H: Harness>(harness: &H, slot: u64) {
+async fn assert_damage_detected<H: Harness>(harness: &H, slot: u64) {
     if harness.restart().await.is_err() {
         return;
     }
@@ -70,7 +70,7 @@ pub(super) async fn bad_last_entry<H: Harness>(harness: H) {
         return;
     }
     if !H::CUTS_TORN_TAIL {
-        return assert_halts(&harness, 5).await;
+        return assert_damage_detected(&harness, 5).await;
     }
     harness.restart().await.expect("a torn end is no damage");
     let journal = open(&harness).await;
@@ -87,7 +87,7 @@ pub(super) async fn missing_middle<H: Harness>(_: H) {
         let harness = H::fresh().await;
         drop(write_journal(&harness).await);
         if harness.forget(Name::Entry(key(epoch, slot))).await {
-            assert_halts(&harness, slot).await;
+            assert_damage_detected(&harness, slot).await;
         }
     }
 }
@@ -97,7 +97,7 @@ pub(super) async fn bad_middle<H: Harness>(_: H) {
         let harness = H::fresh().await;
         drop(write_journal(&harness).await);
         if harness.damage(Name::Entry(key(epoch, slot))).await {
-            assert_halts(&harness, slot).await;
+            assert_damage_detected(&harness, slot).await;
         }
     }
 }
@@ -107,7 +107,7 @@ pub(super) async fn lost_takeover_of_the_chain<H: Harness>(_: H) {
         let harness = H::fresh().await;
         drop(write_journal(&harness).await);
         if harness.forget(Name::Entry(key(epoch, slot))).await {
-            assert_halts(&harness, slot).await;
+            assert_damage_detected(&harness, slot).await;
         }
     }
 }
@@ -115,20 +115,20 @@ pub(super) async fn lost_takeover_of_the_chain<H: Harness>(_: H) {
 pub(super) async fn lost_head_entry<H: Harness>(harness: H) {
     write_trimmed_journal(&harness).await;
     if harness.forget(Name::Entry(key(2, 6))).await {
-        assert_halts(&harness, 6).await;
+        assert_damage_detected(&harness, 6).await;
     }
 }
 
 pub(super) async fn lost_head_marker<H: Harness>(harness: H) {
     write_trimmed_journal(&harness).await;
     if harness.forget(Name::Head(Slot(6))).await {
-        assert_halts(&harness, 1).await;
+        assert_damage_detected(&harness, 1).await;
     }
 }
 
 pub(super) async fn bad_head_marker<H: Harness>(harness: H) {
     write_trimmed_journal(&harness).await;
     if harness.damage(Name::Head(Slot(6))).await {
-        assert_halts(&harness, 6).await;
+        assert_damage_detected(&harness, 6).await;
     }
 }

@@ -20,14 +20,14 @@ use crate::{
     memory::MemoryStore,
 };
 
-const SECONDS_MAX: u64 = 60;
-const STANDBY_DOWN: &str = "the standby is down";
+const SCENARIO_TIMEOUT_SECONDS: u64 = 60;
+const STANDBY_DOWN_MESSAGE: &str = "the standby is down";
 
 /// Wraps the simulated store in the driver under test.
-type Connect = fn(Arc<dyn Driver>) -> Arc<dyn Driver>;
+type DriverFactory = fn(Arc<dyn Driver>) -> Arc<dyn Driver>;
 
 #[derive(Default)]
-struct Primary {
+struct SimulatedPrimary {
     visible: MemoryStore,
     unreplicated: Mutex<Vec<Name>>,
     is_standby_down: AtomicBool,
@@ -35,7 +35,7 @@ struct Primary {
     is_failover_due: AtomicBool,
 }
 
-impl Primary {
+impl SimulatedPrimary {
     async fn fail_over(&self) {
         let lost = std::mem::take(&mut *self.unreplicated.lock());
         self.visible.delete(&lost).await.expect("memory does not fail");
@@ -56,7 +56,7 @@ impl Primary {
 }
 
 #[async_trait]
-impl Driver for Primary {
+impl Driver for SimulatedPrimary {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         let replicates = self.replicates().await;
         self.visible.put(name, value, Written::ignore()).await?;
@@ -64,12 +64,12 @@ impl Driver for Primary {
             return Ok(());
         }
         self.unreplicated.lock().push(name);
-        Err(PutError::Unknown(STANDBY_DOWN.to_owned()))
+        Err(PutError::Unknown(STANDBY_DOWN_MESSAGE.to_owned()))
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         if !self.replicates().await {
-            return Err(DriverError(STANDBY_DOWN.to_owned()));
+            return Err(DriverError(STANDBY_DOWN_MESSAGE.to_owned()));
         }
         Ok(self.visible.get(name).await?.is_some_and(|value| flatten(value).starts_with(prefix)))
     }
@@ -88,18 +88,18 @@ impl Driver for Primary {
 }
 
 /// The fixture of a failover scenario: an owner that has written `T1 a`, and a second broker's client of the same journal.
-struct Setup {
-    primary: Arc<Primary>,
+struct FailoverFixture {
+    primary: Arc<SimulatedPrimary>,
     owner: Owner,
     journal: Arc<dyn Journal>,
     other: Arc<dyn Journal>,
 }
 
-impl Setup {
-    async fn new(connect: Connect) -> Self {
-        let primary = Arc::new(Primary::default());
+impl FailoverFixture {
+    async fn new(connect: DriverFactory) -> Self {
+        let primary = Arc::new(SimulatedPrimary::default());
         let open =
-            || -> Arc<dyn Journal> { journal_over(&Arc::new(connect(Arc::<Primary>::clone(&primary)))) };
+            || -> Arc<dyn Journal> { journal_over(&Arc::new(connect(Arc::<SimulatedPrimary>::clone(&primary)))) };
         let (journal, other) = (open(), open());
         let mut owner = Owner::take_over(&*journal, 1, 0).await;
         owner.append(&*journal, "a").await;
@@ -117,11 +117,11 @@ impl Setup {
 }
 
 /// Runs the failover scenarios. `connect` wraps the simulated store in the driver under test, such as a cache.
-pub async fn failover_outcomes(connect: Connect) -> Vec<Outcome> {
+pub async fn failover_outcomes(connect: DriverFactory) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     macro_rules! run {
         ($($scenario:ident)*) => {$(
-            let result = run_scenario(Box::pin($scenario(Setup::new(connect).await)), SECONDS_MAX).await;
+            let result = run_scenario(Box::pin($scenario(FailoverFixture::new(connect).await)), SCENARIO_TIMEOUT_SECONDS).await;
             outcomes.push(Outcome { scenario: concat!("failover::", stringify!($scenario)), result });
         )*};
     }
@@ -130,20 +130,20 @@ pub async fn failover_outcomes(connect: Connect) -> Vec<Outcome> {
     outcomes
 }
 
-async fn unreplicated_append_fails(mut setup: Setup) {
+async fn unreplicated_append_fails(mut setup: FailoverFixture) {
     let appended = setup.append_without_standby().await;
     assert!(matches!(appended, Err(AppendError::Unknown(Slot(2), _))), "{appended:?}");
 }
 
 /// The failover happens between the candidate's scan and its first write.
-async fn takeover_leaves_no_gap(mut setup: Setup) {
+async fn takeover_leaves_no_gap(mut setup: FailoverFixture) {
     let _ = setup.append_without_standby().await;
     setup.primary.is_failover_due.store(true, Ordering::Relaxed);
     Owner::take_over(&*setup.other, 2, 0).await.append(&*setup.other, "c").await;
     assert_eq!(setup.stored().await, "T1 a T2 c");
 }
 
-async fn lost_entries_are_not_cached(mut setup: Setup) {
+async fn lost_entries_are_not_cached(mut setup: FailoverFixture) {
     let _ = setup.append_without_standby().await;
     assert!(
         Owner::try_take_over(&*setup.journal, claim(1, 1)).await.is_err(),
@@ -154,7 +154,7 @@ async fn lost_entries_are_not_cached(mut setup: Setup) {
     assert_eq!(setup.stored().await, "T1 a T2 c");
 }
 
-async fn followers_read_durable_entries(mut setup: Setup) {
+async fn followers_read_durable_entries(mut setup: FailoverFixture) {
     assert_eq!(describe(&*setup.other).await, "T1 a");
     let _ = setup.append_without_standby().await;
     assert!(setup.other.read(Slot(2), 1 << 20).await.is_err(), "the entry may still be lost");
@@ -162,7 +162,7 @@ async fn followers_read_durable_entries(mut setup: Setup) {
     assert!(setup.other.read(Slot(2), 1 << 20).await.unwrap().is_empty());
 }
 
-async fn unreplicated_marker_deletes_nothing(mut setup: Setup) {
+async fn unreplicated_marker_deletes_nothing(mut setup: FailoverFixture) {
     let checkpoint = setup.owner.checkpoint(&*setup.journal, "c").await;
     setup.primary.is_standby_down.store(true, Ordering::Relaxed);
     // The second trim finds the unreplicated marker that the first one wrote.

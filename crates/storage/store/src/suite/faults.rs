@@ -24,7 +24,7 @@ pub enum Op {
     Delete,
 }
 
-type Filter = Box<dyn FnMut(&Op) -> bool + Send>;
+type HoldFilter = Box<dyn FnMut(&Op) -> bool + Send>;
 
 struct HeldCall {
     op: Op,
@@ -47,7 +47,7 @@ impl HeldCall {
 /// A driver that holds the calls that match a filter until the test releases them. Held calls are numbered in order of arrival.
 pub struct Held<D> {
     driver: Arc<D>,
-    filter: Mutex<Filter>,
+    filter: Mutex<HoldFilter>,
     calls: Mutex<Vec<HeldCall>>,
     gets_ahead: usize,
 }
@@ -60,7 +60,7 @@ impl<D: Driver> Held<D> {
 
     /// Like `new`, but allows `gets_ahead` concurrent read-ahead gets.
     pub fn ahead(driver: Arc<D>, gets_ahead: usize) -> Arc<Self> {
-        let filter = Mutex::new(Box::new(|_: &Op| false) as Filter);
+        let filter = Mutex::new(Box::new(|_: &Op| false) as HoldFilter);
         Arc::new(Self { driver, filter, calls: Mutex::default(), gets_ahead })
     }
 
@@ -213,7 +213,7 @@ pub enum Fate {
 }
 
 #[derive(Default)]
-struct Script {
+struct FailureScript {
     fates: VecDeque<Fate>,
     failing_gets: usize,
     delete_only: Option<usize>,
@@ -222,7 +222,7 @@ struct Script {
 /// A driver that returns scripted failures, and behaves like the wrapped driver once the script is exhausted.
 pub struct Lossy<D> {
     driver: Arc<D>,
-    script: Mutex<Script>,
+    script: Mutex<FailureScript>,
 }
 
 impl<D: Driver> Lossy<D> {

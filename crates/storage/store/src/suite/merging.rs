@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The number of slots in each file. Each slot has one batch of two offsets for every partition.
-const FILE_SLOTS: u64 = 10;
+const SLOTS_PER_FILE: u64 = 10;
 const PARTITIONS: [u8; 4] = [3, 1, 4, 2];
 
 fn partition(number: u8) -> PartitionId {
@@ -25,13 +25,13 @@ fn partition(number: u8) -> PartitionId {
 }
 
 /// Returns unique contents for a batch. One batch is larger than a merge reads at a time.
-fn bytes_of(number: u8, base_offset: Offset) -> Bytes {
+fn batch_contents(number: u8, base_offset: Offset) -> Bytes {
     let times = if number == 4 && base_offset == 8 { 30_000 } else { 1 + base_offset as usize % 7 };
     Bytes::from(format!("<{number}:{base_offset}>").repeat(times))
 }
 
 fn is_intact(batch: &BatchAt, bytes: &Bytes) -> bool {
-    PARTITIONS.iter().any(|number| bytes_of(*number, batch.base_offset) == bytes)
+    PARTITIONS.iter().any(|number| batch_contents(*number, batch.base_offset) == bytes)
 }
 
 fn refuses_offset_24(batch: &BatchAt, bytes: &Bytes) -> bool {
@@ -49,11 +49,11 @@ struct Fixture<H: Harness> {
 
 impl<H: Harness<Driver: Segments>> Fixture<H> {
     /// Writes and seals `count` files, and starts an active one.
-    async fn fill(harness: H, count: u64) -> Self {
+    async fn with_sealed_files(harness: H, count: u64) -> Self {
         let store = harness.handle().await;
         let mut infos = Vec::new();
         for file in 0..count {
-            let slots = Slot(file * FILE_SLOTS)..Slot((file + 1) * FILE_SLOTS);
+            let slots = Slot(file * SLOTS_PER_FILE)..Slot((file + 1) * SLOTS_PER_FILE);
             let mut batches = Vec::new();
             for slot in slots.start.0..slots.end.0 {
                 batches.extend(put(&*store, slot).await);
@@ -62,7 +62,7 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
             store.roll(slots.end).await.unwrap();
             infos.push(store.seal(slots, batches).await.unwrap());
         }
-        put(&*store, count * FILE_SLOTS).await;
+        put(&*store, count * SLOTS_PER_FILE).await;
         Self { harness, store, infos, head: Mutex::default() }
     }
 
@@ -89,18 +89,18 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
     }
 
     /// Creates a store with `count` sealed files, and trims its journal up to the active file.
-    async fn trimmed(harness: H, count: u64) -> Self {
-        let files = Self::fill(harness, count).await;
-        files.trim(count * FILE_SLOTS).await;
+    async fn with_trimmed_journal(harness: H, count: u64) -> Self {
+        let files = Self::with_sealed_files(harness, count).await;
+        files.trim(count * SLOTS_PER_FILE).await;
         files
     }
 
-    fn plan(&self, inputs: &[SegmentId], keep: &[(u8, Offset)]) -> Merge {
+    fn build_merge(&self, inputs: &[SegmentId], keep: &[(u8, Offset)]) -> Merge {
         let keep = keep.iter().map(|(number, from)| (partition(*number), offsets_from(*from))).collect();
         Merge { inputs: inputs.to_vec(), keep, rewrite: BTreeMap::new(), check: is_intact }
     }
 
-    fn ids(&self, files: Range<usize>) -> Vec<SegmentId> {
+    fn segment_ids(&self, files: Range<usize>) -> Vec<SegmentId> {
         self.infos[files].iter().map(|info| info.id).collect()
     }
 
@@ -151,18 +151,18 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
 
     /// Asserts that the segments hold exactly these offsets of a partition, with the expected bytes.
     async fn check(&self, infos: &[SegmentInfo], number: u8, offsets: Range<Offset>) {
-        self.check_parts(infos, number, &[offsets]).await;
+        self.assert_offset_ranges(infos, number, &[offsets]).await;
     }
 
-    async fn check_parts(&self, infos: &[SegmentInfo], number: u8, parts: &[Range<Offset>]) {
+    async fn assert_offset_ranges(&self, infos: &[SegmentInfo], number: u8, parts: &[Range<Offset>]) {
         let batches = self.batches(infos, number).await;
         let bases: Vec<Offset> = batches.iter().map(|batch| batch.base_offset).collect();
         let expected = parts.iter().flat_map(|offsets| offsets.clone().step_by(2));
         assert_eq!(bases, expected.collect::<Vec<_>>(), "partition {number}");
         let values = self.store.read(&batches).await.unwrap();
         for (batch, value) in batches.iter().zip(values) {
-            assert_eq!((batch.last_offset, batch.time), (batch.base_offset + 1, time_of(batch.base_offset)));
-            assert!(flatten(value) == bytes_of(number, batch.base_offset), "partition {number}, {batch:?}");
+            assert_eq!((batch.last_offset, batch.time), (batch.base_offset + 1, expected_batch_time(batch.base_offset)));
+            assert!(flatten(value) == batch_contents(number, batch.base_offset), "partition {number}, {batch:?}");
         }
     }
 }
@@ -173,7 +173,7 @@ fn offsets_from(from: Offset) -> Vec<Range<Offset>> {
 }
 
 /// Returns the expected time of a batch. Every second batch has no timestamp.
-fn time_of(base_offset: Offset) -> BatchTime {
+fn expected_batch_time(base_offset: Offset) -> BatchTime {
     BatchTime::of(if base_offset % 4 == 0 { 1000 - base_offset } else { -1 }, 500 + base_offset)
 }
 
@@ -184,13 +184,13 @@ async fn put(store: &impl Driver, slot: u64) -> Vec<(PartitionId, BatchAt)> {
     for number in PARTITIONS {
         payload.extend_from_slice(b"record header");
         let base_offset = slot as Offset * 2;
-        let bytes = bytes_of(number, base_offset);
+        let bytes = batch_contents(number, base_offset);
         let place = Place::Journal { key, at: payload.len() as u32 };
         payload.extend_from_slice(&bytes);
         let batch = BatchAt {
             base_offset,
             last_offset: base_offset + 1,
-            time: time_of(base_offset),
+            time: expected_batch_time(base_offset),
             place,
             bytes: bytes.len() as u32,
         };
@@ -215,7 +215,7 @@ async fn put(store: &impl Driver, slot: u64) -> Vec<(PartitionId, BatchAt)> {
 }
 
 pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Fixture::trimmed(harness, 4).await;
+    let mut files = Fixture::with_trimmed_journal(harness, 4).await;
     let mut old = Vec::new();
     for number in PARTITIONS {
         old.extend(files.batches(&files.infos, number).await);
@@ -223,7 +223,7 @@ pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments
     let before = files.store.read(&old).await.unwrap();
     // Partition 1 is fully retained. Partition 2 starts within a batch of the second file, and 3 after the last file. The topic of 4 was
     // deleted.
-    let merge = files.plan(&files.ids(0..3), &[(1, 0), (2, 25), (3, 1000)]);
+    let merge = files.build_merge(&files.segment_ids(0..3), &[(1, 0), (2, 25), (3, 1000)]);
     let info = files.run_merge(&merge).await.unwrap().expect("something is left");
     assert_eq!(info.id, SegmentId { first: Slot(0), generation: 1 });
     assert_eq!(info.slots, Slot(0)..Slot(30));
@@ -240,7 +240,7 @@ pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments
         files.check(&list, 3, 60..80).await;
         match round {
             0 => {
-                assert_eq!(files.store.replaced(), files.ids(0..3));
+                assert_eq!(files.store.replaced(), files.segment_ids(0..3));
                 files.delete_replaced().await;
                 for batch in &old {
                     let gone = batch.segment().filter(|id| *id != last.id);
@@ -261,9 +261,9 @@ pub(super) async fn needed_is_kept_and_the_rest_goes<H: Harness<Driver: Segments
 
 /// A merged segment stores its batches sorted by partition and offset.
 pub(super) async fn runs_are_sorted<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Fixture::trimmed(harness, 5).await;
+    let files = Fixture::with_trimmed_journal(harness, 5).await;
     let keep = PARTITIONS.map(|number| (number, 0));
-    let info = files.run_merge(&files.plan(&files.ids(0..5), &keep)).await.unwrap().unwrap();
+    let info = files.run_merge(&files.build_merge(&files.segment_ids(0..5), &keep)).await.unwrap().unwrap();
     let mut last = None;
     for number in [1, 2, 3, 4] {
         files.check(std::slice::from_ref(&info), number, 0..100).await;
@@ -277,16 +277,16 @@ pub(super) async fn runs_are_sorted<H: Harness<Driver: Segments>>(harness: H) {
 
 /// A merge that retains no batches writes no segment.
 pub(super) async fn nothing_left_is_nothing_written<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Fixture::trimmed(harness, 2).await;
-    let merge = files.plan(&files.ids(0..2), &[(1, 40), (2, 1000)]);
+    let files = Fixture::with_trimmed_journal(harness, 2).await;
+    let merge = files.build_merge(&files.segment_ids(0..2), &[(1, 40), (2, 1000)]);
     assert_eq!(files.run_merge(&merge).await, Ok(None));
     assert_eq!((files.list().await, files.store.replaced()), (files.infos.clone(), vec![]));
 }
 
 /// A merge is rejected while an input has slots at or above the journal's head.
 pub(super) async fn what_the_journal_needs_is_refused<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Fixture::fill(harness, 3).await;
-    let merge = files.plan(&files.ids(1..3), &[(1, 0)]);
+    let files = Fixture::with_sealed_files(harness, 3).await;
+    let merge = files.build_merge(&files.segment_ids(1..3), &[(1, 0)]);
     for head in [None, Some(10), Some(29)] {
         if let Some(head) = head {
             files.trim(head).await;
@@ -300,8 +300,8 @@ pub(super) async fn what_the_journal_needs_is_refused<H: Harness<Driver: Segment
 }
 
 pub(super) async fn damage_is_not_copied<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Fixture::trimmed(harness, 3).await;
-    let mut merge = files.plan(&files.ids(0..3), &[(1, 0), (2, 0)]);
+    let files = Fixture::with_trimmed_journal(harness, 3).await;
+    let mut merge = files.build_merge(&files.segment_ids(0..3), &[(1, 0), (2, 0)]);
     merge.check = refuses_offset_24;
     let refused = files.run_merge(&merge).await;
     let Err(SegmentError::Damaged { id, what }) = refused else { panic!("{refused:?}") };
@@ -317,32 +317,32 @@ pub(super) async fn damage_is_not_copied<H: Harness<Driver: Segments>>(harness: 
 
 /// A log and its fork need different offset ranges of the same stored partition.
 pub(super) async fn a_merged_segment_may_have_gaps<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Fixture::trimmed(harness, 4).await;
-    let mut merge = files.plan(&files.ids(0..3), &[]);
+    let mut files = Fixture::with_trimmed_journal(harness, 4).await;
+    let mut merge = files.build_merge(&files.segment_ids(0..3), &[]);
     merge.keep.insert(partition(1), vec![50..Offset::MAX, 4..10, 6..12]);
     merge.keep.insert(partition(2), vec![0..2, 30..32]);
     let info = files.run_merge(&merge).await.unwrap().unwrap();
     let check = async |files: &Fixture<H>, info: &SegmentInfo| {
-        files.check_parts(std::slice::from_ref(info), 1, &[4..12, 50..60]).await;
-        files.check_parts(std::slice::from_ref(info), 2, &[0..2, 30..32]).await;
+        files.assert_offset_ranges(std::slice::from_ref(info), 1, &[4..12, 50..60]).await;
+        files.assert_offset_ranges(std::slice::from_ref(info), 2, &[0..2, 30..32]).await;
     };
     check(&files, &info).await;
     files = files.restart().await;
     assert_eq!(files.list().await[0], info);
     check(&files, &info).await;
-    let second_merge = files.plan(&[info.id, files.infos[3].id], &[(1, 8), (2, 0)]);
+    let second_merge = files.build_merge(&[info.id, files.infos[3].id], &[(1, 8), (2, 0)]);
     let info = files.run_merge(&second_merge).await.unwrap().unwrap();
-    files.check_parts(&[info], 1, &[8..12, 50..80]).await;
+    files.assert_offset_ranges(&[info], 1, &[8..12, 50..80]).await;
 }
 
 pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Fixture::trimmed(harness, 5).await;
-    let first = files.run_merge(&files.plan(&files.ids(0..2), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
-    let second = files.run_merge(&files.plan(&files.ids(3..5), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
+    let mut files = Fixture::with_trimmed_journal(harness, 5).await;
+    let first = files.run_merge(&files.build_merge(&files.segment_ids(0..2), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
+    let second = files.run_merge(&files.build_merge(&files.segment_ids(3..5), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
     assert_eq!(files.list().await, [first.clone(), files.infos[2].clone(), second.clone()]);
     // Merge again while the inputs of the first two merges still exist.
     let inputs = [first.id, files.infos[2].id, second.id];
-    let third = files.run_merge(&files.plan(&inputs, &[(1, 33), (2, 30)])).await.unwrap().unwrap();
+    let third = files.run_merge(&files.build_merge(&inputs, &[(1, 33), (2, 30)])).await.unwrap().unwrap();
     assert_eq!((third.id.generation, third.slots.clone()), (2, Slot(0)..Slot(50)));
     assert_eq!(files.store.replaced().len(), 7);
     for _ in 0..2 {
@@ -353,7 +353,7 @@ pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(ha
         files.delete_replaced().await;
     }
     // A single segment can be merged on its own, and a merged segment can be deleted like any other.
-    let last = files.run_merge(&files.plan(&[third.id], &[(2, 90)])).await.unwrap().unwrap();
+    let last = files.run_merge(&files.build_merge(&[third.id], &[(2, 90)])).await.unwrap().unwrap();
     files.delete_replaced().await;
     files.check(std::slice::from_ref(&last), 2, 90..100).await;
     Segments::delete(&*files.store, last.id).await.unwrap();
@@ -365,24 +365,24 @@ pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(ha
 
 /// A merge may span the slots of segments that were deleted.
 pub(super) async fn over_a_gap<H: Harness<Driver: Segments>>(harness: H) {
-    let mut files = Fixture::trimmed(harness, 4).await;
+    let mut files = Fixture::with_trimmed_journal(harness, 4).await;
     for dead in [1, 2] {
         Segments::delete(&*files.store, files.infos[dead].id).await.unwrap();
     }
     let inputs = [files.infos[0].id, files.infos[3].id];
-    let info = files.run_merge(&files.plan(&inputs, &[(1, 0)])).await.unwrap().unwrap();
+    let info = files.run_merge(&files.build_merge(&inputs, &[(1, 0)])).await.unwrap().unwrap();
     assert_eq!(info.slots, Slot(0)..Slot(40));
     files.delete_replaced().await;
     files = files.restart().await;
     assert_eq!(files.list().await, std::slice::from_ref(&info));
     let bases: Vec<_> = files.batches(&[info], 1).await.iter().map(|batch| batch.base_offset).collect();
     assert_eq!(bases, (0..20).chain(60..80).step_by(2).collect::<Vec<_>>());
-    let lost = files.plan(&[SegmentId::sealed(Slot(10))], &[(1, 0)]);
+    let lost = files.build_merge(&[SegmentId::sealed(Slot(10))], &[(1, 0)]);
     assert_eq!(files.run_merge(&lost).await, Err(SegmentError::Gone(SegmentId::sealed(Slot(10)))));
 }
 
 pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harness: H) {
-    let files = Fixture::trimmed(harness, 8).await;
+    let files = Fixture::with_trimmed_journal(harness, 8).await;
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let readers: Vec<_> = (0..2)
         .map(|_| {
@@ -398,7 +398,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
                                 Ok(values) => {
                                     for (batch, value) in batches.iter().zip(values) {
                                         let number = extent.partition.topic.0[0];
-                                        assert!(flatten(value) == bytes_of(number, batch.base_offset));
+                                        assert!(flatten(value) == batch_contents(number, batch.base_offset));
                                     }
                                     successes += 1;
                                 }
@@ -417,7 +417,7 @@ pub(super) async fn readers_race_with_merges<H: Harness<Driver: Segments>>(harne
     for round in 0..6 {
         let list = files.list().await;
         let inputs: Vec<_> = list.iter().take(2).map(|info| info.id).collect();
-        let merged = files.run_merge(&files.plan(&inputs, &keep)).await.unwrap();
+        let merged = files.run_merge(&files.build_merge(&inputs, &keep)).await.unwrap();
         assert!(merged.is_some(), "round {round}");
         files.delete_replaced().await;
     }

@@ -12,7 +12,7 @@ use super::{
 use crate::{AppendError, Carrier, Driver, Header, Journal, Name, PutError, Tail, Written};
 
 /// An upper bound on the driver calls of any scan or takeover of these small journals.
-const CALLS_MAX: usize = 200;
+const DRIVER_CALLS_MAX: usize = 200;
 
 pub(super) async fn zombie_lands_after_a_trim<H: Harness>(harness: H) {
     // All puts of the old owner are applied after the trim, including those that had already been applied before it.
@@ -123,21 +123,21 @@ async fn active_owner<H: Harness>(harness: &H, trimmed: bool) -> ActiveOwner<H::
 }
 
 /// The read-ahead windows that the scenarios try.
-const GETS_AHEAD: [usize; 2] = [1, 4];
+const READ_AHEAD_WINDOWS: [usize; 2] = [1, 4];
 
 /// The parameters of one run of a race.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Case {
+struct RaceParameters {
     trimmed: bool,
     gets_ahead: usize,
 }
 
 /// Enumerates the pairs of driver calls at which the owner interferes: the index of the first call, and the number of calls between it and
 /// the second.
-fn interruption_points() -> impl Iterator<Item = (Case, usize, usize)> {
-    let cases = [false, true].map(|trimmed| GETS_AHEAD.map(|gets_ahead| Case { trimmed, gets_ahead }));
+fn interruption_points() -> impl Iterator<Item = (RaceParameters, usize, usize)> {
+    let cases = [false, true].map(|trimmed| READ_AHEAD_WINDOWS.map(|gets_ahead| RaceParameters { trimmed, gets_ahead }));
     cases.into_iter().flatten().flat_map(|case| {
-        (0..CALLS_MAX).flat_map(move |first| [0, 1, 2, 5, 9].map(|second| (case, first, second)))
+        (0..DRIVER_CALLS_MAX).flat_map(move |first| [0, 1, 2, 5, 9].map(|second| (case, first, second)))
     })
 }
 
@@ -230,7 +230,7 @@ pub(super) async fn acquire_during_trims<H: Harness>(_: H) {
 
 pub(super) async fn trim_during_a_takeover<H: Harness>(_: H) {
     // Hold the old owner's trim at each of its calls in turn. Meanwhile, another owner takes over and trims too.
-    for first in 0..CALLS_MAX {
+    for first in 0..DRIVER_CALLS_MAX {
         let harness = H::fresh().await;
         let held = Held::new(harness.handle().await);
         let (one, other) = (journal_over(&held), open(&harness).await);

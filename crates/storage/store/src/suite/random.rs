@@ -42,7 +42,7 @@ const REQUIRED_EVENTS: [&str; 7] = [
     "reads and deletions failed",
 ];
 /// The brokers' read-ahead window, which alternates from seed to seed.
-const GETS_AHEAD: [usize; 2] = [1, 3];
+const READ_AHEAD_WINDOWS: [usize; 2] = [1, 3];
 
 /// A SplitMix64 random number generator.
 struct Rng(u64);
@@ -63,7 +63,7 @@ impl Rng {
 
 /// The number of occurrences of each fault or event.
 type EventCounts = BTreeMap<&'static str, u64>;
-type Acknowledged = BTreeMap<Slot, EntryHash>;
+type AcknowledgedHashes = BTreeMap<Slot, EntryHash>;
 
 struct Broker<H: Harness> {
     held: Arc<Held<H::Driver>>,
@@ -79,14 +79,14 @@ struct Broker<H: Harness> {
     /// This owner's acknowledged entries, starting with its Takeover. A trim picks its head marker from them.
     acknowledged_headers: Vec<Header>,
     /// The running scan, and the entries that were acknowledged when it started.
-    scan: Option<(Acknowledged, JoinHandle<Result<Tail, ReadError>>)>,
+    scan: Option<(AcknowledgedHashes, JoinHandle<Result<Tail, ReadError>>)>,
     trim: Option<JoinHandle<Result<(), TrimError>>>,
 }
 
 /// The test's global view of the run, which the brokers can't see.
 #[derive(Default)]
 struct Oracle {
-    acknowledged: Acknowledged,
+    acknowledged: AcknowledgedHashes,
     checkpoint: Option<Slot>,
     event_counts: EventCounts,
     /// The header of every entry that was ever put, by its hash.
@@ -107,7 +107,7 @@ impl Oracle {
     }
 
     /// Asserts that the chain that ends with the hash `end` contains all `acknowledged` entries.
-    fn assert_on_chain(&self, end: EntryHash, acknowledged: &Acknowledged, context: &str) {
+    fn assert_on_chain(&self, end: EntryHash, acknowledged: &AcknowledgedHashes, context: &str) {
         let (mut hash, mut left) = (end, acknowledged.len());
         while let Some(header) = self.entries.get(&hash) {
             if let Some(expected) = acknowledged.get(&header.key.slot) {
@@ -124,7 +124,7 @@ impl Oracle {
         assert_eq!(left, 0, "{context}: acknowledged entries are not on the chain");
     }
 
-    fn audit(&self, tail: &Tail, before: &Acknowledged) {
+    fn assert_scan_valid(&self, tail: &Tail, before: &AcknowledgedHashes) {
         self.assert_on_chain(tail.hash, before, "a scan");
         let marker = tail.head.as_ref().map(|head| head.slot);
         assert!(marker <= self.checkpoint, "marker {marker:?} is above checkpoint {:?}", self.checkpoint);
@@ -171,7 +171,7 @@ impl<H: Harness> Broker<H> {
     }
 
     /// Waits until every running task of the broker is blocked in a held driver call.
-    async fn settle(&self) {
+    async fn wait_until_blocked(&self) {
         let mut yielder = Yielder::default();
         loop {
             // Each task waits for one call, or for several gets if it reads ahead.
@@ -233,7 +233,7 @@ impl<H: Harness> Broker<H> {
         }
         if let Some((before, task)) = self.scan.take_if(|(_, task)| task.is_finished()) {
             match task.await.expect("no panic") {
-                Ok(tail) => oracle.audit(&tail, &before),
+                Ok(tail) => oracle.assert_scan_valid(&tail, &before),
                 Err(ReadError::Io(_)) => {}
                 Err(error) => panic!("broker {id}: {error}"),
             }
@@ -244,7 +244,7 @@ impl<H: Harness> Broker<H> {
     }
 
     /// Releases a random held call, and sometimes injects a fault into it.
-    async fn advance(&mut self, oracle: &mut Oracle, rng: &mut Rng) {
+    async fn release_random_call(&mut self, oracle: &mut Oracle, rng: &mut Rng) {
         let waiting = self.held.waiting();
         if waiting.is_empty() {
             return;
@@ -268,7 +268,7 @@ impl<H: Harness> Broker<H> {
     }
 
     /// Applies a random earlier put of this broker, which may have been applied before.
-    async fn land_again(&mut self, oracle: &mut Oracle, rng: &mut Rng) {
+    async fn reapply_random_put(&mut self, oracle: &mut Oracle, rng: &mut Rng) {
         if !self.puts.is_empty() {
             oracle.count("puts that landed late or again");
             self.held.land(self.puts[rng.below(self.puts.len())]).await.ok();
@@ -318,7 +318,7 @@ async fn run<H: Harness>(seed: u64) -> EventCounts {
     let harness = H::fresh().await;
     let (mut rng, mut oracle, mut brokers) = (Rng(seed), Oracle::default(), Vec::new());
     for _ in 0..BROKERS {
-        brokers.push(Broker::new(&harness, GETS_AHEAD[(seed % 2) as usize]).await);
+        brokers.push(Broker::new(&harness, READ_AHEAD_WINDOWS[(seed % 2) as usize]).await);
     }
     // Vary the rates, so that some seeds have stable owners and others have many takeovers.
     let (crashes, starts) = (1 + rng.below(4), 10 + rng.below(30));
@@ -336,11 +336,11 @@ async fn run<H: Harness>(seed: u64) -> EventCounts {
                 oracle.count("brokers crashed");
                 brokers[id].crash();
             }
-            roll if roll < crashes + 8 => brokers[id].land_again(&mut oracle, &mut rng).await,
+            roll if roll < crashes + 8 => brokers[id].reapply_random_put(&mut oracle, &mut rng).await,
             roll if roll < crashes + 8 + starts => brokers[id].start(&oracle, &mut rng, id),
-            _ => brokers[id].advance(&mut oracle, &mut rng).await,
+            _ => brokers[id].release_random_call(&mut oracle, &mut rng).await,
         }
-        brokers[id].settle().await;
+        brokers[id].wait_until_blocked().await;
         brokers[id].collect(&mut oracle, id).await;
     }
     // Apply every put that was ever in flight.
@@ -352,12 +352,12 @@ async fn run<H: Harness>(seed: u64) -> EventCounts {
         }
     }
     let journal = open(&harness).await;
-    oracle.audit(&journal.tail().await.expect("whole"), &oracle.acknowledged);
+    oracle.assert_scan_valid(&journal.tail().await.expect("whole"), &oracle.acknowledged);
     let mut owner = Owner::take_over(&*journal, 9, 0).await;
     owner.append(&*journal, "the end").await;
     let (tail, entries) = read_chain(&*journal, 200).await.expect("whole");
     let first = tail.head.map_or(Slot(0), |head| head.slot);
-    let read: Acknowledged =
+    let read: AcknowledgedHashes =
         entries.iter().map(|entry| (entry.header.key.slot, entry.header.hash())).collect();
     for (slot, hash) in oracle.acknowledged.range(first..) {
         assert_eq!(read.get(slot), Some(hash), "slot {slot} reads back");

@@ -12,10 +12,10 @@ use crate::{
     AcquireError, AppendError, Driver, Entry, Journal, Name, Nonce, PutError, ReadError, Tail, Written,
 };
 
-type Append = tokio::task::JoinHandle<Result<(), AppendError>>;
+type AppendTask = tokio::task::JoinHandle<Result<(), AppendError>>;
 
 /// Spawns an append without waiting for it, so that later appends may complete first.
-fn spawn_append(journal: &Arc<impl Journal>, entry: Entry) -> Append {
+fn spawn_append(journal: &Arc<impl Journal>, entry: Entry) -> AppendTask {
     let journal = Arc::clone(journal);
     tokio::spawn(async move { journal.append(entry, Written::ignore()).await })
 }

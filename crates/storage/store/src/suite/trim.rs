@@ -19,12 +19,12 @@ pub(super) async fn entries<H: Harness>(harness: &H) -> Vec<(u32, u64)> {
         .collect()
 }
 
-async fn heads<H: Harness>(harness: &H) -> Vec<Name> {
+async fn stored_head_markers<H: Harness>(harness: &H) -> Vec<Name> {
     harness.handle().await.list(Listing::Heads).await.unwrap()
 }
 
 /// Writes a journal with three successive owners: `T1 a b T2 c T3 d`.
-async fn three_owners<H: Harness>(harness: &H) -> (Arc<Carrier<H::Driver>>, Owner) {
+async fn write_with_three_owners<H: Harness>(harness: &H) -> (Arc<Carrier<H::Driver>>, Owner) {
     let journal = open(harness).await;
     Owner::take_over(&*journal, 1, 0).await.append(&*journal, "a b").await;
     Owner::take_over(&*journal, 2, 0).await.append(&*journal, "c").await;
@@ -34,14 +34,14 @@ async fn three_owners<H: Harness>(harness: &H) -> (Arc<Carrier<H::Driver>>, Owne
 }
 
 pub(super) async fn keeps_takeovers_only<H: Harness>(harness: H) {
-    let (journal, mut owner) = three_owners(&harness).await;
+    let (journal, mut owner) = write_with_three_owners(&harness).await;
     owner.checkpoint_and_trim(&*journal, "one").await;
     assert_eq!(
         entries(&harness).await,
         [(0, 0), (1, 3), (2, 5), (3, 7)],
         "takeovers and the checkpoint stay"
     );
-    assert_eq!(heads(&harness).await, [Name::Head(Slot(7))]);
+    assert_eq!(stored_head_markers(&harness).await, [Name::Head(Slot(7))]);
     owner.append(&*journal, "e").await;
     assert_eq!(describe(&*journal).await, "@7 [one] e");
     // The next owner also preserves the old Takeovers, although it never read them. Superseded head markers are deleted.
@@ -50,7 +50,7 @@ pub(super) async fn keeps_takeovers_only<H: Harness>(harness: H) {
     next.append(&*fresh, "f").await;
     next.checkpoint_and_trim(&*fresh, "two").await;
     assert_eq!(entries(&harness).await, [(0, 0), (1, 3), (2, 5), (3, 9), (4, 11)]);
-    assert_eq!(heads(&harness).await, [Name::Head(Slot(11))]);
+    assert_eq!(stored_head_markers(&harness).await, [Name::Head(Slot(11))]);
     let head = fresh.head().await.unwrap().unwrap();
     assert_eq!((head.slot, head.key_epoch, &head.checkpoint[..]), (Slot(11), Epoch(4), &b"two"[..]));
     drop((journal, fresh));
@@ -62,7 +62,7 @@ pub(super) async fn trims_what_it_never_read<H: Harness>(harness: H) {
     // Trim through a handle that has read nothing, and through one that has read only the first entries.
     let early = open(&harness).await;
     Owner::take_over(&*early, 1, 0).await.append(&*early, "a").await;
-    let (journal, mut owner) = three_owners(&harness).await;
+    let (journal, mut owner) = write_with_three_owners(&harness).await;
     let one = owner.checkpoint(&*journal, "one").await;
     let two = owner.checkpoint(&*journal, "two").await;
     open(&harness).await.trim(head(&one, "one")).await.unwrap();
@@ -95,7 +95,7 @@ pub(super) async fn leftovers_of_fenced_owners_go<H: Harness>(harness: H) {
 }
 
 pub(super) async fn marker_before_deletes<H: Harness>(harness: H) {
-    let (_, mut owner) = three_owners(&harness).await;
+    let (_, mut owner) = write_with_three_owners(&harness).await;
     let held = Held::new(harness.handle().await);
     let journal = journal_over(&held);
     journal.tail().await.unwrap();
@@ -127,13 +127,13 @@ pub(super) async fn marker_before_deletes<H: Harness>(harness: H) {
         journal.trim(head(&checkpoint, "c")).await.unwrap();
         lossy.next_puts([]);
         assert_eq!(journal.head().await.unwrap(), Some(head(&checkpoint, "c")));
-        assert_eq!(heads(&harness).await.len(), 1);
+        assert_eq!(stored_head_markers(&harness).await.len(), 1);
     }
     let checkpoint = owner.checkpoint(&*journal, "d").await;
-    let (before, marker) = (entries(&harness).await, heads(&harness).await);
+    let (before, marker) = (entries(&harness).await, stored_head_markers(&harness).await);
     lossy.next_puts([LostBefore; 1000]);
     assert!(journal.trim(head(&checkpoint, "d")).await.is_err());
-    assert_eq!((entries(&harness).await, heads(&harness).await), (before, marker));
+    assert_eq!((entries(&harness).await, stored_head_markers(&harness).await), (before, marker));
     assert_eq!(describe(&*open(&harness).await).await, "@11 [c] [d]");
 }
 
@@ -141,7 +141,7 @@ pub(super) async fn marker_before_deletes<H: Harness>(harness: H) {
 pub(super) async fn cut_in_the_middle<H: Harness>(_: H) {
     for cut in 0..8 {
         let harness = H::fresh().await;
-        let (journal, mut owner) = three_owners(&harness).await;
+        let (journal, mut owner) = write_with_three_owners(&harness).await;
         owner.checkpoint_and_trim(&*journal, "one").await;
         owner.append(&*journal, "e f").await;
         drop(journal);
@@ -163,13 +163,13 @@ pub(super) async fn cut_in_the_middle<H: Harness>(_: H) {
             [(0, 0), (1, 3), (2, 5), (3, 11), (4, 13)],
             "the rest goes later"
         );
-        assert_eq!(heads(&harness).await, [Name::Head(Slot(13))]);
+        assert_eq!(stored_head_markers(&harness).await, [Name::Head(Slot(13))]);
         assert_eq!(describe(&*journal).await, "@13 [three]");
     }
 }
 
 pub(super) async fn marker_below_its_checkpoint<H: Harness>(harness: H) {
-    let (journal, mut owner) = three_owners(&harness).await;
+    let (journal, mut owner) = write_with_three_owners(&harness).await;
     let e = owner.append(&*journal, "e").await;
     owner.append(&*journal, "f").await;
     owner.checkpoint(&*journal, "covers 7").await;
@@ -192,7 +192,7 @@ pub(super) async fn marker_below_its_checkpoint<H: Harness>(harness: H) {
 }
 
 pub(super) async fn highest_marker_counts<H: Harness>(harness: H) {
-    let (journal, mut owner) = three_owners(&harness).await;
+    let (journal, mut owner) = write_with_three_owners(&harness).await;
     let early = owner.checkpoint(&*journal, "early").await;
     owner.append(&*journal, "e").await;
     let late = owner.checkpoint_and_trim(&*journal, "late").await;
@@ -205,7 +205,7 @@ pub(super) async fn highest_marker_counts<H: Harness>(harness: H) {
     assert_eq!(entries(&harness).await, [(0, 0), (1, 3), (2, 5), (3, 9)]);
     // Repeating a trim is harmless.
     other.trim(head(&late, "late")).await.unwrap();
-    assert_eq!(heads(&harness).await, [Name::Head(Slot(9))]);
+    assert_eq!(stored_head_markers(&harness).await, [Name::Head(Slot(9))]);
     owner.append(&*journal, "f").await;
     assert_eq!(describe(&*open(&harness).await).await, "@9 [late] f");
     // A marker is immutable, so a trim to the same slot with another checkpoint must fail instead of appearing to succeed.
@@ -216,7 +216,7 @@ pub(super) async fn highest_marker_counts<H: Harness>(harness: H) {
 
 /// A read below the head fails with `ReadError::Trimmed`.
 pub(super) async fn trimmed_is_said<H: Harness>(harness: H) {
-    let (journal, mut owner) = three_owners(&harness).await;
+    let (journal, mut owner) = write_with_three_owners(&harness).await;
     let stale = open(&harness).await;
     stale.tail().await.unwrap();
     owner.checkpoint_and_trim(&*journal, "k").await;
