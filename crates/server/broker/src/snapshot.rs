@@ -13,7 +13,7 @@ pub(crate) mod wire;
 
 pub use self::{
     collect::{FirstListener, HostInfo},
-    messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges},
+    messages::{StorageClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicOffsetRanges},
     topology::{Member, Topology},
     wire::{API, CLIENT_ID, decode},
 };

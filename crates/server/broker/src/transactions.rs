@@ -22,10 +22,10 @@ pub(crate) use crate::cluster::calls::JoinTransactionRequest;
 pub(crate) use commit_gate::{CommitGate, LEASE_DURATION};
 pub(crate) use marker_sender::run;
 pub(crate) use producing::join;
-pub(crate) use refusal_log::log_refused_end;
+pub(crate) use refusal_log::log_refused_end_txn;
 
 /// How long a request waits for the previous transaction to complete. After that, the client gets CONCURRENT_TRANSACTIONS and retries.
-const COMPLETION_WAIT_MAX: Duration = Duration::from_secs(2);
+const PREVIOUS_TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often a waiting request checks whether the previous transaction has completed.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a call to a coordinator on another broker.
@@ -51,7 +51,7 @@ pub(crate) fn downgrade_error_code(code: ErrorCode, knows_fenced: bool, knows_ab
     }
 }
 
-fn with_producer_id(request: Request, id: i64) -> Request {
+fn request_with_producer_id(request: Request, id: i64) -> Request {
     match request {
         Request::InitProducer { timeout_ms, current_producer, .. } => {
             Request::InitProducer { timeout_ms, current_producer, new_producer_id: Some(id) }
@@ -107,9 +107,9 @@ impl Broker {
             let reply = ask_transactions(&shard.shard, command).await;
             drop(permit);
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
-                Reply::NeedsProducerId => request = with_producer_id(request, self.producer_id().await?),
+                Reply::NeedsProducerId => request = request_with_producer_id(request, self.producer_id().await?),
                 Reply::Refused(TransactionError::ConcurrentTransactions)
-                    if self.env.clock.monotonic() - started < COMPLETION_WAIT_MAX =>
+                    if self.env.clock.monotonic() - started < PREVIOUS_TRANSACTION_WAIT_MAX =>
                 {
                     let _ = tokio::time::timeout(POLL_INTERVAL, completed).await;
                 }
@@ -121,7 +121,7 @@ impl Broker {
         }
     }
 
-    async fn join_locally(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
+    async fn join_transaction_locally(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
         // This broker may learn of a new topic later than its peers. When the transaction ends, it would then mistake the partition for a
         // deleted one.
         let image = self.local_shards.image.load();
@@ -142,7 +142,7 @@ impl Broker {
     ) -> Result<u64, ErrorCode> {
         let shard = self.local_shards.shard_of_group(id).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let peers = self.local_shards.peers().filter(|_| !self.local_shards.serves(shard));
-        let Some(peers) = peers else { return self.join_locally(id, joining).await };
+        let Some(peers) = peers else { return self.join_transaction_locally(id, joining).await };
         let image = self.local_shards.image.load();
         let (owner, _) = image.owner(shard).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         let request = (id.to_owned(), joining);
@@ -158,6 +158,6 @@ impl Broker {
         &self,
         (id, joining): (String, JoinTransactionRequest),
     ) -> Result<Result<u64, ErrorCode>, Refusal> {
-        Ok(self.join_locally(&id, joining).await)
+        Ok(self.join_transaction_locally(&id, joining).await)
     }
 }

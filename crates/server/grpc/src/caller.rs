@@ -14,7 +14,7 @@ use tonic::Status;
 use crate::Service;
 
 /// The request timeout of the in-process Kafka client.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a login is cached. After that the credentials are verified in full, because a token's signing key may have been revoked.
 const LOGIN_CACHE_TTL: Duration = Duration::from_secs(60);
 
@@ -39,7 +39,7 @@ impl Peer {
     }
 
     /// Records that the peer has made an admitted call, so that its connection is not closed as unused.
-    pub(crate) fn mark_called(&self) {
+    pub(crate) fn record_admitted_call(&self) {
         self.has_called.store(true, Ordering::Relaxed);
     }
 
@@ -68,11 +68,11 @@ impl Service {
         }
         let identity =
             self.broker.authenticate_header(authorization, peer.address).await.map_err(unauthenticated)?;
-        peer.mark_called();
+        peer.record_admitted_call();
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: "grpc".to_owned(),
-            timeout: TIMEOUT,
+            timeout: KAFKA_REQUEST_TIMEOUT,
             ..Options::default()
         };
         let client =

@@ -22,7 +22,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{ResponseStream, status::status, subscribe, unacknowledged::Unacknowledged, v1};
+use crate::{ResponseStream, status::status, subscribe, unacknowledged::UnacknowledgedMessages, v1};
 
 /// The approximate size limit of one response. By default, gRPC clients reject messages above 4 MB.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -46,19 +46,19 @@ const ACKNOWLEDGEMENT_QUEUE_MAX: usize = 100;
 type ResponseSender = Sender<Result<v1::ConsumeResponse, Status>>;
 
 /// The principal that owns a member's stream, and the channel for the member's acknowledgements.
-type Acknowledger = (Principal, Sender<v1::AcknowledgeRequest>);
+type AcknowledgementTarget = (Principal, Sender<v1::AcknowledgeRequest>);
 
 /// The consume streams that are open on this broker.
 #[derive(Clone)]
-pub(crate) struct Consumers {
+pub(crate) struct ConsumeStreams {
     broker: i32,
     /// The group members, by the consumer id that their caller received. That id consists of the broker's id and a random secret.
-    members: Arc<Mutex<BTreeMap<String, Acknowledger>>>,
+    members: Arc<Mutex<BTreeMap<String, AcknowledgementTarget>>>,
     /// One permit for each stream that may still be opened.
     streams: Arc<Semaphore>,
 }
 
-impl Consumers {
+impl ConsumeStreams {
     pub(crate) fn new(broker: i32) -> Self {
         Self { broker, members: Arc::default(), streams: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
@@ -90,7 +90,7 @@ impl Consumers {
     }
 
     /// Returns the current size limit of a response, which shrinks as more streams are open.
-    fn response_bytes(&self) -> usize {
+    fn response_bytes_max(&self) -> usize {
         let open = STREAMS_MAX - self.streams.available_permits();
         RESPONSE_BYTES_MAX.min(ALL_RESPONSES_BYTES_MAX / open.max(1))
     }
@@ -101,7 +101,7 @@ pub(crate) async fn consume(
     client: Client,
     owner: Principal,
     mut request: v1::ConsumeRequest,
-    consumers: Consumers,
+    consumers: ConsumeStreams,
 ) -> Result<ResponseStream<v1::ConsumeResponse>, Status> {
     let (sender, mut stream) = mpsc::channel(1);
     let at = match request.start {
@@ -123,10 +123,10 @@ pub(crate) async fn consume(
         text => Some(text.parse::<Filter>().map_err(|error| Status::invalid_argument(error.to_string()))?),
     };
     if request.group.is_empty() {
-        let positions = positions(&client, &request, at).await?;
-        let fetcher = Fetcher::new(client, Isolation::ReadCommitted, positions).only(filter);
+        let start_offsets = start_offsets(&client, &request, at).await?;
+        let fetcher = Fetcher::new(client, Isolation::ReadCommitted, start_offsets).only(filter);
         tokio::spawn(async move {
-            send_all(fetcher, sender, consumers).await;
+            stream_fetched_records(fetcher, sender, consumers).await;
             drop(permit);
         });
     } else {
@@ -153,9 +153,9 @@ pub(crate) async fn consume(
             format!("{}-{:032x}", consumers.broker, u128::from_be_bytes(client.env().entropy.bytes16()));
         let (acknowledge, acknowledged) = mpsc::channel(ACKNOWLEDGEMENT_QUEUE_MAX);
         consumers.members.lock().insert(name.clone(), (owner, acknowledge));
-        let member = Member {
+        let member = GroupConsumeStream {
             group: GroupConsumer::new(client, options),
-            unacknowledged: Unacknowledged::default(),
+            unacknowledged: UnacknowledgedMessages::default(),
             unacknowledged_max: match request.unacknowledged_max {
                 0 => UNACKNOWLEDGED_MAX_DEFAULT,
                 some => some as usize,
@@ -172,7 +172,7 @@ pub(crate) async fn consume(
     Ok(Box::pin(stream::poll_fn(move |cx| stream.poll_recv(cx))))
 }
 
-async fn positions(
+async fn start_offsets(
     client: &Client,
     request: &v1::ConsumeRequest,
     at: At,
@@ -199,16 +199,16 @@ async fn positions(
     client.offsets(&all, at, true).await.map_err(status)
 }
 
-async fn send_all(mut fetcher: Fetcher, sender: ResponseSender, consumers: Consumers) {
+async fn stream_fetched_records(mut fetcher: Fetcher, sender: ResponseSender, consumers: ConsumeStreams) {
     loop {
-        let bytes_max = consumers.response_bytes();
+        let bytes_max = consumers.response_bytes_max();
         fetcher.limit(FETCH_BYTES.min(bytes_max * 8));
         let fetched = tokio::select! { biased;
             () = sender.closed() => return,
             fetched = fetcher.poll() => fetched,
         };
         let mut waiting: VecDeque<_> = match fetched {
-            Ok(fetched) => fetched.into_iter().flat_map(|one| responses(one, bytes_max)).collect(),
+            Ok(fetched) => fetched.into_iter().flat_map(|one| split_into_responses(one, bytes_max)).collect(),
             Err(error) => {
                 let _ = sender.send(Err(status(error))).await;
                 return;
@@ -234,7 +234,7 @@ async fn send_all(mut fetcher: Fetcher, sender: ResponseSender, consumers: Consu
 }
 
 /// Splits one partition's fetched records into responses of about `bytes_max` at most.
-fn responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
+fn split_into_responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
     let (mut all, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
     for record in fetched.records {
         let more = record.bytes_max();
@@ -243,7 +243,7 @@ fn responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
             bytes = 0;
         }
         bytes += more;
-        open.push(consumed(&fetched.of, record));
+        open.push(to_consumed_message(&fetched.of, record));
     }
     if !open.is_empty() {
         all.push(v1::ConsumeResponse { consumer: String::new(), messages: open });
@@ -251,7 +251,7 @@ fn responses(fetched: Fetched, bytes_max: usize) -> Vec<v1::ConsumeResponse> {
     all
 }
 
-fn consumed(of: &TopicPartition, record: Record) -> v1::Consumed {
+fn to_consumed_message(of: &TopicPartition, record: Record) -> v1::Consumed {
     let header = |(name, value): klamm_client::Header| v1::Header {
         name,
         value_is_null: value.is_none(),
@@ -269,16 +269,16 @@ fn consumed(of: &TopicPartition, record: Record) -> v1::Consumed {
 }
 
 /// A consumer group member that consumes on behalf of a gRPC caller.
-struct Member {
+struct GroupConsumeStream {
     group: GroupConsumer,
-    unacknowledged: Unacknowledged,
+    unacknowledged: UnacknowledgedMessages,
     unacknowledged_max: usize,
     /// The consumer id, until it is sent to the caller on the first assignment. From then on, the caller misses no messages.
     name: Option<String>,
     outgoing: VecDeque<v1::ConsumeResponse>,
 }
 
-impl Member {
+impl GroupConsumeStream {
     /// Streams messages and commits acknowledgements until the caller disconnects or an error occurs, then leaves the group.
     async fn serve(
         mut self,
@@ -370,7 +370,7 @@ impl Member {
         let offsets = fetched.records.iter().map(|record| record.offset);
         let position = self.unacknowledged.record_sent(&fetched.of, offsets, fetched.next);
         self.group.read_up_to(&fetched.of, position);
-        self.outgoing.extend(responses(fetched, RESPONSE_BYTES_MAX));
+        self.outgoing.extend(split_into_responses(fetched, RESPONSE_BYTES_MAX));
     }
 
     fn acknowledge(&mut self, request: v1::AcknowledgeRequest) {

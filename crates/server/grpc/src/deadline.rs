@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// Parses a `grpc-timeout` value, which "gRPC over HTTP2" defines as up to eight digits and a unit.
-pub(crate) fn time_left(header: &str) -> Option<Duration> {
+pub(crate) fn parse_grpc_timeout(header: &str) -> Option<Duration> {
     let (number, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     let unit = match unit {
         "H" => Duration::from_secs(3600),
@@ -22,6 +22,6 @@ pub(crate) fn time_left(header: &str) -> Option<Duration> {
 #[test]
 fn parses_timeout_units() {
     let ms =
-        ["2M", "1500m", "", "S", "-1S", "1ä"].map(|header| time_left(header).map(|left| left.as_millis()));
+        ["2M", "1500m", "", "S", "-1S", "1ä"].map(|header| parse_grpc_timeout(header).map(|left| left.as_millis()));
     assert_eq!(ms, [Some(120_000), Some(1500), None, None, None, None]);
 }

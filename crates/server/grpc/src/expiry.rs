@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::{ResponseStream, caller::unauthenticated};
 
 /// Wraps a response stream so that it fails with `UNAUTHENTICATED` when the login expires.
-pub(crate) fn until_expiry<T: 'static>(
+pub(crate) fn fail_at_login_expiry<T: 'static>(
     identity: Identity,
     responses: ResponseStream<T>,
 ) -> ResponseStream<T> {

@@ -25,7 +25,7 @@ fn response(status: ServingStatus) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
-fn is_known(request: &HealthCheckRequest) -> bool {
+fn is_known_service(request: &HealthCheckRequest) -> bool {
     ["", SERVICE_NAME].contains(&&*request.service)
 }
 
@@ -34,17 +34,17 @@ impl health_server::Health for Health {
     type WatchStream = ResponseStream<HealthCheckResponse>;
 
     async fn check(&self, request: Request<HealthCheckRequest>) -> CallResult<HealthCheckResponse> {
-        match is_known(request.get_ref()) {
+        match is_known_service(request.get_ref()) {
             true => Ok(Response::new(response(status(&self.0)))),
             false => Err(Status::not_found(format!("there is no service {}", request.get_ref().service))),
         }
     }
 
     async fn watch(&self, request: Request<HealthCheckRequest>) -> CallResult<Self::WatchStream> {
-        let is_known = is_known(request.get_ref());
+        let is_known_service = is_known_service(request.get_ref());
         let changes = stream::unfold((Arc::clone(&self.0), None), move |(broker, reported)| async move {
             loop {
-                let current = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
+                let current = if is_known_service { status(&broker) } else { ServingStatus::ServiceUnknown };
                 if reported != Some(current) {
                     return Some((Ok(response(current)), (broker, Some(current))));
                 }

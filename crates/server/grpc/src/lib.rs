@@ -48,8 +48,8 @@ use v1::broker_service_server::{BrokerService, BrokerServiceServer};
 
 use self::{
     caller::{Peer, client, identity, unauthenticated},
-    consume::Consumers,
-    expiry::until_expiry,
+    consume::ConsumeStreams,
+    expiry::fail_at_login_expiry,
     health::Health,
 };
 
@@ -88,7 +88,7 @@ type BoxedService = BoxCloneSyncService<
 struct Service {
     broker: Arc<Broker>,
     clock: Arc<dyn Clock>,
-    consumers: Consumers,
+    consumers: ConsumeStreams,
 }
 
 impl Grpc {
@@ -108,7 +108,7 @@ impl Grpc {
             .build_v1()
             .expect("the descriptions are good");
         let reflection = BoxCloneSyncService::new(reflection);
-        let service = Service { consumers: Consumers::new(broker.id()), broker, clock };
+        let service = Service { consumers: ConsumeStreams::new(broker.id()), broker, clock };
         Ok(Self { task: tokio::spawn(serve(listener, service, reflection)), address })
     }
 
@@ -152,7 +152,7 @@ async fn serve_connection(
             (is_for(health_server::SERVICE_NAME), is_for(REFLECTION_SERVICE_NAME));
         async move {
             if is_health {
-                caller.mark_called();
+                caller.record_admitted_call();
                 return health.oneshot(request).await;
             }
             let authorization = request.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok());
@@ -166,7 +166,7 @@ async fn serve_connection(
                     let time_left = request
                         .headers()
                         .get("grpc-timeout")
-                        .and_then(|value| deadline::time_left(value.to_str().ok()?));
+                        .and_then(|value| deadline::parse_grpc_timeout(value.to_str().ok()?));
                     let result = tokio::select! { biased;
                         expired = identity.expired() => return Ok(unauthenticated(expired).into_http()),
                         result = timeout(time_left.unwrap_or(Duration::MAX), calls.oneshot(request)) => result,
@@ -234,7 +234,7 @@ impl BrokerService for Service {
     ) -> CallResult<Self::PublishStreamStream> {
         // A separate client, so that this stream's requests queue behind each other but not behind other calls.
         let (client, identity) = (client(&request).apart(), identity(&request));
-        Ok(Response::new(until_expiry(identity, Box::pin(publish::stream(client, request.into_inner())))))
+        Ok(Response::new(fail_at_login_expiry(identity, Box::pin(publish::stream(client, request.into_inner())))))
     }
 
     async fn register(&self, request: Request<v1::RegisterRequest>) -> CallResult<v1::RegisterResponse> {
@@ -249,7 +249,7 @@ impl BrokerService for Service {
         let (client, identity) = (client(&request).apart(), identity(&request));
         let owner = identity.principal.clone();
         let responses = consume::consume(client, owner, request.into_inner(), self.consumers.clone()).await?;
-        Ok(Response::new(until_expiry(identity, responses)))
+        Ok(Response::new(fail_at_login_expiry(identity, responses)))
     }
 
     async fn acknowledge(

@@ -16,7 +16,7 @@ pub(crate) async fn publish(
     client: &Client,
     request: v1::PublishRequest,
 ) -> Result<v1::PublishResponse, Status> {
-    check_count(request.messages.len())?;
+    check_message_count(request.messages.len())?;
     let topic = &request.topic;
     let count = match client.known().topics.get(topic).map(|topic| topic.partitions.len()) {
         Some(count) if count > 0 => count,
@@ -75,7 +75,7 @@ pub(crate) fn stream(
     })
 }
 
-fn check_count(count: usize) -> Result<(), Status> {
+fn check_message_count(count: usize) -> Result<(), Status> {
     if count > MESSAGES_MAX {
         return Err(Status::invalid_argument(format!(
             "the request has {count} messages, and the limit is {MESSAGES_MAX}"
@@ -98,8 +98,8 @@ fn record(message: v1::Message) -> Record {
 #[cfg(test)]
 #[test]
 fn too_many_messages_are_refused() {
-    assert!(check_count(MESSAGES_MAX).is_ok());
-    let refusal = check_count(MESSAGES_MAX + 1).unwrap_err();
+    assert!(check_message_count(MESSAGES_MAX).is_ok());
+    let refusal = check_message_count(MESSAGES_MAX + 1).unwrap_err();
     assert_eq!(refusal.code(), tonic::Code::InvalidArgument);
     assert_eq!(refusal.message(), "the request has 1000001 messages, and the limit is 1000000");
 }

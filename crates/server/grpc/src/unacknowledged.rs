@@ -6,22 +6,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_client::TopicPartition;
 
 #[derive(Debug, Default)]
-pub(crate) struct Unacknowledged(BTreeMap<TopicPartition, Partition>);
+pub(crate) struct UnacknowledgedMessages(BTreeMap<TopicPartition, PartitionProgress>);
 
 #[derive(Debug, Default)]
-struct Partition {
+struct PartitionProgress {
     sent: BTreeSet<i64>,
     /// The offset after the last message that was sent.
     next: i64,
 }
 
-impl Partition {
-    fn position(&self) -> i64 {
+impl PartitionProgress {
+    fn committable_offset(&self) -> i64 {
         self.sent.first().copied().unwrap_or(self.next)
     }
 }
 
-impl Unacknowledged {
+impl UnacknowledgedMessages {
     /// Records that the messages at `offsets` were sent, and that reading continues at `next`. Returns the offset to commit.
     pub(crate) fn record_sent(
         &mut self,
@@ -35,7 +35,7 @@ impl Unacknowledged {
         let _ = partition.sent.split_off(&offsets.peek().copied().unwrap_or(next));
         partition.sent.extend(offsets);
         partition.next = next;
-        partition.position()
+        partition.committable_offset()
     }
 
     /// Acknowledges a message and, if `cumulative` is set, all earlier ones. Returns the offset to commit, or `None` if nothing was sent
@@ -51,7 +51,7 @@ impl Unacknowledged {
             true => partition.sent = partition.sent.split_off(&offset.saturating_add(1)),
             false => drop(partition.sent.remove(&offset)),
         }
-        Some(partition.position())
+        Some(partition.committable_offset())
     }
 
     /// Drops all tracked messages when the assignment changes. Unacknowledged messages are redelivered to each partition's new owner.
@@ -67,7 +67,7 @@ impl Unacknowledged {
 #[cfg(test)]
 #[test]
 fn commit_offset_is_the_first_unacknowledged_message() {
-    let (mut all, topic_partition) = (Unacknowledged::default(), TopicPartition::new("t", 0));
+    let (mut all, topic_partition) = (UnacknowledgedMessages::default(), TopicPartition::new("t", 0));
     assert_eq!(all.acknowledge(&topic_partition, 1, false), None);
     // Offset 6 is a transaction marker.
     assert_eq!(all.record_sent(&topic_partition, [4, 5, 7, 8].into_iter(), 9), 4);

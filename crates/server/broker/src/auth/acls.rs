@@ -106,7 +106,7 @@ impl Broker {
         }
         let submitted =
             async { self.local_shards.cluster()?.submit_one(Command::AlterSecurity(changes)).await };
-        match submitted.await.map_err(|error| errors::of_shard(&error))? {
+        match submitted.await.map_err(|error| errors::shard_error_code(&error))? {
             Reply::Done => Ok(()),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }

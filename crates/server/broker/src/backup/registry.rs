@@ -9,7 +9,7 @@ use klamm_registry::{Command, Outcome, names};
 use klamm_registry_api::HostError;
 
 use super::Caller;
-use crate::{Operation, Resource, registry::topic_of};
+use crate::{Operation, Resource, registry::acl_topic_of_subject};
 
 /// The maximum size of one response. A larger registry takes several calls, and must not change between them.
 const EXPORT_BYTES_MAX: usize = 256 << 20;
@@ -39,7 +39,7 @@ pub(super) async fn export(
     let registry = image.registry();
     let all = busy(|| {
         for (subject, _) in registry.subjects("") {
-            caller.require(Operation::Describe, Resource::Topic(topic_of(names::split(subject).1)))?;
+            caller.require(Operation::Describe, Resource::Topic(acl_topic_of_subject(names::split(subject).1)))?;
         }
         Ok::<_, Failure>(registry.export())
     })?;

@@ -29,7 +29,7 @@ pub(super) async fn create_closed_topic(
         caller.require(Operation::Create, Resource::Topic(name))?;
     }
     require_controller(broker).await?;
-    if let Some(reason) = restoring::unfinished_message(broker) {
+    if let Some(reason) = restoring::unfinished_restore_message(broker) {
         return Err(Failure::fatal(reason));
     }
     if !(1..=RESTORE_NAME_BYTES_MAX).contains(&request.restore.len())

@@ -58,7 +58,7 @@ impl Fork {
     pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
         let Some(value) = configs.remove(FORK_CONFIG_KEY) else { return Ok(None) };
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-        let source = incoming.find_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
+        let source = incoming.find_authorized_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
         offsets_topic::require_stored(source.id, "forked")?;
         for (name, value) in &source.configs {

@@ -107,7 +107,7 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
         }
         TOPIC => {
             TopicName::parse(name)
-                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
+                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
             let unknown = |code| (code, format!("The topic '{name}' does not exist."));
             broker.topic(name, Uuid::ZERO).map(Target::Topic).map_err(unknown)
         }
@@ -199,7 +199,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     };
     let status = if drains { BrokerStatus::Leaving } else { BrokerStatus::Live };
     let incarnation = broker.registration.incarnation;
-    let failed = |error| (errors::of_shard(&error), "try again".to_owned());
+    let failed = |error| (errors::shard_error_code(&error), "try again".to_owned());
     let cluster = local_shards.cluster().map_err(failed)?;
     let Reply::Done =
         cluster.submit_one(Command::SetBrokerStatus { id, incarnation, status }).await.map_err(failed)?
@@ -212,7 +212,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
 
 async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
+    let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.local_shards.cluster().map_err(failed)?;
     let before = broker.local_shards.image.load().configs_of(&owner);
     match cluster.submit_one(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
@@ -251,7 +251,7 @@ async fn alter_topic(
     let result = if validate_only {
         broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {
-        let failed = |error| (errors::of_shard(&error), "it may have been changed; try again".to_owned());
+        let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
         let cluster = broker.local_shards.cluster().map_err(failed)?;
         match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {

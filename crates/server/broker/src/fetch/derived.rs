@@ -106,7 +106,7 @@ async fn open(
     let log = incoming.broker.derived_log(&partition).await?;
     if !(0..=log.end()).contains(&requested.offset) {
         // The offset may come from a newer owner, and this error makes the client reset its position. So confirm ownership first.
-        partition.shard.shard.prove_ownership().await.map_err(|error| errors::of_shard(&error))?;
+        partition.shard.shard.prove_ownership().await.map_err(|error| errors::shard_error_code(&error))?;
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let bytes_max = requested.bytes_max.max(0).unsigned_abs();
@@ -166,7 +166,7 @@ async fn read(
             pieces,
         });
     }
-    if !incoming.admit_fetched(bytes - stored_bytes) {
+    if !incoming.try_charge_fetched_bytes(bytes - stored_bytes) {
         results.iter_mut().for_each(|result| result.pieces.clear());
     }
     results

@@ -159,7 +159,7 @@ fn availability(found: &[Lookup], cursors: &RequestedPartitions, params: &FetchP
 /// records.
 fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<PartitionResult> {
     let ReadOutput { mut results, volumes, .. } = output;
-    if incoming.admit_fetched(volumes.iter().map(|volume| volume.bytes).sum()) {
+    if incoming.try_charge_fetched_bytes(volumes.iter().map(|volume| volume.bytes).sum()) {
         for volume in &volumes {
             incoming.broker.traffic.count(volume.topic, Direction::Out, volume.bytes, volume.offsets);
         }

@@ -254,7 +254,7 @@ impl<'a> Reader<'a> {
                 Err(ReadError::OutOfRange) if view.phase() != MovePhase::Serving => {
                     PartitionResult::error(position, ErrorCode::NOT_LEADER_OR_FOLLOWER)
                 }
-                Err(error) => PartitionResult::error(position, errors::of_read(&error)),
+                Err(error) => PartitionResult::error(position, errors::read_error_code(&error)),
             };
             output.results.push(result);
         }

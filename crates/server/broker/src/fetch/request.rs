@@ -12,7 +12,7 @@ use crate::{
     },
     request::{
         context::{Incoming, NoResponse},
-        response_budget::UnknownPartitions,
+        response_budget::UnknownPartitionCounter,
     },
 };
 
@@ -23,7 +23,7 @@ pub(crate) fn requested_partitions(
 ) -> Result<RequestedPartitions, NoResponse> {
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     let (mut requested, mut unknown) =
-        (RequestedPartitions::with_capacity(count), UnknownPartitions::default());
+        (RequestedPartitions::with_capacity(count), UnknownPartitionCounter::default());
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);

@@ -161,7 +161,7 @@ async fn find_offset(
     let (view, epoch) = located.view_for_end_offset(requested.current_leader_epoch)?;
     let response = empty_response(requested.partition_index);
     if settled_shards.insert(located.shard_id) {
-        located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;
+        located.shard.shard.wait_until_durable().await.map_err(|error| errors::shard_error_code(&error))?;
     }
     let marks = view.watermarks();
     let end = if read_committed { marks.last_stable_offset } else { marks.high_watermark };
@@ -181,7 +181,7 @@ async fn find_offset(
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
     let found = located.shard.view.find_by_time(&view, query, DecompressCap::default()).await;
-    let found = found.map_err(|error| errors::of_read(&error))?.filter(|(found, _)| found.offset < end);
+    let found = found.map_err(|error| errors::read_error_code(&error))?.filter(|(found, _)| found.offset < end);
     let Some((found, found_epoch)) = found else { return Ok(response) };
     Ok(ListOffsetsPartitionResponse {
         offset: found.offset,

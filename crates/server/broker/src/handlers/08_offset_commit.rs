@@ -29,7 +29,7 @@ pub(crate) async fn handle<'a>(
         if requested.partitions.is_empty() {
             continue;
         }
-        let topic = incoming.offset_topic(Operation::Read, &requested.name, requested.topic_id);
+        let topic = incoming.authorized_offset_topic(Operation::Read, &requested.name, requested.topic_id);
         let mut partitions = Vec::with_capacity(requested.partitions.len());
         for partition in requested.partitions {
             let known = topic.as_ref().map_err(|error| *error).and_then(|topic| {

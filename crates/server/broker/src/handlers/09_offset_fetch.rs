@@ -20,8 +20,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     groups,
     request::{
-        context::{Incoming, NoResponse, TOPIC_IDS_SINCE_OFFSETS},
-        response_budget::{RepeatBudget, UnknownPartitions},
+        context::{Incoming, NoResponse, OFFSET_APIS_TOPIC_IDS_VERSION_MIN},
+        response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
 };
 
@@ -33,8 +33,8 @@ pub(crate) async fn handle<'a>(
     request: OffsetFetchRequest<'a>,
 ) -> Result<OffsetFetchResponse<'a>, NoResponse> {
     let mut state = ResponseState {
-        repeats: RepeatBudget::of(incoming),
-        unknown: UnknownPartitions::default(),
+        repeats: RepeatedNameBudget::of(incoming),
+        unknown: UnknownPartitionCounter::default(),
         images: Vec::new(),
         requires_stable: request.require_stable,
     };
@@ -73,8 +73,8 @@ pub(crate) async fn handle<'a>(
 /// The state of one response while it is built. It bounds the response's size across all groups of the request.
 struct ResponseState {
     /// Limits repeated offsets in the response. Each offset is identified by its memory address in the image.
-    repeats: RepeatBudget<usize>,
-    unknown: UnknownPartitions,
+    repeats: RepeatedNameBudget<usize>,
+    unknown: UnknownPartitionCounter,
     /// Keeps the images alive that the offsets were read from, so that the addresses in `repeats` are not reused for other values.
     images: Vec<Arc<Coordinators>>,
     requires_stable: bool,
@@ -164,9 +164,9 @@ fn requested_offsets<'a>(
     group: &str,
     requested: OffsetFetchRequestTopics<'a>,
 ) -> Result<OffsetFetchResponseTopics<'a>, NoResponse> {
-    let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
+    let by_id = incoming.version >= OFFSET_APIS_TOPIC_IDS_VERSION_MIN;
     let topic = match by_id {
-        true => incoming.offset_topic(Operation::Describe, "", requested.topic_id).map(Some),
+        true => incoming.authorized_offset_topic(Operation::Describe, "", requested.topic_id).map(Some),
         false if !incoming.authorize(Operation::Describe, Resource::Topic(&requested.name)) => {
             Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
         }
@@ -202,7 +202,7 @@ fn all_offsets<'a>(
     state: &mut ResponseState,
     group: &str,
 ) -> Result<Vec<OffsetFetchResponseTopics<'a>>, NoResponse> {
-    let by_id = incoming.version >= TOPIC_IDS_SINCE_OFFSETS;
+    let by_id = incoming.version >= OFFSET_APIS_TOPIC_IDS_VERSION_MIN;
     let mut topics: Vec<OffsetFetchResponseTopics<'a>> = Vec::new();
     for (name, index, offset) in image.groups.offsets(group) {
         if !incoming.may(Operation::Describe, Resource::Topic(name.as_str())) {

@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
 /// Returns Kafka's message for an error code.
 fn kafka_message(error_code: ErrorCode) -> &'static str {
     match error_code {
-        ErrorCode::INVALID_REQUEST => errors::MALFORMED,
+        ErrorCode::INVALID_REQUEST => errors::INVALID_REQUEST_MESSAGE,
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "Transactional Id authorization failed.",
         ErrorCode::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
         other => other.text(),

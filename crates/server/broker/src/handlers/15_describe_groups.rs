@@ -13,7 +13,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
         context::{Incoming, NoResponse},
-        response_budget::RepeatBudget,
+        response_budget::RepeatedNameBudget,
     },
 };
 
@@ -28,7 +28,7 @@ pub(crate) async fn handle<'a>(
     let mut names = IndexSet::new();
     let indexes: Vec<_> = request.groups.iter().map(|name| names.insert_full(name.to_string()).0).collect();
     let described = incoming.broker.describe_groups(names.into_iter().collect()).await;
-    let mut repeats = RepeatBudget::of(incoming);
+    let mut repeats = RepeatedNameBudget::of(incoming);
     let operations = |group: &str| match request.include_authorized_operations {
         true => incoming.authorized_operations(Resource::Group(group)),
         false => OPERATIONS_OMITTED,

@@ -60,7 +60,7 @@ pub(crate) async fn handle<'a>(
         let (api_key, version) = klamm_access_api::API;
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
     }
-    if request.client_software_name == wire::SOFTWARE_NAME {
+    if request.client_software_name == wire::REQUIRED_CLIENT_SOFTWARE_NAME {
         let (api_key, version) = (wire::API_KEY, wire::API_VERSION);
         api_keys.push(ApiVersion { api_key, min_version: version, max_version: version });
     }

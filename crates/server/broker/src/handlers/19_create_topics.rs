@@ -101,7 +101,7 @@ async fn create(
         if incoming.has_quota(Quota::Mutations) {
             // Check the name first, so that a client that only ensures that a topic exists gets TOPIC_ALREADY_EXISTS and is not throttled.
             broker.check_name(&plan.name)?;
-            incoming.admit_mutation()?;
+            incoming.check_mutation_quota()?;
         }
         match &fork {
             Some(fork) => broker.fork_topic(fork, plan.clone()).await?,

@@ -133,7 +133,7 @@ async fn delete<'a>(
         };
     }
     let deleted = async {
-        incoming.admit_mutation()?;
+        incoming.check_mutation_quota()?;
         broker.delete_topic(topic.id).await
     };
     if let Err((error_code, message)) = deleted.await {

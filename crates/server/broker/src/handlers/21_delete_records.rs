@@ -68,7 +68,7 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
     }
     let to = (offset != ALL_RECORDS).then_some(offset);
     let command = Command::MoveLogStart { partition: located.id, to };
-    match located.shard.shard.submit_one(command).await.map_err(|error| errors::of_shard(&error))? {
+    match located.shard.shard.submit_one(command).await.map_err(|error| errors::shard_error_code(&error))? {
         Reply::Moved(Ok(start)) => {
             audit::records_deleted(incoming, name, index, start);
             Ok(start)

@@ -18,7 +18,7 @@ use crate::{
     offsets_topic,
     request::{
         context::{Incoming, NoResponse},
-        response_budget::UnknownPartitions,
+        response_budget::UnknownPartitionCounter,
     },
     transactions::{JoinTransactionRequest, downgrade_error_code},
 };
@@ -71,9 +71,9 @@ async fn add_partitions<'a>(
 ) -> Result<Vec<AddPartitionsToTxnTopicResult<'a>>, NoResponse> {
     let is_authorized = incoming.authorize(Operation::Write, Resource::TransactionalId(id));
     let (mut partitions, mut unknown, mut results) =
-        (BTreeSet::new(), UnknownPartitions::default(), Vec::new());
+        (BTreeSet::new(), UnknownPartitionCounter::default(), Vec::new());
     for requested in topics {
-        let topic = incoming.find_topic(Operation::Write, &requested.name, Uuid::ZERO);
+        let topic = incoming.find_authorized_topic(Operation::Write, &requested.name, Uuid::ZERO);
         let mut results_by_partition = Vec::with_capacity(requested.partitions.len());
         for partition_index in requested.partitions {
             let partition_error_code = match &topic {

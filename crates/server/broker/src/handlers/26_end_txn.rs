@@ -7,7 +7,7 @@ use klamm_transaction::{Producer, Reply, Request};
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::context::{Incoming, NoResponse},
-    transactions::{downgrade_error_code, log_refused_end},
+    transactions::{downgrade_error_code, log_refused_end_txn},
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
@@ -28,7 +28,7 @@ pub(crate) async fn handle(
             Ok(EndTxnResponse { producer_id, producer_epoch, ..Default::default() })
         }
         Err(code) => {
-            log_refused_end(incoming, &request, incoming.version >= EPOCH_BUMP_SINCE, code);
+            log_refused_end_txn(incoming, &request, incoming.version >= EPOCH_BUMP_SINCE, code);
             Ok(EndTxnResponse {
                 error_code: downgrade_error_code(code, supports_fenced, supports_abortable),
                 producer_id: -1,

@@ -15,7 +15,7 @@ use crate::{
     request::{
         context::{Incoming, NoResponse},
         errors,
-        response_budget::UnknownPartitions,
+        response_budget::UnknownPartitionCounter,
     },
 };
 
@@ -26,7 +26,7 @@ pub(crate) async fn handle<'a>(
     let is_authorized = incoming.may(Operation::ClusterAction, Resource::Cluster)
         || incoming.authorize(Operation::Alter, Resource::Cluster);
     let (mut markers, mut unknown) =
-        (Vec::with_capacity(request.markers.len()), UnknownPartitions::default());
+        (Vec::with_capacity(request.markers.len()), UnknownPartitionCounter::default());
     for marker in request.markers {
         let ending = TransactionEnd {
             producer_id: marker.producer_id,
@@ -82,6 +82,6 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
             EndError::Unreserved => ErrorCode::NOT_ENOUGH_REPLICAS,
         },
         Ok(_) => ErrorCode::KAFKA_STORAGE_ERROR,
-        Err(error) => errors::of_shard(&error),
+        Err(error) => errors::shard_error_code(&error),
     }
 }

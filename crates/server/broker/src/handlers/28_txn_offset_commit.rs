@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
         let topic = if by_id && requested.topic_id == Uuid::ZERO {
             Err(ErrorCode::UNKNOWN_TOPIC_ID)
         } else {
-            incoming.find_topic(Operation::Read, &requested.name, requested.topic_id)
+            incoming.find_authorized_topic(Operation::Read, &requested.name, requested.topic_id)
         };
         let mut partitions = Vec::with_capacity(requested.partitions.len());
         for partition in requested.partitions {

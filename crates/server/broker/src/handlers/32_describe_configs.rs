@@ -21,7 +21,7 @@ use crate::{
     request::{
         context::{Incoming, NoResponse},
         errors,
-        response_budget::RepeatBudget,
+        response_budget::RepeatedNameBudget,
     },
 };
 
@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
         config_type: if incoming.version >= TYPES_SINCE { row.kind as i8 } else { 0 },
         documentation: (documented || row.kind == ConfigType::Unknown).then(|| row.doc.into()),
     };
-    let mut repeats = RepeatBudget::of(incoming);
+    let mut repeats = RepeatedNameBudget::of(incoming);
     let mut describe = |resource: DescribeConfigsResource<'a>| {
         let rows = resource_configs(incoming, &resource);
         if let Ok(rows) = &rows
@@ -98,7 +98,7 @@ fn resource_configs(
         }
         TOPIC => {
             klamm_model::TopicName::parse(name)
-                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::of_name(name, &error)))?;
+                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
             // As in Kafka, the error for a missing topic has no message.
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
@@ -131,6 +131,6 @@ fn resource_configs(
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
             Ok(telemetry::rows(&broker.local_shards.image.load().configs_of(&owner)))
         }
-        _ => Err((ErrorCode::INVALID_REQUEST, errors::MALFORMED.to_owned())),
+        _ => Err((ErrorCode::INVALID_REQUEST, errors::INVALID_REQUEST_MESSAGE.to_owned())),
     }
 }

@@ -83,7 +83,7 @@ async fn add_partitions(
     if validate_only {
         return Ok(());
     }
-    incoming.admit_mutation()?;
+    incoming.check_mutation_quota()?;
     let failed = |_| errors::timed_out("the partitions may have been created");
     let assignment = match &requested.assignments {
         Some(lists) => {

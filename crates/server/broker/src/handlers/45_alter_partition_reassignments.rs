@@ -215,6 +215,6 @@ async fn apply(
             Ok(())
         }
         Ok(_) => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
-        Err(error) => Err((errors::of_shard(&error), "it may have been reassigned; try again".to_owned())),
+        Err(error) => Err((errors::shard_error_code(&error), "it may have been reassigned; try again".to_owned())),
     }
 }

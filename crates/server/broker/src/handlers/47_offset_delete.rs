@@ -26,7 +26,7 @@ pub(crate) async fn handle<'a>(
     }
     let (mut topics, mut partitions, mut response_positions) = (Vec::new(), Vec::new(), Vec::new());
     for requested in request.topics {
-        let topic = incoming.offset_topic(Operation::Read, &requested.name, Uuid::ZERO);
+        let topic = incoming.authorized_offset_topic(Operation::Read, &requested.name, Uuid::ZERO);
         let mut responses = Vec::with_capacity(requested.partitions.len());
         for partition in requested.partitions {
             let index = partition.partition_index;

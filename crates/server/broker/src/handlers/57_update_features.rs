@@ -146,9 +146,9 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
 async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let cluster =
-        broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
+        broker.local_shards.cluster().map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
     let reply = cluster.submit_one(Command::RaiseFormatLevel(level)).await;
-    match reply.map_err(|error| with_default_message(errors::of_shard(&error)))? {
+    match reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
             audit::feature_changed(incoming, FormatLevel::FEATURE, level.0);
             broker.followers.await_propagation(cluster.durable()).await;
@@ -169,9 +169,9 @@ async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) ->
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
     let cluster =
-        broker.local_shards.cluster().map_err(|error| with_default_message(errors::of_shard(&error)))?;
+        broker.local_shards.cluster().map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
     let reply = cluster.submit_one(Command::Configure { owner: ConfigOwner::Features, change }).await;
-    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::of_shard(&error)))?
+    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))?
     else {
         return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };

@@ -16,7 +16,7 @@ use crate::{
     request::{
         context::{Incoming, NoResponse},
         errors,
-        response_budget::{RepeatBudget, UnknownPartitions},
+        response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
 };
 
@@ -25,7 +25,7 @@ pub(crate) async fn handle<'a>(
     request: DescribeProducersRequest<'a>,
 ) -> Result<DescribeProducersResponse<'a>, NoResponse> {
     let mut topics = Vec::with_capacity(request.topics.len());
-    let (mut repeats, mut unknown) = (RepeatBudget::of(incoming), UnknownPartitions::default());
+    let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         let found = find_topic(incoming, &topic.name);
@@ -60,12 +60,12 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes and looks up a topic. The error has Kafka's code and message.
-fn find_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
+fn find_authorized_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
     if !incoming.authorize(Operation::Read, Resource::Topic(name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
     if let Err(error) = TopicName::parse(name) {
-        return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(errors::of_name(name, &error).into())));
+        return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(errors::invalid_name_message(name, &error).into())));
     }
     incoming
         .broker
@@ -84,7 +84,7 @@ async fn describe_producers(
     }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;
     let reply = located.shard.shard.submit_one(Command::DescribeProducers { partition: located.id }).await;
-    let Reply::Producers(Some(producers)) = reply.map_err(|error| errors::of_shard(&error))? else {
+    let Reply::Producers(Some(producers)) = reply.map_err(|error| errors::shard_error_code(&error))? else {
         // The partition is in the metadata, but its shard does not have it yet, or no longer. As for produce and fetch, this error makes
         // the client refresh its metadata.
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);

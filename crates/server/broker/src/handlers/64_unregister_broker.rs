@@ -29,7 +29,7 @@ async fn unregister(incoming: &Incoming, id: i32) -> Result<(), (ErrorCode, Stri
         return Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED));
     }
     let reply = async { incoming.broker.local_shards.cluster()?.submit_one(Command::Unregister(id)).await };
-    match reply.await.map_err(|error| with_message(errors::of_shard(&error)))? {
+    match reply.await.map_err(|error| with_message(errors::shard_error_code(&error)))? {
         Reply::Unregistered(Ok(())) => {
             audit::broker_unregistered(incoming, id);
             Ok(())

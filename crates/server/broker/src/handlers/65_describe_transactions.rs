@@ -10,7 +10,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
         context::{Incoming, NoResponse},
-        response_budget::RepeatBudget,
+        response_budget::RepeatedNameBudget,
     },
 };
 
@@ -18,7 +18,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeTransactionsRequest<'a>,
 ) -> Result<DescribeTransactionsResponse<'a>, NoResponse> {
-    let mut repeats = RepeatBudget::of(incoming);
+    let mut repeats = RepeatedNameBudget::of(incoming);
     let mut transaction_states = Vec::with_capacity(request.transactional_ids.len());
     for id in request.transactional_ids {
         let state = describe(incoming, &id)

@@ -13,7 +13,7 @@ use crate::{
     offsets_topic,
     request::{
         context::{Incoming, NoResponse},
-        response_budget::RepeatBudget,
+        response_budget::RepeatedNameBudget,
     },
 };
 
@@ -24,7 +24,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ConsumerGroupDescribeRequest<'a>,
 ) -> Result<ConsumerGroupDescribeResponse<'a>, NoResponse> {
-    let mut repeats = RepeatBudget::of(incoming);
+    let mut repeats = RepeatedNameBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
         let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| {

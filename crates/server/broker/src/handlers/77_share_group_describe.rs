@@ -11,7 +11,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
         context::{Incoming, NoResponse},
-        response_budget::RepeatBudget,
+        response_budget::RepeatedNameBudget,
     },
     share::requests::{Refusal, check_share_access},
 };
@@ -20,7 +20,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: ShareGroupDescribeRequest<'a>,
 ) -> Result<ShareGroupDescribeResponse<'a>, NoResponse> {
-    let mut repeats = RepeatBudget::of(incoming);
+    let mut repeats = RepeatedNameBudget::of(incoming);
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group_id in request.group_ids {
         let mut group = describe(incoming, &group_id).unwrap_or_else(|(error_code, message)| {

@@ -21,7 +21,7 @@ use crate::{
     observability::traffic::Direction,
     request::{
         context::{Incoming, NoResponse},
-        response_budget::UnknownPartitions,
+        response_budget::UnknownPartitionCounter,
     },
     share::{
         exchange::{Exchange, FetchLimits, PartitionOutcome, PartitionOutcomes},
@@ -55,7 +55,7 @@ pub(crate) async fn handle<'a>(
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
-    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), UnknownPartitions::default());
+    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), UnknownPartitionCounter::default());
     let all = requested_partitions(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.count_one())?;
     session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);

@@ -10,7 +10,7 @@ use crate::{
     cluster::nodes::{LeaderHints, Node},
     request::{
         context::{Incoming, NoResponse},
-        response_budget::UnknownPartitions,
+        response_budget::UnknownPartitionCounter,
     },
     share::{
         exchange::{Exchange, PartitionOutcomes},
@@ -45,7 +45,7 @@ pub(crate) async fn handle<'a>(
         }
     };
     let (image, mut unknown, mut acknowledgements) =
-        (broker.local_shards.image.load(), UnknownPartitions::default(), Vec::new());
+        (broker.local_shards.image.load(), UnknownPartitionCounter::default(), Vec::new());
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = PartitionId { topic: TopicId(topic.topic_id.0), index: partition.partition_index };

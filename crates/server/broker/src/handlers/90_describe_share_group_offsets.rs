@@ -19,7 +19,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
         context::{Incoming, NoResponse},
-        response_budget::{RepeatBudget, UnknownPartitions},
+        response_budget::{RepeatedNameBudget, UnknownPartitionCounter},
     },
     share::requests::{Refusal, check_share_access},
 };
@@ -30,7 +30,7 @@ pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeShareGroupOffsetsRequest<'a>,
 ) -> Result<DescribeShareGroupOffsetsResponse<'a>, NoResponse> {
-    let (mut repeats, mut unknown) = (RepeatBudget::of(incoming), UnknownPartitions::default());
+    let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
     let mut groups = Vec::with_capacity(request.groups.len());
     for requested in request.groups {
         let group_id = requested.group_id.clone();
@@ -64,13 +64,13 @@ async fn describe<'a>(
     incoming: &Incoming,
     group: &ShareGroup,
     requested: RequestGroup<'a>,
-    unknown: &mut UnknownPartitions,
+    unknown: &mut UnknownPartitionCounter,
 ) -> Result<Vec<Topic<'a>>, NoResponse> {
     let requested_topics: Vec<(Str<'a>, Vec<i32>)> = match requested.topics {
         Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
         None => all_topics(incoming, group),
     };
-    let (mut topics, mut repeats) = (Vec::new(), RepeatBudget::of(incoming));
+    let (mut topics, mut repeats) = (Vec::new(), RepeatedNameBudget::of(incoming));
     for (name, indexes) in requested_topics {
         topics.push(describe_topic(incoming, group, name, &indexes, &mut repeats, unknown)?);
     }
@@ -96,10 +96,10 @@ fn describe_topic<'a>(
     group: &ShareGroup,
     topic_name: Str<'a>,
     indexes: &[i32],
-    repeats: &mut RepeatBudget<PartitionId>,
-    unknown: &mut UnknownPartitions,
+    repeats: &mut RepeatedNameBudget<PartitionId>,
+    unknown: &mut UnknownPartitionCounter,
 ) -> Result<Topic<'a>, NoResponse> {
-    let found = incoming.find_topic(Operation::Describe, &topic_name, Uuid::ZERO);
+    let found = incoming.find_authorized_topic(Operation::Describe, &topic_name, Uuid::ZERO);
     let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
     for &index in indexes {
         match found.as_ref().is_ok_and(|known| known.has_partition(index)) {

@@ -40,7 +40,7 @@ async fn alter<'a>(
     check_share_access(incoming, Operation::Read, &request.group_id)?;
     let (mut offsets, mut responses) = (BTreeMap::new(), Vec::with_capacity(request.topics.len()));
     for requested in request.topics {
-        let found = incoming.find_topic(Operation::Read, &requested.topic_name, Uuid::ZERO);
+        let found = incoming.find_authorized_topic(Operation::Read, &requested.topic_name, Uuid::ZERO);
         let topic = found.as_ref().map_or(TopicId::ZERO, |topic| topic.id);
         let partitions = requested.partitions.iter().map(|partition| {
             let index = partition.partition_index;

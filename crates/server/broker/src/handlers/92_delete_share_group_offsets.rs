@@ -40,7 +40,7 @@ async fn delete<'a>(
     let (mut deleted, mut responses) = (BTreeSet::new(), Vec::with_capacity(request.topics.len()));
     for requested in request.topics {
         let topic_name = requested.topic_name;
-        responses.push(match incoming.find_topic(Operation::Read, &topic_name, Uuid::ZERO) {
+        responses.push(match incoming.find_authorized_topic(Operation::Read, &topic_name, Uuid::ZERO) {
             Ok(topic) if group_topics.contains(&topic.id) => {
                 deleted.insert(topic.id);
                 Topic { topic_name, topic_id: Uuid(topic.id.0), ..Default::default() }

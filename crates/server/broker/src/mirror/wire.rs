@@ -58,7 +58,7 @@ async fn respond(caller: private_api::Caller, call: Call) -> Vec<Bytes> {
         || broker.authorize(&principal, from, operation, Resource::Cluster);
     let body = match broker.mirror_service() {
         _ if !is_allowed => error_body("denied", denial),
-        _ if restoring::unfinished_message(&broker).is_some() => {
+        _ if restoring::unfinished_restore_message(&broker).is_some() => {
             error_body("conflict", "a restore is unfinished")
         }
         None => error_body("unavailable", "the broker is starting or stopping"),

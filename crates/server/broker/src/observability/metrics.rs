@@ -217,7 +217,7 @@ impl Broker {
                 .filter(|(id, _)| !is_served(*id))
                 .map(|(id, _)| format!("shard {} is not served yet", id.0)),
         );
-        reasons.extend(crate::request::restoring::unfinished_message(self));
+        reasons.extend(crate::request::restoring::unfinished_restore_message(self));
         let behind = self.local_shards.catching_up_shards().into_iter();
         reasons.extend(behind.map(|id| format!("the replica of shard {} has not caught up yet", id.0)));
         reasons

@@ -32,7 +32,7 @@ use crate::{
         schemas::RegistryView,
         validation::LogValidator,
     },
-    registry::topic_of,
+    registry::acl_topic_of_subject,
     request::{context::Incoming, errors},
 };
 
@@ -196,7 +196,7 @@ impl<'r> Admission<'r> {
         let now_ms = clock.wall_ms();
         let image = log.validates(SchemaValidation::Id).then(|| broker.local_shards.image.load());
         let may_read = |subject: &str| {
-            incoming.may(Operation::Describe, Resource::Topic(topic_of(names::split(subject).1)))
+            incoming.may(Operation::Describe, Resource::Topic(acl_topic_of_subject(names::split(subject).1)))
         };
         let registry = image.as_ref().map(|image| RegistryView {
             registry: image.registry(),
@@ -263,7 +263,7 @@ fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<Lo
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
     // the partition's creation.
     if located.shard.view.get(located.id).is_none() {
-        let (code, message) = errors::of_produce(ProduceError::UnknownPartition);
+        let (code, message) = errors::produce_error(ProduceError::UnknownPartition);
         return Err(Refused::new(code, message));
     }
     Ok(located)

@@ -23,7 +23,7 @@ use crate::{
         plan::{AppendPlan, ShardBatches},
         reservation::{is_reservation_due, reserve_in_background},
         response::ResponseIndex,
-        window::InFlight,
+        window::InFlightGuard,
     },
     request::{context::Incoming, errors},
 };
@@ -111,15 +111,15 @@ fn can_be_overtaken(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches
 fn enter_window<'r>(
     incoming: &'r Incoming,
     shards: &BTreeMap<ShardId, ShardBatches>,
-) -> Option<InFlight<'r>> {
+) -> Option<InFlightGuard<'r>> {
     let remote = shards.iter().filter(|(_, batches)| batches.shard.shard.is_remote());
     let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
     (!remote.is_empty()).then(|| incoming.produce_order.window.enter(incoming.frame.len(), remote))
 }
 
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.
-fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlight<'_>) {
-    for id in in_flight.stalled_on() {
+fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlightGuard<'_>) {
+    for id in in_flight.shards_blocking_producer() {
         if let Some(served) = incoming.broker.local_shards.shards().get(&id) {
             served.shard.expedite();
         }
@@ -154,7 +154,7 @@ fn apply_shard_result(incoming: &Incoming, result: ShardResult, responses: &mut 
         let response = at.get_mut(responses);
         match &mut replies {
             Ok(replies) => apply_reply(incoming, partition, replies.next(), response),
-            Err(error) => response.error_code = errors::of_shard(error),
+            Err(error) => response.error_code = errors::shard_error_code(error),
         }
         if !result.is_replicated && response.error_code.is_ok() {
             response.error_code = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
@@ -183,7 +183,7 @@ fn apply_reply(
                 // An earlier reservation failed or has not finished.
                 reserve_in_background(&incoming.broker, partition);
             }
-            let (error_code, message) = errors::of_produce(error);
+            let (error_code, message) = errors::produce_error(error);
             response.error_code = error_code;
             response.error_message = Some(message.into());
         }

@@ -84,7 +84,7 @@ impl AppendPlan<'_> {
                     Some(code) => {
                         let response = at.get_mut(&mut self.responses);
                         response.error_code = *code;
-                        response.error_message = errors::of_unverified_batch(*code).map(Into::into);
+                        response.error_message = errors::unverified_batch_message(*code).map(Into::into);
                     }
                     None => {
                         batches.commands.push(command);

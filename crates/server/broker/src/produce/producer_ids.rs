@@ -47,9 +47,9 @@ impl Broker {
 
     /// Reserves a block of producer ids in shard 0, which this broker must own. Returns the block's first id.
     pub(crate) async fn reserve_producer_ids(&self) -> Result<ProducerId, ErrorCode> {
-        let cluster = self.local_shards.cluster().map_err(|error| errors::of_shard(&error))?;
+        let cluster = self.local_shards.cluster().map_err(|error| errors::shard_error_code(&error))?;
         let reply = cluster.submit_one(Command::ReserveProducerIds { count: BLOCK_SIZE }).await;
-        match reply.map_err(|error| errors::of_shard(&error))? {
+        match reply.map_err(|error| errors::shard_error_code(&error))? {
             Reply::ProducerIds(first) => Ok(first),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }

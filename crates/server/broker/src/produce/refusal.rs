@@ -32,6 +32,6 @@ impl Refused {
 
 impl From<BatchError> for Refused {
     fn from(error: BatchError) -> Self {
-        Self::new(errors::of_batch(&error), error.to_string())
+        Self::new(errors::batch_error_code(&error), error.to_string())
     }
 }

@@ -29,7 +29,7 @@ use crate::{
 /// The maximum number of invalid records of one batch that are reported individually. Kafka reports all of them.
 const RECORD_ERRORS_MAX: usize = 1000;
 /// The number of invalid records that the batch's error message lists, as in Kafka.
-const RECORD_ERRORS_IN_MESSAGE: usize = 3;
+const RECORD_ERRORS_LISTED_MAX: usize = 3;
 
 /// Validates batches for one partition.
 pub(crate) struct LogValidator<'a> {
@@ -63,7 +63,7 @@ impl LogValidator<'_> {
             let is_light = target_codec == batch.codec() && !self.log.validates(SchemaValidation::Payload);
             return match is_light.then(|| budget.decompress_inline(target_codec, &batch.payload())).flatten()
             {
-                Some(plain) => self.check_plain(batch, &plain, target_codec, budget),
+                Some(plain) => self.check_decompressed(batch, &plain, target_codec, budget),
                 None => busy(|| self.decompress_and_check(batch, target_codec, budget)),
             };
         }
@@ -100,10 +100,10 @@ impl LogValidator<'_> {
         budget: &mut InflateBudget,
     ) -> Result<ValidBatch, Refused> {
         let plain = budget.decompress(batch.codec(), &batch.payload())?;
-        self.check_plain(batch, &plain, target_codec, budget)
+        self.check_decompressed(batch, &plain, target_codec, budget)
     }
 
-    fn check_plain(
+    fn check_decompressed(
         &self,
         batch: ValidBatch,
         plain: &Bytes,
@@ -170,14 +170,14 @@ impl LogValidator<'_> {
     /// Whether the header's timestamps are plausible and within the topic's bounds.
     fn has_plausible_timestamps(&self, batch: &ValidBatch) -> bool {
         let BatchHeader { base_timestamp, max_timestamp, .. } = *batch.header();
-        let is_bad = |time| self.is_out_of_bounds(time);
+        let is_bad = |time| self.is_timestamp_out_of_bounds(time);
         !self.checks_timestamps()
             || (batch.max_timestamp_is_plausible() && !is_bad(base_timestamp) && !is_bad(max_timestamp))
     }
 
     /// Returns true if a timestamp is outside the topic's bounds. As in Kafka, the difference wraps, so an extremely old time counts as a
     /// future one.
-    fn is_out_of_bounds(&self, timestamp: i64) -> bool {
+    fn is_timestamp_out_of_bounds(&self, timestamp: i64) -> bool {
         let age = self.now_ms.wrapping_sub(timestamp);
         timestamp != NO_TIMESTAMP
             && (age > self.log.timestamp_before_max_ms
@@ -191,7 +191,7 @@ impl LogValidator<'_> {
             NO_TIMESTAMP => self.checks_old_timestamps(),
             earliest => earliest < NO_TIMESTAMP,
         };
-        let late_or_early = times.into_iter().any(|time| self.is_out_of_bounds(time));
+        let late_or_early = times.into_iter().any(|time| self.is_timestamp_out_of_bounds(time));
         (self.log.cleanup_compact && info.has_keyless)
             || (self.checks_timestamps() && (is_inconclusive || late_or_early))
     }
@@ -213,7 +213,7 @@ impl LogValidator<'_> {
                 format!(
                     "Compacted topic cannot accept message without key in topic partition {topic}-{partition}"
                 )
-            } else if self.checks_timestamps() && self.is_out_of_bounds(timestamp) {
+            } else if self.checks_timestamps() && self.is_timestamp_out_of_bounds(timestamp) {
                 bad_time = true;
                 let (earliest, latest) = (
                     self.now_ms.saturating_sub(self.log.timestamp_before_max_ms),
@@ -228,7 +228,7 @@ impl LogValidator<'_> {
                 continue;
             };
             count += 1;
-            if first_errors.len() < RECORD_ERRORS_IN_MESSAGE {
+            if first_errors.len() < RECORD_ERRORS_LISTED_MAX {
                 first_errors.push(format!("RecordError(batchIndex={index}, message='{message}')"));
             }
             if records.len() < RECORD_ERRORS_MAX && budget.take_record_error() {
@@ -356,7 +356,7 @@ mod tests {
         let refused = validator.validate(&batch, &mut budget).unwrap_err();
         assert!(
             refused.records.is_empty()
-                && refused.message.matches("RecordError").count() == RECORD_ERRORS_IN_MESSAGE
+                && refused.message.matches("RecordError").count() == RECORD_ERRORS_LISTED_MAX
         );
     }
 

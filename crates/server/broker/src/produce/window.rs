@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 const IN_FLIGHT_MAX: usize = 5;
 /// The total size at which the in-flight requests count as full. By default, clients send up to a megabyte per request.
-const FULL_BYTES: usize = 3 << 20;
+const WINDOW_FULL_BYTES: usize = 3 << 20;
 
 /// A connection's in-flight idempotent Produce requests that are waiting for shards in remote stores.
 #[derive(Default)]
@@ -24,24 +24,24 @@ struct InFlightRequests {
 }
 
 /// A guard for one in-flight request. Dropping it removes the request from the window.
-pub(crate) struct InFlight<'a>(&'a Window, u64);
+pub(crate) struct InFlightGuard<'a>(&'a Window, u64);
 
 impl Window {
-    pub(crate) fn enter(&self, bytes: usize, shards: Vec<ShardId>) -> InFlight<'_> {
+    pub(crate) fn enter(&self, bytes: usize, shards: Vec<ShardId>) -> InFlightGuard<'_> {
         let mut requests = self.0.lock();
         let number = requests.next_number;
         requests.next_number += 1;
         requests.waiting.insert(number, (bytes, shards));
-        InFlight(self, number)
+        InFlightGuard(self, number)
     }
 }
 
-impl InFlight<'_> {
+impl InFlightGuard<'_> {
     /// Returns the shards that the producer is waiting for if its window is full, and an empty list otherwise.
-    pub(crate) fn stalled_on(&self) -> Vec<ShardId> {
+    pub(crate) fn shards_blocking_producer(&self) -> Vec<ShardId> {
         let requests = self.0.0.lock();
         let waiting = || requests.waiting.values();
-        if waiting().len() != IN_FLIGHT_MAX || waiting().map(|(bytes, _)| bytes).sum::<usize>() < FULL_BYTES {
+        if waiting().len() != IN_FLIGHT_MAX || waiting().map(|(bytes, _)| bytes).sum::<usize>() < WINDOW_FULL_BYTES {
             return Vec::new();
         }
         let mut shards: Vec<ShardId> = waiting().flat_map(|(_, shards)| shards).copied().collect();
@@ -51,7 +51,7 @@ impl InFlight<'_> {
     }
 }
 
-impl Drop for InFlight<'_> {
+impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         self.0.0.lock().waiting.remove(&self.1);
     }

@@ -25,7 +25,7 @@ const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
 /// The error of one attempt to call the controller.
 #[derive(Debug, thiserror::Error)]
-enum AttemptError {
+enum ControllerCallError {
     #[error("there is no controller")]
     NoController,
     #[error("the controller has changed")]
@@ -41,7 +41,7 @@ enum AttemptError {
 }
 
 /// Retries `attempt` until it succeeds or [`RETRY_TIMEOUT`] has passed. On a timeout, `hint` is appended to the error message.
-async fn retry_until_timeout<T, F: Future<Output = Result<T, AttemptError>>>(
+async fn retry_until_timeout<T, F: Future<Output = Result<T, ControllerCallError>>>(
     attempt: impl Fn() -> F,
     hint: &str,
 ) -> Result<T, HostError> {
@@ -86,31 +86,31 @@ impl Broker {
         if self.local_shards.peers().is_none() {
             return Ok(());
         }
-        retry_until_timeout(|| self.try_catch_up(), "try again").await
+        retry_until_timeout(|| self.try_catch_up_with_registry(), "try again").await
     }
 
-    async fn try_submit(&self, command: &Command) -> Result<RegistryDecision, AttemptError> {
+    async fn try_submit(&self, command: &Command) -> Result<RegistryDecision, ControllerCallError> {
         if self.local_shards.cluster().is_ok() {
-            return self.decide_for_registry(command.clone()).await;
+            return self.decide_registry_command(command.clone()).await;
         }
         let decided = self.call_controller(SubmitToRegistry, command).await?;
         if let RegistryDecision::Applied { revision, .. } = &decided {
-            self.await_revision(*revision).await;
+            self.await_registry_revision(*revision).await;
         }
         Ok(decided)
     }
 
-    async fn try_catch_up(&self) -> Result<(), AttemptError> {
+    async fn try_catch_up_with_registry(&self) -> Result<(), ControllerCallError> {
         if self.local_shards.cluster().is_ok() {
-            return self.confirmed_revision().await.map(drop);
+            return self.confirmed_registry_revision().await.map(drop);
         }
         // Below the registry's format level, the registry is empty and the controller may not know this call. Raising the level waits for
         // all connected brokers, so this broker's level is current unless it is cut off.
         if self.local_shards.image.load().check_registry_level().is_err() {
-            return if self.local_shards.is_cut_off() { Err(AttemptError::CutOff) } else { Ok(()) };
+            return if self.local_shards.is_cut_off() { Err(ControllerCallError::CutOff) } else { Ok(()) };
         }
         let revision = self.call_controller(GetRegistryRevision, &()).await?;
-        self.await_revision(revision).await;
+        self.await_registry_revision(revision).await;
         Ok(())
     }
 
@@ -118,11 +118,11 @@ impl Broker {
         &self,
         call: C,
         request: &C::Request,
-    ) -> Result<C::Response, AttemptError> {
+    ) -> Result<C::Response, ControllerCallError> {
         let image = self.local_shards.image.load();
         let controller = image.controller().filter(|id| *id != self.id());
         let (Some(peers), Some(controller)) = (self.local_shards.peers(), controller) else {
-            return Err(AttemptError::NoController);
+            return Err(ControllerCallError::NoController);
         };
         // A stalled controller may leave a call pending long after it was replaced, so also watch for a controller change.
         let replaced = async {
@@ -132,12 +132,12 @@ impl Broker {
             {}
         };
         tokio::select! { biased;
-            response = peers.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(AttemptError::Peer),
-            () = replaced => Err(AttemptError::ControllerChanged),
+            response = peers.call(call, &image, controller, request, RETRY_TIMEOUT) => response.map_err(ControllerCallError::Peer),
+            () = replaced => Err(ControllerCallError::ControllerChanged),
         }
     }
 
-    async fn await_revision(&self, revision: u64) {
+    async fn await_registry_revision(&self, revision: u64) {
         let mut changes = self.local_shards.image.changes();
         while self.local_shards.image.load().registry().revision() < revision
             && changes.changed().await.is_ok()
@@ -146,8 +146,8 @@ impl Broker {
 
     /// Decides a registry command on the controller. Waits for the followers, so that every broker knows a schema id before a producer uses
     /// it.
-    async fn decide_for_registry(&self, command: Command) -> Result<RegistryDecision, AttemptError> {
-        let cluster = self.local_shards.cluster().map_err(|_| AttemptError::ControllerChanged)?;
+    async fn decide_registry_command(&self, command: Command) -> Result<RegistryDecision, ControllerCallError> {
+        let cluster = self.local_shards.cluster().map_err(|_| ControllerCallError::ControllerChanged)?;
         let reply = cluster.submit_one(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {
             Reply::Registry { outcome, revision } => {
@@ -163,19 +163,19 @@ impl Broker {
     }
 
     /// Returns the registry's revision on the controller, after confirming that no newer controller can have acknowledged a higher one.
-    async fn confirmed_revision(&self) -> Result<u64, AttemptError> {
+    async fn confirmed_registry_revision(&self) -> Result<u64, ControllerCallError> {
         let proven = self.read_barrier.prove_metadata(self).await;
-        proven.map_err(AttemptError::Unproven)?;
+        proven.map_err(ControllerCallError::Unproven)?;
         Ok(self.local_shards.image.load().registry().revision())
     }
 
     /// Serves [`SubmitToRegistry`].
     pub(crate) async fn handle_registry_submit(&self, command: Command) -> Result<RegistryDecision, Refusal> {
-        Ok(self.decide_for_registry(command).await?)
+        Ok(self.decide_registry_command(command).await?)
     }
 
     /// Serves [`GetRegistryRevision`].
     pub(crate) async fn handle_registry_revision(&self) -> Result<u64, Refusal> {
-        Ok(self.confirmed_revision().await?)
+        Ok(self.confirmed_registry_revision().await?)
     }
 }

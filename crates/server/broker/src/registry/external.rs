@@ -4,11 +4,11 @@ use std::{net::SocketAddr, sync::Arc};
 
 use klamm_registry::names;
 
-use super::topic_of;
+use super::acl_topic_of_subject;
 use crate::{Broker, Operation, Principal, Resource};
 
 /// A check that returns true if a caller may read at least one of the given subjects.
-pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
+pub type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 impl Broker {
     /// Returns the check of a caller's read permission on subjects, or None if the cluster has no ACLs. The check audits denials.
@@ -16,7 +16,7 @@ impl Broker {
         self: &Arc<Self>,
         principal: Principal,
         address: SocketAddr,
-    ) -> Option<MayReadAny> {
+    ) -> Option<SubjectReadCheck> {
         if !self.authorizer.has_acls() {
             return None;
         }
@@ -28,15 +28,15 @@ impl Broker {
                 return broker.authorize(&principal, address, Operation::Alter, Resource::Cluster);
             };
             let may_read = |subject: &String| {
-                broker.may(&principal, address.ip(), Operation::Describe, topic_for(subject))
+                broker.may(&principal, address.ip(), Operation::Describe, acl_resource_of_subject(subject))
             };
             others.iter().any(may_read)
-                || broker.authorize(&principal, address, Operation::Describe, topic_for(first))
+                || broker.authorize(&principal, address, Operation::Describe, acl_resource_of_subject(first))
         }))
     }
 }
 
 /// Returns the topic whose ACLs apply to a subject, regardless of the subject's context.
-fn topic_for(subject: &str) -> Resource<'_> {
-    Resource::Topic(topic_of(names::split(subject).1))
+fn acl_resource_of_subject(subject: &str) -> Resource<'_> {
+    Resource::Topic(acl_topic_of_subject(names::split(subject).1))
 }

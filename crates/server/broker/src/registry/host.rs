@@ -76,13 +76,13 @@ impl Caller {
         if request.body.len() > BODY_BYTES_MAX {
             return Some(Response::error(413, &format!("a request may have {BODY_BYTES_MAX} bytes at most")));
         }
-        let reason = restoring::unfinished_message(&self.broker)?;
+        let reason = restoring::unfinished_restore_message(&self.broker)?;
         Some(Response::error(503, &reason))
     }
 }
 
 /// Returns the name of the topic whose ACLs apply to a subject. `subject` must not include its context.
-pub(crate) fn topic_of(subject: &str) -> &str {
+pub(crate) fn acl_topic_of_subject(subject: &str) -> &str {
     let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
     topic.filter(|topic| !topic.is_empty()).unwrap_or(subject)
 }
@@ -98,7 +98,7 @@ fn required_permission(action: Action, subject: Option<&str>) -> Option<(Operati
         Action::Delete => Operation::Delete,
         Action::Configure => Operation::AlterConfigs,
     };
-    Some((operation, Resource::Topic(topic_of(subject))))
+    Some((operation, Resource::Topic(acl_topic_of_subject(subject))))
 }
 
 #[async_trait]

@@ -8,14 +8,14 @@ use std::{
 use crate::Broker;
 
 /// The HTTP status codes of final (not informational) responses.
-const STATUSES: Range<u16> = 200..600;
+const FINAL_HTTP_STATUSES: Range<u16> = 200..600;
 
-/// A response counter for each status in [`STATUSES`].
+/// A response counter for each status in [`FINAL_HTTP_STATUSES`].
 pub(crate) struct ResponseCounters(Box<[AtomicU64]>);
 
 impl Default for ResponseCounters {
     fn default() -> Self {
-        Self(STATUSES.map(|_| AtomicU64::new(0)).collect())
+        Self(FINAL_HTTP_STATUSES.map(|_| AtomicU64::new(0)).collect())
     }
 }
 
@@ -36,7 +36,7 @@ impl Broker {
     /// Returns the metrics of the schema registry.
     pub fn registry_metrics(&self) -> RegistryMetrics {
         let counts = self.local_shards.image.load().registry().counts();
-        let responses = STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
+        let responses = FINAL_HTTP_STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
         RegistryMetrics {
             subjects: counts.subjects,
             schemas: counts.schemas,
@@ -47,8 +47,8 @@ impl Broker {
 
     /// Counts a response of the registry. A listener also calls this for requests that it rejects before they reach the registry.
     pub fn count_registry_response(&self, status: u16) {
-        if STATUSES.contains(&status) {
-            self.registry_responses.0[usize::from(status - STATUSES.start)].fetch_add(1, Relaxed);
+        if FINAL_HTTP_STATUSES.contains(&status) {
+            self.registry_responses.0[usize::from(status - FINAL_HTTP_STATUSES.start)].fetch_add(1, Relaxed);
         }
     }
 }

@@ -20,7 +20,7 @@ pub(crate) const API_KEY: i16 = 0x4b52;
 /// The API's only version.
 pub(crate) const API_VERSION: i16 = 0;
 /// ApiVersions advertises this API only to clients with this `client_software_name`.
-pub(crate) const SOFTWARE_NAME: &str = "klamm";
+pub(crate) const REQUIRED_CLIENT_SOFTWARE_NAME: &str = "klamm";
 
 pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
     key_and_version: (API_KEY, API_VERSION),
@@ -31,7 +31,7 @@ pub(crate) const PRIVATE_API: PrivateApi = PrivateApi {
 
 fn handle(caller: private_api::Caller, request: private_api::Request) -> Option<Response> {
     let client = ClientId::new(std::str::from_utf8(&request.client_id).ok()?).name;
-    let request = parse(request.body)?;
+    let request = parse_rest_request(request.body)?;
     let caller = Caller { broker: caller.broker, principal: caller.principal, address: caller.peer, client };
     Some(Box::pin(async move {
         let response = caller.respond(request).await;
@@ -40,7 +40,7 @@ fn handle(caller: private_api::Caller, request: private_api::Request) -> Option<
 }
 
 /// Parses the method, target and body of a REST request from a frame's body. Returns None if it is malformed.
-fn parse(body: Bytes) -> Option<Request> {
+fn parse_rest_request(body: Bytes) -> Option<Request> {
     let mut input = PayloadReader::new(body);
     let (method, target) = (input.text().ok()?, input.text().ok()?);
     let body = input.take(input.remaining()).ok()?;
@@ -51,9 +51,9 @@ fn parse(body: Bytes) -> Option<Request> {
 #[test]
 fn refuses_truncated_bodies() {
     let body = Bytes::from_static(b"\0\0\0\x03PUT\0\0\0\x05/mode{}");
-    let request = parse(body.clone()).unwrap();
+    let request = parse_rest_request(body.clone()).unwrap();
     assert_eq!((&*request.method, &*request.target, &request.body[..]), ("PUT", "/mode", &b"{}"[..]));
     for cut in 0..body.len() - 2 {
-        assert!(parse(body.slice(..cut)).is_none(), "cut at {cut}");
+        assert!(parse_rest_request(body.slice(..cut)).is_none(), "cut at {cut}");
     }
 }

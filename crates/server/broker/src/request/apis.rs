@@ -82,7 +82,7 @@ macro_rules! with_apis {
 pub(crate) use with_apis;
 
 /// The APIs that a client may call before it has authenticated.
-pub(crate) const BEFORE_LOGIN: [ApiKey; 3] =
+pub(crate) const APIS_ALLOWED_BEFORE_LOGIN: [ApiKey; 3] =
     [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
 
 /// A Kafka API that this broker serves, in all versions that the codec supports.

@@ -31,7 +31,7 @@ impl ClientId {
         let (name, condition) = match first {
             None => (raw.into(), None),
             Some(((name, rest), whole_batches)) => {
-                let (condition, suffix) = split_suffix(rest);
+                let (condition, suffix) = split_condition_from_suffix(rest);
                 (format!("{name}{suffix}").into(), Some((condition.trim().into(), whole_batches)))
             }
         };
@@ -53,7 +53,7 @@ impl ClientId {
 
 /// Splits the condition from a suffix, at the first question mark outside quotes. Some libraries append a thread number to the client id,
 /// and the question mark keeps that out of the condition.
-fn split_suffix(rest: &str) -> (&str, &str) {
+fn split_condition_from_suffix(rest: &str) -> (&str, &str) {
     let mut quoted = false;
     let end = rest.find(|character| {
         quoted ^= character == '\'';

@@ -26,13 +26,13 @@ use crate::{
     produce::inflate_budget::{ExtraMemory, InflateBudget},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
-    share::sessions::ConnectionSessions,
+    share::sessions::ConnectionShareSessions,
 };
 
 /// The first version of Produce and of Fetch that names topics by id.
 pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
 /// The first version of OffsetCommit and OffsetFetch that names topics by id.
-pub(crate) const TOPIC_IDS_SINCE_OFFSETS: i16 = 10;
+pub(crate) const OFFSET_APIS_TOPIC_IDS_VERSION_MIN: i16 = 10;
 
 /// The action that the connection takes when a request has been handled.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ pub(crate) struct Incoming {
     pub(crate) extra_memory: ExtraMemory,
     /// Keeps the connection's Produce requests in order.
     pub(crate) produce_order: Arc<ProduceOrder>,
-    pub(crate) share_sessions: Arc<ConnectionSessions>,
+    pub(crate) share_sessions: Arc<ConnectionShareSessions>,
     pub(crate) outside_commits: Arc<OutsideCommits>,
     pub(crate) waited_us: AtomicU64,
     /// The time until which the connection is throttled for exceeding a quota.
@@ -116,27 +116,27 @@ impl Incoming {
         if self.version >= TOPIC_IDS_SINCE && id == Uuid::ZERO {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        self.find_topic(operation, name, id)
+        self.find_authorized_topic(operation, name, id)
     }
 
     /// Looks up a topic of an OffsetCommit or OffsetFetch request and authorizes `operation` on it. Topics are named by id from version 10
     /// on.
-    pub(crate) fn offset_topic(
+    pub(crate) fn authorized_offset_topic(
         &self,
         operation: Operation,
         name: &str,
         id: Uuid,
     ) -> Result<Arc<Topic>, ErrorCode> {
-        let by_id = self.version >= TOPIC_IDS_SINCE_OFFSETS;
+        let by_id = self.version >= OFFSET_APIS_TOPIC_IDS_VERSION_MIN;
         if by_id && id == Uuid::ZERO {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        self.find_topic(operation, name, if by_id { id } else { Uuid::ZERO })
+        self.find_authorized_topic(operation, name, if by_id { id } else { Uuid::ZERO })
     }
 
     /// Looks up a topic by `id`, or by `name` if the id is zero, and authorizes `operation` on it. A name is authorized before the lookup,
     /// so that an unauthorized principal can't learn whether the topic exists.
-    pub(crate) fn find_topic(
+    pub(crate) fn find_authorized_topic(
         &self,
         operation: Operation,
         name: &str,

@@ -7,12 +7,12 @@ use klamm_records::{BatchError, ErrorClass};
 use klamm_shard::{ReadError, ShardError};
 
 /// Kafka's default message for INVALID_REQUEST.
-pub(crate) const MALFORMED: &str = "This most likely occurs because of a request being malformed by the client \
+pub(crate) const INVALID_REQUEST_MESSAGE: &str = "This most likely occurs because of a request being malformed by the client \
                                     library or the message was sent to an incompatible broker. See the broker logs \
                                     for more details.";
 
 /// Returns Kafka's error message for an invalid topic name.
-pub(crate) fn of_name(name: &str, error: &InvalidTopicName) -> String {
+pub(crate) fn invalid_name_message(name: &str, error: &InvalidTopicName) -> String {
     let reason = match error {
         InvalidTopicName::Empty => "the empty string is not allowed".to_owned(),
         InvalidTopicName::Dots => format!("'{name}' is not allowed"),
@@ -47,7 +47,7 @@ pub(crate) fn timed_out(message: &str) -> (ErrorCode, String) {
 }
 
 /// Returns the error code for a batch that failed validation.
-pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
+pub(crate) fn batch_error_code(error: &BatchError) -> ErrorCode {
     match error.class() {
         // Kafka treats a truncated batch, like one in an old format, as an invalid record and not as corruption, so clients don't retry it.
         _ if matches!(error, BatchError::Truncated { .. }) => ErrorCode::INVALID_RECORD,
@@ -61,7 +61,7 @@ pub(crate) fn of_batch(error: &BatchError) -> ErrorCode {
 }
 
 /// Returns the error code and message for a batch that its shard did not append.
-pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
+pub(crate) fn produce_error(error: ProduceError) -> (ErrorCode, String) {
     match error {
         // The metadata has the partition, but its shard doesn't have it yet, or no longer does. As in Kafka, make the client refresh its
         // metadata.
@@ -98,12 +98,12 @@ pub(crate) fn of_produce(error: ProduceError) -> (ErrorCode, String) {
 }
 
 /// Returns Kafka's error message for a transactional batch that belongs to no open transaction.
-pub(crate) fn of_unverified_batch(code: ErrorCode) -> Option<&'static str> {
+pub(crate) fn unverified_batch_message(code: ErrorCode) -> Option<&'static str> {
     (code == ErrorCode::INVALID_TXN_STATE).then_some("Partition was not added to the transaction")
 }
 
 /// Returns the error code for a command that a shard did not process.
-pub(crate) fn of_shard(error: &ShardError) -> ErrorCode {
+pub(crate) fn shard_error_code(error: &ShardError) -> ErrorCode {
     match error {
         ShardError::NotServing => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         ShardError::Busy => ErrorCode::REQUEST_TIMED_OUT,
@@ -111,7 +111,7 @@ pub(crate) fn of_shard(error: &ShardError) -> ErrorCode {
 }
 
 /// Returns the error code for a failed read of a partition.
-pub(crate) fn of_read(error: &ReadError) -> ErrorCode {
+pub(crate) fn read_error_code(error: &ReadError) -> ErrorCode {
     match error {
         ReadError::OutOfRange => ErrorCode::OFFSET_OUT_OF_RANGE,
         // The partition was deleted or moved to another shard. The client finds out which when it refreshes its metadata.

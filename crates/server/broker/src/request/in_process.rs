@@ -37,7 +37,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const IN_FLIGHT_MAX: usize = 64;
 
 /// The in-process network for the clients of one principal.
-struct InProcess {
+struct InProcessNet {
     broker: Arc<Broker>,
     principal: Principal,
     /// The address of the principal's real client, for ACLs and audit lines.
@@ -48,14 +48,14 @@ impl Broker {
     /// Returns an [`Env`] for an in-process client that acts as `principal`. It is the broker's environment with the in-process network, on
     /// which the client bootstraps from [`IN_PROCESS_ADDRESS`]. `from` is the principal's address, for ACLs.
     pub fn in_process_env(self: &Arc<Self>, principal: Principal, from: IpAddr) -> Env {
-        let net = InProcess { broker: Arc::clone(self), principal, from: SocketAddr::new(from, 0) };
+        let net = InProcessNet { broker: Arc::clone(self), principal, from: SocketAddr::new(from, 0) };
         Env { net: Arc::new(net), ..self.env.clone() }
     }
 }
 
-impl InProcess {
+impl InProcessNet {
     /// Returns the id of the live broker that has this address in Metadata responses.
-    fn broker_at(&self, address: &str) -> Option<BrokerId> {
+    fn broker_id_at_address(&self, address: &str) -> Option<BrokerId> {
         if address == IN_PROCESS_ADDRESS {
             return Some(self.broker.config.id);
         }
@@ -80,13 +80,13 @@ impl InProcess {
 }
 
 #[async_trait]
-impl Net for InProcess {
+impl Net for InProcessNet {
     async fn listen(&self, _: &str) -> io::Result<Box<dyn Listening>> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>> {
-        let to = self.broker_at(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
+        let to = self.broker_id_at_address(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
         let (client_end, server_end) = duplex(BUFFER_BYTES);
         let listener = Listener { advertised: self.own_address(), ..Listener::default() };
         let endpoint =

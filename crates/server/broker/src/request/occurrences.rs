@@ -15,17 +15,17 @@ pub(crate) enum Occurrence {
 }
 
 /// The number of occurrences of each name in a request, and whether the name has been handled.
-pub(crate) struct Occurrences<K>(HashMap<K, Count>);
+pub(crate) struct Occurrences<K>(HashMap<K, OccurrenceCount>);
 
 #[derive(Default)]
-struct Count {
+struct OccurrenceCount {
     times: usize,
     is_handled: bool,
 }
 
 impl<K: Eq + Hash> Occurrences<K> {
     pub(crate) fn of(names: impl IntoIterator<Item = K>) -> Self {
-        let mut counts: HashMap<K, Count> = HashMap::new();
+        let mut counts: HashMap<K, OccurrenceCount> = HashMap::new();
         names.into_iter().for_each(|name| counts.entry(name).or_default().times += 1);
         Self(counts)
     }

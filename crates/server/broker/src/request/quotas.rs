@@ -15,17 +15,17 @@ use crate::Broker;
 
 /// The burst allowance: an idle client may use this much time's worth of its quota at once (Kafka's `quota.window.num` and
 /// `quota.window.size.seconds`).
-pub(super) const BURST: Duration = Duration::from_secs(10);
+pub(super) const BURST_ALLOWANCE: Duration = Duration::from_secs(10);
 /// The longest throttle time. It caps a client's debt, so the client recovers quickly after a far too low quota is raised.
-pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+pub(super) const THROTTLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Idle accounts are evicted when there are at least this many accounts, and twice as many as after the last eviction.
-const EVICTION_THRESHOLD: usize = 10_000;
+const ACCOUNTS_BEFORE_EVICTION_MIN: usize = 10_000;
 /// The key of a quota account: the kind of quota, the user (or the IP address), and the client id. Unused parts are empty.
 pub(super) type AccountKey = (Quota, String, String);
 
-fn cost(amount: f64, rate: f64) -> Duration {
+fn time_to_pay_off(amount: f64, rate: f64) -> Duration {
     // A rate of 0 blocks a client, but the wait is capped so that it can still retry.
-    Duration::try_from_secs_f64(amount / rate.max(1e-9)).unwrap_or(WAIT_MAX).min(WAIT_MAX)
+    Duration::try_from_secs_f64(amount / rate.max(1e-9)).unwrap_or(THROTTLE_TIME_MAX).min(THROTTLE_TIME_MAX)
 }
 
 /// The quota accounts of all clients. Each holds the monotonic time by which its usage so far is paid off at the quota's rate.
@@ -56,21 +56,21 @@ impl QuotaAccounts {
     ) -> Result<Duration, Duration> {
         let mut ledger = self.0.lock();
         let paid_at = ledger.account_mut(key, now);
-        let debt = paid_at.saturating_sub(now + BURST);
+        let debt = paid_at.saturating_sub(now + BURST_ALLOWANCE);
         if debt > debt_max {
             return Err(debt);
         }
-        // The stored time is shifted forward by `BURST`, so that it is never negative.
-        *paid_at = ((*paid_at).max(now) + cost(amount, rate)).min(now + BURST + WAIT_MAX);
-        Ok(paid_at.saturating_sub(now + BURST))
+        // The stored time is shifted forward by `BURST_ALLOWANCE`, so that it is never negative.
+        *paid_at = ((*paid_at).max(now) + time_to_pay_off(amount, rate)).min(now + BURST_ALLOWANCE + THROTTLE_TIME_MAX);
+        Ok(paid_at.saturating_sub(now + BURST_ALLOWANCE))
     }
 
     /// Charges one unit to an account and returns true, unless its client would then have to wait.
-    fn take_one(&self, key: AccountKey, rate: f64, now: Duration) -> bool {
+    fn try_charge_one(&self, key: AccountKey, rate: f64, now: Duration) -> bool {
         let mut ledger = self.0.lock();
         let paid_at = ledger.account_mut(key, now);
-        let next = (*paid_at).max(now) + cost(1.0, rate);
-        let is_allowed = next <= now + BURST;
+        let next = (*paid_at).max(now) + time_to_pay_off(1.0, rate);
+        let is_allowed = next <= now + BURST_ALLOWANCE;
         if is_allowed {
             *paid_at = next;
         }
@@ -80,7 +80,7 @@ impl QuotaAccounts {
 
 impl Ledger {
     fn account_mut(&mut self, key: AccountKey, now: Duration) -> &mut Duration {
-        if self.paid_off_at.len() >= EVICTION_THRESHOLD.max(2 * self.len_after_eviction) {
+        if self.paid_off_at.len() >= ACCOUNTS_BEFORE_EVICTION_MIN.max(2 * self.len_after_eviction) {
             self.paid_off_at.retain(|_, paid_at| *paid_at > now);
             self.len_after_eviction = self.paid_off_at.len();
         }
@@ -103,7 +103,7 @@ impl Broker {
         let address = address.to_canonical().to_string();
         let Some(rate) = image.quotas().connections(&address) else { return true };
         let key = (Quota::Connections, address, String::new());
-        self.accounts.take_one(key, rate.get(), self.env.clock.monotonic())
+        self.accounts.try_charge_one(key, rate.get(), self.env.clock.monotonic())
     }
 }
 
@@ -143,7 +143,7 @@ fn throttles_over_quota() {
     (0..9).for_each(|_| assert!(charge("a", 1e9, 90) > 0.0));
     assert_eq!(charge("a", 1.0, 90), 60.0, "debts do not grow for ever");
     let take = |now| {
-        accounts.take_one((Quota::Connections, "a".to_owned(), String::new()), 0.5, Duration::from_secs(now))
+        accounts.try_charge_one((Quota::Connections, "a".to_owned(), String::new()), 0.5, Duration::from_secs(now))
     };
     assert_eq!((0..9).filter(|_| take(100)).count(), 5, "ten seconds' worth at once");
     assert_eq!((0..9).filter(|_| take(104)).count(), 2, "those that were refused do not count");

@@ -9,18 +9,18 @@ use std::{collections::HashSet, hash::Hash};
 
 use crate::request::context::{Incoming, NoResponse};
 
-/// The response entries for repeated names may take this multiple of the request's size, plus `REPEAT_EXTRA_BYTES`.
-const REPEAT_FRAME_MULTIPLE: usize = 4;
-const REPEAT_EXTRA_BYTES: usize = 1 << 20;
+/// The response entries for repeated names may take this multiple of the request's size, plus `REPEAT_BUDGET_EXTRA_BYTES`.
+const REPEAT_BUDGET_REQUEST_SIZE_FACTOR: usize = 4;
+const REPEAT_BUDGET_EXTRA_BYTES: usize = 1 << 20;
 
 /// The maximum number of unknown partitions in one request. Each one's response entry takes far more memory than its name.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 
 /// Counts the unknown partitions that a request names, to enforce their limit.
 #[derive(Default)]
-pub(crate) struct UnknownPartitions(usize);
+pub(crate) struct UnknownPartitionCounter(usize);
 
-impl UnknownPartitions {
+impl UnknownPartitionCounter {
     /// Counts one more unknown partition. If that exceeds the limit, returns an error that closes the connection.
     pub(crate) fn count_one(&mut self) -> Result<(), NoResponse> {
         if self.0 == UNKNOWN_PARTITIONS_MAX {
@@ -33,16 +33,16 @@ impl UnknownPartitions {
 }
 
 /// The names that a response already covers, and the bytes that it may still spend on repeated names.
-pub(crate) struct RepeatBudget<N> {
+pub(crate) struct RepeatedNameBudget<N> {
     seen: HashSet<N>,
     left_bytes: usize,
 }
 
-impl<N: Eq + Hash> RepeatBudget<N> {
+impl<N: Eq + Hash> RepeatedNameBudget<N> {
     pub(crate) fn of(incoming: &Incoming) -> Self {
         Self {
             seen: HashSet::new(),
-            left_bytes: REPEAT_FRAME_MULTIPLE * incoming.frame.len() + REPEAT_EXTRA_BYTES,
+            left_bytes: REPEAT_BUDGET_REQUEST_SIZE_FACTOR * incoming.frame.len() + REPEAT_BUDGET_EXTRA_BYTES,
         }
     }
 

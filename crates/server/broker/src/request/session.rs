@@ -32,7 +32,7 @@ use crate::{
     produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
     registry,
     request::{
-        apis::{self, BEFORE_LOGIN},
+        apis::{self, APIS_ALLOWED_BEFORE_LOGIN},
         client_id::ClientId,
         context::{CompletedRequest, Incoming, ResponseAction},
         dispatch,
@@ -41,7 +41,7 @@ use crate::{
         quotas::MutedUntil,
         restoring,
     },
-    share::sessions::ConnectionSessions,
+    share::sessions::ConnectionShareSessions,
     snapshot,
 };
 
@@ -80,7 +80,7 @@ const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
 /// The APIs, besides the controller's, whose responses come from memory and must not be stale. The broker first confirms that it still owns
 /// its shards.
-const NEEDS_FRESH_STATE: [ApiKey; 4] = [
+const APIS_NEEDING_FRESH_STATE: [ApiKey; 4] = [
     ApiKey::ListOffsets,
     ApiKey::OffsetFetch,
     ApiKey::DescribeTransactions,
@@ -88,7 +88,7 @@ const NEEDS_FRESH_STATE: [ApiKey; 4] = [
 ];
 
 /// Returns the client for calls to peers if this request must be forwarded to the controller, and None if this broker handles it.
-fn forwarding_client(incoming: &Incoming) -> Option<PeerClient> {
+fn peer_client_if_forwarded(incoming: &Incoming) -> Option<PeerClient> {
     let local_shards = &incoming.broker.local_shards;
     let is_for_controller = CONTROLLER_APIS.contains(&incoming.api)
         || (incoming.api == ApiKey::Metadata && incoming.auto_creates_topics());
@@ -122,7 +122,7 @@ async fn confirm_freshness(incoming: &Incoming) -> Result<(), ShardError> {
     if is_for_controller && broker.local_shards.is_cut_off() {
         return Err(ShardError::NotServing);
     }
-    if is_for_controller || NEEDS_FRESH_STATE.contains(&incoming.api) {
+    if is_for_controller || APIS_NEEDING_FRESH_STATE.contains(&incoming.api) {
         broker.read_barrier.prove(broker).await
     } else {
         Ok(())
@@ -142,7 +142,7 @@ async fn handle_request(incoming: Incoming) -> ResponseAction {
         tokio::time::sleep(wait).await;
     }
     let started = broker.env.clock.monotonic();
-    let completed = match (restoring::refusal(&incoming), forwarding_client(&incoming)) {
+    let completed = match (restoring::refusal(&incoming), peer_client_if_forwarded(&incoming)) {
         (Some(reason), _) => {
             CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
         }
@@ -175,7 +175,7 @@ pub struct Session {
     extra_memory: ExtraMemory,
     muted: Arc<MutedUntil>,
     produce_order: Arc<ProduceOrder>,
-    share_sessions: Arc<ConnectionSessions>,
+    share_sessions: Arc<ConnectionShareSessions>,
     outside_commits: Arc<OutsideCommits>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
@@ -249,10 +249,10 @@ impl Session {
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
         let is_raw = self.login.is_raw();
         if !is_raw && let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
-            return (false, Either::Left(self.call_private(api, frame)));
+            return (false, Either::Left(self.call_private_api(api, frame)));
         }
         let (overlaps, parsed) = match is_raw {
-            true => (false, Err(self.handle_raw_token(&frame))),
+            true => (false, Err(self.handle_raw_sasl_token(&frame))),
             false => match self.parse_request(frame) {
                 // Throttled requests don't overlap, so that they stay in order.
                 Ok((served, incoming)) => {
@@ -279,7 +279,7 @@ impl Session {
     }
 
     /// Starts a call of a private API.
-    fn call_private(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, ResponseAction> {
+    fn call_private_api(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, ResponseAction> {
         let principal = self.login.principal(self.broker.env.clock.monotonic());
         let caller = principal.map(|principal| Caller {
             broker: Arc::clone(&self.broker),
@@ -295,7 +295,7 @@ impl Session {
     }
 
     /// Handles a raw SASL token, which has no Kafka request header.
-    fn handle_raw_token(&self, token: &[u8]) -> ResponseAction {
+    fn handle_raw_sasl_token(&self, token: &[u8]) -> ResponseAction {
         match self.login.step(&self.broker, &self.endpoint.listener, self.peer, token) {
             Ok(SaslStep { token, .. }) => {
                 let length = (token.len() as u32).to_be_bytes();
@@ -323,12 +323,12 @@ impl Session {
         let Some(served) = apis::find(api) else { return Err(self.refuse(format!("{api} is not served"))) };
         if !served.key.versions().contains(&version) {
             if api == ApiKey::ApiVersions {
-                return Err(unsupported_version(correlation_id));
+                return Err(unsupported_api_versions_response(correlation_id));
             }
             return Err(self.refuse(format!("{api} version {version} is not served")));
         }
         let principal = self.login.principal(self.broker.env.clock.monotonic());
-        if principal.is_none() && !BEFORE_LOGIN.contains(&api) {
+        if principal.is_none() && !APIS_ALLOWED_BEFORE_LOGIN.contains(&api) {
             return Err(self.refuse(format!("{api} came before the client logged in")));
         }
         let incoming = Incoming {
@@ -366,7 +366,7 @@ impl Session {
 }
 
 /// Responds in version 0 to an ApiVersions request of an unsupported version, so that the client can pick a supported one (KIP-511).
-fn unsupported_version(correlation_id: i32) -> ResponseAction {
+fn unsupported_api_versions_response(correlation_id: i32) -> ResponseAction {
     let api_keys = vec![handlers::api_versions::advertised_versions(ApiKey::ApiVersions)];
     let response =
         ApiVersionsResponse { error_code: ErrorCode::UNSUPPORTED_VERSION, api_keys, ..Default::default() };

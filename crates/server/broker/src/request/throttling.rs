@@ -13,17 +13,17 @@ use crate::{
     Broker, Principal,
     cluster::topics::TopicError,
     request::{
-        apis::BEFORE_LOGIN,
+        apis::APIS_ALLOWED_BEFORE_LOGIN,
         context::Incoming,
-        quotas::{AccountKey, BURST, WAIT_MAX},
+        quotas::{AccountKey, BURST_ALLOWANCE, THROTTLE_TIME_MAX},
     },
 };
 
 /// The longest throttle time for the request quota (Kafka's `quota.window.size.seconds`). It is short because heartbeats are delayed too.
-const REQUEST_QUOTA_WAIT_MAX: Duration = Duration::from_secs(1);
+const REQUEST_QUOTA_THROTTLE_MAX: Duration = Duration::from_secs(1);
 
 /// The longest delay of a throttled request that came from an in-process client or through another broker.
-const PROXIED_WAIT_MAX: Duration = Duration::from_secs(5);
+const PROXIED_THROTTLE_MAX: Duration = Duration::from_secs(5);
 
 /// Measures the processing time of a request, if its client has a request quota. Dropping the meter charges any uncharged time.
 pub(crate) struct RequestTimeMeter<'a> {
@@ -34,7 +34,7 @@ pub(crate) struct RequestTimeMeter<'a> {
 
 impl<'a> RequestTimeMeter<'a> {
     pub(crate) fn of(incoming: &'a Incoming) -> Self {
-        let is_metered = !BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
+        let is_metered = !APIS_ALLOWED_BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
         Self { incoming, busy: is_metered.then_some(Duration::ZERO) }
     }
 
@@ -88,7 +88,7 @@ impl Broker {
         let clock = &self.env.clock;
         let debt = self.accounts.charge(key.clone(), 0.0, rate, clock.monotonic());
         if !debt.is_zero() {
-            tokio::time::sleep(debt.min(REQUEST_QUOTA_WAIT_MAX)).await;
+            tokio::time::sleep(debt.min(REQUEST_QUOTA_THROTTLE_MAX)).await;
         }
         poll_fn(|cx| {
             let started = clock.monotonic();
@@ -119,7 +119,7 @@ impl Incoming {
             }
         }
         let remaining = self.muted.remaining(now);
-        if self.is_proxied { remaining.min(PROXIED_WAIT_MAX) } else { remaining }
+        if self.is_proxied { remaining.min(PROXIED_THROTTLE_MAX) } else { remaining }
     }
 
     /// Returns the `throttle_time_ms` for the response, which is how long the client should wait for all of its usage so far.
@@ -130,11 +130,11 @@ impl Incoming {
 
     /// Charges `amount` to one of the client's quotas, and mutes the connection if the client is now in debt.
     pub(crate) fn charge(&self, quota: Quota, amount: f64) {
-        let wait = self.record_usage(quota, amount);
+        let wait = self.record_quota_usage(quota, amount);
         match quota {
             // Don't mute: the client's next partition mutation is refused instead.
-            Quota::Mutations if self.can_be_refused() => {}
-            Quota::Requests => self.mute(wait.min(REQUEST_QUOTA_WAIT_MAX)),
+            Quota::Mutations if self.supports_quota_exceeded_error() => {}
+            Quota::Requests => self.mute(wait.min(REQUEST_QUOTA_THROTTLE_MAX)),
             _ => self.mute(wait),
         }
     }
@@ -142,16 +142,16 @@ impl Incoming {
     /// Returns the most bytes that the client's quota allows in one fetch. The first batch is returned even if it is larger.
     pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.account(Quota::Fetch)
-            .map_or(usize::MAX, |(_, rate)| ((rate * BURST.as_secs_f64()) as usize).max(1))
+            .map_or(usize::MAX, |(_, rate)| ((rate * BURST_ALLOWANCE.as_secs_f64()) as usize).max(1))
     }
 
     /// Charges the client for fetched records. Returns false, and charges nothing, if its quota is overdrawn; the records must then be
     /// withheld.
-    pub(crate) fn admit_fetched(&self, bytes: usize) -> bool {
+    pub(crate) fn try_charge_fetched_bytes(&self, bytes: usize) -> bool {
         let Some((key, rate)) = self.account(Quota::Fetch) else { return true };
         let now = self.broker.env.clock.monotonic();
         // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
-        let debt_max = if self.muted.has_waited(now) { WAIT_MAX - BURST } else { Duration::ZERO };
+        let debt_max = if self.muted.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
         let charged = self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max);
         let (Ok(wait) | Err(wait)) = charged;
         self.mute(wait);
@@ -159,9 +159,9 @@ impl Incoming {
     }
 
     /// Refuses to create or delete partitions while the client's mutation quota is overdrawn (KIP-599).
-    pub(crate) fn admit_mutation(&self) -> Result<(), TopicError> {
-        let wait = self.record_usage(Quota::Mutations, 0.0);
-        if wait.is_zero() || !self.can_be_refused() {
+    pub(crate) fn check_mutation_quota(&self) -> Result<(), TopicError> {
+        let wait = self.record_quota_usage(Quota::Mutations, 0.0);
+        if wait.is_zero() || !self.supports_quota_exceeded_error() {
             return Ok(());
         }
         self.mute(wait);
@@ -180,7 +180,7 @@ impl Incoming {
 
     /// Returns true if the request may be refused with THROTTLING_QUOTA_EXCEEDED, which needs a recent version. The broker's internal
     /// principal is delayed instead: a SQL view that is only half created or half dropped would leave its topics behind.
-    fn can_be_refused(&self) -> bool {
+    fn supports_quota_exceeded_error(&self) -> bool {
         self.principal != Principal::program()
             && matches!(
                 (self.api, self.version),
@@ -189,7 +189,7 @@ impl Incoming {
     }
 
     /// Adds `amount` to the client's quota account, and returns how long it takes to pay off the debt.
-    fn record_usage(&self, quota: Quota, amount: f64) -> Duration {
+    fn record_quota_usage(&self, quota: Quota, amount: f64) -> Duration {
         let Some((key, rate)) = self.account(quota) else { return Duration::ZERO };
         self.broker.accounts.charge(key, amount, rate, self.broker.env.clock.monotonic())
     }

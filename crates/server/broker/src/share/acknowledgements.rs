@@ -8,7 +8,7 @@ use klamm_protocol::ErrorCode;
 
 /// The maximum number of ranges that one request may acknowledge across all partitions. A range can take one byte on the wire, but 24 bytes
 /// in memory.
-pub(crate) const RANGES_MAX: usize = 250_000;
+pub(crate) const ACKNOWLEDGED_RANGES_MAX: usize = 250_000;
 
 /// Offset ranges in ascending order, each with the member's acknowledgement type.
 pub(crate) type Acknowledgements = Vec<(Range<Offset>, Acknowledgement)>;
@@ -18,7 +18,7 @@ pub(crate) type PartitionError = (ErrorCode, Option<&'static str>);
 
 /// Whether a request may renew locks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Renewal {
+pub(crate) enum LockRenewal {
     Allowed,
     /// The request did not set `IsRenewAck`.
     Unannounced,
@@ -30,7 +30,7 @@ pub(crate) enum Renewal {
 /// offsets or one for each. Adjacent offsets of the same type are merged into one range.
 pub(crate) fn read<'a>(
     batches: impl Iterator<Item = (Offset, Offset, &'a [i8])>,
-    renewal: Renewal,
+    renewal: LockRenewal,
     ranges_max: usize,
 ) -> Result<Acknowledgements, PartitionError> {
     let invalid = |message| (ErrorCode::INVALID_REQUEST, Some(message));
@@ -46,7 +46,7 @@ pub(crate) fn read<'a>(
         for (offset, number) in (first..).zip(types) {
             let known = usize::try_from(*number).ok().and_then(|number| Acknowledgement::ALL.get(number));
             let acknowledgement = *known.ok_or(invalid("An acknowledgement has an unknown type."))?;
-            if acknowledgement == Acknowledgement::Renew && renewal == Renewal::Unannounced {
+            if acknowledgement == Acknowledgement::Renew && renewal == LockRenewal::Unannounced {
                 return Err(invalid("A request that renews locks must set IsRenewAck."));
             }
             let end = if types.len() == 1 { next } else { offset + 1 };
@@ -63,7 +63,7 @@ pub(crate) fn read<'a>(
             }
         }
     }
-    if renewal == Renewal::Disabled
+    if renewal == LockRenewal::Disabled
         && ranges.iter().any(|(_, acknowledgement)| *acknowledgement == Acknowledgement::Renew)
     {
         return Err((

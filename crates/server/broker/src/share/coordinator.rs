@@ -37,12 +37,12 @@ pub(super) enum DeliveryError {
 
 impl Broker {
     /// Sends a delivery to the group's coordinator, which may be this broker, and returns its reply for each partition.
-    pub(super) async fn deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
+    pub(super) async fn send_share_delivery(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
         let shard = self.local_shards.shard_of_group(delivery.group.as_str());
         let coordinator =
             shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
         let Some(peers) = self.local_shards.peers().filter(|_| coordinator != self.id()) else {
-            return self.deliver_locally(delivery).await;
+            return self.apply_share_delivery_locally(delivery).await;
         };
         let image = self.local_shards.image.load();
         let replies =
@@ -53,7 +53,7 @@ impl Broker {
         }
     }
 
-    async fn deliver_locally(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
+    async fn apply_share_delivery_locally(&self, delivery: Delivery) -> Result<Vec<Delivered>, DeliveryError> {
         let groups =
             self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
@@ -68,7 +68,7 @@ impl Broker {
 
     /// Serves [`DeliverShares`].
     pub(crate) async fn handle_deliver_shares(&self, delivery: Delivery) -> Result<Vec<Delivered>, Refusal> {
-        Ok(self.deliver_locally(delivery).await?)
+        Ok(self.apply_share_delivery_locally(delivery).await?)
     }
 
     /// Gets the log start offset and high watermark of each partition from its leader. Partitions whose leader doesn't respond are omitted.

@@ -18,7 +18,7 @@ const STALE_AFTER: Duration = Duration::from_secs(1);
 
 /// A leader's cached state of one share group in one partition. All times are monotonic.
 #[derive(Default)]
-pub(super) struct Cursor {
+pub(super) struct ShareCursor {
     state: Mutex<State>,
     /// This lock is held while the records for an offer are chosen and read.
     pub(super) reading: tokio::sync::Mutex<()>,
@@ -41,7 +41,7 @@ struct State {
 
 /// The records that a leader may offer to a member.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Candidates {
+pub(super) struct OfferCandidates {
     /// The available offset ranges, in ascending order.
     pub(super) ranges: Vec<Range<Offset>>,
     /// The number of further records that members may acquire. It is negative if the pending offers exceed the lock limit.
@@ -49,8 +49,8 @@ pub(super) struct Candidates {
 }
 
 /// A guard that reserves records for an offer. Dropping it makes them candidates again.
-pub(super) struct Reservation {
-    cursor: Arc<Cursor>,
+pub(super) struct OfferReservation {
+    cursor: Arc<ShareCursor>,
     number: u64,
 }
 
@@ -62,15 +62,15 @@ impl State {
         }
     }
 
-    fn expiry(&self) -> Option<Duration> {
+    fn next_lock_expiry(&self) -> Option<Duration> {
         let (summary, at) = self.summary()?;
         Some(at + Duration::from_millis(summary.expires_in_ms?))
     }
 }
 
-impl Cursor {
+impl ShareCursor {
     /// Updates the cursor from the coordinator's reply to a command that was sent at `sent`. Replies may arrive out of order.
-    pub(super) fn learn(&self, availability: &Availability, sent: Duration, now: Duration) {
+    pub(super) fn update_from_reply(&self, availability: &Availability, sent: Duration, now: Duration) {
         let mut state = self.state.lock();
         let is_different = match (availability, &state.last_reply) {
             (Availability::Known(new), Some((Availability::Known(old), at))) => {
@@ -91,7 +91,7 @@ impl Cursor {
     }
 
     /// Returns true if the group has a start offset in this partition, according to the last reply.
-    pub(super) fn is_known(&self) -> bool {
+    pub(super) fn has_start_offset(&self) -> bool {
         self.state.lock().summary().is_some()
     }
 
@@ -104,12 +104,12 @@ impl Cursor {
     pub(super) fn is_stale(&self, now: Duration) -> bool {
         let state = self.state.lock();
         state.last_reply.as_ref().is_none_or(|(_, at)| now >= *at + STALE_AFTER)
-            || state.expiry().is_some_and(|at| now >= at)
+            || state.next_lock_expiry().is_some_and(|at| now >= at)
     }
 
     /// Returns the time at which the next acquisition lock expires.
-    pub(super) fn expiry(&self) -> Option<Duration> {
-        self.state.lock().expiry()
+    pub(super) fn next_lock_expiry(&self) -> Option<Duration> {
+        self.state.lock().next_lock_expiry()
     }
 
     pub(super) fn dead_letters(&self) -> Vec<DeadLetters> {
@@ -117,9 +117,9 @@ impl Cursor {
     }
 
     /// Returns the offsets within `log` that are available and not reserved for another offer.
-    pub(super) fn candidates(&self, log: &Range<Offset>) -> Candidates {
+    pub(super) fn candidates(&self, log: &Range<Offset>) -> OfferCandidates {
         let state = self.state.lock();
-        let Some((summary, _)) = state.summary() else { return Candidates::default() };
+        let Some((summary, _)) = state.summary() else { return OfferCandidates::default() };
         let (mut ranges, mut locks_free) = (Vec::new(), i64::from(summary.locks_free));
         for available in &summary.available {
             let (mut offset, end) = (available.start.max(log.start), available.end.min(log.end));
@@ -132,11 +132,11 @@ impl Cursor {
             }
             ranges.extend((offset < end).then_some(offset..end));
         }
-        Candidates { ranges, locks_free }
+        OfferCandidates { ranges, locks_free }
     }
 
     /// Reserves these offsets for an offer, until the returned guard is dropped.
-    pub(super) fn reserve(self: &Arc<Self>, ranges: &[Range<Offset>]) -> Reservation {
+    pub(super) fn reserve(self: &Arc<Self>, ranges: &[Range<Offset>]) -> OfferReservation {
         let mut state = self.state.lock();
         state.reservations += 1;
         let number = state.reservations;
@@ -147,11 +147,11 @@ impl Cursor {
             }
         }
         state.reserved.sort_by_key(|(_, offsets)| offsets.start);
-        Reservation { cursor: Arc::clone(self), number }
+        OfferReservation { cursor: Arc::clone(self), number }
     }
 }
 
-impl Drop for Reservation {
+impl Drop for OfferReservation {
     fn drop(&mut self) {
         self.cursor.state.lock().reserved.retain(|(number, _)| *number != self.number);
         self.cursor.changed.notify_waiters();
@@ -173,21 +173,21 @@ mod tests {
 
     #[test]
     fn reserved_records_are_not_candidates() {
-        let cursor = Arc::<Cursor>::default();
-        cursor.learn(&known(1, &[2..4, 10..Offset::MAX]), Duration::ZERO, Duration::ZERO);
+        let cursor = Arc::<ShareCursor>::default();
+        cursor.update_from_reply(&known(1, &[2..4, 10..Offset::MAX]), Duration::ZERO, Duration::ZERO);
         let reservation = cursor.reserve(&[3..4, 10..20, 20..30]);
-        assert_eq!(cursor.candidates(&(0..50)), Candidates { ranges: vec![2..3, 30..50], locks_free: 79 });
+        assert_eq!(cursor.candidates(&(0..50)), OfferCandidates { ranges: vec![2..3, 30..50], locks_free: 79 });
         drop(reservation);
-        assert_eq!(cursor.candidates(&(3..50)), Candidates { ranges: vec![3..4, 10..50], locks_free: 100 });
+        assert_eq!(cursor.candidates(&(3..50)), OfferCandidates { ranges: vec![3..4, 10..50], locks_free: 100 });
     }
 
     #[test]
     fn lower_version_is_accepted_only_from_a_later_request() {
-        let (cursor, ms) = (Cursor::default(), Duration::from_millis);
-        cursor.learn(&known(7, &[7..8, 9..10]), ms(0), ms(5));
-        cursor.learn(&known(6, &[6..8, 9..10]), ms(1), ms(6));
+        let (cursor, ms) = (ShareCursor::default(), Duration::from_millis);
+        cursor.update_from_reply(&known(7, &[7..8, 9..10]), ms(0), ms(5));
+        cursor.update_from_reply(&known(6, &[6..8, 9..10]), ms(1), ms(6));
         assert_eq!(cursor.candidates(&(0..50)).ranges[0], 7..8);
-        cursor.learn(&known(1, &[0..8, 9..10]), ms(7), ms(8));
+        cursor.update_from_reply(&known(1, &[0..8, 9..10]), ms(7), ms(8));
         assert_eq!(cursor.candidates(&(0..50)).ranges[0], 0..8);
     }
 }

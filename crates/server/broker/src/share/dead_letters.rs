@@ -17,7 +17,7 @@ use klamm_records::{
 };
 use klamm_shard::ReadLimits;
 
-use super::{cursor::Cursor, leading::LeaderPartition};
+use super::{cursor::ShareCursor, leading::LeaderPartition};
 use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// The size at which a batch of dead letters is full.
-const BATCH_BYTES: usize = 512 << 10;
+const BATCH_FULL_BYTES: usize = 512 << 10;
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
-pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<Cursor>) {
+pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<ShareCursor>) {
     if cursor.dead_letters().is_empty() || cursor.is_archiving.swap(true, Ordering::AcqRel) {
         return;
     }
@@ -38,7 +38,7 @@ pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, curs
     tokio::spawn(async move {
         let mut result = Ok(());
         while result.is_ok() && !cursor.dead_letters().is_empty() {
-            result = archive(&broker, &group, id, &cursor).await;
+            result = copy_and_archive_batch(&broker, &group, id, &cursor).await;
         }
         cursor.is_archiving.store(false, Ordering::Release);
         match result {
@@ -53,11 +53,11 @@ pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, curs
 }
 
 /// Copies one batch of dead letters, then reports their offsets to the coordinator as archived.
-async fn archive(
+async fn copy_and_archive_batch(
     broker: &Broker,
     group: &GroupId,
     id: PartitionId,
-    cursor: &Cursor,
+    cursor: &ShareCursor,
 ) -> Result<(), ErrorCode> {
     let (leading, settings) = (broker.leader_partition(id)?, broker.share_settings(group.as_str()));
     let mut archived = cursor.copied.lock().clone();
@@ -82,9 +82,9 @@ async fn archive(
         partitions: vec![PartitionDelivery { archived, ..leading.delivery() }],
     };
     let sent = broker.env.clock.monotonic();
-    let replies = broker.deliver_shares(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    let replies = broker.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     cursor.copied.lock().clear();
-    replies.iter().for_each(|reply| cursor.learn(&reply.availability, sent, broker.env.clock.monotonic()));
+    replies.iter().for_each(|reply| cursor.update_from_reply(&reply.availability, sent, broker.env.clock.monotonic()));
     Ok(())
 }
 
@@ -99,7 +99,7 @@ async fn copy_or_drop(
     if let Some(config) = config {
         match destination(broker, config) {
             Ok(topic) => {
-                return copy(broker, (group, leading), pending, (&topic, config)).await;
+                return append_dead_letters(broker, (group, leading), pending, (&topic, config)).await;
             }
             Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
                 let (topic, partition) = (&config.name, leading.view.id.index);
@@ -149,7 +149,7 @@ fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, 
 }
 
 /// Appends one batch of dead letters to `topic`. Returns the source offsets that the batch covers.
-async fn copy(
+async fn append_dead_letters(
     broker: &Broker,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetters],
@@ -178,12 +178,12 @@ async fn copy(
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         let mut next_offset = start.max(marks.log_start).min(end);
-        while next_offset < end && letters.batch.bytes() < BATCH_BYTES {
+        while next_offset < end && letters.batch.bytes() < BATCH_FULL_BYTES {
             let fetched = leading
                 .partitions
                 .read(&leading.view, next_offset, ReadLimits { end, ..ReadLimits::from(0) }, true)
                 .await;
-            let first = batches(fetched.map_err(|error| errors::of_read(&error))?.pieces).next();
+            let first = batches(fetched.map_err(|error| errors::read_error_code(&error))?.pieces).next();
             next_offset = match first {
                 Some(stored) => offload(|| letters.add_batch(&stored, next_offset..end, pending)).await,
                 None => end,
@@ -224,7 +224,7 @@ impl DeadLetterBatch<'_> {
         let mut next_offset = offsets.start;
         if self.add_records(stored, &header, &mut next_offset, offsets.end, pending).is_err() {
             // Unreadable records are a likely cause of dead letters, so they still get one, without key or value.
-            while next_offset < offsets.end && self.batch.bytes() < BATCH_BYTES {
+            while next_offset < offsets.end && self.batch.bytes() < BATCH_FULL_BYTES {
                 self.add(next_offset, (None, None), pending);
                 next_offset += 1;
             }
@@ -266,7 +266,7 @@ impl DeadLetterBatch<'_> {
                     pending,
                 );
                 *next_offset = offset + 1;
-                if self.batch.bytes() >= BATCH_BYTES {
+                if self.batch.bytes() >= BATCH_FULL_BYTES {
                     return Ok(());
                 }
             }

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::{
     acknowledgements::{Acknowledgements, PartitionError},
-    cursor::{Cursor, Reservation},
+    cursor::{ShareCursor, OfferReservation},
     leading::LeaderPartition,
     offer::{Budget, Offer},
     sessions::ShareSession,
@@ -57,7 +57,7 @@ pub(crate) struct PartitionOutcome {
 pub(crate) type PartitionOutcomes = BTreeMap<PartitionId, PartitionOutcome>;
 
 /// The state of one ShareFetch or ShareAcknowledge request within its share session.
-pub(crate) struct Exchange<'a> {
+pub(crate) struct ShareRequestState<'a> {
     pub(crate) incoming: &'a Incoming,
     pub(crate) session: &'a ShareSession,
     pub(crate) settings: &'a ShareSettings,
@@ -74,11 +74,11 @@ pub(crate) struct Exchange<'a> {
 struct RoundPartition {
     id: PartitionId,
     leading: LeaderPartition,
-    cursor: Arc<Cursor>,
+    cursor: Arc<ShareCursor>,
     is_fetched: bool,
 }
 
-impl Exchange<'_> {
+impl ShareRequestState<'_> {
     pub(crate) async fn run(mut self) -> PartitionOutcomes {
         let (incoming, clock) = (self.incoming, &self.incoming.broker.env.clock);
         let started = clock.monotonic();
@@ -90,7 +90,7 @@ impl Exchange<'_> {
             parts.iter().for_each(|part| waiter.watch(Arc::clone(&part.leading.view)));
             let changes: Vec<_> = parts.iter().map(|part| Box::pin(part.cursor.changed.notified())).collect();
             let is_due = has_failed || clock.monotonic() >= deadline;
-            let was_known = parts.iter().all(|part| part.cursor.is_known());
+            let was_known = parts.iter().all(|part| part.cursor.has_start_offset());
             let Some(has_response) = self.run_round(&parts, is_first, is_due).await else {
                 let retry_time = if self.acknowledgements.is_empty() {
                     Duration::ZERO
@@ -109,7 +109,7 @@ impl Exchange<'_> {
             if has_response || changes.is_empty() || self.fetched.is_empty() || is_due && !has_just_learned {
                 break;
             }
-            let wake = parts.iter().filter_map(|part| part.cursor.expiry()).fold(deadline, Ord::min);
+            let wake = parts.iter().filter_map(|part| part.cursor.next_lock_expiry()).fold(deadline, Ord::min);
             let next = async {
                 tokio::select! { biased;
                     _ = select_all(changes) => {}
@@ -130,7 +130,7 @@ impl Exchange<'_> {
     fn locate(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
             (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
-        others.extend(self.is_final.then(|| self.session.used_partitions()).into_iter().flatten());
+        others.extend(self.is_final.then(|| self.session.partitions_with_possible_locks()).into_iter().flatten());
         others.sort_unstable();
         others.dedup();
         if !others.is_empty() {
@@ -144,7 +144,7 @@ impl Exchange<'_> {
         {
             let authorized = match id.topic.is_zero() {
                 true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
-                false => incoming.find_topic(Operation::Read, "", Uuid(id.topic.0)),
+                false => incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)),
             };
             match authorized.and_then(|_| incoming.broker.leader_partition(id)) {
                 Ok(leading) => parts.push(RoundPartition {
@@ -193,7 +193,7 @@ impl Exchange<'_> {
         for part in parts {
             let mut delivery = part.leading.delivery();
             delivery.acknowledged = self.acknowledgements.get(&part.id).cloned().unwrap_or_default();
-            let offer = match self.prepare(part, &mut delivery, &mut budget).await {
+            let offer = match self.add_reset_and_offer(part, &mut delivery, &mut budget).await {
                 Ok(offer) => offer,
                 Err(code) => {
                     self.outcomes.entry(part.id).or_default().fetch_error = Some((code, None));
@@ -203,9 +203,9 @@ impl Exchange<'_> {
             };
             let is_uncertain = part.cursor.is_stale(broker.env.clock.monotonic())
                 || part.cursor.is_unset()
-                || is_first && !part.cursor.is_known();
+                || is_first && !part.cursor.has_start_offset();
             let has_work =
-                offer.is_some() || !delivery.acknowledged.is_empty() || self.session.has_unsent(part.id);
+                offer.is_some() || !delivery.acknowledged.is_empty() || self.session.has_unconfirmed_offers(part.id);
             if has_work || self.is_final || part.is_fetched && is_uncertain {
                 deliveries.push(delivery);
                 offers.push((part, offer));
@@ -236,14 +236,14 @@ impl Exchange<'_> {
     }
 
     /// Adds to a partition's delivery the reset offset, if the cursor is still unknown, and an offer, if records are available.
-    async fn prepare(
+    async fn add_reset_and_offer(
         &self,
         part: &RoundPartition,
         delivery: &mut PartitionDelivery,
         budget: &mut Budget,
-    ) -> Result<Option<(Offer, Reservation)>, ErrorCode> {
+    ) -> Result<Option<(Offer, OfferReservation)>, ErrorCode> {
         let RoundPartition { leading, cursor, .. } = part;
-        if part.is_fetched && !cursor.is_known() {
+        if part.is_fetched && !cursor.has_start_offset() {
             let wall_ms = self.incoming.broker.env.clock.steady_ms();
             delivery.reset_offset = Some(leading.reset_offset(self.settings, wall_ms).await?);
         }
@@ -256,7 +256,7 @@ impl Exchange<'_> {
         let freed = delivery.acknowledged.iter().map(|(offsets, _)| offsets.end - offsets.start);
         candidates.locks_free = freed.fold(candidates.locks_free, i64::saturating_add);
         let offer = Offer::read(leading, &candidates, (log.end, self.settings.reads_committed), budget).await;
-        let offer = offer.map_err(|error| errors::of_read(&error))?;
+        let offer = offer.map_err(|error| errors::read_error_code(&error))?;
         if offer.offered.is_empty() && offer.skipped.is_empty() {
             return Ok(None);
         }

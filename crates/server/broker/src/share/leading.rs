@@ -62,7 +62,7 @@ impl LeaderPartition {
             Ok(found) => Ok(found.map_or(log.end, |(found, _)| found.offset.min(log.end))),
             // Retention has removed the record that was found.
             Err(ReadError::OutOfRange) => Ok(log.start),
-            Err(error) => Err(errors::of_read(&error)),
+            Err(error) => Err(errors::read_error_code(&error)),
         }
     }
 }

@@ -9,11 +9,11 @@ use klamm_partition::AbortedTransaction;
 use klamm_records::BatchHeader;
 use klamm_shard::{Fetched, ReadError, ReadLimits};
 
-use super::{cursor::Candidates, leading::LeaderPartition};
+use super::{cursor::OfferCandidates, leading::LeaderPartition};
 use crate::fetch::batches::batches;
 
 /// The maximum number of reads of a partition for one offer. The available records may be scattered over the log.
-const READS_MAX: usize = 64;
+const READS_PER_OFFER_MAX: usize = 64;
 
 /// The number of records and bytes that still fit into the response.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +42,7 @@ fn intersect(ranges: &[Range<Offset>], with: Range<Offset>) -> impl Iterator<Ite
     parts.take_while(|part| !part.is_empty())
 }
 
-fn is_for_consumers(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
+fn is_deliverable_batch(header: &BatchHeader, aborted: &[AbortedTransaction]) -> bool {
     let is_of = |transaction: &AbortedTransaction| {
         transaction.producer == header.producer_id
             && (transaction.first_offset..transaction.last_offset).contains(&header.base_offset)
@@ -71,13 +71,13 @@ async fn read(
 impl Offer {
     pub(super) async fn read(
         leading: &LeaderPartition,
-        candidates: &Candidates,
+        candidates: &OfferCandidates,
         (log_end, reads_committed): (Offset, bool),
         budget: &mut Budget,
     ) -> Result<Self, ReadError> {
         let transactions = reads_committed.then(|| leading.view.transactions());
         let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.locks_free));
-        for _ in 0..READS_MAX {
+        for _ in 0..READS_PER_OFFER_MAX {
             let Some(next) = intersect(&candidates.ranges, at..log_end).next().filter(|_| left > 0) else {
                 break;
             };
@@ -96,7 +96,7 @@ impl Offer {
             for batch in batches(fetched.pieces) {
                 let Some(header) = batch.header().filter(|_| left > 0) else { break };
                 let offsets = header.base_offset.max(at)..header.next_offset();
-                let is_wanted = is_for_consumers(&header, &aborted);
+                let is_wanted = is_deliverable_batch(&header, &aborted);
                 offer.skip(intersect(
                     &candidates.ranges,
                     at..if is_wanted { offsets.start } else { offsets.end },

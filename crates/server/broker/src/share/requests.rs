@@ -7,8 +7,8 @@ use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
 use super::{
-    acknowledgements::{self, RANGES_MAX, Renewal},
-    exchange::{Exchange, FetchLimits, PartitionOutcomes},
+    acknowledgements::{self, ACKNOWLEDGED_RANGES_MAX, LockRenewal},
+    exchange::{ShareRequestState, FetchLimits, PartitionOutcomes},
     sessions::ShareSession,
 };
 use crate::{
@@ -94,7 +94,7 @@ impl Broker {
 /// A partition's acknowledgement batches as they are on the wire: first offset, last offset and acknowledge types.
 pub(crate) type AcknowledgementBatches<'a> = Vec<(Offset, Offset, &'a [i8])>;
 
-impl<'a> Exchange<'a> {
+impl<'a> ShareRequestState<'a> {
     /// Creates an exchange that only acknowledges. If the request lists a partition twice, the acknowledgements are merged.
     pub(crate) fn new<'b>(
         (incoming, session, settings): (&'a Incoming, &'a ShareSession, &'a ShareSettings),
@@ -103,16 +103,16 @@ impl<'a> Exchange<'a> {
         is_final: bool,
     ) -> Self {
         let renewal = match (announces_renewal, settings.allows_renewal) {
-            (false, _) => Renewal::Unannounced,
-            (true, false) => Renewal::Disabled,
-            (true, true) => Renewal::Allowed,
+            (false, _) => LockRenewal::Unannounced,
+            (true, false) => LockRenewal::Disabled,
+            (true, true) => LockRenewal::Allowed,
         };
         let mut merged = BTreeMap::<PartitionId, AcknowledgementBatches<'b>>::new();
         named
             .filter(|(_, batches)| !batches.is_empty())
             .for_each(|(id, batches)| merged.entry(id).or_default().extend(batches));
         let (mut acknowledgements, mut outcomes) = (BTreeMap::new(), PartitionOutcomes::new());
-        let mut ranges_left = RANGES_MAX;
+        let mut ranges_left = ACKNOWLEDGED_RANGES_MAX;
         for (id, batches) in merged {
             match acknowledgements::read(batches.into_iter(), renewal, ranges_left) {
                 Ok(read) => {

@@ -16,19 +16,19 @@ use klamm_model::PartitionId;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
-use super::{coordinator::DeliveryError, cursor::Cursor, dead_letters};
+use super::{coordinator::DeliveryError, cursor::ShareCursor, dead_letters};
 use crate::Broker;
 
 /// The session epoch of a request that opens a session. `FINAL_EPOCH` closes one.
 pub(crate) const OPENING_EPOCH: i32 = 0;
 pub(crate) const FINAL_EPOCH: i32 = -1;
 /// A session that is not tied to a connection may be evicted for a new one after being idle for this long.
-const IDLE_MAX: Duration = Duration::from_secs(120);
+const EVICTABLE_AFTER_IDLE: Duration = Duration::from_secs(120);
 /// The maximum number of offers without a reply that a session remembers per partition. It keeps the earliest, because later offers mostly
 /// found nothing to acquire.
-const UNSENT_OFFERS_MAX: usize = 128;
+const UNCONFIRMED_OFFERS_MAX: usize = 128;
 /// The table of cursors is swept for unused entries once it has doubled in size and has at least this many entries.
-const SWEEP_CURSORS_MIN: usize = 1024;
+const CURSORS_BEFORE_SWEEP_MIN: usize = 1024;
 
 type SessionKey = (GroupId, MemberId);
 
@@ -43,7 +43,7 @@ pub(crate) struct ShareSessions {
 /// The cursors by group and partition. The references are weak, so a cursor lives only while a session uses it.
 #[derive(Default)]
 struct Cursors {
-    all: BTreeMap<(GroupId, PartitionId), Weak<Cursor>>,
+    all: BTreeMap<(GroupId, PartitionId), Weak<ShareCursor>>,
     size_after_sweep: usize,
 }
 
@@ -64,14 +64,14 @@ struct SessionState {
     last_used: Duration,
     fetched: BTreeSet<PartitionId>,
     /// The cursors of all partitions that the session has used on this broker, including those that it no longer fetches.
-    cursors: BTreeMap<PartitionId, Arc<Cursor>>,
+    cursors: BTreeMap<PartitionId, Arc<ShareCursor>>,
     /// The ids of offers that got no reply, by partition. See [`PartitionDelivery::unsent`].
     unsent: BTreeMap<PartitionId, Vec<u64>>,
 }
 
 /// The share sessions that one connection has opened. Dropping this value closes them.
 #[derive(Default)]
-pub(crate) struct ConnectionSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>);
+pub(crate) struct ConnectionShareSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>);
 
 impl ShareSessions {
     pub(crate) fn new() -> Self {
@@ -102,9 +102,9 @@ impl ShareSessions {
         Ok(Arc::clone(session))
     }
 
-    fn cursor(&self, group: &GroupId, id: PartitionId) -> Arc<Cursor> {
+    fn cursor(&self, group: &GroupId, id: PartitionId) -> Arc<ShareCursor> {
         let mut cursors = self.cursors.lock();
-        if cursors.all.len() >= (2 * cursors.size_after_sweep).max(SWEEP_CURSORS_MIN) {
+        if cursors.all.len() >= (2 * cursors.size_after_sweep).max(CURSORS_BEFORE_SWEEP_MIN) {
             cursors.all.retain(|_, cursor| cursor.strong_count() > 0);
             cursors.size_after_sweep = cursors.all.len();
         }
@@ -120,13 +120,13 @@ impl Broker {
     pub(crate) fn open_share_session(
         self: &Arc<Self>,
         key: SessionKey,
-        connection: Option<&ConnectionSessions>,
+        connection: Option<&ConnectionShareSessions>,
     ) -> Result<Arc<ShareSession>, ErrorCode> {
         let (now, sessions_max) = (self.env.clock.monotonic(), self.share_sessions_max());
         let mut sessions = self.share_sessions.sessions.lock();
         let earlier = sessions.remove(&key);
         if sessions.len() >= sessions_max {
-            sessions.retain(|_, other| other.has_connection || now < other.state.lock().last_used + IDLE_MAX);
+            sessions.retain(|_, other| other.has_connection || now < other.state.lock().last_used + EVICTABLE_AFTER_IDLE);
         }
         if sessions.len() >= sessions_max && earlier.is_none() {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
@@ -188,16 +188,16 @@ impl ShareSession {
     }
 
     /// Returns the partitions in which the session's member may hold acquired records.
-    pub(super) fn used_partitions(&self) -> Vec<PartitionId> {
+    pub(super) fn partitions_with_possible_locks(&self) -> Vec<PartitionId> {
         self.state.lock().cursors.keys().copied().collect()
     }
 
-    pub(super) fn cursor(&self, broker: &Broker, id: PartitionId) -> Arc<Cursor> {
+    pub(super) fn cursor(&self, broker: &Broker, id: PartitionId) -> Arc<ShareCursor> {
         let mut state = self.state.lock();
         Arc::clone(state.cursors.entry(id).or_insert_with(|| broker.share_sessions.cursor(self.group(), id)))
     }
 
-    pub(super) fn has_unsent(&self, id: PartitionId) -> bool {
+    pub(super) fn has_unconfirmed_offers(&self, id: PartitionId) -> bool {
         self.state.lock().unsent.contains_key(&id)
     }
 
@@ -233,20 +233,20 @@ impl ShareSession {
             ));
         }
         let sent = broker.env.clock.monotonic();
-        let result = broker.deliver_shares(delivery).await;
+        let result = broker.send_share_delivery(delivery).await;
         let Ok(replies) = &result else {
             let mut state = self.state.lock();
             for (id, offers) in in_doubt.into_iter().filter(|(_, offers)| !offers.is_empty()) {
                 let unsent = state.unsent.entry(id).or_default();
                 unsent.extend(offers);
-                unsent.truncate(UNSENT_OFFERS_MAX);
+                unsent.truncate(UNCONFIRMED_OFFERS_MAX);
             }
             return result;
         };
         let now = broker.env.clock.monotonic();
         for ((id, _), reply) in in_doubt.into_iter().zip(replies) {
             let cursor = self.cursor(broker, id);
-            cursor.learn(&reply.availability, sent, now);
+            cursor.update_from_reply(&reply.availability, sent, now);
             dead_letters::start(broker, self.group(), id, &cursor);
         }
         result
@@ -255,7 +255,7 @@ impl ShareSession {
     /// Releases the member's acquired records. If this fails, their acquisition locks expire instead.
     async fn release(self: Arc<Self>, broker: Arc<Broker>) {
         let partitions: Vec<_> =
-            self.used_partitions().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
+            self.partitions_with_possible_locks().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
         if !partitions.is_empty() {
             let delivery = self.delivery(broker.share_settings(self.group().as_str()).rules, partitions);
             let _ = self.deliver(&broker, Delivery { is_final: true, ..delivery }).await;
@@ -263,7 +263,7 @@ impl ShareSession {
     }
 }
 
-impl Drop for ConnectionSessions {
+impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
         for (broker, session) in self.0.get_mut().drain(..) {
             let Some(session) = session.upgrade() else { continue };

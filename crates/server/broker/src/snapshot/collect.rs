@@ -6,11 +6,11 @@ use klamm_env::Space;
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ApiKey;
 
-use super::messages::{ClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicRanges};
+use super::messages::{StorageClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicOffsetRanges};
 use crate::{Broker, Operation, Principal, Resource};
 
 /// The maximum number of partitions with lost records that a snapshot lists.
-const LOSSY_PARTITIONS_MAX: usize = 10;
+const PARTITIONS_WITH_LOST_RECORDS_MAX: usize = 10;
 
 /// Data for a snapshot that only the process hosting the broker can provide.
 #[derive(Debug, Default)]
@@ -39,7 +39,7 @@ type CanDescribe<'a> = &'a (dyn Fn(Resource<'_>) -> bool + Sync);
 
 impl Broker {
     /// Sets the callback that provides the [`HostInfo`] for snapshots. Only the first call has an effect.
-    pub fn set_host(&self, host: impl Fn() -> HostInfo + Send + Sync + 'static) {
+    pub fn set_host_info_provider(&self, host: impl Fn() -> HostInfo + Send + Sync + 'static) {
         let _ = self.host.set(Box::new(host));
     }
 
@@ -95,7 +95,7 @@ impl Broker {
     fn led_partitions(
         &self,
         can_describe: CanDescribe<'_>,
-    ) -> (Vec<ClassUsage>, Vec<TopicRanges>, Vec<String>) {
+    ) -> (Vec<StorageClassUsage>, Vec<TopicOffsetRanges>, Vec<String>) {
         let (image, mut lost_records) = (self.local_shards.image.load(), Vec::new());
         let (mut classes, mut topics) = (BTreeMap::<_, (u64, u64)>::new(), Vec::new());
         for topic in image.topics() {
@@ -103,7 +103,7 @@ impl Broker {
             if !can_describe(Resource::Topic(name)) {
                 continue;
             }
-            let mut ranges = TopicRanges { name: name.to_owned(), ..TopicRanges::default() };
+            let mut ranges = TopicOffsetRanges { name: name.to_owned(), ..TopicOffsetRanges::default() };
             for (index, location) in (0..).zip(&topic.partitions) {
                 let id = PartitionId { topic: topic.id, index };
                 let Some(view) = self.local_shards.shard(location.shard).and_then(|shard| shard.view.get(id))
@@ -114,7 +114,7 @@ impl Broker {
                 ranges.indexes.push(index);
                 ranges.starts.push(marks.log_start);
                 ranges.ends.push(marks.high_watermark);
-                if lost_records.len() < LOSSY_PARTITIONS_MAX {
+                if lost_records.len() < PARTITIONS_WITH_LOST_RECORDS_MAX {
                     let lost = view.lost_offsets(0).map(|offsets| ("lost the offsets", offsets));
                     let damaged = || view.damaged_offsets().map(|offsets| ("damage in the offsets", offsets));
                     if let Some((problem, offsets)) = lost.or_else(damaged) {
@@ -134,7 +134,7 @@ impl Broker {
                 topics.push(ranges);
             }
         }
-        let usage = |(class, (partitions, bytes)): (&str, _)| ClassUsage {
+        let usage = |(class, (partitions, bytes)): (&str, _)| StorageClassUsage {
             class: class.to_owned(),
             partitions,
             bytes,

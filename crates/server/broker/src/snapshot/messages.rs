@@ -40,10 +40,10 @@ pub struct Snapshot {
     pub fetch_latency: Vec<u64>,
     /// The partitions that the broker leads, summed by storage class.
     #[prost(message, repeated, tag = "12")]
-    pub storage: Vec<ClassUsage>,
+    pub storage: Vec<StorageClassUsage>,
     /// The offset ranges of the partitions that the broker leads, by topic.
     #[prost(message, repeated, tag = "13")]
-    pub topics: Vec<TopicRanges>,
+    pub topics: Vec<TopicOffsetRanges>,
     /// The groups that the broker coordinates.
     #[prost(message, repeated, tag = "14")]
     pub groups: Vec<GroupOffsets>,
@@ -68,7 +68,7 @@ pub struct DiskSpace {
 
 /// The number and size of the partitions in one storage class.
 #[derive(Clone, PartialEq, Message)]
-pub struct ClassUsage {
+pub struct StorageClassUsage {
     /// The name of the storage class.
     #[prost(string, tag = "1")]
     pub class: String,
@@ -82,7 +82,7 @@ pub struct ClassUsage {
 
 /// The offset ranges of some partitions of a topic, as parallel lists of equal length.
 #[derive(Clone, PartialEq, Message)]
-pub struct TopicRanges {
+pub struct TopicOffsetRanges {
     /// The topic's name.
     #[prost(string, tag = "1")]
     pub name: String,

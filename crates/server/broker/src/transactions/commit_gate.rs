@@ -28,9 +28,9 @@ struct State {
 }
 
 /// Allows one commit decision. Dropping it returns the permit.
-pub(crate) struct Permit<'a>(&'a CommitGate);
+pub(crate) struct CommitPermit<'a>(&'a CommitGate);
 
-impl Drop for Permit<'_> {
+impl Drop for CommitPermit<'_> {
     fn drop(&mut self) {
         let is_awaited = {
             let mut state = self.0.state.lock();
@@ -45,17 +45,17 @@ impl Drop for Permit<'_> {
 
 impl CommitGate {
     /// Waits until no lease is active, then returns a permit.
-    pub(crate) async fn enter(&self, clock: &dyn Clock) -> Permit<'_> {
+    pub(crate) async fn enter(&self, clock: &dyn Clock) -> CommitPermit<'_> {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            let Some(wait) = self.try_enter(clock.monotonic()) else { return Permit(self) };
+            let Some(wait) = self.take_permit_or_wait_time(clock.monotonic()) else { return CommitPermit(self) };
             let _ = timeout(wait, changed).await;
         }
     }
 
     /// Takes a permit and returns `None`, or returns the time until the earliest active lease expires.
-    fn try_enter(&self, now: Duration) -> Option<Duration> {
+    fn take_permit_or_wait_time(&self, now: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
         state.leases.retain(|_, end| *end > now);
         let wait = state.leases.values().min().map(|end| *end - now);
@@ -75,7 +75,7 @@ impl CommitGate {
     }
 
     /// Waits until all permits have been returned. Call it only while a lease is active.
-    pub(crate) async fn drained(&self) {
+    pub(crate) async fn wait_for_permits_returned(&self) {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -109,7 +109,7 @@ mod tests {
         let now = Duration::from_secs(3600);
         let permit = gate.enter(&clock).await;
         assert!(gate.close(7, now) && !gate.close(7, now));
-        let (mut drained, mut next) = (pin!(gate.drained()), pin!(gate.enter(&clock)));
+        let (mut drained, mut next) = (pin!(gate.wait_for_permits_returned()), pin!(gate.enter(&clock)));
         assert!(drained.as_mut().now_or_never().is_none());
         drop(permit);
         drained.await;
@@ -122,8 +122,8 @@ mod tests {
     fn a_lease_expires() {
         let gate = CommitGate::default();
         assert!(gate.close(7, Duration::ZERO));
-        assert_eq!(gate.try_enter(Duration::ZERO), Some(LEASE_DURATION));
-        assert_eq!(gate.try_enter(LEASE_DURATION), None);
+        assert_eq!(gate.take_permit_or_wait_time(Duration::ZERO), Some(LEASE_DURATION));
+        assert_eq!(gate.take_permit_or_wait_time(LEASE_DURATION), None);
         assert!(!gate.open(7, LEASE_DURATION));
     }
 }

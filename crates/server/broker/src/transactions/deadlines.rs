@@ -9,7 +9,7 @@ use klamm_transaction::{Transaction, TransactionalId};
 
 /// For each transactional id, the number of its open transaction and that transaction's deadline on the monotonic clock.
 #[derive(Default)]
-pub(super) struct Deadlines(BTreeMap<TransactionalId, (u64, Duration)>);
+pub(super) struct TransactionDeadlines(BTreeMap<TransactionalId, (u64, Duration)>);
 
 /// Returns the time until a transaction times out. A start time in the future gives the full timeout, but no more.
 fn time_left(started_ms: i64, timeout_ms: i32, wall_ms: i64) -> Duration {
@@ -17,9 +17,9 @@ fn time_left(started_ms: i64, timeout_ms: i32, wall_ms: i64) -> Duration {
     Duration::from_millis(i64::from(timeout_ms).saturating_sub(age_ms).max(0).unsigned_abs())
 }
 
-impl Deadlines {
+impl TransactionDeadlines {
     /// Updates the deadlines from the set of all open transactions, and returns the ids of those that have timed out.
-    pub(super) fn overdue<'a>(
+    pub(super) fn update_and_find_overdue<'a>(
         &mut self,
         open: impl Iterator<Item = (&'a TransactionalId, &'a Transaction)>,
         now: Duration,

@@ -19,7 +19,7 @@ use klamm_shard::{Image, Shard, ShardError, ShardState};
 use klamm_transaction::{Command, Participants, Request, Stage, Transaction, TransactionalId};
 use tokio::sync::Notify;
 
-use super::deadlines::Deadlines;
+use super::deadlines::TransactionDeadlines;
 use crate::{
     LocalShards,
     cluster::{calls::EndTransactionRequest, effects::EffectError},
@@ -27,9 +27,9 @@ use crate::{
 };
 
 /// How often open transactions are checked for timeouts.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often unused transactional ids are checked for expiry, unless their expiration time is shorter.
-const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(600);
+const ID_EXPIRY_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
 /// The maximum number of transactions that one check aborts, and of ids that it expires.
 const IDS_PER_CHECK_MAX: usize = 1000;
 /// The delay before a participant that could not be notified is retried.
@@ -70,9 +70,9 @@ impl MarkerSender {
         let (mut finishing, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut expired_at, mut has_backlog) = (self.env.clock.monotonic(), false);
         let (mut next_check, mut checks) =
-            (self.env.clock.monotonic() + CHECK_INTERVAL, FuturesUnordered::new());
+            (self.env.clock.monotonic() + TIMEOUT_CHECK_INTERVAL, FuturesUnordered::new());
         let (mut previous, mut completed, mut deadlines) =
-            (Arc::<Coordinators>::default(), None, Deadlines::default());
+            (Arc::<Coordinators>::default(), None, TransactionDeadlines::default());
         while self.shard.state() == ShardState::Serving(self.epoch) {
             drop(changes.borrow_and_see());
             let state = image.load();
@@ -89,20 +89,20 @@ impl MarkerSender {
             previous = Arc::clone(&state);
             let has_open = state.transactions.open().next().is_some();
             let now = self.env.clock.monotonic();
-            let expires_at = expired_at + if has_backlog { CHECK_INTERVAL } else { self.expiry_interval() };
+            let expires_at = expired_at + if has_backlog { TIMEOUT_CHECK_INTERVAL } else { self.id_expiry_check_interval() };
             // Compare with the clock, and do not rely on the sleep below: a busy shard changes so often that the sleep never completes.
             let (expires, is_check_due) = (now >= expires_at, has_open && now >= next_check);
             if checks.is_empty() && (expires || is_check_due) {
-                next_check = now + CHECK_INTERVAL;
+                next_check = now + TIMEOUT_CHECK_INTERVAL;
                 if expires {
                     (expired_at, has_backlog) = (now, false);
                 }
                 let open = state.transactions.open().map(|(id, open)| (id, &**open));
-                let overdue = deadlines.overdue(open, now, self.env.clock.steady_ms());
+                let overdue = deadlines.update_and_find_overdue(open, now, self.env.clock.steady_ms());
                 checks.push(self.check_timeouts(Arc::clone(&state), overdue, expires));
             }
             let next = if has_open { next_check } else { expires_at };
-            let wait = if checks.is_empty() { next.saturating_sub(now) } else { CHECK_INTERVAL };
+            let wait = if checks.is_empty() { next.saturating_sub(now) } else { TIMEOUT_CHECK_INTERVAL };
             tokio::select! { biased;
                 Some((finished, result)) = finishing.next(), if !finishing.is_empty() => {
                     in_flight.remove(&finished);
@@ -127,9 +127,9 @@ impl MarkerSender {
         self.local_shards.tunables().map(|tunables| tunables.transactional_id_expiration_ms)
     }
 
-    fn expiry_interval(&self) -> Duration {
+    fn id_expiry_check_interval(&self) -> Duration {
         let expiration = self.id_expiration_ms().map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        expiration.unwrap_or(EXPIRY_INTERVAL_MAX).clamp(CHECK_INTERVAL, EXPIRY_INTERVAL_MAX)
+        expiration.unwrap_or(ID_EXPIRY_CHECK_INTERVAL_MAX).clamp(TIMEOUT_CHECK_INTERVAL, ID_EXPIRY_CHECK_INTERVAL_MAX)
     }
 
     async fn submit(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
@@ -143,12 +143,12 @@ impl MarkerSender {
         overdue: Vec<TransactionalId>,
         expires: bool,
     ) -> bool {
-        self.time_out(&state, &overdue).await;
+        self.abort_timed_out(&state, &overdue).await;
         expires && self.expire(&state).await
     }
 
     /// Aborts transactions that have timed out. The next check retries any abort that fails.
-    async fn time_out(&self, state: &Coordinators, overdue: &[TransactionalId]) {
+    async fn abort_timed_out(&self, state: &Coordinators, overdue: &[TransactionalId]) {
         let overdue = overdue.iter().filter_map(|id| Some((id, state.transactions.get(id.as_str())?)));
         let abort = |(id, open): (&TransactionalId, &Arc<Transaction>)| {
             tracing::warn!(transactional_id = %id, timeout_ms = open.timeout_ms, "a transaction took too long and is aborted");

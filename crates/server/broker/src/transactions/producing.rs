@@ -12,14 +12,14 @@ use super::{JoinTransactionRequest, downgrade_error_code};
 use crate::{PartitionShard, request::context::Incoming};
 
 /// The first Produce version in which a batch implicitly adds its partition to the transaction.
-const IMPLICIT_ADD_SINCE: i16 = 12;
+const IMPLICIT_ADD_PARTITION_VERSION_MIN: i16 = 12;
 /// The first Produce version that supports TRANSACTION_ABORTABLE.
-const ABORTABLE_SINCE: i16 = 11;
+const ABORTABLE_ERROR_VERSION_MIN: i16 = 11;
 
 /// Maps the error of a failed transaction check to the code that the Produce response carries in this version.
 fn produce_error_code(version: i16, code: ErrorCode) -> ErrorCode {
-    match downgrade_error_code(code, false, version >= ABORTABLE_SINCE) {
-        ErrorCode::CONCURRENT_TRANSACTIONS if version >= IMPLICIT_ADD_SINCE => code,
+    match downgrade_error_code(code, false, version >= ABORTABLE_ERROR_VERSION_MIN) {
+        ErrorCode::CONCURRENT_TRANSACTIONS if version >= IMPLICIT_ADD_PARTITION_VERSION_MIN => code,
         // Kafka does the same. On NOT_ENOUGH_REPLICAS, older clients retry the batch without looking for another leader.
         ErrorCode::CONCURRENT_TRANSACTIONS
         | ErrorCode::NOT_COORDINATOR
@@ -65,7 +65,7 @@ pub(crate) async fn join(
                 let joining = JoinTransactionRequest::partitions(
                     producer,
                     partitions,
-                    incoming.version >= IMPLICIT_ADD_SINCE,
+                    incoming.version >= IMPLICIT_ADD_PARTITION_VERSION_MIN,
                 );
                 *new.insert(incoming.broker.join_transaction(id, joining).await)
             }

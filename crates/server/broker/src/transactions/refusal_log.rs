@@ -8,7 +8,7 @@ use klamm_transaction::{EndRefusal, Producer};
 
 use crate::request::context::Incoming;
 
-enum Reason {
+enum EndTxnRefusalReason {
     NotAuthorized,
     EmptyTransactionalId,
     NotCoordinator,
@@ -20,7 +20,7 @@ enum Reason {
     StateChanged,
 }
 
-impl Reason {
+impl EndTxnRefusalReason {
     /// `refusal` is the result of checking the request against the state after the refusal.
     fn of(error: ErrorCode, refusal: Option<EndRefusal>) -> Self {
         match (error, refusal) {
@@ -40,7 +40,7 @@ impl Reason {
     }
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for EndTxnRefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NotAuthorized => "the principal may not write to the transactional id",
@@ -55,7 +55,7 @@ impl fmt::Display for Reason {
 
 /// Logs a refused EndTxn request with the coordinator's current state for its transactional id. `error` is the code that the latest version
 /// of the API would return.
-pub(crate) fn log_refused_end(
+pub(crate) fn log_refused_end_txn(
     incoming: &Incoming,
     request: &EndTxnRequest<'_>,
     raises_epoch: bool,
@@ -76,7 +76,7 @@ pub(crate) fn log_refused_end(
         producer_epoch = producer.epoch,
         result = if request.committed { "commit" } else { "abort" },
         error = error.name(),
-        why = %Reason::of(error, refusal),
+        why = %EndTxnRefusalReason::of(error, refusal),
         state = current.map(|current| current.stage.name()),
         current_producer_id = current.map(|current| current.producer.id),
         current_producer_epoch = current.map(|current| current.producer.epoch),

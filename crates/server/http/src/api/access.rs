@@ -91,9 +91,9 @@ pub(super) struct Selection {
 }
 
 /// The words of a search, in lower case.
-pub(super) struct Search(Vec<String>);
+pub(super) struct SearchWords(Vec<String>);
 
-impl Search {
+impl SearchWords {
     pub(super) fn new(text: Option<&str>) -> Result<Self, Problem> {
         let text = text.unwrap_or_default();
         if text.chars().count() > SEARCH_CHARS_MAX {
@@ -166,7 +166,7 @@ pub(super) async fn users(
     caller: Caller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Users>, Problem> {
-    let search = Search::new(selection.search.as_deref())?;
+    let search = SearchWords::new(selection.search.as_deref())?;
     let page = Page { after: selection.after, limit: selection.limit };
     let user = |user: klamm_client::ListedUser| User { name: user.name, mechanisms: user.mechanisms };
     let found = caller.client().users().await?.into_iter().filter(|user| search.matches([&user.name]));
@@ -239,7 +239,7 @@ impl Rule {
 pub(super) async fn acls(caller: Caller, Query(query): Query<AclQuery>) -> Result<Json<Rules>, Problem> {
     let filter = AclFilter { principal: query.principal, ..AclFilter::default() };
     let page = Page { after: query.after, limit: query.limit };
-    let search = Search::new(query.search.as_deref())?;
+    let search = SearchWords::new(query.search.as_deref())?;
     let found = caller.client().acls(&filter).await?.into_iter().filter(|acl| {
         let Rule { principal, permission, operation, resource, host, .. } = &Rule::of(acl);
         search.matches([principal, permission, operation, resource, host])
@@ -285,7 +285,7 @@ pub(super) async fn quotas(
     caller: Caller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Quotas>, Problem> {
-    let search = Search::new(selection.search.as_deref())?;
+    let search = SearchWords::new(selection.search.as_deref())?;
     let page = Page { after: selection.after, limit: selection.limit };
     let all = caller.client().quotas().await?.into_iter();
     let found = all.map(|quota| (format!("{:?}", quota.0), Limits::of(quota))).filter(|(_, limits)| {

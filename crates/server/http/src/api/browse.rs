@@ -26,7 +26,7 @@ use crate::{caller::AnyCaller, problem::Problem};
 /// How long a tail request waits for new records.
 const TAIL_WAIT: Duration = Duration::from_secs(2);
 /// How often a waiting tail request polls the partitions' end offsets. A long-polling fetch would read the records that the tail skips.
-const TAIL_INTERVAL: Duration = Duration::from_millis(100);
+const TAIL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The parameters of a scan.
 #[derive(Deserialize, IntoParams)]
@@ -173,7 +173,7 @@ pub(super) async fn tail_records(
         if cursor.is_none() || new.remaining() > 0 || client.env().clock.monotonic() >= deadline {
             break new;
         }
-        tokio::time::sleep(TAIL_INTERVAL).await;
+        tokio::time::sleep(TAIL_POLL_INTERVAL).await;
     };
     let ends = new.unread.iter().map(|(partition, range)| (*partition, range.end..range.end));
     let (cursor, arrived) = (Cursor::new(ends.collect()).to_string(), new.remaining());

@@ -44,7 +44,7 @@ fn to_changes(configs: Configs) -> Vec<ConfigChange> {
     configs.into_iter().map(change).collect()
 }
 
-fn owner(query: &BrokerQuery) -> ConfigOwner {
+fn config_owner(query: &BrokerQuery) -> ConfigOwner {
     query.broker.map_or(ConfigOwner::Brokers, ConfigOwner::Broker)
 }
 
@@ -52,7 +52,7 @@ fn owner(query: &BrokerQuery) -> ConfigOwner {
 #[utoipa::path(get, path = "/api/v1/configs", tag = "cluster", params(BrokerQuery),
     responses((status = 200, body = BTreeMap<String, Option<String>>), Problem))]
 pub(super) async fn show(caller: Caller, Query(query): Query<BrokerQuery>) -> Result<Json<Configs>, Problem> {
-    describe_configs(&caller.client(), &owner(&query)).await
+    describe_configs(&caller.client(), &config_owner(&query)).await
 }
 
 /// Configure running brokers; null removes a value
@@ -63,9 +63,9 @@ pub(super) async fn alter(
     Query(query): Query<BrokerQuery>,
     Body(changes): Body<Configs>,
 ) -> Result<Json<Configs>, Problem> {
-    let (client, owner) = (caller.client(), owner(&query));
-    client.alter_configs(&owner, &to_changes(changes)).await?;
-    describe_configs(&client, &owner).await
+    let (client, config_owner) = (caller.client(), config_owner(&query));
+    client.alter_configs(&config_owner, &to_changes(changes)).await?;
+    describe_configs(&client, &config_owner).await
 }
 
 /// Show a group's configuration, with the defaults

@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 
 use super::{
     Body, Path, Query,
-    access::{Rule, Search, Selection},
+    access::{Rule, SearchWords, Selection},
     page::Page,
 };
 use crate::{caller::Caller, problem::Problem};
@@ -41,7 +41,7 @@ pub(super) async fn list_roles(
     caller: Caller,
     Query(selection): Query<Selection>,
 ) -> Result<Json<Roles>, Problem> {
-    let search = Search::new(selection.search.as_deref())?;
+    let search = SearchWords::new(selection.search.as_deref())?;
     let page = Page { after: selection.after, limit: selection.limit };
     let mut roles = access(&caller).roles().await?;
     roles.retain(|role| search.matches(role.members.iter().chain([&role.name])));

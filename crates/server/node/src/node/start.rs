@@ -217,7 +217,7 @@ impl Klamm {
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));
         let dynamic_config = DynamicConfig::start(config.clone(), id, parts, &broker, &server, &stores);
         let disk_space = LatestDiskSpace::default();
-        broker.set_host(storage_metrics::host_info_source(&server, &disk_space, first_listener.as_ref()));
+        broker.set_host_info_provider(storage_metrics::host_info_source(&server, &disk_space, first_listener.as_ref()));
         let below = Arc::new(StorageMetrics {
             stores: Arc::clone(&stores),
             disk_space: Arc::clone(&disk_space),

@@ -76,7 +76,7 @@ impl Broker {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // The fork must include all records that were acknowledged before this call.
-        located.shard.shard.wait_until_durable().await.map_err(|error| errors::of_shard(&error))?;
+        located.shard.shard.wait_until_durable().await.map_err(|error| errors::shard_error_code(&error))?;
         let (view, _) = located.view_for_end_offset(-1)?;
         let (reader, watermarks) = (&located.shard.view, view.watermarks());
         let offset = match until {
@@ -85,13 +85,13 @@ impl Broker {
             ForkPoint::Time(time) => {
                 let query = TimestampQuery::AtOrAfter(time);
                 let found = reader.find_by_time(&view, query, DecompressCap::default()).await;
-                let found = found.map_err(|error| errors::of_read(&error))?;
+                let found = found.map_err(|error| errors::read_error_code(&error))?;
                 let end = watermarks.last_stable_offset;
                 found.map_or(end, |(found, _)| found.offset.min(end))
             }
         };
         let offset = last_offset_outside_aborted(&view.transactions(), offset).max(watermarks.log_start);
-        let fetched = reader.read(&view, offset, 1, true).await.map_err(|error| errors::of_read(&error))?;
+        let fetched = reader.read(&view, offset, 1, true).await.map_err(|error| errors::read_error_code(&error))?;
         if fetched.bytes == 0 {
             return Ok(ForkBoundary { end: offset, partial_batch: None });
         }
@@ -132,9 +132,9 @@ impl Broker {
             foreign_producer: false,
             transaction: None,
         });
-        match shard.shard.submit_one(produce).await.map_err(|error| errors::of_shard(&error))? {
+        match shard.shard.submit_one(produce).await.map_err(|error| errors::shard_error_code(&error))? {
             Reply::Produced(Ok(_)) => Ok(()),
-            Reply::Produced(Err(error)) => Err(errors::of_produce(error).0),
+            Reply::Produced(Err(error)) => Err(errors::produce_error(error).0),
             _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }

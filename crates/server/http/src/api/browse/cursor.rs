@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt, ops::Range, str::FromStr};
 
 /// The maximum window size of a backward scan, in offsets.
-pub(super) const WINDOW_MAX: i64 = 1 << 24;
+pub(super) const BACKWARD_WINDOW_OFFSETS_MAX: i64 = 1 << 24;
 
 /// The position of a scan. Its text form is the window size, then `_PARTITION.START.END` for each partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl FromStr for Cursor {
         };
         let mut parts = text.split('_');
         let window = parts.next().and_then(|window| window.parse().ok());
-        let window = window.filter(|window| (1..=WINDOW_MAX).contains(window)).ok_or(InvalidCursor)?;
+        let window = window.filter(|window| (1..=BACKWARD_WINDOW_OFFSETS_MAX).contains(window)).ok_or(InvalidCursor)?;
         Ok(Self { window, unread: parts.map(entry).collect::<Option<_>>().ok_or(InvalidCursor)? })
     }
 }

@@ -14,15 +14,15 @@ use std::{
 use axum::http::StatusCode;
 use klamm_client::{Client, Error, Fetcher, Filter, Isolation, Record, TopicPartition};
 
-use super::cursor::{Cursor, WINDOW_MAX};
+use super::cursor::{Cursor, BACKWARD_WINDOW_OFFSETS_MAX};
 use crate::{api::records::BYTES_MAX, problem::Problem};
 
 /// The time limit of a step with a filter, after which the step reports its progress.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+const FILTERED_STEP_TIME_MAX: Duration = Duration::from_secs(1);
 /// The time limit of a step without a filter. There, correct order across partitions is worth a longer wait.
-const READ_TIME_MAX: Duration = Duration::from_secs(4);
+const UNFILTERED_STEP_TIME_MAX: Duration = Duration::from_secs(4);
 /// The time limit of a step that has made no progress.
-const STALL_TIME_MAX: Duration = Duration::from_secs(8);
+const STALLED_STEP_TIME_MAX: Duration = Duration::from_secs(8);
 /// The delay after an empty fetch, which happens for example when a quota is exceeded.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A step stops once it has buffered this many bytes of records.
@@ -52,7 +52,7 @@ impl PartitionScan {
 }
 
 /// A range of one partition's offsets that is being read, with the records read so far.
-struct Window {
+struct ReadWindow {
     /// The offsets that the window covers. The range shrinks when records are dropped because they do not fit.
     range: Range<i64>,
     records: VecDeque<Record>,
@@ -61,7 +61,7 @@ struct Window {
 
 /// The outcome of one round of fetches.
 #[derive(Default)]
-struct Round {
+struct FetchRoundOutcome {
     has_progressed: bool,
     /// Whether a window had more records than fit.
     has_overflowed: bool,
@@ -74,11 +74,11 @@ impl Scan<'_> {
         let Cursor { mut window, unread } = cursor;
         let source = |(partition, unread)| (partition, PartitionScan { unread, found: VecDeque::new() });
         let mut sources: BTreeMap<i32, PartitionScan> = unread.into_iter().map(source).collect();
-        let time_limit = if self.filter.is_some() { SEARCH_TIME_MAX } else { READ_TIME_MAX };
+        let time_limit = if self.filter.is_some() { FILTERED_STEP_TIME_MAX } else { UNFILTERED_STEP_TIME_MAX };
         let (started, mut records, mut has_progressed) = (self.now(), Vec::new(), false);
         while records.len() < self.limit && sources.values().any(PartitionScan::needs_reading) {
             let (round_started, deadline) =
-                (self.now(), started + if has_progressed { time_limit } else { STALL_TIME_MAX });
+                (self.now(), started + if has_progressed { time_limit } else { STALLED_STEP_TIME_MAX });
             let found = sources.values().flat_map(|source| &source.found);
             let held = found.chain(records.iter().map(|(_, record)| record)).map(Record::bytes_max).sum();
             let round = self.read(&mut sources, window, held, deadline).await?;
@@ -91,12 +91,12 @@ impl Scan<'_> {
             let elapsed = self.now().saturating_sub(round_started);
             window = match round {
                 _ if !has_progressed => window / 8,
-                Round { has_overflowed: true, .. } => window / 2,
-                Round { is_complete: true, .. } if elapsed < SEARCH_TIME_MAX / 16 => window * 8,
-                Round { is_complete: true, .. } if elapsed < SEARCH_TIME_MAX / 2 => window * 2,
+                FetchRoundOutcome { has_overflowed: true, .. } => window / 2,
+                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 16 => window * 8,
+                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 2 => window * 2,
                 _ => window,
             }
-            .clamp(1, WINDOW_MAX);
+            .clamp(1, BACKWARD_WINDOW_OFFSETS_MAX);
             let is_last = !round.is_complete || self.now() >= started + time_limit;
             self.merge(&mut sources, &mut records, is_last);
             if is_last {
@@ -144,14 +144,14 @@ impl Scan<'_> {
         size: i64,
         mut held: usize,
         deadline: Duration,
-    ) -> Result<Round, Problem> {
+    ) -> Result<FetchRoundOutcome, Problem> {
         let share = BUFFERED_BYTES_MAX / 4 / sources.len().max(1);
         let mut windows = BTreeMap::new();
         for (partition, PartitionScan { unread, .. }) in
             sources.iter().filter(|(_, source)| source.needs_reading())
         {
             let start = if self.backward { unread.start.max(unread.end - size) } else { unread.start };
-            let window = Window { range: start..unread.end, records: VecDeque::new(), bytes: 0 };
+            let window = ReadWindow { range: start..unread.end, records: VecDeque::new(), bytes: 0 };
             windows.insert(TopicPartition::new(self.topic, *partition), window);
         }
         let mut positions: BTreeMap<_, _> =
@@ -160,13 +160,13 @@ impl Scan<'_> {
             .only(self.filter.clone())
             .at_once();
         fetcher.limit(BYTES_MAX);
-        let mut round = Round::default();
+        let mut round = FetchRoundOutcome::default();
         while !windows.is_empty() && held < BUFFERED_BYTES_MAX && self.now() < deadline {
             let polled = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await
             {
                 Err(_) => break,
                 // Retention has advanced a partition's log start offset. The next step starts there.
-                Ok(Err(Error::OutOfRange { .. })) => return Ok(Round { has_progressed: true, ..round }),
+                Ok(Err(Error::OutOfRange { .. })) => return Ok(FetchRoundOutcome { has_progressed: true, ..round }),
                 Ok(polled) => polled?,
             };
             let mut is_idle = true;
@@ -200,12 +200,12 @@ impl Scan<'_> {
                 tokio::time::sleep(IDLE_POLL_INTERVAL).await;
             }
         }
-        Ok(Round { is_complete: windows.is_empty(), ..round })
+        Ok(FetchRoundOutcome { is_complete: windows.is_empty(), ..round })
     }
 
     /// Adds records to a window. If they exceed the limits, retains those that the scan returns first, and always at least one. Returns
     /// whether any were dropped.
-    fn add_to_window(&self, window: &mut Window, mut records: Vec<Record>, bytes_max: usize) -> bool {
+    fn add_to_window(&self, window: &mut ReadWindow, mut records: Vec<Record>, bytes_max: usize) -> bool {
         records.retain(|record| window.range.contains(&record.offset));
         let (before, added) = (window.range.clone(), records.len());
         window.bytes += records.iter().map(Record::bytes_max).sum::<usize>();
@@ -220,13 +220,13 @@ impl Scan<'_> {
                 window.range.end = dropped.offset;
             }
         }
-        window.records.iter_mut().rev().take(added).for_each(detach);
+        window.records.iter_mut().rev().take(added).for_each(copy_out_of_fetch_buffer);
         window.range != before
     }
 }
 
 /// Copies a record's bytes, which would otherwise keep a whole fetch response in memory.
-fn detach(record: &mut Record) {
+fn copy_out_of_fetch_buffer(record: &mut Record) {
     let headers = record.headers.iter_mut().map(|(_, value)| value);
     for bytes in [&mut record.key, &mut record.value].into_iter().chain(headers).flatten() {
         *bytes = bytes.to_vec().into();
