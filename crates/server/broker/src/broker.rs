@@ -28,7 +28,7 @@ use crate::{
         read_barrier::ReadBarrier,
     },
     fetch::{
-        filter_pools::FilterPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
+        filter_pools::FilterMemoryPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
         sessions::FetchSessions,
     },
     groups::patterns::PatternResolver,
@@ -91,7 +91,7 @@ pub struct Broker {
     /// Validates the batches with the largest decompressed size, one at a time.
     pub(crate) serial_lane: SerialLane,
     /// Limits the memory of large batches that are being filtered.
-    pub(crate) filter_pools: FilterPools,
+    pub(crate) filter_pools: FilterMemoryPools,
     pub(crate) fetch_sessions: FetchSessions,
     pub(crate) derived_logs: DerivedLogs,
     pub(crate) read_replicas: ReadReplicas,
@@ -154,7 +154,7 @@ impl Broker {
             loggers: Loggers::default(),
             reload_requested: Notify::new(),
             serial_lane: SerialLane::default(),
-            filter_pools: FilterPools::default(),
+            filter_pools: FilterMemoryPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
             derived_logs: DerivedLogs::default(),
             read_replicas: ReadReplicas::default(),

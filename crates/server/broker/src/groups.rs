@@ -23,7 +23,7 @@ use crate::{LocalShards, groups::coordinators::Coordinators, transactions};
 pub(crate) use errors::wire_code;
 
 /// The capacity of the coordinator task's request queue.
-const QUEUE_MAX: usize = 1024;
+const REQUEST_QUEUE_CAPACITY: usize = 1024;
 
 /// A request to the coordinator task, with the channel for its response.
 enum CoordinatorRequest {
@@ -55,7 +55,7 @@ impl GroupShard {
         config: GroupConfig,
         local_shards: &LocalShards,
     ) -> Self {
-        let (requests, receiver) = mpsc::channel(QUEUE_MAX);
+        let (requests, receiver) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let transaction_completed = Arc::<Notify>::default();
         let (cluster, consumer_config) = (Arc::clone(&local_shards.image), Arc::new(config.consumer.clone()));
         let (local_shards, notifier) = (local_shards.clone(), Arc::clone(&transaction_completed));

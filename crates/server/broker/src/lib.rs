@@ -45,7 +45,7 @@ pub use config::log_config::LogConfig;
 pub use config::schema_rule::{SchemaRule, SchemaValidation, SubjectStrategy};
 pub use fetch::read_replicas::ReplicaStores;
 pub use groups::GroupShard;
-pub use groups::coordinators::{Coordinators, Either};
+pub use groups::coordinators::{Coordinators, GroupOrTransaction};
 pub use klamm_bearer::Bearer;
 pub use maintenance::compaction::Compaction;
 pub use maintenance::retention::Retention;

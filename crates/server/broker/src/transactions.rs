@@ -16,7 +16,7 @@ use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
 use klamm_transaction::{Command, Participants, Producer, Reply, Request, TransactionError};
 
-use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::ask_transactions};
+use crate::{Broker, cluster::calls::JoinTransaction, groups::coordinators::submit_transaction_command};
 
 pub(crate) use crate::cluster::calls::JoinTransactionRequest;
 pub(crate) use commit_gate::{CommitGate, LEASE_DURATION};
@@ -104,7 +104,7 @@ impl Broker {
                 Request::End { commit: true, .. } => Some(self.commit_gate.enter(&*self.env.clock).await),
                 _ => None,
             };
-            let reply = ask_transactions(&shard.shard, command).await;
+            let reply = submit_transaction_command(&shard.shard, command).await;
             drop(permit);
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
                 Reply::NeedsProducerId => request = request_with_producer_id(request, self.producer_id().await?),

@@ -6,7 +6,7 @@ use std::{
     ops::Range,
 };
 
-use klamm_broker::{Coordinators, Either};
+use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{Cluster, ClusterRecord};
 use klamm_group::{GroupId, GroupRecord, Groups};
 use klamm_machine::{Machine, ReplayContext};
@@ -100,30 +100,30 @@ impl LenientReplay for Coordinators {
         _: &mut ReplayTrace,
         commits: &mut CommittedTransactions,
     ) -> bool {
-        if let Either::Group(change) = record
+        if let GroupOrTransaction::Group(change) = record
             && let Some(group) = group_of_other_type(&self.groups, change)
         {
             self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
         }
         match record {
-            Either::Group(GroupRecord::Completed { group, generation }) => {
+            GroupOrTransaction::Group(GroupRecord::Completed { group, generation }) => {
                 let known = self.groups.get(group.as_str()).and_then(|known| known.generation());
                 // Generation ids only increase, so a lower one means that the group was deleted in a lost entry.
                 if known.is_some_and(|known| known.id > generation.id) {
                     self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
                 }
             }
-            Either::Group(GroupRecord::TransactionEnded { transaction, commit: true, .. }) => {
+            GroupOrTransaction::Group(GroupRecord::TransactionEnded { transaction, commit: true, .. }) => {
                 commits.insert((transaction.producer, transaction.number));
             }
-            Either::Transaction(
+            GroupOrTransaction::Transaction(
                 TransactionRecord::ParticipantsAdded { id, .. }
                 | TransactionRecord::EndDecided { id, .. }
                 | TransactionRecord::Completed(id),
             ) => {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
                 let is_join =
-                    matches!(record, Either::Transaction(TransactionRecord::ParticipantsAdded { .. }));
+                    matches!(record, GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { .. }));
                 if is_join && known.stage.is_ending() {
                     self.transactions.replay(&TransactionRecord::Completed(id.clone()), context);
                 }
@@ -131,7 +131,7 @@ impl LenientReplay for Coordinators {
             _ => {}
         }
         self.replay(record, context);
-        if let Either::Transaction(TransactionRecord::EndDecided { id, .. }) = record
+        if let GroupOrTransaction::Transaction(TransactionRecord::EndDecided { id, .. }) = record
             && let Some(transaction) = self.transactions.get(id.as_str())
         {
             record_commit(commits, transaction);

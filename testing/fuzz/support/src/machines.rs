@@ -1,6 +1,6 @@
 //! What machines write when they are asked a few things: the first inputs of the targets `payload` and `checkpoint`.
 
-use klamm_broker::{Coordinators, Either};
+use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{BrokerStatus, Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration};
 use klamm_group::{Committer, Generation, GenerationMember, NewOffset, Request, Transaction};
 use klamm_machine::{DecideContext, Machine, PayloadWriter, Record as _, ReplayContext};
@@ -21,8 +21,8 @@ const STORED: PartitionId = PartitionId { topic: TopicId([8; 16]), index: 7 };
 /// Each record of each machine, and its state as a chunk.
 pub(crate) fn seeds() -> Vec<Seed> {
     let mut seeds = told::<Cluster>("cluster", 0, cluster());
-    let groups = groups().into_iter().map(Either::Group);
-    let transactions = transactions().into_iter().map(Either::Transaction);
+    let groups = groups().into_iter().map(GroupOrTransaction::Group);
+    let transactions = transactions().into_iter().map(GroupOrTransaction::Transaction);
     seeds.extend(told::<Coordinators>("groups", 1, groups.chain(transactions).collect()));
     seeds.extend(told::<Partitions>("partitions", 2, partitions()));
     let checkpoint = [&[0, 1][..], &7_u64.to_be_bytes(), &2_u32.to_be_bytes(), &[9; 32]].concat();

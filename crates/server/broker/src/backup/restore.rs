@@ -18,7 +18,7 @@ use super::{
     catalog::{cluster_id, retention_configs},
     store_full_failure, registry, share_groups, tables, topic_id,
 };
-use crate::{Broker, Operation, Resource, config::group_keys::OWNER_KEY, observability::telemetry};
+use crate::{Broker, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry};
 
 /// The maximum number of security changes in one record.
 const SECURITY_CHANGES_PER_RECORD_MAX: usize = 1000;
@@ -212,8 +212,8 @@ fn dynamic_config_commands(broker: &Broker, image: &Cluster, catalog: &api::Cata
     for api::GroupConfigs { group, configs } in &catalog.group_configs {
         // The check would reject the dead-letter owner key, which clients may not set. So it is removed here, and added back afterwards.
         let mut configs = configs.clone();
-        let dead_letter_owner = configs.remove_entry(OWNER_KEY);
-        match broker.check_group_change(group, ConfigsChange::Replace(configs)) {
+        let dead_letter_owner = configs.remove_entry(DEAD_LETTER_OWNER_KEY);
+        match broker.check_group_config_change(group, ConfigsChange::Replace(configs)) {
             Ok(mut change) => {
                 if let (ConfigsChange::Replace(configs), Some((key, owner))) =
                     (&mut change, dead_letter_owner)

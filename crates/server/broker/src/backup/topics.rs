@@ -44,7 +44,7 @@ pub(super) async fn create_closed_topic(
         None => {
             let id = TopicId(broker.env.entropy.bytes16());
             broker
-                .check_unreserved(&new.name)
+                .check_name_not_reserved(&new.name)
                 .and(broker.check_name(&new.name))
                 .map_err(|(_, reason)| Failure::fatal(reason))?;
             if !request.validate_only {

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    cluster::topics::{TopicError, check_created},
+    cluster::topics::{TopicError, create_reply_to_result},
     request::errors,
 };
 
@@ -71,7 +71,7 @@ impl Broker {
         let failed = |_| errors::timed_out("the topic may have been created");
         let assignment = self.choose_shards_for_replicas(new.pool(), lists).await.map_err(failed)?;
         let command = Command::CreateAssigned { new, shards: assignment.shards.clone() };
-        check_created(&name, self.change_topic(id, command).await.map_err(failed)?)?;
+        create_reply_to_result(&name, self.change_topic(id, command).await.map_err(failed)?)?;
         self.pin_leaders(id, 0, assignment).await;
         Ok(())
     }

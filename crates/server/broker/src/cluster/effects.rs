@@ -7,7 +7,7 @@ use klamm_partition::{Command, Fork, Move, MoveStep, Reply};
 use klamm_peer::PeerError;
 use klamm_shard::{Ack, ShardError};
 
-use crate::{LocalShards, groups::coordinators::ask_groups};
+use crate::{LocalShards, groups::coordinators::submit_group_command};
 
 /// The maximum number of partitions that one command creates, so that its record fits into the space that a shard reserves for such records
 /// on a full disk.
@@ -62,7 +62,7 @@ impl LocalShards {
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
                 for request in requests {
-                    let reply = ask_groups(&groups.shard, GroupCommand { epoch: None, request }).await?;
+                    let reply = submit_group_command(&groups.shard, GroupCommand { epoch: None, request }).await?;
                     if matches!(reply, GroupReply::Full) {
                         return Err(EffectError::Full);
                     }

@@ -18,7 +18,7 @@ use crate::{
     auth::authorizer::Operation,
     cluster::{
         calls::ForkPoint,
-        topics::{TopicError, check_created},
+        topics::{TopicError, create_reply_to_result},
     },
     offsets_topic,
     request::{context::Incoming, errors},
@@ -100,7 +100,7 @@ impl Broker {
             .change_topic(id, Command::ForkTopic { source, new, end_offsets })
             .await
             .map_err(|_| failed())?;
-        check_created(&name, reply)?;
+        create_reply_to_result(&name, reply)?;
         for (index, cut) in (0..).zip(cuts) {
             if let Some(batch) = cut.partial_batch {
                 self.append_internal_batch(PartitionId { topic: id, index }, batch)

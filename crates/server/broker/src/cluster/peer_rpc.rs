@@ -229,9 +229,9 @@ impl Broker {
                 .await
             }
             Kind::StartReadReplica => {
-                serve(calls::StartReadReplica, input, |follow| ready(self.handle_follow(follow))).await
+                serve(calls::StartReadReplica, input, |follow| ready(self.handle_start_read_replica(follow))).await
             }
-            Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.handle_poll(poll)).await,
+            Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.handle_replica_poll(poll)).await,
             Kind::DeliverShares => {
                 serve(calls::DeliverShares, input, |delivery| self.handle_deliver_shares(delivery)).await
             }

@@ -15,10 +15,10 @@ use tokio::{sync::Mutex, time::timeout};
 use crate::Broker;
 
 /// How long a write to shard 0 confirms ownership. Another broker watches shard 0 for longer than this before it takes shards over.
-const PROOF_LIFETIME: Duration = Duration::from_millis(1500);
+const OWNERSHIP_LEASE: Duration = Duration::from_millis(1500);
 /// How long a write to shard 0 confirms ownership if other brokers are live. It is shorter, because they measure their takeover timeout
 /// from a heartbeat that they sent before the write.
-const PROOF_LIFETIME_WITH_PEERS: Duration = Duration::from_millis(500);
+const OWNERSHIP_LEASE_WITH_PEERS: Duration = Duration::from_millis(500);
 /// The timeout of a write that confirms ownership.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -31,18 +31,18 @@ impl ReadBarrier {
     ///
     /// # Errors
     /// If another broker may own them.
-    pub(crate) async fn prove(&self, broker: &Broker) -> Result<(), ShardError> {
+    pub(crate) async fn confirm_shard_ownership(&self, broker: &Broker) -> Result<(), ShardError> {
         let local_shards = &broker.local_shards;
-        let Ok(cluster) = local_shards.cluster() else { return prove_by_shards(broker).await };
+        let Ok(cluster) = local_shards.cluster() else { return confirm_by_writing_each_shard(broker).await };
         if local_shards.peers().is_none() {
             return Ok(());
         }
-        if !is_alone(broker) {
-            return prove_by_shards(broker).await;
+        if !is_only_live_broker(broker) {
+            return confirm_by_writing_each_shard(broker).await;
         }
         let mut proven_at = self.0.lock().await;
         let now = broker.env.clock.monotonic();
-        if proven_at.is_none_or(|proven_at| now > proven_at + PROOF_LIFETIME) {
+        if proven_at.is_none_or(|proven_at| now > proven_at + OWNERSHIP_LEASE) {
             timeout(WRITE_TIMEOUT, cluster.submit_one(Command::ControllerHeartbeat))
                 .await
                 .map_err(|_| ShardError::Busy)??;
@@ -55,10 +55,10 @@ impl ReadBarrier {
     ///
     /// # Errors
     /// If another broker may own shard 0.
-    pub(crate) async fn prove_metadata(&self, broker: &Broker) -> Result<(), ShardError> {
+    pub(crate) async fn confirm_metadata_ownership(&self, broker: &Broker) -> Result<(), ShardError> {
         let (cluster, clock) = (broker.local_shards.cluster()?, &broker.env.clock);
         let called_at = clock.monotonic();
-        let valid_for = if is_alone(broker) { PROOF_LIFETIME } else { PROOF_LIFETIME_WITH_PEERS };
+        let valid_for = if is_only_live_broker(broker) { OWNERSHIP_LEASE } else { OWNERSHIP_LEASE_WITH_PEERS };
         let mut proven_at = self.0.lock().await;
         if proven_at.is_none_or(|proven_at| called_at > proven_at + valid_for) {
             let started_at = clock.monotonic();
@@ -69,13 +69,13 @@ impl ReadBarrier {
     }
 }
 
-fn is_alone(broker: &Broker) -> bool {
+fn is_only_live_broker(broker: &Broker) -> bool {
     broker.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count() < 2
 }
 
 /// Confirms ownership with a write to each local shard, if the broker may have been fenced. A broker that is cut off skips this, because
 /// the handlers reject its requests anyway.
-async fn prove_by_shards(broker: &Broker) -> Result<(), ShardError> {
+async fn confirm_by_writing_each_shard(broker: &Broker) -> Result<(), ShardError> {
     let local_shards = &broker.local_shards;
     if local_shards.is_cut_off() || !local_shards.may_be_fenced(broker.env.clock.monotonic()) {
         return Ok(());

@@ -36,7 +36,7 @@ fn create_error(name: &TopicName, error: &CreateError) -> TopicError {
 }
 
 /// Converts shard 0's reply to a topic creation into a result.
-pub(crate) fn check_created(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
+pub(crate) fn create_reply_to_result(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
     match reply {
         Reply::Created(Ok(())) => Ok(()),
         Reply::Created(Err(error)) => Err(create_error(name, &error)),
@@ -75,7 +75,7 @@ impl Broker {
     }
 
     /// Checks that enough brokers are registered for this replication factor. -1 means the default factor.
-    pub(crate) fn check_replication(&self, factor: i16) -> Result<(), TopicError> {
+    pub(crate) fn check_replication_factor(&self, factor: i16) -> Result<(), TopicError> {
         let refuse = |reason: String| Err((ErrorCode::INVALID_REPLICATION_FACTOR, reason));
         let registered = self.registered_brokers();
         match if factor == -1 { self.tunables().replication_factor_default } else { factor } {
@@ -120,7 +120,7 @@ impl Broker {
 
     /// Rejects the names of Kafka's internal topics and of the audit topic. A restore of a whole cluster skips this check, because its
     /// archive may have a stored topic with such a name.
-    pub(crate) fn check_unreserved(&self, name: &TopicName) -> Result<(), TopicError> {
+    pub(crate) fn check_name_not_reserved(&self, name: &TopicName) -> Result<(), TopicError> {
         if !offsets_topic::is_reserved(name.as_str()) && self.audit.topic() != Some(name) {
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl Broker {
         let (name, id) = (new.name.clone(), new.id);
         let failed = |_| errors::timed_out("the topic may have been created");
         self.add_missing_pool_shards(new.pool()).await.map_err(failed)?;
-        check_created(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
+        create_reply_to_result(&name, self.change_topic(id, Command::CreateTopic(new)).await.map_err(failed)?)
     }
 
     /// Deletes a topic and its data.

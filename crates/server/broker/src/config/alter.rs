@@ -29,7 +29,7 @@ pub(crate) enum Change {
 }
 
 /// The resource whose configuration a request changes.
-pub(crate) enum Target {
+pub(crate) enum ConfigResource {
     Topic(Arc<Topic>),
     Owner(ConfigOwner),
     Group,
@@ -37,7 +37,7 @@ pub(crate) enum Target {
 }
 
 /// A pseudo-configuration of a broker. It is not stored as a configuration: setting it changes the broker's status.
-pub(crate) const DRAIN: &str = "klamm.broker.drain";
+pub(crate) const DRAIN_CONFIG_KEY: &str = "klamm.broker.drain";
 
 /// Converts each resource of a request into a change. A resource that the request names twice is rejected.
 pub(crate) fn changes<R>(
@@ -64,13 +64,13 @@ pub(crate) async fn apply_all(
         let result = match change {
             Ok(Change::Topic(topic, change)) => alter_topic(incoming, &topic, change, validate_only).await,
             Ok(Change::Drain(..) | Change::Loggers(_) | Change::Owner(..)) if validate_only => Ok(()),
-            Ok(Change::Owner(owner, change)) => configure(incoming, owner, change).await,
+            Ok(Change::Owner(owner, change)) => alter_owner_configs(incoming, owner, change).await,
             Ok(Change::Loggers(changes)) => {
                 audit::log_levels_changed(incoming, &changes);
                 incoming.broker.loggers.change(changes);
                 Ok(())
             }
-            Ok(Change::Drain(broker, drains)) => drain(incoming, broker, drains).await,
+            Ok(Change::Drain(broker, drains)) => set_broker_draining(incoming, broker, drains).await,
             Err(refusal) => Err(refusal),
         };
         results
@@ -95,7 +95,7 @@ pub(crate) fn check_keys<'a>(keys: impl Iterator<Item = (&'a str, bool)> + Clone
 }
 
 /// Resolves a request's resource type and name, and checks that the principal may alter the resource's configuration.
-pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target, Refusal> {
+pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<ConfigResource, Refusal> {
     let error_for = |code: ErrorCode| Err((code, code.text().to_owned()));
     let broker = &incoming.broker;
     match kind {
@@ -109,20 +109,20 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
             TopicName::parse(name)
                 .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
             let unknown = |code| (code, format!("The topic '{name}' does not exist."));
-            broker.topic(name, Uuid::ZERO).map(Target::Topic).map_err(unknown)
+            broker.topic(name, Uuid::ZERO).map(ConfigResource::Topic).map_err(unknown)
         }
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
             error_for(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         }
-        BROKER if name.is_empty() => Ok(Target::Owner(ConfigOwner::Brokers)),
+        BROKER if name.is_empty() => Ok(ConfigResource::Owner(ConfigOwner::Brokers)),
         BROKER => {
             let registered =
                 name.parse().ok().filter(|id| broker.local_shards.image.load().broker(*id).is_some());
             match registered {
-                Some(id) => Ok(Target::Owner(ConfigOwner::Broker(id))),
+                Some(id) => Ok(ConfigResource::Owner(ConfigOwner::Broker(id))),
                 None => broker
-                    .check_id("Node", name, "")
-                    .map(|()| Target::Owner(ConfigOwner::Broker(broker.config.id))),
+                    .require_own_broker_id("Node", name, "")
+                    .map(|()| ConfigResource::Owner(ConfigOwner::Broker(broker.config.id))),
             }
         }
         CLIENT_METRICS if !incoming.authorize(Operation::AlterConfigs, Resource::Cluster) => {
@@ -131,12 +131,12 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Target
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Subscription name can't be empty".to_owned()))
         }
-        CLIENT_METRICS => Ok(Target::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
+        CLIENT_METRICS => Ok(ConfigResource::Owner(ConfigOwner::ClientMetrics(name.to_owned()))),
         GROUP if !incoming.authorize(Operation::AlterConfigs, Resource::Group(name)) => {
             error_for(ErrorCode::GROUP_AUTHORIZATION_FAILED)
         }
-        GROUP => Ok(Target::Group),
-        BROKER_LOGGER => broker.check_id("Node", name, "").map(|()| Target::Loggers),
+        GROUP => Ok(ConfigResource::Group),
+        BROKER_LOGGER => broker.require_own_broker_id("Node", name, "").map(|()| ConfigResource::Loggers),
         other => Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {other}"))),
     }
 }
@@ -155,18 +155,18 @@ pub(crate) fn check_value(
 }
 
 /// Builds the change of a group's configuration, after validating the configuration that would result.
-pub(crate) fn group_change(
+pub(crate) fn validated_group_change(
     incoming: &Incoming,
     group: &str,
     change: ConfigsChange,
 ) -> Result<Change, Refusal> {
-    let change = incoming.broker.check_group_change(group, change)?;
+    let change = incoming.broker.check_group_config_change(group, change)?;
     let owner = ConfigOwner::Group(group.to_owned());
     let image = incoming.broker.local_shards.image.load();
     let after = image
         .configs_after(&owner, &change)
         .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-    let change = dead_letter_owner::with_owner(incoming, group, change, &image.configs_of(&owner), &after)?;
+    let change = dead_letter_owner::authorize_and_record_owner(incoming, group, change, &image.configs_of(&owner), &after)?;
     Ok(Change::Owner(owner, change))
 }
 
@@ -187,11 +187,11 @@ pub(crate) fn parse_drain(
     let (id, drains) = (name.parse(), value.unwrap_or("false").parse());
     Some(match (id, drains) {
         (Ok(id), Ok(drains)) => Ok(Change::Drain(id, drains)),
-        _ => Err((ErrorCode::INVALID_CONFIG, format!("{DRAIN} of a broker is true or false"))),
+        _ => Err((ErrorCode::INVALID_CONFIG, format!("{DRAIN_CONFIG_KEY} of a broker is true or false"))),
     })
 }
 
-async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
+async fn set_broker_draining(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Refusal> {
     let local_shards = &incoming.broker.local_shards;
     let image = local_shards.image.load();
     let Some(broker) = image.broker(id).filter(|broker| broker.is_live()) else {
@@ -210,7 +210,7 @@ async fn drain(incoming: &Incoming, id: BrokerId, drains: bool) -> Result<(), Re
     Ok(())
 }
 
-async fn configure(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
+async fn alter_owner_configs(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.local_shards.cluster().map_err(failed)?;

@@ -8,7 +8,7 @@ use crate::{
     Broker,
     config::{
         entries::{
-            BUCKETS_BROKER, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting, bucket,
+            BROKER_HASH_MAP_BUCKETS, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting, java_hash_map_bucket,
             synonyms,
         },
         topic_configs,
@@ -17,8 +17,8 @@ use crate::{
 };
 
 /// Kafka's key for the addresses that clients are told to connect to.
-const ADVERTISED: &str = "advertised.listeners";
-const DEFAULT_FACTOR: &str = "default.replication.factor";
+const ADVERTISED_LISTENERS_KEY: &str = "advertised.listeners";
+const DEFAULT_REPLICATION_FACTOR_KEY: &str = "default.replication.factor";
 
 impl Setting {
     fn row(&self, settings: &[Setting]) -> ConfigRow {
@@ -41,8 +41,8 @@ impl Broker {
     pub(crate) fn config_rows(&self, endpoint: &Endpoint) -> Vec<ConfigRow> {
         let settings = &self.tunables().settings;
         let mut rows: Vec<_> = settings.iter().map(|setting| setting.row(settings)).collect();
-        rows.extend(topic_configs::unset_defaults(settings));
-        if let Some(row) = rows.iter_mut().find(|row| row.name == ADVERTISED) {
+        rows.extend(topic_configs::defaults_without_broker_key(settings));
+        if let Some(row) = rows.iter_mut().find(|row| row.name == ADVERTISED_LISTENERS_KEY) {
             // Report the address that Metadata reports, which is known even if no advertised address is configured.
             let (host, port) = endpoint.address();
             let host = if host.contains(':') { format!("[{host}]") } else { host };
@@ -50,7 +50,7 @@ impl Broker {
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
         let is_default_factor =
-            |row: &&mut ConfigRow| row.name == DEFAULT_FACTOR && row.source == SOURCE_DEFAULT;
+            |row: &&mut ConfigRow| row.name == DEFAULT_REPLICATION_FACTOR_KEY && row.source == SOURCE_DEFAULT;
         if self.config.storage_class.has_replicas()
             && let Some(row) = rows.iter_mut().find(is_default_factor)
         {
@@ -60,7 +60,7 @@ impl Broker {
             row.synonyms = vec![(row.name, row.value.clone(), row.source)];
         }
         if self.local_shards.peers().is_some() {
-            let value = Some(self.shards_served().join(","));
+            let value = Some(self.describe_served_shards().join(","));
             rows.push(ConfigRow {
                 name: "klamm.broker.shards",
                 source: SOURCE_DEFAULT,
@@ -73,7 +73,7 @@ impl Broker {
                       groups, or partitions of a storage class.",
             });
         }
-        rows.sort_unstable_by_key(|row| (bucket(row.name, BUCKETS_BROKER), row.name));
+        rows.sort_unstable_by_key(|row| (java_hash_map_bucket(row.name, BROKER_HASH_MAP_BUCKETS), row.name));
         rows
     }
 
@@ -95,7 +95,7 @@ impl Broker {
     }
 
     /// Lists the shards that this broker serves, each as `ID:CONTENTS:COUNT`.
-    fn shards_served(&self) -> Vec<String> {
+    fn describe_served_shards(&self) -> Vec<String> {
         let image = self.local_shards.image.load();
         let cluster = self.local_shards.cluster().ok().map(|_| format!("0:metadata:{}", image.topic_count()));
         let groups = self.local_shards.groups();
@@ -113,7 +113,7 @@ impl Broker {
 
     /// Rejects a resource name that is not this broker's id. For the error message, `label` names the kind of id, and `alternative`
     /// describes any other accepted value.
-    pub(crate) fn check_id(&self, label: &str, name: &str, alternative: &str) -> Result<(), Refusal> {
+    pub(crate) fn require_own_broker_id(&self, label: &str, name: &str, alternative: &str) -> Result<(), Refusal> {
         let id = self.config.id;
         let reason = match name.parse::<i32>() {
             Ok(parsed) if parsed == id => return Ok(()),

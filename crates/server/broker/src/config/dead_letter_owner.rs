@@ -9,24 +9,24 @@ use klamm_protocol::ErrorCode;
 
 use super::{
     entries::Refusal,
-    group_keys::{DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, OWNER_KEY},
+    group_keys::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, DEAD_LETTER_OWNER_KEY},
 };
 use crate::{Operation, Resource, request::context::Incoming};
 
 /// Authorizes a change to a group's dead-letter settings, and returns the change with the owner entry added.
-pub(super) fn with_owner(
+pub(super) fn authorize_and_record_owner(
     incoming: &Incoming,
     group: &str,
     change: ConfigsChange,
     before: &Configs,
     after: &Configs,
 ) -> Result<ConfigsChange, Refusal> {
-    let owner = owner_after(incoming, group, before, after)?;
-    let keys = [DEAD_LETTER_TOPIC.name, DEAD_LETTER_COPIES.name, OWNER_KEY];
+    let owner = owner_after_change(incoming, group, before, after)?;
+    let keys = [DEAD_LETTER_TOPIC.name, DEAD_LETTER_COPY_RECORD.name, DEAD_LETTER_OWNER_KEY];
     Ok(match change {
         ConfigsChange::Replace(mut configs) => {
             if let Some(owner) = owner {
-                configs.insert(OWNER_KEY.to_owned(), owner);
+                configs.insert(DEAD_LETTER_OWNER_KEY.to_owned(), owner);
             }
             ConfigsChange::Replace(configs)
         }
@@ -36,7 +36,7 @@ pub(super) fn with_owner(
             if changes.iter().any(|(name, _)| keys.contains(&name.as_str())) {
                 changes.retain(|(name, _)| !keys.contains(&name.as_str()));
                 for key in keys {
-                    let value = if key == OWNER_KEY { owner.clone() } else { after.get(key).cloned() };
+                    let value = if key == DEAD_LETTER_OWNER_KEY { owner.clone() } else { after.get(key).cloned() };
                     changes.push((key.to_owned(), value.map_or(ConfigChange::Delete, ConfigChange::Set)));
                 }
             }
@@ -45,8 +45,8 @@ pub(super) fn with_owner(
     })
 }
 
-/// Returns the value of [`OWNER_KEY`] after a change. A user who only repeats the existing settings does not become the owner.
-fn owner_after(
+/// Returns the value of [`DEAD_LETTER_OWNER_KEY`] after a change. A user who only repeats the existing settings does not become the owner.
+fn owner_after_change(
     incoming: &Incoming,
     group: &str,
     before: &Configs,
@@ -56,10 +56,10 @@ fn owner_after(
         return Ok(None);
     };
     let copies_records =
-        |configs: &Configs| configs.get(DEAD_LETTER_COPIES.name).is_some_and(|value| value == "true");
+        |configs: &Configs| configs.get(DEAD_LETTER_COPY_RECORD.name).is_some_and(|value| value == "true");
     if before.get(DEAD_LETTER_TOPIC.name) == Some(topic) && (copies_records(before) || !copies_records(after))
     {
-        return Ok(before.get(OWNER_KEY).cloned());
+        return Ok(before.get(DEAD_LETTER_OWNER_KEY).cloned());
     }
     if !incoming.authorize(Operation::Write, Resource::Topic(topic)) {
         let reason = format!("Dead letters need the right Write on the topic '{}'.", topic.escape_debug());

@@ -105,12 +105,12 @@ impl ConfigRow {
 pub(crate) type Synonym = (&'static str, Option<String>, i8);
 
 /// Groups of keys that configure the same thing. In each group, the first key that has a value applies.
-const KEY_FAMILIES: [&[&str]; 1] = [&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]];
+const SYNONYM_GROUPS: [&[&str]; 1] = [&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]];
 
 /// Returns the synonyms of a broker's key, as Kafka reports them: first the explicitly set values and then the defaults, both for the key
 /// and for the others in its family. The list starts at the key's own first entry, so it is empty if the key has no value.
 pub(crate) fn synonyms(settings: &[Setting], name: &str) -> Vec<Synonym> {
-    let family = KEY_FAMILIES.into_iter().find(|family| family.contains(&name)).unwrap_or_default();
+    let family = SYNONYM_GROUPS.into_iter().find(|family| family.contains(&name)).unwrap_or_default();
     let is_in_family = |setting: &&Setting| setting.name == name || family.contains(&setting.name);
     let to_synonym = |setting: &Setting, value: &Option<String>, source| {
         let value = value.clone()?;
@@ -128,11 +128,11 @@ pub(crate) fn synonyms(settings: &[Setting], name: &str) -> Vec<Synonym> {
 
 /// The bucket counts of the hash maps in which Kafka keeps a topic's and a broker's configurations. Some clients read response entries by
 /// position, so we sort entries by bucket too. Within a bucket, Kafka uses insertion order, and we sort by name.
-pub(crate) const BUCKETS_TOPIC: u32 = 64;
-pub(crate) const BUCKETS_BROKER: u32 = 512;
+pub(crate) const TOPIC_HASH_MAP_BUCKETS: u32 = 64;
+pub(crate) const BROKER_HASH_MAP_BUCKETS: u32 = 512;
 
 /// Returns the bucket in which Java's `HashMap` stores this key.
-pub(crate) fn bucket(name: &str, buckets: u32) -> u32 {
+pub(crate) fn java_hash_map_bucket(name: &str, buckets: u32) -> u32 {
     let hash = name.encode_utf16().fold(0_u32, |hash, c| hash.wrapping_mul(31).wrapping_add(c.into()));
     (hash ^ hash >> 16) & (buckets - 1)
 }
@@ -140,6 +140,6 @@ pub(crate) fn bucket(name: &str, buckets: u32) -> u32 {
 #[test]
 fn buckets_match_javas_hash_map() {
     // "Aa" and "BB" both hash to 2112. The hash of "num.partitions" has bits set in its upper half.
-    assert_eq!((bucket("Aa", 4096), bucket("BB", 4096)), (2112, 2112));
-    assert!(bucket("default.replication.factor", 512) < bucket("num.partitions", 512));
+    assert_eq!((java_hash_map_bucket("Aa", 4096), java_hash_map_bucket("BB", 4096)), (2112, 2112));
+    assert!(java_hash_map_bucket("default.replication.factor", 512) < java_hash_map_bucket("num.partitions", 512));
 }

@@ -14,15 +14,15 @@ use klamm_protocol::ErrorCode;
 use super::{
     entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
     group_keys::{
-        CONSUMER_HEARTBEAT, CONSUMER_SESSION, DEAD_LETTER_TOPIC, GroupValues, NUMBER_KEYS, OFFSET_RESET,
-        SHARE_HEARTBEAT, SHARE_SESSION, TEXT_KEYS,
+        CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, DEAD_LETTER_TOPIC, GroupConfigValues, NUMBER_KEYS, SHARE_OFFSET_RESET,
+        SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT, TEXT_KEYS,
     },
     share_settings::OffsetReset,
 };
 use crate::Broker;
 
 /// The maximum length of a group id in Kafka's protocol.
-const ID_BYTES_MAX: usize = i16::MAX as usize;
+const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The reason why a group's configuration is rejected. The messages match Kafka's.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ enum GroupConfigError {
         "Invalid value {value} for configuration {key}: Invalid value `{value}` for configuration {key}. The value must be either \
          'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
         value = .0.escape_debug(),
-        key = OFFSET_RESET.name
+        key = SHARE_OFFSET_RESET.name
     )]
     OffsetReset(String),
     #[error("{}: DLQ topic name must not start with '__'", DEAD_LETTER_TOPIC.name)]
@@ -52,7 +52,7 @@ fn invalid(error: impl ToString) -> Refusal {
     (ErrorCode::INVALID_CONFIG, error.to_string())
 }
 
-impl GroupValues {
+impl GroupConfigValues {
     /// Builds the DescribeConfigs entry of a key. `inherited` lists the synonyms that apply if the group has no value of its own.
     fn row(
         &self,
@@ -79,14 +79,14 @@ impl GroupValues {
 impl Broker {
     /// Returns a consumer group's own session timeout and heartbeat interval, in milliseconds. Each is None if the broker's default
     /// applies.
-    pub(crate) fn group_timing(&self, group: &str) -> (Option<i32>, Option<i32>) {
-        let values = self.group_values(group);
-        (values.overridden_number(&CONSUMER_SESSION), values.overridden_number(&CONSUMER_HEARTBEAT))
+    pub(crate) fn group_session_overrides(&self, group: &str) -> (Option<i32>, Option<i32>) {
+        let values = self.group_config_values(group);
+        (values.overridden_number(&CONSUMER_SESSION_TIMEOUT), values.overridden_number(&CONSUMER_HEARTBEAT_INTERVAL))
     }
 
     /// Returns a group's configuration, as DescribeConfigs reports it.
-    pub(crate) fn group_rows(&self, group: &str) -> Vec<ConfigRow> {
-        let values = self.group_values(group);
+    pub(crate) fn group_config_rows(&self, group: &str) -> Vec<ConfigRow> {
+        let values = self.group_config_values(group);
         let numbers = NUMBER_KEYS.iter().map(|key| {
             let inherited = synonyms(&values.tunables.settings, key.default.name);
             values.row((key.name, ConfigType::Int, key.doc), values.number(key).to_string(), inherited)
@@ -103,7 +103,7 @@ impl Broker {
 
     /// Validates a change of a group's configuration, and the resulting configuration. Returns the change with its values in Kafka's
     /// canonical form.
-    pub(crate) fn check_group_change(
+    pub(crate) fn check_group_config_change(
         &self,
         group: &str,
         mut change: ConfigsChange,
@@ -111,16 +111,16 @@ impl Broker {
         if group.is_empty() {
             return Err((ErrorCode::INVALID_REQUEST, "Default group resources are not allowed.".to_owned()));
         }
-        if group.len() > ID_BYTES_MAX {
+        if group.len() > GROUP_ID_BYTES_MAX {
             return Err((
                 ErrorCode::INVALID_REQUEST,
-                format!("A group id has {ID_BYTES_MAX} bytes at most."),
+                format!("A group id has {GROUP_ID_BYTES_MAX} bytes at most."),
             ));
         }
         canonicalize(&mut change).map_err(invalid)?;
         let owner = ConfigOwner::Group(group.to_owned());
         let after = self.local_shards.image.load().configs_after(&owner, &change).map_err(invalid)?;
-        check_limits(&GroupValues { overrides: Arc::new(after), tunables: self.tunables() })
+        check_limits(&GroupConfigValues { overrides: Arc::new(after), tunables: self.tunables() })
             .map_err(invalid)?;
         Ok(change)
     }
@@ -156,7 +156,7 @@ fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
         });
     };
     let value = key.value_type.canonical(name, value)?;
-    if name == OFFSET_RESET.name && OffsetReset::parse(&value).is_none() {
+    if name == SHARE_OFFSET_RESET.name && OffsetReset::parse(&value).is_none() {
         return Err(GroupConfigError::OffsetReset(value));
     }
     if name == DEAD_LETTER_TOPIC.name && value.starts_with("__") {
@@ -165,7 +165,7 @@ fn canonical(name: &str, value: &str) -> Result<String, GroupConfigError> {
     Ok(value)
 }
 
-fn check_limits(values: &GroupValues) -> Result<(), GroupConfigError> {
+fn check_limits(values: &GroupConfigValues) -> Result<(), GroupConfigError> {
     let settings = &values.tunables.settings;
     for key in NUMBER_KEYS {
         let (min, max) = (key.min.value(settings), key.max.value(settings));
@@ -173,7 +173,7 @@ fn check_limits(values: &GroupValues) -> Result<(), GroupConfigError> {
             return Err(GroupConfigError::OutOfRange { key: key.name, min, max });
         }
     }
-    for (session, heartbeat) in [(&CONSUMER_SESSION, &CONSUMER_HEARTBEAT), (&SHARE_SESSION, &SHARE_HEARTBEAT)]
+    for (session, heartbeat) in [(&CONSUMER_SESSION_TIMEOUT, &CONSUMER_HEARTBEAT_INTERVAL), (&SHARE_SESSION_TIMEOUT, &SHARE_HEARTBEAT_INTERVAL)]
     {
         if values.number(session) <= values.number(heartbeat) {
             return Err(GroupConfigError::SessionTooShort {

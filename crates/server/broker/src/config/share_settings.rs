@@ -9,13 +9,13 @@ use klamm_cluster::topic_config::Configs;
 use klamm_group::DeliveryRules;
 
 use super::group_keys::{
-    DEAD_LETTER_COPIES, DEAD_LETTER_TOPIC, DELIVERY_LIMIT, ISOLATION, LOCK_DURATION, OFFSET_RESET, OWNER_KEY,
-    RECORD_LOCKS, RENEWAL, SHARE_HEARTBEAT, SHARE_MEMBERS_MAX, SHARE_SESSION, SHARE_SESSIONS_MAX, setting,
+    DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT, SHARE_ISOLATION_LEVEL, SHARE_LOCK_DURATION, SHARE_OFFSET_RESET, DEAD_LETTER_OWNER_KEY,
+    SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_HEARTBEAT_INTERVAL, SHARE_MEMBERS_MAX, SHARE_SESSION_TIMEOUT, SHARE_SESSIONS_MAX, setting,
 };
 use crate::{Broker, Operation, Principal, Resource};
 
 /// The first level of `share.version` that supports dead-letter topics.
-const DEAD_LETTERS_SINCE: i16 = 2;
+const DEAD_LETTERS_SHARE_VERSION_MIN: i16 = 2;
 
 /// The offset at which a share group starts in a partition (`share.auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl DeadLetterTopic {
     /// Whether the owner of the dead letters currently may perform the operation on a topic. True if there is no owner. A denial is written
     /// to the audit log.
     pub(crate) fn authorize_owner(&self, broker: &Broker, operation: Operation, topic: &str) -> bool {
-        let Some(owner) = self.group_configs.get(OWNER_KEY) else { return true };
+        let Some(owner) = self.group_configs.get(DEAD_LETTER_OWNER_KEY) else { return true };
         let (ip, principal) = owner.split_once(' ').unwrap_or_default();
         let address = SocketAddr::new(ip.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
         broker.authorize(&Principal::from_text(principal), address, operation, Resource::Topic(topic))
@@ -58,7 +58,7 @@ pub(crate) struct ShareSettings {
 }
 
 /// The settings for a share group's membership: session timeout, heartbeat interval and size limit.
-pub(crate) struct ShareMembership {
+pub(crate) struct ShareMembershipSettings {
     pub(crate) session_timeout_ms: i32,
     pub(crate) heartbeat_interval_ms: i32,
     pub(crate) members_max: usize,
@@ -69,14 +69,14 @@ impl OffsetReset {
         match text {
             "earliest" => Some(Self::Earliest),
             "latest" => Some(Self::Latest),
-            _ => duration_ms(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
+            _ => parse_iso_duration_ms(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
                 .map(|ms| Self::ByDuration { ms }),
         }
     }
 }
 
 /// Parses an ISO 8601 duration of the form `PnDTnHnMn.nS` into milliseconds.
-fn duration_ms(text: &str) -> Option<i64> {
+fn parse_iso_duration_ms(text: &str) -> Option<i64> {
     let text = text.strip_prefix('P').filter(|text| !text.is_empty() && !text.ends_with('T'))?;
     let (date, time) = text.split_once('T').unwrap_or((text, ""));
     let (mut rest, mut ms) = ([date, time], 0_i64);
@@ -97,38 +97,38 @@ fn duration_ms(text: &str) -> Option<i64> {
 
 impl Broker {
     pub(crate) fn share_settings(&self, group: &str) -> ShareSettings {
-        let values = self.group_values(group);
+        let values = self.group_config_values(group);
         let name = values.text(&DEAD_LETTER_TOPIC);
         let dead_letter_topic =
-            (!name.is_empty() && self.share_version() >= DEAD_LETTERS_SINCE).then(|| DeadLetterTopic {
+            (!name.is_empty() && self.share_version() >= DEAD_LETTERS_SHARE_VERSION_MIN).then(|| DeadLetterTopic {
                 name: name.to_owned(),
                 prefix: setting(&values.tunables.settings, "errors.deadletterqueue.topic.name.prefix")
                     .unwrap_or("dlq.")
                     .to_owned(),
-                copies_records: values.text(&DEAD_LETTER_COPIES) == "true",
+                copies_records: values.text(&DEAD_LETTER_COPY_RECORD) == "true",
                 group_configs: Arc::clone(&values.overrides),
             });
         ShareSettings {
             rules: DeliveryRules {
-                lock_ms: values.number(&LOCK_DURATION),
-                deliveries_max: i16::try_from(values.number(&DELIVERY_LIMIT)).unwrap_or(i16::MAX),
-                locks_max: values.number(&RECORD_LOCKS).unsigned_abs(),
+                lock_ms: values.number(&SHARE_LOCK_DURATION),
+                deliveries_max: i16::try_from(values.number(&SHARE_DELIVERY_COUNT_LIMIT)).unwrap_or(i16::MAX),
+                locks_max: values.number(&SHARE_RECORD_LOCKS_MAX).unsigned_abs(),
                 has_dead_letter_topic: dead_letter_topic.is_some(),
             },
-            reset: OffsetReset::parse(values.text(&OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
-            reads_committed: values.text(&ISOLATION) == "read_committed",
-            allows_renewal: values.text(&RENEWAL) == "true",
+            reset: OffsetReset::parse(values.text(&SHARE_OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
+            reads_committed: values.text(&SHARE_ISOLATION_LEVEL) == "read_committed",
+            allows_renewal: values.text(&SHARE_RENEW_ENABLE) == "true",
             dead_letter_topic,
         }
     }
 
     /// Returns a share group's membership settings. The group's own values may predate a change of the broker's defaults, so a heartbeat
     /// interval that is not below the session timeout is replaced with a third of that timeout.
-    pub(crate) fn share_membership(&self, group: &str) -> ShareMembership {
-        let values = self.group_values(group);
+    pub(crate) fn share_membership_settings(&self, group: &str) -> ShareMembershipSettings {
+        let values = self.group_config_values(group);
         let (session_timeout_ms, interval_ms) =
-            (values.number(&SHARE_SESSION), values.number(&SHARE_HEARTBEAT));
-        ShareMembership {
+            (values.number(&SHARE_SESSION_TIMEOUT), values.number(&SHARE_HEARTBEAT_INTERVAL));
+        ShareMembershipSettings {
             session_timeout_ms,
             heartbeat_interval_ms: if interval_ms < session_timeout_ms {
                 interval_ms

@@ -69,7 +69,7 @@ pub(crate) fn rows(
 }
 
 /// Returns the topic defaults that have no key in the broker's settings. They are read-only.
-pub(crate) fn unset_defaults(settings: &[Setting]) -> impl Iterator<Item = ConfigRow> {
+pub(crate) fn defaults_without_broker_key(settings: &[Setting]) -> impl Iterator<Item = ConfigRow> {
     let unset =
         |config: &&Config| config.broker_key.is_some_and(|key| settings.iter().all(|s| s.name != key));
     CONFIGS.iter().filter(unset).filter_map(|config| {

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// A derived partition, with its fetch position and limit.
-struct DerivedReader {
+struct DerivedPartitionReader {
     position: usize,
     shard: GroupShard,
     log: Arc<DerivedLog>,
@@ -42,7 +42,7 @@ pub(crate) async fn fetch(
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
     // If the client's filter is invalid, the path for stored partitions fails all partitions, including the derived ones.
     if requested.keys().any(|key| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
-        Box::pin(fetch_both(incoming, rack, requested, params)).await
+        Box::pin(fetch_stored_and_derived(incoming, rack, requested, params)).await
     } else {
         racks::fetch(incoming, rack, requested, params).await
     }
@@ -53,7 +53,7 @@ fn is_derived(incoming: &Incoming, key: &PartitionKey) -> bool {
         && incoming.broker.topic(&key.name, key.id).is_ok_and(|topic| topic.id == offsets_topic::ID)
 }
 
-async fn fetch_both(
+async fn fetch_stored_and_derived(
     incoming: &Incoming,
     rack: &str,
     requested: &RequestedPartitions,
@@ -100,7 +100,7 @@ async fn open(
     position: usize,
     key: &PartitionKey,
     requested: &RequestedPartition,
-) -> Result<DerivedReader, ErrorCode> {
+) -> Result<DerivedPartitionReader, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
     let partition = incoming.broker.locate_derived(&topic, key.index, requested.leader_epoch)?;
     let log = incoming.broker.derived_log(&partition).await?;
@@ -110,11 +110,11 @@ async fn open(
         return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
     }
     let bytes_max = requested.bytes_max.max(0).unsigned_abs();
-    Ok(DerivedReader { position, shard: partition.shard, log, offset: requested.offset, bytes_max })
+    Ok(DerivedPartitionReader { position, shard: partition.shard, log, offset: requested.offset, bytes_max })
 }
 
 /// Waits until the logs have `bytes_min` bytes for their readers, or until one of the shards stops.
-async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
+async fn await_records(readers: &[DerivedPartitionReader], bytes_min: u64) {
     while !readers.is_empty() {
         let (mut available, mut events) = (0, Vec::with_capacity(readers.len()));
         for reader in readers {
@@ -139,7 +139,7 @@ async fn await_records(readers: &[DerivedReader], bytes_min: u64) {
 /// Reads the derived partitions into a response of at most `bytes_max` bytes, of which stored partitions already use `stored_bytes`.
 async fn read(
     incoming: &Incoming,
-    readers: &[DerivedReader],
+    readers: &[DerivedPartitionReader],
     bytes_max: usize,
     stored_bytes: usize,
 ) -> Vec<PartitionResult> {

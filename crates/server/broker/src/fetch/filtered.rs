@@ -13,14 +13,14 @@ use klamm_shard::{Fetched, PartitionView, Partitions, ReadError, ReadLimits};
 
 use crate::fetch::{
     batches::{StoredBatch, batches, gap_batch},
-    filter_pools::FilterPools,
+    filter_pools::FilterMemoryPools,
 };
 
 /// The number of bytes that are read at a time. The task yields between two reads.
-const STEP_BYTES: usize = 1 << 20;
+const SCAN_STEP_BYTES: usize = 1 << 20;
 
 /// A client's record filter, and how it is applied to batches.
-pub(crate) struct Selection {
+pub(crate) struct FetchFilter {
     filter: Filter,
     /// Whether a batch with a matching record is returned whole.
     whole_batches: bool,
@@ -45,7 +45,7 @@ pub(crate) struct ScanRange {
     pub(crate) at_least_one: bool,
 }
 
-impl Selection {
+impl FetchFilter {
     pub(crate) fn new(filter: Filter, whole_batches: bool) -> Self {
         Self { filter, whole_batches }
     }
@@ -53,7 +53,7 @@ impl Selection {
     /// Reads until the response is full, the log ends, or `budget` uncompressed bytes were scanned.
     pub(crate) async fn read(
         &self,
-        pools: &FilterPools,
+        pools: &FilterMemoryPools,
         partitions: &Partitions,
         view: &PartitionView,
         range: ScanRange,
@@ -64,8 +64,8 @@ impl Selection {
         let (mut returned_end, mut has_records, mut unyielded_bytes) = (requested, false, 0);
         while budget > 0 {
             let step = ReadLimits {
-                bytes: room.bytes.saturating_sub(selected.bytes).min(STEP_BYTES),
-                stored_bytes: room.stored_bytes.saturating_sub(selected.stored_bytes).min(STEP_BYTES),
+                bytes: room.bytes.saturating_sub(selected.bytes).min(SCAN_STEP_BYTES),
+                stored_bytes: room.stored_bytes.saturating_sub(selected.stored_bytes).min(SCAN_STEP_BYTES),
                 ..room
             };
             let read = match partitions.read(view, selected.end, step, at_least_one && !has_records).await {
@@ -108,7 +108,7 @@ impl Selection {
     }
 
     /// Filters a batch that is not stored in a partition. Returns its matching records, or else a marker at its last offset.
-    pub(crate) async fn filter_batch(&self, pools: &FilterPools, batch: Bytes) -> Vec<Bytes> {
+    pub(crate) async fn filter_batch(&self, pools: &FilterMemoryPools, batch: Bytes) -> Vec<Bytes> {
         let batch = StoredBatch::whole(batch);
         let Some(header) = batch.header() else { return Vec::new() };
         let mut pieces = self.pick(pools, &header, batch, header.base_offset, &mut 0).await;
@@ -121,7 +121,7 @@ impl Selection {
     /// Returns the pieces of a batch that the client gets, from offset `from` on. A large batch is filtered off the I/O threads.
     async fn pick(
         &self,
-        pools: &FilterPools,
+        pools: &FilterMemoryPools,
         header: &BatchHeader,
         batch: StoredBatch,
         from: Offset,
@@ -148,7 +148,7 @@ impl Selection {
         let (plain_bytes, picked) = match small {
             Some(Ok(plain)) => (plain.len(), self.select(header, &plain, from)),
             _ => match Box::pin(pools.decompress(codec, &payload)).await {
-                Ok((plain, _memory)) => (plain.len(), self.select_in_steps(header, &plain, from).await),
+                Ok((plain, _memory)) => (plain.len(), self.filter_large_batch(header, &plain, from).await),
                 // The batch may have been decompressed up to the cap before the error, so charge that size to the budget.
                 Err(error) => (DecompressCap::default().limit_bytes(payload.len()), Err(error)),
             },
@@ -164,7 +164,7 @@ impl Selection {
 
     /// Filters a large batch in steps, off the I/O threads. Other clients' jobs run between the steps, and the remaining steps are dropped
     /// if the connection closes.
-    async fn select_in_steps(
+    async fn filter_large_batch(
         &self,
         header: &BatchHeader,
         plain: &[u8],

@@ -75,7 +75,7 @@ pub(crate) fn update_partitions(
 }
 
 /// Whether a result has anything new for the client: an error, a redirect, records, or offsets that differ from those last reported.
-pub(crate) fn has_changed(
+pub(crate) fn has_partition_update(
     partition: &RequestedPartition,
     result: &PartitionResult,
     preferred: &PreferredReplicas,
@@ -92,7 +92,7 @@ pub(crate) fn has_changed(
 }
 
 /// Remembers the offsets that a response reports, for the session's next fetch to compare with.
-pub(crate) fn record_reported(partitions: &mut RequestedPartitions, results: &[PartitionResult]) {
+pub(crate) fn record_reported_offsets(partitions: &mut RequestedPartitions, results: &[PartitionResult]) {
     for result in results {
         partitions[result.position].reported = result.error.is_ok().then_some(offsets_of(result));
     }

@@ -13,7 +13,7 @@ use crate::{
     PartitionShard,
     auth::authorizer::Operation,
     fetch::{
-        read::{FetchParams, Lookup, PartitionResult, ReadOutput, Readable, Reader},
+        read::{FetchParams, PartitionLookup, PartitionResult, ReadOutput, ReadablePartition, FetchReader},
         sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
     },
     observability::traffic::Direction,
@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The data that the requested partitions could return right now.
-struct Availability {
+struct AvailableData {
     bytes: u64,
     /// Whether waiting is pointless: a partition has an error or an offset out of range, or there is no partition.
     must_respond: bool,
@@ -54,7 +54,7 @@ pub(super) async fn fetch(
         let available = availability(&found, &cursors, params);
         if available.must_respond || timed_out || available.bytes >= params.bytes_min {
             let reader =
-                Reader { found: &found, requested, cursors: &cursors, params, selection, filter_pools };
+                FetchReader { found: &found, requested, cursors: &cursors, params, selection, filter_pools };
             let output = reader.read().await;
             timed_out |= clock.monotonic() >= deadline;
             if available.must_respond || timed_out || !output.scan.skipped_everything() {
@@ -92,7 +92,7 @@ fn reject_invalid_filter(
 }
 
 /// Authorizes and locates each partition.
-fn find_partitions(incoming: &Incoming, partitions: &RequestedPartitions) -> Vec<Lookup> {
+fn find_partitions(incoming: &Incoming, partitions: &RequestedPartitions) -> Vec<PartitionLookup> {
     let mut shards = Vec::new();
     partitions.iter().map(|(key, partition)| find_partition(incoming, key, partition, &mut shards)).collect()
 }
@@ -103,10 +103,10 @@ fn find_partition(
     key: &PartitionKey,
     partition: &RequestedPartition,
     shards: &mut Vec<Arc<PartitionShard>>,
-) -> Lookup {
+) -> PartitionLookup {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
     let located = match partition.from_replica {
-        true => incoming.broker.locate_replica(&topic, key.index)?,
+        true => incoming.broker.locate_in_read_replica(&topic, key.index)?,
         false => incoming.broker.locate(topic, key.index)?,
     };
     let (view, _) = located.view(partition.leader_epoch)?;
@@ -115,14 +115,14 @@ fn find_partition(
         shards.push(Arc::new(located.shard));
         shards.len() - 1
     });
-    Ok(Readable { shard_id: located.shard_id, shard: Arc::clone(&shards[shard_index]), view })
+    Ok(ReadablePartition { shard_id: located.shard_id, shard: Arc::clone(&shards[shard_index]), view })
 }
 
 /// Prevents a false OFFSET_OUT_OF_RANGE, which would make the client reset its position. An offset beyond the high watermark is valid if
 /// its records were acknowledged with `acks=1` and are not durable yet, or if another broker has become the leader. So this waits, once
 /// for each such shard, until its writes are durable and its ownership is confirmed. Returns whether it waited for any.
 async fn confirm_log_ends(
-    found: &[Lookup],
+    found: &[PartitionLookup],
     cursors: &RequestedPartitions,
     confirmed_shards: &mut BTreeSet<ShardId>,
 ) -> bool {
@@ -139,8 +139,8 @@ async fn confirm_log_ends(
     waited
 }
 
-fn availability(found: &[Lookup], cursors: &RequestedPartitions, params: &FetchParams) -> Availability {
-    let mut available = Availability { bytes: 0, must_respond: cursors.is_empty() };
+fn availability(found: &[PartitionLookup], cursors: &RequestedPartitions, params: &FetchParams) -> AvailableData {
+    let mut available = AvailableData { bytes: 0, must_respond: cursors.is_empty() };
     for (lookup, cursor) in found.iter().zip(cursors.values()) {
         let Ok(readable) = lookup else {
             available.must_respond = true;

@@ -30,10 +30,10 @@ use crate::{
 };
 
 /// How long a fetch waits for a read replica to catch up with an offset that the consumer already reached at the leader.
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Errors that a read replica never returns to a client. It redirects the client to the leader, which has to confirm them.
-const UNCONFIRMED_ERRORS: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
+const LEADER_ONLY_ERRORS: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::KAFKA_STORAGE_ERROR];
 
 /// The broker that the consumer should fetch each partition from next, keyed by the partition's position in the request.
 pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
@@ -64,7 +64,7 @@ async fn fetch_across_racks(
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
     let (mut results, mut preferred, mut by_shard) = (Vec::new(), PreferredReplicas::new(), BTreeMap::new());
     for (position, (key, requested)) in requested.iter().enumerate() {
-        let Some((shard, result)) = redirectable(incoming, position, key, requested) else { continue };
+        let Some((shard, result)) = redirect_candidate(incoming, position, key, requested) else { continue };
         let follower =
             *by_shard.entry(shard).or_insert_with(|| incoming.broker.preferred_replica(shard, rack));
         if let Some(follower) = follower {
@@ -91,7 +91,7 @@ async fn fetch_across_racks(
 }
 
 /// Returns the partition's shard and a result without records, if this broker leads the partition and a follower could serve the fetch.
-fn redirectable(
+fn redirect_candidate(
     incoming: &Incoming,
     position: usize,
     key: &PartitionKey,
@@ -130,7 +130,7 @@ async fn fetch_in_rack(
         };
         requested.from_replica = true;
         followed.insert(position, (PartitionId { topic: topic.id, index: key.index }, shard));
-        if let Ok(located) = broker.locate_replica(&topic, key.index)
+        if let Ok(located) = broker.locate_in_read_replica(&topic, key.index)
             && let Some(view) = located.shard.view.get(located.id)
             && view.watermarks().high_watermark < requested.offset
         {
@@ -152,7 +152,7 @@ async fn fetch_in_rack(
                 }
             }
         };
-        let _ = incoming.wait_for(timeout(CATCH_UP_MAX, caught_up)).await;
+        let _ = incoming.wait_for(timeout(REPLICA_CATCH_UP_TIMEOUT, caught_up)).await;
     }
     let (mut results, mut preferred) =
         (long_poll::fetch(incoming, &requested, params).await, PreferredReplicas::new());
@@ -161,11 +161,11 @@ async fn fetch_in_rack(
         if result.error == ErrorCode::KAFKA_STORAGE_ERROR {
             broker.read_replicas.fail(shard);
         }
-        if UNCONFIRMED_ERRORS.contains(&result.error) {
+        if LEADER_ONLY_ERRORS.contains(&result.error) {
             result.error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
         }
         if result.error == ErrorCode::NOT_LEADER_OR_FOLLOWER
-            && let Some(leader) = other_leader(broker, partition)
+            && let Some(leader) = remote_leader_id(broker, partition)
         {
             preferred.insert(result.position, leader);
         }
@@ -178,7 +178,7 @@ fn shard_of(topic: &Topic, index: i32) -> Option<ShardId> {
 }
 
 /// Returns the leader of a partition, unless it has none or this broker is the leader.
-fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
+fn remote_leader_id(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
     let metadata = broker.local_shards.image.load().partition(partition)?;
     let (leader, _) = broker.leadership(partition, &metadata).leader?;
     (leader != broker.config.id).then_some(leader)
@@ -187,7 +187,7 @@ fn other_leader(broker: &Broker, partition: PartitionId) -> Option<BrokerId> {
 impl Broker {
     /// Locates a partition in one of this broker's read replicas. Fails while the broker is cut off from the cluster, because its ACLs may
     /// be stale.
-    pub(crate) fn locate_replica(&self, topic: &Topic, index: i32) -> Result<LocatedPartition, ErrorCode> {
+    pub(crate) fn locate_in_read_replica(&self, topic: &Topic, index: i32) -> Result<LocatedPartition, ErrorCode> {
         let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
         let shard =

@@ -16,8 +16,8 @@ use crate::{
     PartitionShard,
     fetch::{
         batches::without_empty_batches,
-        filter_pools::FilterPools,
-        filtered::{ScanRange, Selection},
+        filter_pools::FilterMemoryPools,
+        filtered::{ScanRange, FetchFilter},
         sessions::RequestedPartitions,
     },
     request::errors,
@@ -27,13 +27,13 @@ use crate::{
 /// batches in memory until it is sent, so clients that read a lot of old data would otherwise use a lot of memory. Small responses are also
 /// cheaper: data that is still in the CPU cache costs half as much to send. Kafka's clients request the remainder in their next fetch, with
 /// other partitions first.
-pub(crate) const STORED_BYTES_MAX: usize = 4 << 20;
+pub(crate) const STORAGE_READ_BYTES_MAX: usize = 4 << 20;
 
 /// The uncompressed bytes that a filtered read scans, divided among its partitions.
-const SCANNED_BYTES_MAX: usize = 32 << 20;
+const FILTER_SCAN_BYTES_MAX: usize = 32 << 20;
 
-/// The smallest share of [`SCANNED_BYTES_MAX`] that a partition gets, however many partitions there are.
-const SCANNED_BYTES_MIN: usize = 64 << 10;
+/// The smallest share of [`FILTER_SCAN_BYTES_MAX`] that a partition gets, however many partitions there are.
+const FILTER_SCAN_PARTITION_BYTES_MIN: usize = 64 << 10;
 
 /// The number of partitions that are planned and read in one chunk. A read plan takes several times the memory of its results.
 const CHUNK_PARTITIONS_MAX: usize = 4096;
@@ -75,26 +75,26 @@ impl PartitionResult {
 }
 
 /// A partition that this broker serves and that the client may read.
-pub(super) struct Readable {
+pub(super) struct ReadablePartition {
     pub(super) shard_id: ShardId,
     pub(super) shard: Arc<PartitionShard>,
     pub(super) view: Arc<PartitionView>,
 }
 
 /// The result of authorizing and locating a requested partition.
-pub(super) type Lookup = Result<Readable, ErrorCode>;
+pub(super) type PartitionLookup = Result<ReadablePartition, ErrorCode>;
 
 /// The inputs of one read. `found`, `requested` and `cursors` list the same partitions in the same order.
-pub(super) struct Reader<'a> {
-    pub(super) found: &'a [Lookup],
+pub(super) struct FetchReader<'a> {
+    pub(super) found: &'a [PartitionLookup],
     /// The partitions with the offsets that the client requested.
     pub(super) requested: &'a RequestedPartitions,
     /// The offsets to read from. They are beyond the requested ones if an earlier read skipped records.
     pub(super) cursors: &'a RequestedPartitions,
     pub(super) params: &'a FetchParams,
     /// The client's filter, if it has one.
-    pub(super) selection: Option<&'a Selection>,
-    pub(super) filter_pools: &'a FilterPools,
+    pub(super) selection: Option<&'a FetchFilter>,
+    pub(super) filter_pools: &'a FilterMemoryPools,
 }
 
 /// The outputs of one read.
@@ -102,7 +102,7 @@ pub(super) struct ReadOutput {
     pub(super) results: Vec<PartitionResult>,
     /// The amount read from each partition that returned data.
     pub(super) volumes: Vec<ReadVolume>,
-    pub(super) scan: ScanProgress,
+    pub(super) scan: FilterScanProgress,
 }
 
 /// The amount that was read from a partition, for quotas and metrics.
@@ -114,14 +114,14 @@ pub(super) struct ReadVolume {
 
 /// The progress of a filtered read. It stays empty without a filter.
 #[derive(Default)]
-pub(super) struct ScanProgress {
+pub(super) struct FilterScanProgress {
     /// Whether any record matched the filter.
     has_records: bool,
     /// For each partition whose scan advanced: its position in the request, and the first offset that was not scanned.
     pub(super) ends: Vec<(usize, i64)>,
 }
 
-impl ScanProgress {
+impl FilterScanProgress {
     /// Whether records were scanned, and the filter rejected all of them.
     pub(super) fn skipped_everything(&self) -> bool {
         !self.has_records && !self.ends.is_empty()
@@ -136,17 +136,17 @@ struct StateBeforeRead {
     transactions: Option<Transactions>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FetchReader<'a> {
     /// Reads all partitions, and returns a result for each.
     pub(super) async fn read(&self) -> ReadOutput {
         let count = self.found.len();
         let mut output = ReadOutput {
             results: Vec::with_capacity(count),
             volumes: Vec::new(),
-            scan: ScanProgress::default(),
+            scan: FilterScanProgress::default(),
         };
         let mut remaining =
-            ReadLimits { stored_bytes: STORED_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
+            ReadLimits { stored_bytes: STORAGE_READ_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
             let chunk = first..count.min(first + CHUNK_PARTITIONS_MAX);
             let (reads, states) = self.plan(chunk.clone());
@@ -172,7 +172,7 @@ impl<'a> Reader<'a> {
         let (found, read_committed) = (self.found, self.params.read_committed);
         let (mut reads, mut states) = (Vec::new(), Vec::new());
         for position in chunk {
-            let Ok(Readable { shard, view, .. }) = &found[position] else { continue };
+            let Ok(ReadablePartition { shard, view, .. }) = &found[position] else { continue };
             let cursor = &self.cursors[position];
             let (marks, transactions) = (view.watermarks(), read_committed.then(|| view.transactions()));
             reads.push(PartitionRead {
@@ -190,15 +190,15 @@ impl<'a> Reader<'a> {
     /// Reads the records that match the client's filter, one partition after the other.
     async fn read_filtered(
         &self,
-        selection: &Selection,
+        selection: &FetchFilter,
         reads: &[PartitionRead<'_>],
         states: &[StateBeforeRead],
         mut remaining: ReadLimits,
-        scan: &mut ScanProgress,
+        scan: &mut FilterScanProgress,
     ) -> Vec<Result<Fetched, ReadError>> {
         // Each partition has its own scan budget, so that a partition with few matches does not starve the others.
         let readable = self.found.iter().flatten().count();
-        let budget = (SCANNED_BYTES_MAX / readable.max(1)).max(SCANNED_BYTES_MIN);
+        let budget = (FILTER_SCAN_BYTES_MAX / readable.max(1)).max(FILTER_SCAN_PARTITION_BYTES_MIN);
         let mut results = Vec::with_capacity(reads.len());
         for (read, state) in reads.iter().zip(states) {
             let range = ScanRange {

@@ -1,6 +1,6 @@
 //! The follower side of fetching from followers (KIP-392). It runs one task for each shard whose owner requested a read replica here.
 //!
-//! Invariant: a read replica serves fetches only for [`LEASE`] after a poll response from the owner, and only once it has published all
+//! Invariant: a read replica serves fetches only for [`SERVING_LEASE`] after a poll response from the owner, and only once it has published all
 //! entries that the response reported. It reads from its store only entries that the owner reported as durable.
 
 use std::{
@@ -23,24 +23,24 @@ use tokio::{
 use crate::{
     Broker, PartitionShard,
     cluster::calls::{PollDurable, ReplicaPollRequest, StartReadReplicaRequest},
-    fetch::replica_calls::{CALL_MAX, can_follow},
+    fetch::replica_calls::{CALL_TIMEOUT, can_follow},
 };
 
 /// How long a read replica may serve fetches after a poll response. This bounds its lag behind the owner.
-const LEASE: Duration = Duration::from_secs(10);
+const SERVING_LEASE: Duration = Duration::from_secs(10);
 /// A read replica stops after this time without a fetch.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for loading a read replica, and for reading the new entries that one poll reported.
-const READ_MAX: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// The limit on consecutive attempts to load a read replica. An attempt can fail because the owner trims the journal meanwhile.
 const LOAD_TRIES_MAX: u32 = 3;
 /// The backoff after a failed poll.
 const POLL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 /// The time before a failed read replica may start again. The leader serves meanwhile, so consumers make progress even if the replica keeps
 /// failing.
-const FAILURE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
+const RESTART_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 /// The capacity of the queue of read replicas that are waiting to start.
-const STARTS_MAX: usize = 256;
+const START_QUEUE_CAPACITY: usize = 256;
 
 /// Opens the shard stores that read replicas read from.
 pub trait ReplicaStores: Send + Sync + 'static {
@@ -50,12 +50,12 @@ pub trait ReplicaStores: Send + Sync + 'static {
 
 /// The reason why a read replica failed.
 #[derive(Debug, thiserror::Error)]
-enum ReplicaError {
+enum ReadReplicaError {
     #[error("this broker has no store of the shard's class; give all brokers the same stores")]
     NoStore,
     #[error(transparent)]
     Follow(#[from] FollowError),
-    #[error("the store did not respond within {} s", READ_MAX.as_secs())]
+    #[error("the store did not respond within {} s", READ_TIMEOUT.as_secs())]
     TimedOut,
     #[error("stored records could not be read")]
     Read,
@@ -111,10 +111,10 @@ impl ReadReplicas {
         self.update(id, |followed| (followed.shard, followed.lease_end) = (Some(shard), lease_end));
     }
 
-    fn is_in_use(&self, shard: ShardId, now: Duration) -> Result<bool, ReplicaError> {
+    fn is_in_use(&self, shard: ShardId, now: Duration) -> Result<bool, ReadReplicaError> {
         match self.shards.read().get(&shard) {
-            Some(followed) if followed.has_failed => Err(ReplicaError::Read),
-            followed => Ok(followed.is_some_and(|followed| now < followed.used_at + IDLE_MAX)),
+            Some(followed) if followed.has_failed => Err(ReadReplicaError::Read),
+            followed => Ok(followed.is_some_and(|followed| now < followed.used_at + IDLE_TIMEOUT)),
         }
     }
 }
@@ -124,7 +124,7 @@ impl Broker {
     /// newest batches in memory. A second call returns at once.
     #[klamm_env::boxed]
     pub async fn run_read_replicas(self: Arc<Self>, stores: Arc<dyn ReplicaStores>, tail_bytes: usize) {
-        let (sender, mut starts) = mpsc::channel(STARTS_MAX);
+        let (sender, mut starts) = mpsc::channel(START_QUEUE_CAPACITY);
         if self.read_replicas.starts.set(sender).is_err() {
             return;
         }
@@ -132,13 +132,13 @@ impl Broker {
         while let Some(shard) = starts.recv().await {
             while tasks.try_join_next().is_some() {}
             let task =
-                ReplicaTask { broker: Arc::clone(&self), stores: Arc::clone(&stores), shard, tail_bytes };
+                ReadReplicaTask { broker: Arc::clone(&self), stores: Arc::clone(&stores), shard, tail_bytes };
             tasks.spawn(task.run());
         }
     }
 
     /// Starts a read replica at the owner's request, unless it runs already.
-    pub(crate) fn handle_follow(
+    pub(crate) fn handle_start_read_replica(
         &self,
         StartReadReplicaRequest(shard): StartReadReplicaRequest,
     ) -> Result<(), Refusal> {
@@ -167,14 +167,14 @@ enum StartError {
 }
 
 /// The task that keeps one read replica up to date.
-struct ReplicaTask {
+struct ReadReplicaTask {
     broker: Arc<Broker>,
     stores: Arc<dyn ReplicaStores>,
     shard: ShardId,
     tail_bytes: usize,
 }
 
-impl ReplicaTask {
+impl ReadReplicaTask {
     async fn run(self) {
         let (replicas, shard) = (&self.broker.read_replicas, self.shard);
         let result = Box::pin(self.follow()).await;
@@ -190,7 +190,7 @@ impl ReplicaTask {
             Ok(()) => tracing::info!(shard = shard.0, "read replica stopped"),
             Err(error) => {
                 tracing::warn!(shard = shard.0, %error, "a read replica failed; the leader serves its consumers");
-                sleep(FAILURE_BACKOFF.initial()).await;
+                sleep(RESTART_BACKOFF.initial()).await;
             }
         }
         replicas.shards.write().remove(&shard);
@@ -207,7 +207,7 @@ impl ReplicaTask {
     }
 
     /// Follows the shard for as long as consumers use it.
-    async fn follow(&self) -> Result<(), ReplicaError> {
+    async fn follow(&self) -> Result<(), ReadReplicaError> {
         let (replicas, shard) = (&self.broker.read_replicas, self.shard);
         if !self.can_follow() {
             return Ok(());
@@ -221,10 +221,10 @@ impl ReplicaTask {
                 sleep(POLL_BACKOFF.initial()).await;
                 continue;
             };
-            let lease_end = self.now() + LEASE;
-            let advanced = timeout(READ_MAX, replica.advance_to(end)).await;
+            let lease_end = self.now() + SERVING_LEASE;
+            let advanced = timeout(READ_TIMEOUT, replica.advance_to(end)).await;
             let mut old_replica = None;
-            if let Err(error) = advanced.map_err(|_| ReplicaError::TimedOut)? {
+            if let Err(error) = advanced.map_err(|_| ReadReplicaError::TimedOut)? {
                 tracing::debug!(shard = shard.0, %error, "reloading a read replica");
                 let loaded = self.load().await?;
                 old_replica = Some(std::mem::replace(&mut replica, loaded));
@@ -239,14 +239,14 @@ impl ReplicaTask {
         Ok(())
     }
 
-    async fn load(&self) -> Result<ReadReplica, ReplicaError> {
+    async fn load(&self) -> Result<ReadReplica, ReadReplicaError> {
         let class =
-            self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReplicaError::NoStore)?;
+            self.broker.local_shards.image.load().class_of(self.shard).ok_or(ReadReplicaError::NoStore)?;
         let mut tries = 1;
         loop {
-            let store = self.stores.open(self.shard, class).ok_or(ReplicaError::NoStore)?;
-            let loaded = timeout(READ_MAX, Box::pin(ReadReplica::load(store, self.tail_bytes))).await;
-            match loaded.map_err(|_| ReplicaError::TimedOut)? {
+            let store = self.stores.open(self.shard, class).ok_or(ReadReplicaError::NoStore)?;
+            let loaded = timeout(READ_TIMEOUT, Box::pin(ReadReplica::load(store, self.tail_bytes))).await;
+            match loaded.map_err(|_| ReadReplicaError::TimedOut)? {
                 Err(_) if tries < LOAD_TRIES_MAX => tries += 1,
                 loaded => return Ok(loaded?),
             }
@@ -258,6 +258,6 @@ impl ReplicaTask {
         let (image, peers) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
         let poll = ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
-        peers.call(PollDurable, &image, owner, &poll, CALL_MAX).await.ok().map(|durable| durable.0)
+        peers.call(PollDurable, &image, owner, &poll, CALL_TIMEOUT).await.ok().map(|durable| durable.0)
     }
 }

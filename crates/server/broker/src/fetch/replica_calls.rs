@@ -7,9 +7,9 @@ use klamm_cluster::{BrokerStatus, Cluster};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 
 /// The owner responds to a poll after this time, even if no new entry became durable.
-pub(crate) const POLL_WAIT: Duration = Duration::from_secs(1);
+pub(crate) const LONG_POLL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The timeout of a call between a shard's owner and a read replica.
-pub(crate) const CALL_MAX: Duration = Duration::from_secs(3);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whether a broker can read a shard without its owner: from its own Raft replica, or from a shared store.
 pub(crate) fn can_follow(image: &Cluster, shard: ShardId, broker: BrokerId) -> bool {

@@ -14,13 +14,13 @@ use tokio::time::timeout;
 use crate::{
     Broker,
     cluster::calls::{DurableSlot, ReplicaPollRequest, StartReadReplica, StartReadReplicaRequest},
-    fetch::replica_calls::{CALL_MAX, POLL_WAIT, can_follow},
+    fetch::replica_calls::{CALL_TIMEOUT, LONG_POLL_WAIT_MAX, can_follow},
 };
 
 /// Consumers are no longer redirected to a read replica whose last poll is older than this.
 const POLL_AGE_MAX: Duration = Duration::from_secs(3);
 /// The minimum interval between two requests to start a read replica of one shard in one rack.
-const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+const START_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The error for a poll of a shard that this broker does not serve.
 #[derive(Debug, thiserror::Error)]
@@ -32,13 +32,13 @@ pub(crate) struct ReplicaSelector {
     /// The monotonic time at which each read replica last reported that it is serving.
     serving: Mutex<BTreeMap<(ShardId, BrokerId), Duration>>,
     /// The state of the start requests, by shard and rack. It contains only racks that have brokers, so clients can't make it grow.
-    requests: Mutex<BTreeMap<(ShardId, String), StartRequests>>,
+    requests: Mutex<BTreeMap<(ShardId, String), ReplicaStartBackoff>>,
     warnings: LogLimit,
 }
 
 /// The state of the requests to start a read replica of one shard in one rack.
 #[derive(Default)]
-struct StartRequests {
+struct ReplicaStartBackoff {
     next_at: Duration,
     /// The number of failed requests. Each failure directs the next request to the next broker of the rack.
     failures: usize,
@@ -66,7 +66,7 @@ impl ReplicaSelector {
     }
 
     /// Returns the candidate that should start a read replica, if a request is due. Shards are spread over the brokers of a rack.
-    fn next_candidate(
+    fn next_broker_to_start(
         &self,
         shard: ShardId,
         rack: &str,
@@ -81,7 +81,7 @@ impl ReplicaSelector {
         if now < requests.next_at {
             return None;
         }
-        requests.next_at = now + REQUEST_INTERVAL;
+        requests.next_at = now + START_REQUEST_INTERVAL;
         self.serving.lock().retain(|_, at| now < *at + POLL_AGE_MAX);
         Some(candidates[(shard.0 as usize + requests.failures) % candidates.len()])
     }
@@ -118,11 +118,11 @@ impl Broker {
         if let Some(follower) = selector.serving(shard, &candidates, now) {
             return Some(follower);
         }
-        let follower = selector.next_candidate(shard, rack, &candidates, now)?;
+        let follower = selector.next_broker_to_start(shard, rack, &candidates, now)?;
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
             if let Err(error) =
-                peers.call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_MAX).await
+                peers.call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_TIMEOUT).await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {
@@ -133,12 +133,12 @@ impl Broker {
         None
     }
 
-    /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`POLL_WAIT`].
-    pub(crate) async fn handle_poll(&self, poll: ReplicaPollRequest) -> Result<DurableSlot, Refusal> {
+    /// Responds to a read replica's poll once there is a durable entry that it lacks, or after [`LONG_POLL_WAIT_MAX`].
+    pub(crate) async fn handle_replica_poll(&self, poll: ReplicaPollRequest) -> Result<DurableSlot, Refusal> {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.record_poll(&poll, self.env.clock.monotonic());
         if poll.is_serving {
-            let _ = timeout(POLL_WAIT, shard.durable_beyond(poll.next)).await;
+            let _ = timeout(LONG_POLL_WAIT_MAX, shard.durable_beyond(poll.next)).await;
         }
         if self.local_shards.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
             return Err(NotOwner(poll.shard).into());
@@ -172,11 +172,11 @@ mod tests {
     #[test]
     fn tries_next_broker_after_failure() {
         let selector = ReplicaSelector::new();
-        let candidate_at = |ms| selector.next_candidate(SHARD, "a", &[4, 5], Duration::from_millis(ms));
+        let candidate_at = |ms| selector.next_broker_to_start(SHARD, "a", &[4, 5], Duration::from_millis(ms));
         assert_eq!([candidate_at(0), candidate_at(999), candidate_at(1000)], [Some(4), None, Some(4)]);
         selector.count_failure(SHARD, "a");
         assert_eq!(candidate_at(2000), Some(5));
-        assert_eq!(selector.next_candidate(SHARD, "unknown", &[], Duration::ZERO), None);
+        assert_eq!(selector.next_broker_to_start(SHARD, "unknown", &[], Duration::ZERO), None);
         assert_eq!(selector.requests.lock().len(), 1, "an unknown rack must not use memory");
     }
 }

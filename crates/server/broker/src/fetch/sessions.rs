@@ -9,7 +9,7 @@ use klamm_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
 /// The minimum idle time before a session may be evicted for a new one (Kafka's default).
-const IDLE_MIN: Duration = Duration::from_secs(120);
+const EVICTION_IDLE_MIN: Duration = Duration::from_secs(120);
 
 /// The limit on the total number of partitions in all sessions. At the limit they use about 100 MiB.
 const PARTITIONS_MAX: usize = 500_000;
@@ -138,7 +138,7 @@ impl FetchSessions {
         if cache.by_id.len() >= self.sessions_max || !cache.has_capacity_for(partitions.len()) {
             let oldest = cache.by_id.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
             match oldest.map(|(id, cached)| (*id, cached.used_at)) {
-                Some((id, used)) if now.saturating_sub(used) >= IDLE_MIN => drop(cache.remove(id)),
+                Some((id, used)) if now.saturating_sub(used) >= EVICTION_IDLE_MIN => drop(cache.remove(id)),
                 _ => return Err(partitions),
             }
             if !cache.has_capacity_for(partitions.len()) {

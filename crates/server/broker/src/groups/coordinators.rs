@@ -24,7 +24,7 @@ pub struct Coordinators {
 
 /// A command, reply or record of either the group machine or the transaction machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Either<G, T> {
+pub enum GroupOrTransaction<G, T> {
     /// A value that belongs to the group machine.
     Group(G),
     /// A value that belongs to the transaction machine.
@@ -40,7 +40,7 @@ fn map_decision<R, P, R2, P2>(
     Decision { record: record.map(map_record), reply: map_reply(reply), needs_ownership_proof }
 }
 
-impl Record for Either<GroupRecord, TransactionRecord> {
+impl Record for GroupOrTransaction<GroupRecord, TransactionRecord> {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::Group(record) => record.encode(out),
@@ -61,39 +61,39 @@ impl Record for Either<GroupRecord, TransactionRecord> {
 impl Machine for Coordinators {
     const CONTENTS: &'static str = "groups";
 
-    type Command = Either<GroupCommand, TransactionCommand>;
-    type Reply = Either<GroupReply, TransactionReply>;
-    type Record = Either<GroupRecord, TransactionRecord>;
+    type Command = GroupOrTransaction<GroupCommand, TransactionCommand>;
+    type Reply = GroupOrTransaction<GroupReply, TransactionReply>;
+    type Record = GroupOrTransaction<GroupRecord, TransactionRecord>;
 
     fn decide(&self, command: Self::Command, now: DecideContext) -> Decision<Self::Record, Self::Reply> {
         match command {
-            Either::Group(command) => {
-                map_decision(self.groups.decide(command, now), Either::Group, Either::Group)
+            GroupOrTransaction::Group(command) => {
+                map_decision(self.groups.decide(command, now), GroupOrTransaction::Group, GroupOrTransaction::Group)
             }
-            Either::Transaction(command) => {
-                map_decision(self.transactions.decide(command, now), Either::Transaction, Either::Transaction)
+            GroupOrTransaction::Transaction(command) => {
+                map_decision(self.transactions.decide(command, now), GroupOrTransaction::Transaction, GroupOrTransaction::Transaction)
             }
         }
     }
 
     fn space_bytes(command: &Self::Command) -> Option<u64> {
         match command {
-            Either::Group(command) => Groups::space_bytes(command),
-            Either::Transaction(command) => Transactions::space_bytes(command),
+            GroupOrTransaction::Group(command) => Groups::space_bytes(command),
+            GroupOrTransaction::Transaction(command) => Transactions::space_bytes(command),
         }
     }
 
     fn refuse(reply: Self::Reply, error: SpaceError) -> Self::Reply {
         match reply {
-            Either::Group(reply) => Either::Group(Groups::refuse(reply, error)),
-            Either::Transaction(reply) => Either::Transaction(Transactions::refuse(reply, error)),
+            GroupOrTransaction::Group(reply) => GroupOrTransaction::Group(Groups::refuse(reply, error)),
+            GroupOrTransaction::Transaction(reply) => GroupOrTransaction::Transaction(Transactions::refuse(reply, error)),
         }
     }
 
     fn replay(&mut self, record: &Self::Record, at: ReplayContext) {
         match record {
-            Either::Group(record) => self.groups.replay(record, at),
-            Either::Transaction(record) => self.transactions.replay(record, at),
+            GroupOrTransaction::Group(record) => self.groups.replay(record, at),
+            GroupOrTransaction::Transaction(record) => self.transactions.replay(record, at),
         }
     }
 
@@ -112,23 +112,23 @@ impl Machine for Coordinators {
 }
 
 /// Sends a command to a shard's group machine, and returns its reply.
-pub(crate) async fn ask_groups(
+pub(crate) async fn submit_group_command(
     shard: &Shard<Coordinators>,
     command: GroupCommand,
 ) -> Result<GroupReply, ShardError> {
-    match shard.submit_one(Either::Group(command)).await? {
-        Either::Group(reply) => Ok(reply),
-        Either::Transaction(_) => unreachable!("each machine replies to its own commands"),
+    match shard.submit_one(GroupOrTransaction::Group(command)).await? {
+        GroupOrTransaction::Group(reply) => Ok(reply),
+        GroupOrTransaction::Transaction(_) => unreachable!("each machine replies to its own commands"),
     }
 }
 
 /// Sends a command to a shard's transaction machine, and returns its reply.
-pub(crate) async fn ask_transactions(
+pub(crate) async fn submit_transaction_command(
     shard: &Shard<Coordinators>,
     command: TransactionCommand,
 ) -> Result<TransactionReply, ShardError> {
-    match shard.submit_one(Either::Transaction(command)).await? {
-        Either::Transaction(reply) => Ok(reply),
-        Either::Group(_) => unreachable!("each machine replies to its own commands"),
+    match shard.submit_one(GroupOrTransaction::Transaction(command)).await? {
+        GroupOrTransaction::Transaction(reply) => Ok(reply),
+        GroupOrTransaction::Group(_) => unreachable!("each machine replies to its own commands"),
     }
 }

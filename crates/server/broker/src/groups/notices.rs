@@ -7,14 +7,14 @@ use klamm_group::Notice;
 use tracing::info;
 
 /// The limit on log lines in 10 seconds. Many groups may rebalance at once, and a client can join and time out arbitrarily often.
-const LINES_MAX: u32 = 100;
+const LOG_LINES_PER_WINDOW_MAX: u32 = 100;
 
 /// A rate-limited logger for the group coordinator's notices.
 pub(super) struct NoticeLog(LogLimit);
 
 impl NoticeLog {
     pub(super) const fn new() -> Self {
-        Self(LogLimit::new(LINES_MAX, Duration::from_secs(10)))
+        Self(LogLimit::new(LOG_LINES_PER_WINDOW_MAX, Duration::from_secs(10)))
     }
 
     pub(super) fn log(&self, notice: &Notice, now: Duration) {

@@ -20,20 +20,20 @@ use crate::{
 };
 
 /// The memory limit of a compiled expression. It also bounds the time to match a name, which is at most proportional to that size.
-const COMPILED_BYTES_MAX: usize = 256 << 10;
+const COMPILED_REGEX_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of expressions whose matching topic names are cached.
-const CACHED_MAX: usize = 1024;
+const CACHED_PATTERNS_MAX: usize = 1024;
 
 /// The topic names that each expression matches in one image of the cluster's metadata.
 #[derive(Default)]
-struct Cache {
+struct TopicMatchCache {
     cluster: Weak<Cluster>,
     names: HashMap<Arc<str>, TopicNames>,
 }
 
 /// Resolves regular expressions to topic names, with a cache.
 #[derive(Default)]
-pub(crate) struct PatternResolver(Mutex<Cache>);
+pub(crate) struct PatternResolver(Mutex<TopicMatchCache>);
 
 impl PatternResolver {
     /// Returns the subscription pattern for the request's client, and the matching topics that this client may describe.
@@ -71,7 +71,7 @@ impl PatternResolver {
         let names = matching::select(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
         let names: Arc<BTreeSet<_>> = Arc::new(names.iter().map(|name| name.as_str().into()).collect());
         self.with_cache(&cluster, |cached| {
-            if cached.len() < CACHED_MAX {
+            if cached.len() < CACHED_PATTERNS_MAX {
                 cached.insert(Arc::clone(regex), Arc::clone(&names));
             }
         });
@@ -86,7 +86,7 @@ impl PatternResolver {
     ) -> T {
         let mut cache = self.0.lock();
         if cache.cluster.as_ptr() != Arc::as_ptr(cluster) {
-            *cache = Cache { cluster: Arc::downgrade(cluster), names: HashMap::new() };
+            *cache = TopicMatchCache { cluster: Arc::downgrade(cluster), names: HashMap::new() };
         }
         action(&mut cache.names)
     }
@@ -94,15 +94,15 @@ impl PatternResolver {
 
 /// Compiles a pattern that must match a whole name. Unicode is off: topic names are ASCII, and so are RE2's classes such as `\w`.
 fn compile(regex: &str) -> Result<Regex, regex::Error> {
-    let build = |regex: &str| RegexBuilder::new(regex).unicode(false).size_limit(COMPILED_BYTES_MAX).build();
-    let regex = unquote(regex);
+    let build = |regex: &str| RegexBuilder::new(regex).unicode(false).size_limit(COMPILED_REGEX_BYTES_MAX).build();
+    let regex = expand_java_quotes(regex);
     // Validate the pattern without the anchoring group first, because `a)(b` would be valid between parentheses.
     build(&regex)?;
     build(&format!("^(?:{regex})$"))
 }
 
 /// Replaces each `\Q…\E` section, which Java's `Pattern.quote` writes, with its escaped text.
-fn unquote(mut regex: &str) -> String {
+fn expand_java_quotes(mut regex: &str) -> String {
     let mut plain = String::with_capacity(regex.len());
     while let Some((before, escaped)) = regex.split_once('\\') {
         plain.push_str(before);

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{CoordinatorRequest, notices::NoticeLog};
 use crate::{
-    groups::coordinators::{Coordinators, ask_groups},
+    groups::coordinators::{Coordinators, submit_group_command},
     offsets_topic,
 };
 
@@ -68,7 +68,7 @@ impl OutputExecutor {
                         groups.clear();
                     }
                     let shard = self.shard.clone();
-                    let mut write = async move { (ticket, ask_groups(&shard, command).await.ok()) }.boxed();
+                    let mut write = async move { (ticket, submit_group_command(&shard, command).await.ok()) }.boxed();
                     // Poll the future once now: the first poll queues the command, which keeps the commands in order.
                     let write = match poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await {
                         Poll::Ready(done) => std::future::ready(done).boxed(),

@@ -11,7 +11,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     fetch::{
         derived,
-        incremental::{SessionGuard, has_changed, record_reported, update_partitions},
+        incremental::{SessionGuard, has_partition_update, record_reported_offsets, update_partitions},
         read::FetchParams,
         request::{fetch_params, requested_partitions},
         response::{build_response, error_response},
@@ -23,9 +23,9 @@ use crate::{
 /// The isolation level of consumers that must not see records of open or aborted transactions.
 pub(crate) const READ_COMMITTED: i8 = 1;
 /// The session epoch of a full fetch that requests a new session.
-const INITIAL_EPOCH: i32 = 0;
+const INITIAL_SESSION_EPOCH: i32 = 0;
 /// The session epoch of a full fetch that does not request a session.
-const FINAL_EPOCH: i32 = -1;
+const FINAL_SESSION_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
 ) -> Result<FetchResponse<'a>, NoResponse> {
     // Parse and authorize the request, and find its session.
     let requested = requested_partitions(incoming, &request)?;
-    if let Err(code) = authorize_replica(incoming, &request) {
+    if let Err(code) = authorize_replica_fetch(incoming, &request) {
         return Ok(error_response(incoming.version, &request, code));
     }
     let params = fetch_params(incoming, &request, request.isolation_level == READ_COMMITTED);
@@ -52,7 +52,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes a request with a replica id. Such a request claims to come from a broker, so it requires ClusterAction on the cluster.
-fn authorize_replica(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<(), ErrorCode> {
+fn authorize_replica_fetch(incoming: &Incoming, request: &FetchRequest<'_>) -> Result<(), ErrorCode> {
     let is_replica = request.replica_id >= 0 || request.replica_state.replica_id >= 0;
     if is_replica && !incoming.authorize(Operation::ClusterAction, Resource::Cluster) {
         return Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
@@ -66,7 +66,7 @@ fn take_session(
     request: &FetchRequest<'_>,
 ) -> Result<Option<FetchSession>, ErrorCode> {
     match request.session_epoch {
-        INITIAL_EPOCH | FINAL_EPOCH => {
+        INITIAL_SESSION_EPOCH | FINAL_SESSION_EPOCH => {
             sessions.close(request.session_id);
             Ok(None)
         }
@@ -82,9 +82,9 @@ async fn full_fetch<'a>(
     params: &FetchParams,
 ) -> FetchResponse<'a> {
     let (results, preferred) = derived::fetch(incoming, &request.rack_id, &requested, params).await;
-    record_reported(&mut requested, &results);
+    record_reported_offsets(&mut requested, &results);
     let mut response = build_response(incoming, params, &requested, results, &preferred);
-    if request.session_epoch == INITIAL_EPOCH && !requested.is_empty() {
+    if request.session_epoch == INITIAL_SESSION_EPOCH && !requested.is_empty() {
         let (sessions, env) = (&incoming.broker.fetch_sessions, &incoming.broker.env);
         response.session_id =
             sessions.create(requested, env.clock.monotonic(), || env.entropy.u64()).unwrap_or(0);
@@ -106,8 +106,8 @@ async fn incremental_fetch<'a>(
     update_partitions(partitions, requested, request);
 
     let (mut results, preferred) = derived::fetch(incoming, &request.rack_id, partitions, params).await;
-    results.retain(|result| has_changed(&partitions[result.position], result, &preferred));
-    record_reported(partitions, &results);
+    results.retain(|result| has_partition_update(&partitions[result.position], result, &preferred));
+    record_reported_offsets(partitions, &results);
     let with_records: Vec<usize> =
         results.iter().filter(|result| !result.pieces.is_empty()).map(|result| result.position).collect();
     let response = build_response(incoming, params, partitions, results, &preferred);

@@ -108,7 +108,7 @@ fn empty_response(partition_index: i32) -> ListOffsetsPartitionResponse {
     }
 }
 
-fn check_version(incoming: &Incoming, requested: &ListOffsetsPartition) -> Result<(), ErrorCode> {
+fn check_timestamp_supported(incoming: &Incoming, requested: &ListOffsetsPartition) -> Result<(), ErrorCode> {
     let is_too_old = SPECIAL_TIMESTAMPS_SINCE
         .iter()
         .any(|&(time, first)| requested.timestamp == time && incoming.version < first);
@@ -124,7 +124,7 @@ async fn find_derived_offset(
     let broker = &incoming.broker;
     let partition =
         broker.locate_derived(topic, requested.partition_index, requested.current_leader_epoch)?;
-    check_version(incoming, requested)?;
+    check_timestamp_supported(incoming, requested)?;
     let found = match requested.timestamp {
         EARLIEST | EARLIEST_LOCAL => Some((0, -1)),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => None,
@@ -154,7 +154,7 @@ async fn find_offset(
         return find_derived_offset(incoming, topic, requested).await;
     }
     let located = incoming.broker.locate(Arc::clone(topic), requested.partition_index)?;
-    check_version(incoming, requested)?;
+    check_timestamp_supported(incoming, requested)?;
     if incoming.broker.local_shards.is_cut_off() {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }

@@ -22,9 +22,9 @@ use crate::{
 };
 
 /// The first version that may request topics by id. Versions 10 and 11 have an id field, but their responses must contain a name.
-const BY_ID_SINCE: i16 = 12;
+const TOPIC_IDS_SINCE: i16 = 12;
 /// The value of an authorized-operations field if the client did not request the operations, as in Kafka.
-pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
+pub(crate) const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
     let broker = &incoming.broker;
     let operations = |name: &str| match request.include_topic_authorized_operations {
         true => incoming.authorized_operations(Resource::Topic(name)),
-        false => OPERATIONS_OMITTED,
+        false => AUTHORIZED_OPERATIONS_OMITTED,
     };
     let describe = |topic: &Arc<Topic>| describe(incoming, topic, operations(topic.name.as_str()));
     let requested = request.topics.filter(|topics| incoming.version > 0 || !topics.is_empty());
@@ -62,9 +62,9 @@ pub(crate) async fn handle<'a>(
                                 Some(name) if error_code != ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
                                     operations(name)
                                 }
-                                _ => OPERATIONS_OMITTED,
+                                _ => AUTHORIZED_OPERATIONS_OMITTED,
                             },
-                            name: topic.name.or_else(|| (incoming.version < BY_ID_SINCE).then(Str::default)),
+                            name: topic.name.or_else(|| (incoming.version < TOPIC_IDS_SINCE).then(Str::default)),
                             topic_id: topic.topic_id,
                             ..Default::default()
                         },
@@ -90,7 +90,7 @@ pub(crate) async fn handle<'a>(
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),
-            false => OPERATIONS_OMITTED,
+            false => AUTHORIZED_OPERATIONS_OMITTED,
         },
         ..Default::default()
     })
@@ -102,7 +102,7 @@ async fn find_or_create_topic(
     may_create: bool,
 ) -> Result<Arc<Topic>, ErrorCode> {
     let broker = &incoming.broker;
-    if incoming.version < BY_ID_SINCE && (requested.name.is_none() || requested.topic_id != Uuid::ZERO) {
+    if incoming.version < TOPIC_IDS_SINCE && (requested.name.is_none() || requested.topic_id != Uuid::ZERO) {
         return Err(ErrorCode::INVALID_REQUEST);
     }
     let Some(name) = requested.name.as_deref().filter(|_| requested.topic_id == Uuid::ZERO) else {
@@ -129,7 +129,7 @@ async fn find_or_create_topic(
     }
     let mut plan =
         broker.plan_topic(name, -1, Configs::new(), broker.config.storage_class).map_err(|(code, _)| code)?;
-    broker.check_replication(-1).map_err(|(code, _)| code)?;
+    broker.check_replication_factor(-1).map_err(|(code, _)| code)?;
     broker.set_replication_factor(&mut plan, None);
     let created = broker.create_topic(plan.clone()).await.map(|()| {
         audit::topic_created(incoming, &plan);

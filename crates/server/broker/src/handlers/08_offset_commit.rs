@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The first version whose clients understand GROUP_ID_NOT_FOUND and member epochs.
-const MISSING_GROUP_SINCE: i16 = 9;
+const GROUP_NOT_FOUND_ERROR_SINCE: i16 = 9;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -72,7 +72,7 @@ pub(crate) async fn handle<'a>(
             instance: request.group_instance_id.as_deref().map(Into::into),
             generation: request.generation_id_or_member_epoch,
             retention_ms: Some(request.retention_time_ms).filter(|ms| *ms >= 0),
-            supports_member_epochs: incoming.version >= MISSING_GROUP_SINCE,
+            supports_member_epochs: incoming.version >= GROUP_NOT_FOUND_ERROR_SINCE,
             transaction: None,
             offsets: offsets.into_values().collect(),
         };

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The first version that can fetch the offsets of several groups.
-const GROUPS_SINCE: i16 = 8;
+const MULTIPLE_GROUPS_SINCE: i16 = 8;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
         images: Vec::new(),
         requires_stable: request.require_stable,
     };
-    if incoming.version >= GROUPS_SINCE {
+    if incoming.version >= MULTIPLE_GROUPS_SINCE {
         let groups = request.groups.into_iter().map(|group| fetch_group(incoming, &mut state, group));
         let groups = groups.collect::<Result<_, NoResponse>>()?;
         return Ok(OffsetFetchResponse { groups, ..Default::default() });

@@ -18,13 +18,13 @@ const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
 const KEY_TYPE_SHARE: i8 = 2;
 /// The first version that can look up several keys in one request.
-const BATCHED_SINCE: i16 = 4;
+const MULTIPLE_KEYS_SINCE: i16 = 4;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: FindCoordinatorRequest<'a>,
 ) -> Result<FindCoordinatorResponse<'a>, NoResponse> {
-    if incoming.version >= BATCHED_SINCE {
+    if incoming.version >= MULTIPLE_KEYS_SINCE {
         let find = |key: Str<'a>| find_coordinator(incoming, key, request.key_type);
         let coordinators = request.coordinator_keys.into_iter().map(find).collect();
         return Ok(FindCoordinatorResponse { coordinators, ..Default::default() });
@@ -32,7 +32,7 @@ pub(crate) async fn handle<'a>(
     let found = find_coordinator(incoming, request.key, request.key_type);
     // Before version 4, Kafka sends an error message even on success.
     let message =
-        if found.error_code.is_ok() { ErrorCode::NONE.name() } else { kafka_message(found.error_code) };
+        if found.error_code.is_ok() { ErrorCode::NONE.name() } else { kafka_error_message(found.error_code) };
     Ok(FindCoordinatorResponse {
         error_code: found.error_code,
         error_message: Some(message.into()),
@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Returns Kafka's message for an error code.
-fn kafka_message(error_code: ErrorCode) -> &'static str {
+fn kafka_error_message(error_code: ErrorCode) -> &'static str {
     match error_code {
         ErrorCode::INVALID_REQUEST => errors::INVALID_REQUEST_MESSAGE,
         ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "Transactional Id authorization failed.",
@@ -67,7 +67,7 @@ fn find_coordinator<'a>(incoming: &Incoming, key: Str<'a>, key_type: i8) -> Coor
     };
     if error_code.is_err() {
         let error_message =
-            Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_message(error_code) }.into());
+            Some(if key_type == KEY_TYPE_SHARE { "" } else { kafka_error_message(error_code) }.into());
         return Coordinator { key, node_id: -1, port: -1, error_code, error_message, ..Default::default() };
     }
     let broker = &incoming.broker;

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The first version in which several members can leave in one request.
-const BATCHED_SINCE: i16 = 3;
+const MULTIPLE_MEMBERS_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -23,7 +23,7 @@ pub(crate) async fn handle<'a>(
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {
         return respond(ErrorCode::GROUP_AUTHORIZATION_FAILED);
     }
-    let batched = incoming.version >= BATCHED_SINCE;
+    let batched = incoming.version >= MULTIPLE_MEMBERS_SINCE;
     let leaving = if batched {
         request.members
     } else {

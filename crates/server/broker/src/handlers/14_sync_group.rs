@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The first version that must include the protocol's type and name (KIP-559).
-const PROTOCOL_SINCE: i16 = 5;
+const PROTOCOL_NAME_REQUIRED_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -19,7 +19,7 @@ pub(crate) async fn handle<'a>(
 ) -> Result<SyncGroupResponse<'a>, NoResponse> {
     let refuse = |error_code| Ok(SyncGroupResponse { error_code, ..Default::default() });
     let has_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
-    if incoming.version >= PROTOCOL_SINCE && !has_protocol {
+    if incoming.version >= PROTOCOL_NAME_REQUIRED_SINCE && !has_protocol {
         return refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
     }
     if !incoming.authorize(Operation::Read, Resource::Group(&request.group_id)) {

@@ -8,7 +8,7 @@ use klamm_protocol::{
     describe_groups::{DescribedGroup, DescribedGroupMember},
 };
 
-use super::metadata::OPERATIONS_OMITTED;
+use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The first version in which a missing group is an error.
-const NOT_FOUND_SINCE: i16 = 6;
+const GROUP_NOT_FOUND_ERROR_SINCE: i16 = 6;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -31,14 +31,14 @@ pub(crate) async fn handle<'a>(
     let mut repeats = RepeatedNameBudget::of(incoming);
     let operations = |group: &str| match request.include_authorized_operations {
         true => incoming.authorized_operations(Resource::Group(group)),
-        false => OPERATIONS_OMITTED,
+        false => AUTHORIZED_OPERATIONS_OMITTED,
     };
     let mut groups = Vec::with_capacity(request.groups.len());
     for (index, group_id) in indexes.into_iter().zip(request.groups) {
         let refused = |group_id, error_code| DescribedGroup {
             error_code,
             group_id,
-            authorized_operations: OPERATIONS_OMITTED,
+            authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
             ..Default::default()
         };
         let operations = operations(&group_id);
@@ -72,7 +72,7 @@ fn missing_group<'a>(
     group_id: Str<'a>,
     authorized_operations: i32,
 ) -> DescribedGroup<'a> {
-    let is_error = incoming.version >= NOT_FOUND_SINCE;
+    let is_error = incoming.version >= GROUP_NOT_FOUND_ERROR_SINCE;
     let image = incoming.broker.coordinator_shard(&group_id).map(|groups| groups.image());
     let is_other_type = image.is_ok_and(|image| {
         image.groups.get(&group_id).is_some_and(|group| group.consumer().is_some())
@@ -85,7 +85,7 @@ fn missing_group<'a>(
         error_message: message,
         group_id,
         group_state: "Dead".into(),
-        authorized_operations: if is_error { OPERATIONS_OMITTED } else { authorized_operations },
+        authorized_operations: if is_error { AUTHORIZED_OPERATIONS_OMITTED } else { authorized_operations },
         ..Default::default()
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn handle<'a>(
     {
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
-    if let Err(error_code) = check_identity(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
+    if let Err(error_code) = check_cluster_and_node_id(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
     {
         return Ok(ApiVersionsResponse { error_code, ..Default::default() });
     }
@@ -74,7 +74,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Checks that this is the broker that the client expects. A client sends both the cluster id and the node id, or neither.
-fn check_identity(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Result<(), ErrorCode> {
+fn check_cluster_and_node_id(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Result<(), ErrorCode> {
     match (cluster_id, node_id) {
         (None, ANY_NODE) => Ok(()),
         (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),
@@ -96,7 +96,7 @@ fn supported_features<'a>(incoming: &Incoming) -> Vec<SupportedFeatureKey<'a>> {
         max_version: max.0,
     }];
     // Some older clients can't read a feature whose lowest level is 0.
-    if incoming.version >= LEVEL_0_SINCE {
+    if incoming.version >= FEATURE_LEVEL_0_SINCE {
         features.extend(FEATURES.map(|feature| SupportedFeatureKey {
             name: feature.name.into(),
             min_version: 0,
@@ -144,7 +144,7 @@ const TRANSACTION_VERSION: Feature =
 /// The Kafka features that Klamm supports.
 pub(crate) const FEATURES: [Feature; 3] = [GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION];
 /// The first version whose clients accept a feature with a minimum level of 0 (KIP-1022).
-const LEVEL_0_SINCE: i16 = 4;
+const FEATURE_LEVEL_0_SINCE: i16 = 4;
 
 impl Broker {
     /// Returns the finalized level of a feature.

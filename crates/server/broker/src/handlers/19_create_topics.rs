@@ -94,7 +94,7 @@ async fn create(
     configs.extend(
         plan.configs.get(REPLICATION_FACTOR).map(|value| (REPLICATION_FACTOR.to_owned(), value.clone())),
     );
-    broker.check_unreserved(&plan.name)?;
+    broker.check_name_not_reserved(&plan.name)?;
     if validate_only {
         broker.check_name(&plan.name)?;
     } else {
@@ -121,7 +121,7 @@ async fn create(
 /// Validates the replication factor or the manual assignments, and returns the requested number of partitions.
 fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i32, TopicError> {
     if topic.assignments.is_empty() {
-        incoming.broker.check_replication(topic.replication_factor)?;
+        incoming.broker.check_replication_factor(topic.replication_factor)?;
         return Ok(topic.num_partitions);
     }
     let must_be_unset = |field: &str| {

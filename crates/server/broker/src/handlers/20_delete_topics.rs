@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The first version that supports TOPIC_DELETION_DISABLED (KIP-322).
-const DISABLED_SINCE: i16 = 3;
+const DELETION_DISABLED_ERROR_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -72,7 +72,7 @@ fn invalid_request_result(requested: DeleteTopicState<'_>, message: String) -> D
 fn deletion_disabled_result(requested: DeleteTopicState<'_>, version: i16) -> DeletableTopicResult<'_> {
     let mut result =
         invalid_request_result(requested, "The brokers have delete.topic.enable=false.".to_owned());
-    if version >= DISABLED_SINCE {
+    if version >= DELETION_DISABLED_ERROR_SINCE {
         result.error_code = ErrorCode::TOPIC_DELETION_DISABLED;
     }
     result

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The offset that requests the deletion of all records.
-const ALL_RECORDS: i64 = -1;
+const DELETE_ALL_OFFSET: i64 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -66,7 +66,7 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
     if is_protected {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    let to = (offset != ALL_RECORDS).then_some(offset);
+    let to = (offset != DELETE_ALL_OFFSET).then_some(offset);
     let command = Command::MoveLogStart { partition: located.id, to };
     match located.shard.shard.submit_one(command).await.map_err(|error| errors::shard_error_code(&error))? {
         Reply::Moved(Ok(start)) => {

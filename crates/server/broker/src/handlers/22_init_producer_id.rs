@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
-const FENCED_SINCE: i16 = 4;
+const PRODUCER_FENCED_ERROR_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
     incoming: &Incoming,
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
                 Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
                     Ok(InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() })
                 }
-                Err(code) => refuse(downgrade_error_code(code, incoming.version >= FENCED_SINCE, false)),
+                Err(code) => refuse(downgrade_error_code(code, incoming.version >= PRODUCER_FENCED_ERROR_SINCE, false)),
             };
         }
     }

@@ -24,17 +24,17 @@ use crate::{
 };
 
 /// The first version that can carry several transactions.
-const BATCHED_SINCE: i16 = 4;
+const MULTIPLE_TRANSACTIONS_SINCE: i16 = 4;
 /// The first version that supports PRODUCER_FENCED (KIP-588).
-const FENCED_SINCE: i16 = 2;
+const PRODUCER_FENCED_ERROR_SINCE: i16 = 2;
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
-const ABORTABLE_SINCE: i16 = 5;
+const ABORTABLE_ERROR_SINCE: i16 = 5;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: AddPartitionsToTxnRequest<'a>,
 ) -> Result<AddPartitionsToTxnResponse<'a>, NoResponse> {
-    if incoming.version < BATCHED_SINCE {
+    if incoming.version < MULTIPLE_TRANSACTIONS_SINCE {
         let (id, epoch) = (request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
         let topics = request.v3_and_below_topics;
         let transactional_id = &request.v3_and_below_transactional_id;
@@ -108,7 +108,7 @@ async fn add_partitions<'a>(
             .join_transaction(id, JoinTransactionRequest::partitions(producer, partitions, should_add))
             .await;
         let (supports_fenced, supports_abortable) =
-            (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
+            (incoming.version >= PRODUCER_FENCED_ERROR_SINCE, incoming.version >= ABORTABLE_ERROR_SINCE);
         joined
             .err()
             .map_or(ErrorCode::NONE, |code| downgrade_error_code(code, supports_fenced, supports_abortable))

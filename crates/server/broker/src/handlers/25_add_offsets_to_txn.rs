@@ -10,9 +10,9 @@ use crate::{
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
-const FENCED_SINCE: i16 = 2;
+const PRODUCER_FENCED_ERROR_SINCE: i16 = 2;
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
-const ABORTABLE_SINCE: i16 = 4;
+const ABORTABLE_ERROR_SINCE: i16 = 4;
 
 pub(crate) async fn handle(
     incoming: &Incoming,
@@ -32,7 +32,7 @@ pub(crate) async fn handle(
         joined.err().unwrap_or(ErrorCode::NONE)
     };
     let (supports_fenced, supports_abortable) =
-        (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
+        (incoming.version >= PRODUCER_FENCED_ERROR_SINCE, incoming.version >= ABORTABLE_ERROR_SINCE);
     let error_code = downgrade_error_code(error_code, supports_fenced, supports_abortable);
     Ok(AddOffsetsToTxnResponse { error_code, ..Default::default() })
 }

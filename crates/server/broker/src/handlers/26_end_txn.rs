@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// The first version that supports PRODUCER_FENCED (KIP-588).
-const FENCED_SINCE: i16 = 2;
+const PRODUCER_FENCED_ERROR_SINCE: i16 = 2;
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
-const ABORTABLE_SINCE: i16 = 4;
+const ABORTABLE_ERROR_SINCE: i16 = 4;
 /// The first version whose clients continue with a bumped producer epoch after each transaction.
 const EPOCH_BUMP_SINCE: i16 = 5;
 
@@ -22,7 +22,7 @@ pub(crate) async fn handle(
     request: EndTxnRequest<'_>,
 ) -> Result<EndTxnResponse, NoResponse> {
     let (supports_fenced, supports_abortable) =
-        (incoming.version >= FENCED_SINCE, incoming.version >= ABORTABLE_SINCE);
+        (incoming.version >= PRODUCER_FENCED_ERROR_SINCE, incoming.version >= ABORTABLE_ERROR_SINCE);
     match end_transaction(incoming, &request).await {
         Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
             Ok(EndTxnResponse { producer_id, producer_epoch, ..Default::default() })

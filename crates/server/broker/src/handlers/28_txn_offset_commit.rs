@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// The first version that supports TRANSACTION_ABORTABLE (KIP-1050).
-const ABORTABLE_SINCE: i16 = 4;
+const ABORTABLE_ERROR_SINCE: i16 = 4;
 /// The first version that implicitly adds its group to the transaction.
-const ADDS_GROUP_SINCE: i16 = 5;
+const IMPLICIT_ADD_GROUP_SINCE: i16 = 5;
 /// The first version that identifies topics by id, and supports GROUP_ID_NOT_FOUND and member epochs.
 const TOPIC_IDS_SINCE: i16 = 6;
 
@@ -81,7 +81,7 @@ pub(crate) async fn handle<'a>(
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
         let joining =
-            JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= ADDS_GROUP_SINCE);
+            JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= IMPLICIT_ADD_GROUP_SINCE);
         let results = match incoming.broker.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {
@@ -97,7 +97,7 @@ pub(crate) async fn handle<'a>(
                 commit_offsets(incoming, commit).await
             }
             Err(code) => {
-                vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_SINCE); offsets.len()]
+                vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_ERROR_SINCE); offsets.len()]
             }
         };
         for (topic, partition, offset_index) in response_positions {

@@ -12,8 +12,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::{
         entries::{
-            BROKER, BROKER_LOGGER, BUCKETS_TOPIC, CLIENT_METRICS, ConfigRow, ConfigType, GROUP, Refusal,
-            TOPIC, bucket,
+            BROKER, BROKER_LOGGER, TOPIC_HASH_MAP_BUCKETS, CLIENT_METRICS, ConfigRow, ConfigType, GROUP, Refusal,
+            TOPIC, java_hash_map_bucket,
         },
         topic_configs,
     },
@@ -26,13 +26,13 @@ use crate::{
 };
 
 /// The first version whose response includes types and documentation.
-const TYPES_SINCE: i16 = 3;
+const CONFIG_TYPES_SINCE: i16 = 3;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeConfigsRequest<'a>,
 ) -> Result<DescribeConfigsResponse<'a>, NoResponse> {
-    let documented = request.include_documentation && incoming.version >= TYPES_SINCE;
+    let documented = request.include_documentation && incoming.version >= CONFIG_TYPES_SINCE;
     let to_result = |row: ConfigRow| DescribeConfigsResourceResult {
         name: row.name.into(),
         value: row.value.map(Str::from),
@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
         } else {
             vec![]
         },
-        config_type: if incoming.version >= TYPES_SINCE { row.kind as i8 } else { 0 },
+        config_type: if incoming.version >= CONFIG_TYPES_SINCE { row.kind as i8 } else { 0 },
         documentation: (documented || row.kind == ConfigType::Unknown).then(|| row.doc.into()),
     };
     let mut repeats = RepeatedNameBudget::of(incoming);
@@ -103,7 +103,7 @@ fn resource_configs(
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =
                 topic_configs::rows(&topic.configs, topic.class, &broker.tunables()).collect();
-            rows.sort_by_key(|row| bucket(row.name, BUCKETS_TOPIC));
+            rows.sort_by_key(|row| java_hash_map_bucket(row.name, TOPIC_HASH_MAP_BUCKETS));
             Ok(rows)
         }
         BROKER | BROKER_LOGGER if !incoming.authorize(Operation::DescribeConfigs, Resource::Cluster) => {
@@ -111,9 +111,9 @@ fn resource_configs(
         }
         BROKER if name.is_empty() => Ok(broker.cluster_default_rows()),
         BROKER => broker
-            .check_id("Broker", name, " or empty string")
+            .require_own_broker_id("Broker", name, " or empty string")
             .map(|()| broker.config_rows(&incoming.endpoint)),
-        BROKER_LOGGER => broker.check_id("Broker", name, "").map(|()| broker.loggers.rows()),
+        BROKER_LOGGER => broker.require_own_broker_id("Broker", name, "").map(|()| broker.loggers.rows()),
         GROUP if !incoming.authorize(Operation::DescribeConfigs, Resource::Group(name)) => {
             Err(with_message(ErrorCode::GROUP_AUTHORIZATION_FAILED))
         }
@@ -126,7 +126,7 @@ fn resource_configs(
         CLIENT_METRICS if name.is_empty() => {
             Err((ErrorCode::INVALID_REQUEST, "Client metrics subscription name must not be empty".to_owned()))
         }
-        GROUP => Ok(broker.group_rows(name)),
+        GROUP => Ok(broker.group_config_rows(name)),
         CLIENT_METRICS => {
             let owner = ConfigOwner::ClientMetrics(name.to_owned());
             Ok(telemetry::rows(&broker.local_shards.image.load().configs_of(&owner)))

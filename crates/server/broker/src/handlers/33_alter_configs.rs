@@ -8,7 +8,7 @@ use klamm_protocol::{
 
 use crate::{
     config::{
-        alter::{self, Change, Target},
+        alter::{self, Change, ConfigResource},
         entries::{BROKER_LOGGER, Refusal},
     },
     request::context::{Incoming, NoResponse},
@@ -36,15 +36,15 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     let configs = resource.configs.iter().map(|config| (config.name.to_string(), value(&config.value)));
     let configs: Configs = configs.collect();
     match alter::target(incoming, resource.resource_type, &resource.resource_name)? {
-        Target::Topic(topic) => Ok(Change::Topic(topic, ConfigsChange::Replace(configs))),
-        Target::Owner(owner) => {
+        ConfigResource::Topic(topic) => Ok(Change::Topic(topic, ConfigsChange::Replace(configs))),
+        ConfigResource::Owner(owner) => {
             configs.iter().try_for_each(|(name, value)| alter::check_value(incoming, &owner, name, value))?;
             Ok(Change::Owner(owner, ConfigsChange::Replace(configs)))
         }
-        Target::Group => {
-            alter::group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs))
+        ConfigResource::Group => {
+            alter::validated_group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs))
         }
-        Target::Loggers => {
+        ConfigResource::Loggers => {
             Err((ErrorCode::INVALID_REQUEST, format!("Unknown resource type {BROKER_LOGGER}")))
         }
     }

@@ -12,7 +12,7 @@ use klamm_protocol::{
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
-    handlers::describe_log_dirs::has_shard,
+    handlers::describe_log_dirs::log_dir_holds_shard,
     request::context::{Incoming, NoResponse},
 };
 
@@ -61,5 +61,5 @@ fn check_log_dir(
     })?;
     let image = broker.local_shards.image.load();
     let shard = image.move_of(located.id).map_or(located.shard_id, |moving| moving.to);
-    if has_shard(broker, &image, class, dir, shard) { Ok(()) } else { Err(ErrorCode::POLICY_VIOLATION) }
+    if log_dir_holds_shard(broker, &image, class, dir, shard) { Ok(()) } else { Err(ErrorCode::POLICY_VIOLATION) }
 }

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The size that is reported if a log directory's capacity is unknown.
-const UNKNOWN_BYTES: i64 = -1;
+const UNKNOWN_CAPACITY: i64 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -55,8 +55,8 @@ pub(crate) async fn handle<'a>(
             error_code: ErrorCode::NONE,
             log_dir: name.clone().into(),
             topics,
-            total_bytes: space.map_or(UNKNOWN_BYTES, |space| to_i64(space.total)),
-            usable_bytes: space.map_or(UNKNOWN_BYTES, |space| to_i64(space.usable)),
+            total_bytes: space.map_or(UNKNOWN_CAPACITY, |space| to_i64(space.total)),
+            usable_bytes: space.map_or(UNKNOWN_CAPACITY, |space| to_i64(space.usable)),
             is_cordoned: false,
         });
     }
@@ -64,7 +64,7 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Returns whether the log directory `name`, a store of `class`, holds the shard.
-pub(crate) fn has_shard(
+pub(crate) fn log_dir_holds_shard(
     broker: &Broker,
     image: &Cluster,
     class: StorageClass,
@@ -83,7 +83,7 @@ fn describe_topics<'a>(
     name: &str,
     requested: Option<&BTreeMap<String, BTreeSet<i32>>>,
 ) -> Vec<DescribeLogDirsTopic<'a>> {
-    let is_here = |shard: ShardId| has_shard(broker, image, class, name, shard);
+    let is_here = |shard: ShardId| log_dir_holds_shard(broker, image, class, name, shard);
     let mut topics = Vec::new();
     // If the request lists topics, look up only those, so that the cost does not depend on the other topics.
     let selected: Vec<_> = match requested {

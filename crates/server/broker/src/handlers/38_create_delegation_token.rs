@@ -15,14 +15,14 @@ use crate::{
 };
 
 /// The maximum number of tokens for one requester. Tokens and their renewers are limited because every broker holds them in memory.
-const TOKENS_MAX: usize = 1000;
+const TOKENS_PER_REQUESTER_MAX: usize = 1000;
 const RENEWERS_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 1000;
 
 fn exceeds_limits(incoming: &Incoming, request: &CreateDelegationTokenRequest<'_>) -> bool {
     let image = incoming.broker.local_shards.image.load();
     let token_count = image.tokens().filter(|token| token.requester == incoming.principal.as_str()).count();
-    token_count >= TOKENS_MAX
+    token_count >= TOKENS_PER_REQUESTER_MAX
         || request.renewers.len() > RENEWERS_MAX
         || request.renewers.iter().any(|renewer| renewer.principal_name.len() > NAME_BYTES_MAX)
 }

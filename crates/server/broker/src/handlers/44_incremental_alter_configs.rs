@@ -9,7 +9,7 @@ use klamm_protocol::{
 
 use crate::{
     config::{
-        alter::{self, Change, DRAIN, Target},
+        alter::{self, Change, DRAIN_CONFIG_KEY, ConfigResource},
         entries::{BROKER_LOGGER, ConfigSource, ConfigType, Refusal, Setting, synonyms},
     },
     observability::loggers,
@@ -42,7 +42,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
         |config: &AlterableConfig<'_>| config.value.is_none() && config.config_operation != DELETE;
     alter::check_keys(resource.configs.iter().map(|config| (&*config.name, valueless(config))))?;
     if let [config] = &resource.configs[..]
-        && config.name == DRAIN
+        && config.name == DRAIN_CONFIG_KEY
         && let Some(drain) = alter::parse_drain(
             incoming,
             resource.resource_type,
@@ -57,14 +57,14 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
         Ok((config.name.to_string(), parse_operation(config, default)?))
     };
     match alter::target(incoming, resource.resource_type, &resource.resource_name)? {
-        Target::Topic(topic) => {
+        ConfigResource::Topic(topic) => {
             let changes = resource
                 .configs
                 .iter()
                 .map(|config| change(config, &|| topic_list_default(config, &tunables.settings)));
             Ok(Change::Topic(topic, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
-        Target::Owner(owner) => {
+        ConfigResource::Owner(owner) => {
             for config in resource.configs.iter().filter(|config| config.config_operation != DELETE) {
                 alter::check_value(
                     incoming,
@@ -79,13 +79,13 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
                 .map(|config| change(config, &|| broker_list_default(config, &tunables.settings)));
             Ok(Change::Owner(owner, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
         }
-        Target::Group => {
+        ConfigResource::Group => {
             // No group configuration is a list, so there is no list default.
             let changes = resource.configs.iter().map(|config| change(config, &|| None));
             let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
-            alter::group_change(incoming, &resource.resource_name, changes)
+            alter::validated_group_change(incoming, &resource.resource_name, changes)
         }
-        Target::Loggers => {
+        ConfigResource::Loggers => {
             let changes = resource.configs.iter().map(|config| match config.config_operation {
                 SET => loggers::change(&config.name, config.value.as_deref()),
                 DELETE => loggers::change(&config.name, None),

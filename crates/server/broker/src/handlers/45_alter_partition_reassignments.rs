@@ -46,7 +46,7 @@ pub(crate) async fn handle<'a>(
     }
     let image = incoming.broker.local_shards.image.load();
     let transfers = image.transferable_shards(&requested_leaders(incoming, &image, &request.topics));
-    let mut shard_loads = ShardLoads::new(&image, &transfers);
+    let mut shard_loads = ShardPartitionCounts::new(&image, &transfers);
     for topic in request.topics {
         response.responses.push(reassign(incoming, &mut shard_loads, topic).await);
     }
@@ -91,9 +91,9 @@ fn check_replica_list(
 }
 
 /// The pool, owner and partition count of each partition shard, including the changes that this request is about to make.
-struct ShardLoads(BTreeMap<ShardId, (Pool, BrokerId, u32)>);
+struct ShardPartitionCounts(BTreeMap<ShardId, (Pool, BrokerId, u32)>);
 
-impl ShardLoads {
+impl ShardPartitionCounts {
     fn new(image: &Cluster, transfers: &BTreeMap<ShardId, BrokerId>) -> Self {
         let load = |(id, shard): (ShardId, klamm_cluster::Shard)| {
             let owner = transfers.get(&id).copied().or(image.pin_of(id)).or(shard.owner);
@@ -117,7 +117,7 @@ impl ShardLoads {
 
 async fn reassign<'a>(
     incoming: &Incoming,
-    shard_loads: &mut ShardLoads,
+    shard_loads: &mut ShardPartitionCounts,
     requested: ReassignableTopic<'a>,
 ) -> ReassignableTopicResponse<'a> {
     let unknown =
@@ -142,7 +142,7 @@ async fn reassign<'a>(
         }
     }
     if let (Ok(topic), false) = (&topic, changes.is_empty())
-        && let Err(error) = apply(incoming, topic, changes, pins, orders).await
+        && let Err(error) = apply_reassignments(incoming, topic, changes, pins, orders).await
     {
         placements
             .iter_mut()
@@ -164,7 +164,7 @@ async fn reassign<'a>(
 /// Returns the partition's index, and the shard that the partition should be in after the request.
 fn target_shard(
     incoming: &Incoming,
-    shard_loads: &mut ShardLoads,
+    shard_loads: &mut ShardPartitionCounts,
     topic: &Topic,
     requested: &ReassignablePartition,
 ) -> Result<(i32, ShardId), TopicError> {
@@ -192,7 +192,7 @@ fn target_shard(
     Ok((index, shard))
 }
 
-async fn apply(
+async fn apply_reassignments(
     incoming: &Incoming,
     topic: &Topic,
     placements: Vec<(i32, ShardId)>,

@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
         .components
         .iter()
         .find_map(component_error)
-        .or_else(|| combination_error(&request.components));
+        .or_else(|| filter_combination_error(&request.components));
     if let Some((error_code, message)) = refused {
         let error_message = Some(message.into());
         return Ok(DescribeClientQuotasResponse {
@@ -110,7 +110,7 @@ fn component_error(component: &ComponentData<'_>) -> Option<(ErrorCode, String)>
 }
 
 /// Returns the error for an invalid combination of filter components, or None if it is valid.
-fn combination_error(components: &[ComponentData<'_>]) -> Option<(ErrorCode, String)> {
+fn filter_combination_error(components: &[ComponentData<'_>]) -> Option<(ErrorCode, String)> {
     let mut kinds = BTreeSet::new();
     if let Some(duplicate) = components.iter().find(|component| !kinds.insert(&*component.entity_type)) {
         let message =

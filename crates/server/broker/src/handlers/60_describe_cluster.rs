@@ -4,7 +4,7 @@ use klamm_protocol::{
     DescribeClusterRequest, DescribeClusterResponse, ErrorCode, Uuid, describe_cluster::DescribeClusterBroker,
 };
 
-use super::metadata::OPERATIONS_OMITTED;
+use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::Resource,
     cluster::nodes::Node,
@@ -61,7 +61,7 @@ pub(crate) async fn handle<'a>(
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),
-            false => OPERATIONS_OMITTED,
+            false => AUTHORIZED_OPERATIONS_OMITTED,
         },
         ..Default::default()
     })

@@ -17,7 +17,7 @@ use klamm_protocol::{
 use crate::{
     GroupShard,
     auth::authorizer::{Operation, Resource},
-    config::group_keys::CONSUMER_ASSIGNMENT,
+    config::group_keys::CONSUMER_ASSIGNMENT_INTERVAL,
     groups::{self, errors::InvalidHeartbeat},
     request::context::{Incoming, NoResponse},
 };
@@ -53,7 +53,7 @@ async fn heartbeat<'a>(
     let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| find_assignor(config, name)).transpose()?;
-    let (session_timeout_ms, interval_ms) = session_timing(config, broker.group_timing(&request.group_id));
+    let (session_timeout_ms, interval_ms) = session_timing(config, broker.group_session_overrides(&request.group_id));
     let member = match &*request.member_id {
         "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         id => id.to_owned(),
@@ -74,7 +74,7 @@ async fn heartbeat<'a>(
         assignor,
         owned: request.topic_partitions.as_deref().map(owned_partitions),
         session_timeout_ms,
-        assignment_interval_ms: broker.group_values(&request.group_id).number(&CONSUMER_ASSIGNMENT),
+        assignment_interval_ms: broker.group_config_values(&request.group_id).number(&CONSUMER_ASSIGNMENT_INTERVAL),
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {

@@ -11,7 +11,7 @@ use klamm_protocol::{
     },
 };
 
-use super::metadata::OPERATIONS_OMITTED;
+use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
@@ -101,7 +101,7 @@ fn missing_topic<'a>(
     let operations = if may_describe {
         incoming.authorized_operations(Resource::Topic(&name))
     } else {
-        OPERATIONS_OMITTED
+        AUTHORIZED_OPERATIONS_OMITTED
     };
     DescribeTopicPartitionsResponseTopic {
         topic_authorized_operations: operations,
@@ -139,7 +139,7 @@ fn topic_error<'a>(name: String, error_code: ErrorCode) -> DescribeTopicPartitio
     DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(name.into()),
-        topic_authorized_operations: OPERATIONS_OMITTED,
+        topic_authorized_operations: AUTHORIZED_OPERATIONS_OMITTED,
         ..Default::default()
     }
 }

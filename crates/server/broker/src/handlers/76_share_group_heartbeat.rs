@@ -42,7 +42,7 @@ async fn heartbeat<'a>(
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
     validate(&request).map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
-    let limits = incoming.broker.share_membership(&request.group_id);
+    let limits = incoming.broker.share_membership_settings(&request.group_id);
     let names = |names: &Vec<Str<'_>>| Arc::new(names.iter().map(|name| Arc::from(&**name)).collect());
     let heartbeat = ShareHeartbeat {
         member: (&*request.member_id).into(),

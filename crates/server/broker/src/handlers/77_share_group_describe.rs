@@ -6,7 +6,7 @@ use klamm_protocol::{
     share_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 
-use super::metadata::OPERATIONS_OMITTED;
+use super::metadata::AUTHORIZED_OPERATIONS_OMITTED;
 use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
@@ -33,7 +33,7 @@ pub(crate) async fn handle<'a>(
         group.authorized_operations = match request.include_authorized_operations && group.error_code.is_ok()
         {
             true => incoming.authorized_operations(Resource::Group(&group_id)),
-            false => OPERATIONS_OMITTED,
+            false => AUTHORIZED_OPERATIONS_OMITTED,
         };
         groups.push(DescribedGroup { group_id, ..group });
     }

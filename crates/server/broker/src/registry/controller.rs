@@ -164,7 +164,7 @@ impl Broker {
 
     /// Returns the registry's revision on the controller, after confirming that no newer controller can have acknowledged a higher one.
     async fn confirmed_registry_revision(&self) -> Result<u64, ControllerCallError> {
-        let proven = self.read_barrier.prove_metadata(self).await;
+        let proven = self.read_barrier.confirm_metadata_ownership(self).await;
         proven.map_err(ControllerCallError::Unproven)?;
         Ok(self.local_shards.image.load().registry().revision())
     }

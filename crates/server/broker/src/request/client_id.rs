@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use klamm_filter::FilterError;
 
-use crate::fetch::filtered::Selection;
+use crate::fetch::filtered::FetchFilter;
 
 /// The markers that start a filter condition in a client id, each with whether it selects whole batches instead of single records.
 const FILTER_MARKERS: [(&str, bool); 2] = [("?where=", false), ("?batches-where=", true)];
@@ -19,7 +19,7 @@ pub(crate) struct ClientId {
     /// The text of the filter condition, and whether it selects whole batches.
     condition: Option<(Box<str>, bool)>,
     /// The filter condition, parsed on first use.
-    selection: OnceLock<Result<Selection, FilterError>>,
+    selection: OnceLock<Result<FetchFilter, FilterError>>,
 }
 
 impl ClientId {
@@ -44,9 +44,9 @@ impl ClientId {
     }
 
     /// Returns the parsed record filter, or None if the client fetches all records.
-    pub(crate) fn selection(&self) -> Result<Option<&Selection>, &FilterError> {
+    pub(crate) fn selection(&self) -> Result<Option<&FetchFilter>, &FilterError> {
         let Some((condition, whole_batches)) = &self.condition else { return Ok(None) };
-        let read = || Ok(Selection::new(condition.parse()?, *whole_batches));
+        let read = || Ok(FetchFilter::new(condition.parse()?, *whole_batches));
         self.selection.get_or_init(read).as_ref().map(Some)
     }
 }

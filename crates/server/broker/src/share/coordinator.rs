@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use crate::{
     Broker,
     cluster::calls::{DeliverShares, GetLogRanges},
-    groups::coordinators::ask_groups,
+    groups::coordinators::submit_group_command,
 };
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);
@@ -57,7 +57,7 @@ impl Broker {
         let groups =
             self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
-        match timeout(CALL_TIMEOUT, ask_groups(&groups.shard, command))
+        match timeout(CALL_TIMEOUT, submit_group_command(&groups.shard, command))
             .await
             .map_err(|_| DeliveryError::TimedOut)??
         {

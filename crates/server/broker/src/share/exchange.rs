@@ -23,7 +23,7 @@ use super::{
 use crate::{
     auth::authorizer::Operation,
     config::share_settings::ShareSettings,
-    fetch::read::STORED_BYTES_MAX,
+    fetch::read::STORAGE_READ_BYTES_MAX,
     offsets_topic,
     request::{context::Incoming, errors},
 };
@@ -188,7 +188,7 @@ impl ShareRequestState<'_> {
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
         let records = if is_due || self.has_min_bytes(parts) { records_max } else { 0 };
         let mut budget =
-            Budget { records, bytes, stored_bytes: STORED_BYTES_MAX, splits_batches, is_first_batch: true };
+            Budget { records, bytes, stored_bytes: STORAGE_READ_BYTES_MAX, splits_batches, is_first_batch: true };
         let (mut deliveries, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
         for part in parts {
             let mut delivery = part.leading.delivery();

@@ -12,7 +12,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, append, broker, new_topic, outbox::GatedJournal, send_request};
-use crate::{NoAclAuthorizer, Broker, groups::coordinators::ask_groups};
+use crate::{NoAclAuthorizer, Broker, groups::coordinators::submit_group_command};
 
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker(mut stores: Stores) -> Arc<Broker> {
@@ -77,7 +77,7 @@ async fn recreated_topic_does_not_inherit_committed_offsets() {
         offsets: vec![offset(TopicId([9; 16]), 0, 500), offset(TOPIC, 1, 7)],
     };
     let groups = broker.local_shards.groups().values().next().unwrap().clone();
-    ask_groups(&groups.shard, Command { epoch: None, request }).await.unwrap();
+    submit_group_command(&groups.shard, Command { epoch: None, request }).await.unwrap();
     let group = OffsetFetchRequestGroup { group_id: "g".into(), topics: None, ..Default::default() };
     let all = OffsetFetchRequest { groups: vec![group], ..Default::default() };
     for version in [8, 10] {

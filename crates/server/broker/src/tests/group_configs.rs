@@ -87,7 +87,7 @@ async fn values_are_set_replaced_and_deleted() {
     change(&broker, &[(SESSION, SET, " +50000 ")]).await.unwrap();
     assert_eq!(describe_timing(&broker).await, ["5000 from 5", "50000 from 8"]);
     assert_eq!(
-        [broker.group_timing("g"), broker.group_timing("other")],
+        [broker.group_session_overrides("g"), broker.group_session_overrides("other")],
         [(Some(50_000), None), (None, None)]
     );
     assert_eq!(list_configured_groups(&broker).await, ["g"]);
@@ -101,10 +101,10 @@ async fn values_are_set_replaced_and_deleted() {
     };
     let replace = kafka::AlterConfigsRequest { resources: vec![resource], validate_only: false };
     assert_eq!(send_request(&broker, 2, &replace).await.unwrap().responses[0].error_code, ErrorCode::NONE);
-    assert_eq!(broker.group_timing("g"), (None, Some(15_000)));
+    assert_eq!(broker.group_session_overrides("g"), (None, Some(15_000)));
 
     change(&broker, &[(HEARTBEAT, DELETE, ""), ("no.such", DELETE, "")]).await.unwrap();
-    assert_eq!(broker.group_timing("g"), (None, None));
+    assert_eq!(broker.group_session_overrides("g"), (None, None));
     assert!(list_configured_groups(&broker).await.is_empty());
 }
 
@@ -153,7 +153,7 @@ async fn group_config_is_validated_against_broker_config() {
     assert_eq!(change(&broker, &[(SESSION, SET, "5000")]).await, too_short);
     change(&broker, &[(HEARTBEAT, SET, "9000"), (SESSION, SET, "9001")]).await.unwrap();
     assert_eq!(change(&broker, &[(SESSION, DELETE, "")]).await, too_short);
-    assert_eq!(broker.group_timing("g"), (Some(9001), Some(9000)));
+    assert_eq!(broker.group_session_overrides("g"), (Some(9001), Some(9000)));
 }
 
 #[tokio::test]

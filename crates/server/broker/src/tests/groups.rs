@@ -8,7 +8,7 @@ use klamm_model::{Epoch, ShardId, TopicId, TopicName};
 use klamm_shard::{Image, Shard, ShardConfig};
 
 use super::{Stores, outbox::GatedJournal};
-use crate::{GroupShard, LocalShards, groups::coordinators::ask_groups};
+use crate::{GroupShard, LocalShards, groups::coordinators::submit_group_command};
 
 /// When a coordinator restarts in the same epoch, the previous coordinator's commands may still be in flight.
 #[tokio::test(start_paused = true)]
@@ -46,7 +46,7 @@ async fn restarted_coordinator_sees_in_flight_commits() {
         offsets: vec![offset],
     };
     let earlier = shard.clone();
-    let commit = tokio::spawn(async move { ask_groups(&earlier, Command { epoch: None, request }).await });
+    let commit = tokio::spawn(async move { submit_group_command(&earlier, Command { epoch: None, request }).await });
     tokio::time::sleep(Duration::from_millis(1)).await;
     let groups =
         GroupShard::start(Env::os(), shard, image, GroupConfig::default(), &LocalShards::new(Image::new().0));

@@ -15,7 +15,7 @@ use crate::{
         calls::{EndTransaction, EndTransactionRequest},
         effects::EffectError,
     },
-    groups::coordinators::ask_groups,
+    groups::coordinators::submit_group_command,
 };
 
 /// The timeout of a call to another broker.
@@ -44,7 +44,7 @@ impl LocalShards {
             for group in groups {
                 let group = group.as_ref().into();
                 let request = Request::EndTransaction { group, transaction, commit: ending.commit };
-                if ask_groups(&shard.shard, GroupCommand { epoch: None, request }).await?
+                if submit_group_command(&shard.shard, GroupCommand { epoch: None, request }).await?
                     != klamm_group::Reply::Done
                 {
                     return Err(EffectError::Full);

@@ -23,7 +23,7 @@ use super::deadlines::TransactionDeadlines;
 use crate::{
     LocalShards,
     cluster::{calls::EndTransactionRequest, effects::EffectError},
-    groups::coordinators::{Coordinators, ask_transactions},
+    groups::coordinators::{Coordinators, submit_transaction_command},
 };
 
 /// How often open transactions are checked for timeouts.
@@ -133,7 +133,7 @@ impl MarkerSender {
     }
 
     async fn submit(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {
-        ask_transactions(&self.shard, Command { id: id.clone(), request }).await.map(drop)
+        submit_transaction_command(&self.shard, Command { id: id.clone(), request }).await.map(drop)
     }
 
     /// Aborts the overdue transactions and, if `expires` is set, expires unused ids. Returns whether more ids may be due to expire.

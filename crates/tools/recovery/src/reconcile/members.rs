@@ -1,7 +1,7 @@
 //! Removes the members of consumer groups and share groups in shards that have lost entries. Membership records are deltas, so after a hole
 //! in the journal a partition may be assigned to no member or to two, and a share group may lack a member's topic.
 
-use klamm_broker::Either;
+use klamm_broker::GroupOrTransaction;
 use klamm_group::GroupRecord;
 
 use crate::{Report, chain::RepairOwner, shards::Shards};
@@ -19,7 +19,7 @@ pub(super) fn remove(shards: &mut Shards, owner: &RepairOwner, report: &mut Repo
         }
         for (id, record) in removals {
             report.changes.push(format!("the members of group {} join again", id.as_str().escape_debug()));
-            state.amend(&Either::Group(record), owner);
+            state.amend(&GroupOrTransaction::Group(record), owner);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Rewinds committed offsets that are beyond the end of their log. Otherwise the groups would skip the new records that reuse those
 //! offsets.
 
-use klamm_broker::Either;
+use klamm_broker::GroupOrTransaction;
 use klamm_group::{CommittedOffset, GroupRecord};
 use klamm_model::PartitionId;
 
@@ -38,7 +38,7 @@ pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOw
                 ));
             }
             if !offsets.is_empty() {
-                state.amend(&Either::Group(GroupRecord::Committed { group: group.clone(), offsets }), owner);
+                state.amend(&GroupOrTransaction::Group(GroupRecord::Committed { group: group.clone(), offsets }), owner);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Truncates the state of share groups to the topics and logs that remain. Otherwise a group would skip new records at offsets that it has
 //! marked as done.
 
-use klamm_broker::Either;
+use klamm_broker::GroupOrTransaction;
 use klamm_cluster::Cluster;
 use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
 use klamm_model::{PartitionId, TopicId};
@@ -28,7 +28,7 @@ pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOw
             let mut changes = truncations(id, group, cluster, ends, report);
             changes.extend(without_deleted_topics(group, cluster));
             for change in changes {
-                state.amend(&Either::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
+                state.amend(&GroupOrTransaction::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
             }
         }
     }

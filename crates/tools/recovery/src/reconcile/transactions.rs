@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use klamm_broker::Either;
+use klamm_broker::GroupOrTransaction;
 use klamm_group::{GroupRecord, Transaction as GroupTransaction};
 use klamm_machine::Machine as _;
 use klamm_model::ProducerId;
@@ -36,7 +36,7 @@ pub(super) fn end_all(shards: &mut Shards, owner: &RepairOwner, report: &mut Rep
     for state in shards.groups.values_mut() {
         let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {
-            state.amend(&Either::Transaction(TransactionRecord::Expired(id)), owner);
+            state.amend(&GroupOrTransaction::Transaction(TransactionRecord::Expired(id)), owner);
         }
     }
     if !coordinated.is_empty() {
@@ -121,7 +121,7 @@ fn end_in_groups(
                 report.lost.push(format!("group {group}: the offsets in the open transaction of {producer}"));
             }
             let transaction = GroupTransaction { producer, number: ANY_TRANSACTION };
-            state.amend(&Either::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
+            state.amend(&GroupOrTransaction::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
         }
     }
 }

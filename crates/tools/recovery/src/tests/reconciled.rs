@@ -1,6 +1,6 @@
 //! Tests that shards whose journals end at different points are consistent after a repair.
 
-use klamm_broker::{Coordinators, Either};
+use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
 use klamm_env::Env;
 use klamm_group::{
@@ -57,7 +57,7 @@ pub(super) fn committed(offset: Offset) -> CommittedOffset {
 pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     let offsets = vec![(orders(), 0, committed(offset))];
-    state.amend(&Either::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
+    state.amend(&GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
     state
 }
 
@@ -74,14 +74,14 @@ fn begin_transaction(state: &mut ShardState<Coordinators>, name: &str, producer:
     let participants = Participants { partitions: [ORDERS].into(), groups: [name.into()].into() };
     let offsets = vec![(orders(), 0, committed(1))];
     let records = [
-        Either::Transaction(TransactionRecord::ProducerInitialized {
+        GroupOrTransaction::Transaction(TransactionRecord::ProducerInitialized {
             id: name.into(),
             producer,
             previous_producer: None,
             timeout_ms: 60_000,
         }),
-        Either::Transaction(TransactionRecord::ParticipantsAdded { id: name.into(), participants }),
-        Either::Group(GroupRecord::CommittedInTransaction {
+        GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { id: name.into(), participants }),
+        GroupOrTransaction::Group(GroupRecord::CommittedInTransaction {
             group: name.into(),
             producer: producer.id,
             offsets,
@@ -110,7 +110,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
         previous_producer: None,
         marker: decided,
     };
-    groups.amend(&Either::Transaction(ending), &OWNER);
+    groups.amend(&GroupOrTransaction::Transaction(ending), &OWNER);
 
     let (shards, report) = reconciled(metadata(), partitions, groups);
     assert_eq!(partition(&shards).transactions.last_stable_offset(4), 4);
@@ -213,7 +213,7 @@ fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
     let outputs = coordinator.step(Event::ConsumerHeartbeat(Token(1), heartbeat), 0);
     let [Output::Submit(_, join)] = &outputs[..] else { panic!("{outputs:?}") };
     let record = groups.machine.groups.decide(join.clone(), now).record.unwrap();
-    groups.amend(&Either::Group(record), &OWNER);
+    groups.amend(&GroupOrTransaction::Group(record), &OWNER);
 
     let (shards, report) = reconciled(metadata(), empty_orders_shard(), groups);
     assert!(!shards.groups[&GROUPS].machine.groups.get("billing").unwrap().has_members());

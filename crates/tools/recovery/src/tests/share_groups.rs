@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use klamm_broker::{Coordinators, Either};
+use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_group::{
     Coordinator, Event, GroupConfig, GroupRecord, Output, ShareGroup, ShareHeartbeat, ShareOperation, Token,
     TopicLookup, Topics,
@@ -36,13 +36,13 @@ impl TopicLookup for OnlyOrders {
 fn operate(
     state: &mut ShardState<Coordinators>,
     operation: ShareOperation,
-) -> Either<GroupRecord, TransactionRecord> {
+) -> GroupOrTransaction<GroupRecord, TransactionRecord> {
     let (mut coordinator, _) =
         Coordinator::load(OWNER.epoch, GroupConfig::default(), &state.machine.groups, 0);
     coordinator.set_topics(Topics::new(OnlyOrders));
     let outputs = coordinator.step(Event::Share(Token(1), "billing".into(), operation), 0);
     let [Output::Submit(_, command)] = &outputs[..] else { panic!("{outputs:?}") };
-    execute(state, Either::Group(command.clone()))
+    execute(state, GroupOrTransaction::Group(command.clone()))
 }
 
 fn set_offsets(start: Offset, done: &[(Offset, Offset)]) -> ShareOperation {
@@ -137,7 +137,7 @@ fn an_adopted_topic_gets_the_name_that_a_member_subscribes_to() {
 fn a_group_has_one_type_after_its_deletion_is_lost() {
     let shared = operate(&mut ShardState::new(Coordinators::default()), set_offsets(2, &[]));
     let offsets = vec![(orders(), 0, committed(1))];
-    let classic = Either::Group(GroupRecord::Committed { group: "billing".into(), offsets });
+    let classic = GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets });
     let mut state = billing_at(0);
     for (record, is_shared) in [(shared, true), (classic, false)] {
         assert!(state.machine.replay_leniently(
