@@ -12,7 +12,7 @@ use klamm_records::PatchedHead;
 use crate::{
     Command, MirrorStep, Move, MoveError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
     ProduceError, Produced, Reply, StoredBatch, epochs,
-    producer::{Admission, BatchMetadata, Producer},
+    producer::{SequenceOutcome, BatchMetadata, Producer},
     snapshot,
 };
 
@@ -81,19 +81,19 @@ impl Partitions {
             let may_be_forgotten = producer.is_some()
                 || header.producer_id < partition.forgotten_below
                 || produce.foreign_producer;
-            match Producer::admit(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
+            match Producer::check_sequence(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
                 // A sequence error is fatal for the client, so an owner with stale state must not report it.
                 Err(error) => {
                     return Decision::proven(Reply::Produced(Err(ProduceError::Sequence(error))));
                 }
-                Ok(Admission::Duplicate(first)) => {
+                Ok(SequenceOutcome::Duplicate(first)) => {
                     return Decision::reply(success(
                         first.base_offset,
                         first.last_offset + 1,
                         first.append_time_ms,
                     ));
                 }
-                Ok(Admission::Append) => {}
+                Ok(SequenceOutcome::Append) => {}
             }
             if let Err(error) = partition.check_transaction(header.producer_id, produce.transaction) {
                 return Decision::proven(Reply::Produced(Err(error)));

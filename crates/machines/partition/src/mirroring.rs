@@ -13,7 +13,7 @@ use klamm_records::{EndTxnMarker, PatchedHead, ValidBatch};
 use crate::{MovePhase, Partition, PartitionRecord, Partitions, Reply, StoredBatch, Transactions};
 
 /// The transaction number of all mirrored transactions. Coordinators number theirs from 1.
-const UNNUMBERED: u64 = 0;
+const MIRRORED_TRANSACTION_NUMBER: u64 = 0;
 
 /// The progress of mirroring into a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -93,7 +93,7 @@ impl Partition {
             }
             MirrorStep::Skip { after, to } => {
                 self.check_log_end(after, to > after)?;
-                Ok((Some(PartitionRecord::Skipped { partition: id, to }), self.mirrored_until(to)?))
+                Ok((Some(PartitionRecord::Skipped { partition: id, to }), self.progress_with_end(to)?))
             }
             MirrorStep::Start { after, to } => {
                 self.check_log_end(after, to <= after)?;
@@ -128,7 +128,7 @@ impl Partition {
         if after == self.next_offset && is_in_range { Ok(()) } else { Err(MirrorError::Stale) }
     }
 
-    fn mirrored_until(&self, end: Offset) -> Result<MirrorProgress, MirrorError> {
+    fn progress_with_end(&self, end: Offset) -> Result<MirrorProgress, MirrorError> {
         if end <= self.reserved_end {
             Ok(MirrorProgress { end, is_sealed: false })
         } else {
@@ -145,14 +145,14 @@ impl Partition {
         now: DecideContext,
     ) -> MirrorOutcome {
         let (head, rest) = PatchedHead::assign_offset(batch, at, self.leader_epoch(now.epoch).leader_epoch());
-        let after = self.mirrored_until(head.header().next_offset())?;
+        let after = self.progress_with_end(head.header().next_offset())?;
         let batch = StoredBatch {
             partition: id,
             head,
             rest,
             producer_expiration_ms: 0,
             foreign_producer: false,
-            transaction: is_aborted.then_some(UNNUMBERED),
+            transaction: is_aborted.then_some(MIRRORED_TRANSACTION_NUMBER),
             is_mirrored: true,
         };
         Ok((Some(PartitionRecord::Batch(batch)), after))

@@ -92,7 +92,7 @@ impl Partitions {
         let current = match (self.get_arc(id), &step) {
             (Some(current), _) if current.move_number <= number || planted(Bug::RepeatLateStep) => current,
             (Some(_), _) => return ignore(),
-            (None, MoveStep::Arrive { .. }) => return arrive(id, number, step, now),
+            (None, MoveStep::Arrive { .. }) => return decide_arrive(id, number, step, now),
             (None, _) => return ignore(),
         };
         let is_same_move = current.move_number == number;
@@ -156,7 +156,7 @@ fn state_reply(partition: impl Into<Arc<Partition>>, now: DecideContext) -> Repl
     Reply::MoveState(Some(MoveState { partition, leader_epoch }))
 }
 
-fn arrive(
+fn decide_arrive(
     id: PartitionId,
     number: u64,
     step: MoveStep,

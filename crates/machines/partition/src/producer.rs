@@ -8,7 +8,7 @@ use klamm_records::{BatchHeader, next_sequence};
 
 /// The number of batches in a producer's deduplication window. As in Kafka, it is five, because clients have at most five requests in
 /// flight.
-pub const WINDOW_BATCHES_MAX: usize = 5;
+pub const DEDUPLICATION_BATCHES_MAX: usize = 5;
 
 /// The reason that a batch's producer epoch or sequence number was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(crate) struct Producer {
 
 /// The result of a successful sequence check: the batch is new, or it is a duplicate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum SequenceOutcome {
     Append,
     Duplicate(BatchMetadata),
 }
@@ -75,15 +75,15 @@ impl Producer {
 
     /// Checks a batch's producer epoch and sequence number. An unknown producer whose state may have been dropped can start at any sequence
     /// number. A producer that has never written must start at 0, because any other first batch is the successor of a rejected one.
-    pub(crate) fn admit(
+    pub(crate) fn check_sequence(
         producer: Option<&Self>,
         may_be_forgotten: bool,
         batch: &BatchHeader,
-    ) -> Result<Admission, SequenceError> {
+    ) -> Result<SequenceOutcome, SequenceError> {
         let got = batch.base_sequence;
         let Some(producer) = producer else {
             return if may_be_forgotten || got == 0 {
-                Ok(Admission::Append)
+                Ok(SequenceOutcome::Append)
             } else {
                 Err(SequenceError::OutOfOrder { expected: 0, got })
             };
@@ -93,21 +93,21 @@ impl Producer {
         }
         if batch.producer_epoch > producer.epoch {
             return if got == 0 {
-                Ok(Admission::Append)
+                Ok(SequenceOutcome::Append)
             } else {
                 Err(SequenceError::OutOfOrder { expected: 0, got })
             };
         }
         let same = |w: &&BatchMetadata| w.base_sequence == got && w.last_sequence == batch.last_sequence();
         if let Some(metadata) = producer.window.iter().find(same) {
-            return Ok(Admission::Duplicate(*metadata));
+            return Ok(SequenceOutcome::Duplicate(*metadata));
         }
         match producer.window.back() {
             // The window is empty because a transaction marker raised the producer's epoch, or was its first write.
-            None if got == 0 => Ok(Admission::Append),
+            None if got == 0 => Ok(SequenceOutcome::Append),
             None => Err(SequenceError::OutOfOrder { expected: 0, got }),
             Some(last) => match next_sequence(last.last_sequence, 1) {
-                expected if expected == got => Ok(Admission::Append),
+                expected if expected == got => Ok(SequenceOutcome::Append),
                 expected => Err(SequenceError::OutOfOrder { expected, got }),
             },
         }
@@ -138,7 +138,7 @@ impl Producer {
     pub(crate) fn record_append(&mut self, epoch: ProducerEpoch, metadata: BatchMetadata, time_ms: i64) {
         assert!(epoch >= self.epoch, "a producer's epoch never goes back");
         self.raise_epoch(epoch);
-        if self.window.len() == WINDOW_BATCHES_MAX {
+        if self.window.len() == DEDUPLICATION_BATCHES_MAX {
             self.window.pop_front();
         }
         if let Some(last) = self.window.back() {

@@ -9,29 +9,29 @@ use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIt
 
 use crate::{Fork, MovePhase, Partition, snapshot};
 
-const BATCH: u8 = 1;
-const CREATED: u8 = 2;
-const DROPPED: u8 = 3;
-const RESERVED: u8 = 4;
-const LOG_START_MOVED: u8 = 5;
-const CREATED_FOR: u8 = 6;
-const FOREIGN_BATCH: u8 = 7;
-const FORKED: u8 = 8;
-const ARRIVING: u8 = 9;
-const PHASE_SET: u8 = 10;
-const SERVED: u8 = 11;
-const FORGOTTEN: u8 = 12;
-const TRANSACTIONAL_BATCH: u8 = 13;
-const COMPACTED: u8 = 14;
-const PRODUCERS_EXPIRED: u8 = 15;
+const BATCH_TAG: u8 = 1;
+const CREATED_TAG: u8 = 2;
+const DROPPED_TAG: u8 = 3;
+const OFFSETS_RESERVED_TAG: u8 = 4;
+const LOG_START_MOVED_TAG: u8 = 5;
+const CREATED_WITH_PRODUCER_BOUND_TAG: u8 = 6;
+const FOREIGN_BATCH_TAG: u8 = 7;
+const FORKED_TAG: u8 = 8;
+const MOVE_ARRIVING_TAG: u8 = 9;
+const MOVE_PHASE_SET_TAG: u8 = 10;
+const MOVE_SERVED_TAG: u8 = 11;
+const MOVE_FORGOTTEN_TAG: u8 = 12;
+const TRANSACTIONAL_BATCH_TAG: u8 = 13;
+const COMPACTED_TAG: u8 = 14;
+const PRODUCERS_EXPIRED_TAG: u8 = 15;
 /// Since format level 2.
-const MIRRORED_BATCH: u8 = 16;
+const MIRRORED_BATCH_TAG: u8 = 16;
 /// Since format level 2.
-const MIRRORED_ABORTED_BATCH: u8 = 17;
+const MIRRORED_ABORTED_BATCH_TAG: u8 = 17;
 /// Since format level 2.
-const SKIPPED: u8 = 18;
+const MIRROR_SKIPPED_TAG: u8 = 18;
 /// Since format level 2.
-const SEALED: u8 = 19;
+const MIRROR_SEALED_TAG: u8 = 19;
 /// The size of the fields that precede a batch in its record: tag, partition id, producer expiration and length.
 const BATCH_PREFIX_BYTES: usize = 1 + PartitionId::BYTES + 8 + 4;
 
@@ -172,11 +172,11 @@ impl Record for PartitionRecord {
                     use_format_level(FormatLevel::MIRRORS);
                 }
                 out.u8(match batch.transaction {
-                    Some(_) if batch.is_mirrored => MIRRORED_ABORTED_BATCH,
-                    None if batch.is_mirrored => MIRRORED_BATCH,
-                    Some(_) => TRANSACTIONAL_BATCH,
-                    None if batch.foreign_producer => FOREIGN_BATCH,
-                    None => BATCH,
+                    Some(_) if batch.is_mirrored => MIRRORED_ABORTED_BATCH_TAG,
+                    None if batch.is_mirrored => MIRRORED_BATCH_TAG,
+                    Some(_) => TRANSACTIONAL_BATCH_TAG,
+                    None if batch.foreign_producer => FOREIGN_BATCH_TAG,
+                    None => BATCH_TAG,
                 });
                 out.raw(&batch.partition.to_bytes());
                 out.i64(batch.producer_expiration_ms);
@@ -186,7 +186,7 @@ impl Record for PartitionRecord {
                 out.shared(&batch.rest);
             }
             Self::Created { topic, partitions, forgotten_below } => {
-                out.u8(if *forgotten_below == ProducerId::MAX { CREATED } else { CREATED_FOR });
+                out.u8(if *forgotten_below == ProducerId::MAX { CREATED_TAG } else { CREATED_WITH_PRODUCER_BOUND_TAG });
                 out.raw(&topic.0);
                 if *forgotten_below != ProducerId::MAX {
                     out.i64(*forgotten_below);
@@ -199,64 +199,64 @@ impl Record for PartitionRecord {
                 }
             }
             Self::Dropped { topic } => {
-                out.u8(DROPPED);
+                out.u8(DROPPED_TAG);
                 out.raw(&topic.0);
             }
             Self::Forked(fork) => {
-                out.u8(FORKED);
+                out.u8(FORKED_TAG);
                 fork.encode(out);
             }
             Self::Arriving { partition, number, stored_id, start } => {
-                out.u8(ARRIVING);
+                out.u8(MOVE_ARRIVING_TAG);
                 out.raw(&partition.to_bytes());
                 out.u64(*number);
                 out.raw(&stored_id.to_bytes());
                 out.i64(*start);
             }
             Self::PhaseSet { partition, phase, number } => {
-                out.u8(PHASE_SET);
+                out.u8(MOVE_PHASE_SET_TAG);
                 out.raw(&partition.to_bytes());
                 out.u8(snapshot::phase_tag(*phase));
                 out.u64(*number);
             }
             Self::Served { partition, state } => {
-                out.u8(SERVED);
+                out.u8(MOVE_SERVED_TAG);
                 out.raw(&partition.to_bytes());
                 out.bytes(&snapshot::encode(state));
             }
             Self::Forgotten(partition) => {
-                out.u8(FORGOTTEN);
+                out.u8(MOVE_FORGOTTEN_TAG);
                 out.raw(&partition.to_bytes());
             }
             Self::LogStartMoved { partition, to } => {
-                out.u8(LOG_START_MOVED);
+                out.u8(LOG_START_MOVED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*to);
             }
             Self::Compacted { partition, until } => {
-                out.u8(COMPACTED);
+                out.u8(COMPACTED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*until);
             }
             Self::ProducersExpired { partitions, expiration_ms } => {
-                out.u8(PRODUCERS_EXPIRED);
+                out.u8(PRODUCERS_EXPIRED_TAG);
                 out.i64(*expiration_ms);
                 out.u32(u32::try_from(partitions.len()).expect("partitions are counted in 32 bits"));
                 partitions.iter().for_each(|partition| out.raw(&partition.to_bytes()));
             }
             Self::Skipped { partition, to } => {
                 use_format_level(FormatLevel::MIRRORS);
-                out.u8(SKIPPED);
+                out.u8(MIRROR_SKIPPED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*to);
             }
             Self::Sealed(partition) => {
                 use_format_level(FormatLevel::MIRRORS);
-                out.u8(SEALED);
+                out.u8(MIRROR_SEALED_TAG);
                 out.raw(&partition.to_bytes());
             }
             Self::Reserved { partition, end } => {
-                out.u8(RESERVED);
+                out.u8(OFFSETS_RESERVED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*end);
             }
@@ -265,10 +265,10 @@ impl Record for PartitionRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            tag @ (BATCH | FOREIGN_BATCH | TRANSACTIONAL_BATCH | MIRRORED_BATCH | MIRRORED_ABORTED_BATCH) => {
+            tag @ (BATCH_TAG | FOREIGN_BATCH_TAG | TRANSACTIONAL_BATCH_TAG | MIRRORED_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG) => {
                 let partition = PartitionId::from_bytes(input.array()?);
                 let producer_expiration_ms = input.i64()?;
-                let is_numbered = matches!(tag, TRANSACTIONAL_BATCH | MIRRORED_ABORTED_BATCH);
+                let is_numbered = matches!(tag, TRANSACTIONAL_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG);
                 let transaction = is_numbered.then(|| input.u64()).transpose()?;
                 let bytes = input.u32()? as usize;
                 let head =
@@ -277,7 +277,7 @@ impl Record for PartitionRecord {
                     return Err(Corrupt::Malformed("a batch's length"));
                 }
                 let rest = input.take(bytes - HEAD_BYTES)?;
-                let foreign_producer = tag == FOREIGN_BATCH;
+                let foreign_producer = tag == FOREIGN_BATCH_TAG;
                 Ok(Self::Batch(StoredBatch {
                     partition,
                     head,
@@ -285,57 +285,57 @@ impl Record for PartitionRecord {
                     producer_expiration_ms,
                     foreign_producer,
                     transaction,
-                    is_mirrored: matches!(tag, MIRRORED_BATCH | MIRRORED_ABORTED_BATCH),
+                    is_mirrored: matches!(tag, MIRRORED_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG),
                 }))
             }
-            tag @ (CREATED | CREATED_FOR) => {
+            tag @ (CREATED_TAG | CREATED_WITH_PRODUCER_BOUND_TAG) => {
                 let topic = TopicId(input.array()?);
-                let forgotten_below = if tag == CREATED { ProducerId::MAX } else { input.i64()? };
+                let forgotten_below = if tag == CREATED_TAG { ProducerId::MAX } else { input.i64()? };
                 let count = input.count(20)?;
                 let partitions = (0..count).map(|_| Ok((input.i32()?, input.i64()?, input.i64()?)));
                 let partitions = partitions.collect::<Result<_, Corrupt>>()?;
                 Ok(Self::Created { topic, partitions, forgotten_below })
             }
-            DROPPED => Ok(Self::Dropped { topic: TopicId(input.array()?) }),
-            RESERVED => {
+            DROPPED_TAG => Ok(Self::Dropped { topic: TopicId(input.array()?) }),
+            OFFSETS_RESERVED_TAG => {
                 Ok(Self::Reserved { partition: PartitionId::from_bytes(input.array()?), end: input.i64()? })
             }
-            LOG_START_MOVED => Ok(Self::LogStartMoved {
+            LOG_START_MOVED_TAG => Ok(Self::LogStartMoved {
                 partition: PartitionId::from_bytes(input.array()?),
                 to: input.i64()?,
             }),
-            COMPACTED => Ok(Self::Compacted {
+            COMPACTED_TAG => Ok(Self::Compacted {
                 partition: PartitionId::from_bytes(input.array()?),
                 until: input.i64()?,
             }),
-            PRODUCERS_EXPIRED => {
+            PRODUCERS_EXPIRED_TAG => {
                 let expiration_ms = input.i64()?;
                 let count = input.count(PartitionId::BYTES)?;
                 let partitions = (0..count).map(|_| Ok(PartitionId::from_bytes(input.array()?)));
                 let partitions = partitions.collect::<Result<_, Corrupt>>()?;
                 Ok(Self::ProducersExpired { partitions, expiration_ms })
             }
-            SKIPPED => {
+            MIRROR_SKIPPED_TAG => {
                 Ok(Self::Skipped { partition: PartitionId::from_bytes(input.array()?), to: input.i64()? })
             }
-            SEALED => Ok(Self::Sealed(PartitionId::from_bytes(input.array()?))),
-            FORKED => Fork::decode(input).map(Self::Forked),
-            ARRIVING => Ok(Self::Arriving {
+            MIRROR_SEALED_TAG => Ok(Self::Sealed(PartitionId::from_bytes(input.array()?))),
+            FORKED_TAG => Fork::decode(input).map(Self::Forked),
+            MOVE_ARRIVING_TAG => Ok(Self::Arriving {
                 partition: PartitionId::from_bytes(input.array()?),
                 number: input.u64()?,
                 stored_id: PartitionId::from_bytes(input.array()?),
                 start: input.i64()?,
             }),
-            PHASE_SET => Ok(Self::PhaseSet {
+            MOVE_PHASE_SET_TAG => Ok(Self::PhaseSet {
                 partition: PartitionId::from_bytes(input.array()?),
                 phase: snapshot::phase_from_tag(input.u8()?)?,
                 number: input.u64()?,
             }),
-            SERVED => Ok(Self::Served {
+            MOVE_SERVED_TAG => Ok(Self::Served {
                 partition: PartitionId::from_bytes(input.array()?),
                 state: Arc::new(snapshot::decode(input.bytes()?)?),
             }),
-            FORGOTTEN => Ok(Self::Forgotten(PartitionId::from_bytes(input.array()?))),
+            MOVE_FORGOTTEN_TAG => Ok(Self::Forgotten(PartitionId::from_bytes(input.array()?))),
             _ => Err(Corrupt::Unknown("an unknown kind of partition record")),
         }
     }

@@ -12,7 +12,7 @@ use crate::{EpochStart, MoveState, Partition, Transactions};
 impl MoveState {
     /// Returns the state that [`MoveStep::Serve`](crate::MoveStep::Serve) needs for a restored log with these offsets. Each aborted transaction is
     /// given as its producer id, its first offset and the offset of its marker.
-    pub fn restored(
+    pub fn for_restored_log(
         offsets: Range<Offset>,
         aborted: Vec<(ProducerId, Offset, Offset)>,
         forgotten_below: ProducerId,
@@ -36,7 +36,7 @@ mod tests {
     fn finds_overlapping_aborted_transactions() {
         // Producer 1's transaction spans those of 2 and 3. Producer 4's ended before the log start, and producer 2's is listed twice.
         let aborted = vec![(1, 10, 90), (2, 20, 30), (3, 40, 50), (2, 20, 30), (4, 0, 5)];
-        let state = MoveState::restored(8..100, aborted, 0);
+        let state = MoveState::for_restored_log(8..100, aborted, 0);
         let producers = |from, until| -> Vec<ProducerId> {
             let found = state.partition.transactions.aborted(from, until);
             found.iter().map(|aborted| aborted.producer).collect()

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// The interval between checks for idle producers, in milliseconds. It is measured by the times of the partition's journal records.
-const EXPIRY_INTERVAL_MS: i64 = 60_000;
+const PRODUCER_EXPIRY_CHECK_INTERVAL_MS: i64 = 60_000;
 
 /// The state of one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,27 +99,27 @@ impl Partition {
 
     /// Calls [`Partition::expire_producers`] if the check interval, or a shorter `expiration_ms`, has elapsed since the last check.
     pub(crate) fn expire_producers_if_due(&mut self, now_ms: i64, expiration_ms: i64) {
-        if now_ms.saturating_sub(self.last_expiry_check_ms) >= EXPIRY_INTERVAL_MS.min(expiration_ms) {
+        if now_ms.saturating_sub(self.last_expiry_check_ms) >= PRODUCER_EXPIRY_CHECK_INTERVAL_MS.min(expiration_ms) {
             self.last_expiry_check_ms = now_ms;
             self.expire_producers(now_ms, expiration_ms);
         }
     }
 
-    fn is_idle(&self, producer: &Producer, now_ms: i64, expiration_ms: i64) -> bool {
+    fn is_producer_idle(&self, producer: &Producer, now_ms: i64, expiration_ms: i64) -> bool {
         let idle_ms = now_ms.saturating_sub(producer.last_time_ms);
         idle_ms >= expiration_ms && self.transactions.open(producer.id).is_none()
     }
 
     /// Returns true if a producer without an open transaction has been idle for `expiration_ms`.
     pub(crate) fn has_idle_producers(&self, now_ms: i64, expiration_ms: i64) -> bool {
-        self.producers.values().any(|producer| self.is_idle(producer, now_ms, expiration_ms))
+        self.producers.values().any(|producer| self.is_producer_idle(producer, now_ms, expiration_ms))
     }
 
     /// Drops the state of the producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire_producers(&mut self, now_ms: i64, expiration_ms: i64) {
         let mut producers = std::mem::take(&mut self.producers);
         producers.retain(|id, producer| {
-            let is_active = !self.is_idle(producer, now_ms, expiration_ms);
+            let is_active = !self.is_producer_idle(producer, now_ms, expiration_ms);
             // An id from another cluster says nothing about which of this cluster's producers have written here.
             if !is_active && !producer.foreign {
                 self.forgotten_below = self.forgotten_below.max(id.saturating_add(1));

@@ -20,14 +20,14 @@ use klamm_model::{Epoch, Slot};
 use klamm_store::{EntryHash, SnapshotError, Snapshots};
 
 use self::manifest::SaveTarget;
-pub(crate) use self::manifest::{ChunkHashes, LoadedChunks, Manifest};
+pub(crate) use self::manifest::{ChunkHashCache, LoadedChunkRanges, Manifest};
 
 /// The maximum size of a chunk, unless it consists of a single larger pair.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
 /// The size of the two length prefixes of a key-value pair.
-const PAIR_FRAME_BYTES: usize = 8;
+const PAIR_LENGTH_PREFIXES_BYTES: usize = 8;
 /// The maximum number of concurrent store calls for chunks, which hide the latency of a remote store.
-const CONCURRENT_CALLS_MAX: usize = 8;
+const CONCURRENT_STORE_CALLS_MAX: usize = 8;
 /// The mean number of pairs in a chunk: a chunk ends at each key whose hash is a multiple of this.
 const CHUNK_PAIRS_MEAN: u64 = 256;
 /// Checkpoint version 4 adds a slot to each chunk's name.
@@ -60,7 +60,7 @@ pub(crate) struct Chunk {
 }
 
 /// A point where the journal rolled to a new file. The slots below it can be sealed and covered by a snapshot.
-pub(crate) struct Boundary<M> {
+pub(crate) struct RollPoint<M> {
     /// The slots of the file that ends at the boundary.
     pub(crate) slots: std::ops::Range<Slot>,
     /// True if the file is already sealed as a segment, and only its checkpoint is missing.
@@ -89,7 +89,7 @@ fn name(epoch: Epoch, Chunk { hash, saved_at }: Chunk) -> String {
 }
 
 /// Parses the epoch from a chunk's name. Returns None for a name that [`name`] can't have produced.
-fn epoch_of(name: &str) -> Option<Epoch> {
+fn parse_chunk_epoch(name: &str) -> Option<Epoch> {
     match name.split_once('-') {
         None => Some(Epoch(0)),
         Some((epoch, _)) => u32::from_str_radix(epoch, 16).ok().map(Epoch),
@@ -123,7 +123,7 @@ fn put_pair(chunk: &mut BytesMut, key: &[u8], value: &[u8]) {
     }
 }
 
-fn ends_chunk(key: &[u8]) -> bool {
+fn is_chunk_boundary_key(key: &[u8]) -> bool {
     twox_hash::XxHash3_64::oneshot(key).is_multiple_of(CHUNK_PAIRS_MEAN)
 }
 
@@ -131,12 +131,12 @@ fn ends_chunk(key: &[u8]) -> bool {
 fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
     let (mut chunks, mut current) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
-        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_FRAME_BYTES > CHUNK_BYTES_MAX
+        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_LENGTH_PREFIXES_BYTES > CHUNK_BYTES_MAX
         {
             chunks.push(current.split().freeze());
         }
         put_pair(&mut current, &key, &value);
-        if ends_chunk(&key) {
+        if is_chunk_boundary_key(&key) {
             chunks.push(current.split().freeze());
         }
     }
@@ -253,7 +253,7 @@ impl Checkpoint {
             checkpoint.names().zip(state).filter(|(name, _)| !stored_names.contains(name)).collect();
         let target =
             SaveTarget { store, epoch, slot, stored_names: &stored_names, previous_chunks: &previous_chunks };
-        let ((), segments) = try_join(put_all(store, new), manifest.save(&target)).await?;
+        let ((), segments) = try_join(put_chunks(store, new), manifest.save(&target)).await?;
         Ok(Self { segments, ..checkpoint })
     }
 
@@ -284,14 +284,14 @@ impl Checkpoint {
     }
 }
 
-async fn put_all(store: &dyn Snapshots, chunks: Vec<(String, Bytes)>) -> Result<(), SnapshotError> {
+async fn put_chunks(store: &dyn Snapshots, chunks: Vec<(String, Bytes)>) -> Result<(), SnapshotError> {
     let puts = stream::iter(chunks).map(|(name, chunk)| async move { store.put(&name, chunk).await });
-    puts.buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await
+    puts.buffer_unordered(CONCURRENT_STORE_CALLS_MAX).try_collect().await
 }
 
 /// Deletes the chunks of epochs before `epoch`, except the `referenced` ones: those of the checkpoints that the new owner found in the
 /// journal, from the head on. A replaced owner that does not know it yet may still make one of these checkpoints the head, but no other.
-pub(crate) async fn sweep_earlier_epochs(
+pub(crate) async fn delete_chunks_of_earlier_epochs(
     store: &dyn Snapshots,
     epoch: Epoch,
     referenced: &BTreeSet<String>,
@@ -305,9 +305,9 @@ async fn sweep(
     referenced: &BTreeSet<String>,
 ) -> Result<(), SnapshotError> {
     let mut names = store.list().await?;
-    names.retain(|name| epoch_of(name).is_some_and(&includes_epoch) && !referenced.contains(name));
+    names.retain(|name| parse_chunk_epoch(name).is_some_and(&includes_epoch) && !referenced.contains(name));
     let deletions = stream::iter(names).map(|name| async move { store.delete(&name).await });
-    deletions.buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await
+    deletions.buffer_unordered(CONCURRENT_STORE_CALLS_MAX).try_collect().await
 }
 
 #[cfg(test)]

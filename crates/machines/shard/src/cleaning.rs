@@ -36,7 +36,7 @@ enum SweepState {
 }
 
 /// Deletes and merges segments.
-pub(crate) struct Cleaner {
+pub(crate) struct SegmentCleaner {
     shard: ShardId,
     segments: Arc<dyn Segments>,
     /// The shard's progress, through which checkpoints are requested. It is set only for a store that needs a checkpoint before it can
@@ -56,7 +56,7 @@ pub(crate) struct Cleaner {
     failure_log_limit: LogLimit,
 }
 
-impl Cleaner {
+impl SegmentCleaner {
     /// Creates an idle cleaner. It assumes that there are replaced segments, because an earlier owner may have stopped just after a merge.
     pub(crate) fn new(shard: ShardId, store: &ShardStore, progress: &Arc<ShardProgress>) -> Self {
         Self {

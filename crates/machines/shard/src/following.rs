@@ -6,7 +6,7 @@ use klamm_store::{Entry, EntryKind, Head, ReadError, ShardStore, Tail, entry::HE
 
 use crate::{
     checkpoint::{Checkpoint, LoadError},
-    recovery::{READ_BYTES, RecoverError},
+    recovery::{JOURNAL_READ_BYTES, RecoverError},
 };
 
 /// A read-only copy of the state of another broker's shard, as of a slot of its journal.
@@ -106,7 +106,7 @@ impl<M: Machine> Follower<M> {
         loop {
             let Tail { head, next, .. } = self.store.journal.tail().await?;
             let slot = head.as_ref().map(|head| head.slot);
-            let loaded = self.load_from(head, next.slot).await;
+            let loaded = self.load_from_head(head, next.slot).await;
             // Retry a failed load if the head has moved: the owner may have deleted the older checkpoint's chunks and entries during the
             // load.
             if loaded.is_ok() || self.store.journal.tail().await?.head.map(|head| head.slot) == slot {
@@ -115,7 +115,7 @@ impl<M: Machine> Follower<M> {
         }
     }
 
-    async fn load_from(&mut self, head: Option<Head>, end: Slot) -> Result<(), RecoverError> {
+    async fn load_from_head(&mut self, head: Option<Head>, end: Slot) -> Result<(), RecoverError> {
         if planted(Bug::FollowOverGap) {
             self.next = head.map_or(Slot(0), |head| head.slot);
             return self.read().await;
@@ -127,14 +127,14 @@ impl<M: Machine> Follower<M> {
             new.machine = checkpoint.load(&*self.store.snapshots).await?;
             new.next = head.slot;
         }
-        while new.next < end && new.replay_next_entries(READ_BYTES).await?.is_some() {}
+        while new.next < end && new.replay_next_entries(JOURNAL_READ_BYTES).await?.is_some() {}
         *self = new;
         Ok(())
     }
 
     async fn read(&mut self) -> Result<(), RecoverError> {
         // Stop after a short read, which has reached the end. On a slow store, a busy owner could keep a read from ever being empty.
-        while self.replay_next_entries(READ_BYTES).await?.is_some_and(|bytes| bytes >= READ_BYTES) {}
+        while self.replay_next_entries(JOURNAL_READ_BYTES).await?.is_some_and(|bytes| bytes >= JOURNAL_READ_BYTES) {}
         Ok(())
     }
 

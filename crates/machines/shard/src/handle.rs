@@ -21,7 +21,7 @@ use tokio::sync::{
 use crate::halt::Halt;
 
 /// The capacity of a shard's request queue.
-pub(crate) const QUEUE_MAX: usize = 1024;
+pub(crate) const QUEUED_REQUESTS_MAX: usize = 1024;
 
 /// The acknowledgment level of a request, which determines when its reply is released.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub enum ReadyError {
 pub(crate) struct Request<M: Machine> {
     pub(crate) commands: Vec<M::Command>,
     /// Holds the commands instead of `commands` until they are decided, if the caller may withdraw them.
-    pub(crate) revocable: Option<Revocable<M>>,
+    pub(crate) revocable: Option<RevocableCommands<M>>,
     /// The size of the frame that the commands' bytes keep in memory. See [`Shard::submit_shared`].
     pub(crate) pinned_bytes: usize,
     pub(crate) ack: Ack,
@@ -84,7 +84,7 @@ pub(crate) struct Request<M: Machine> {
     pub(crate) reply: oneshot::Sender<Vec<M::Reply>>,
 }
 
-type Revocable<M> = Arc<Mutex<Vec<<M as Machine>::Command>>>;
+type RevocableCommands<M> = Arc<Mutex<Vec<<M as Machine>::Command>>>;
 
 impl<M: Machine> Request<M> {
     /// Takes the revocable commands, so that the caller can no longer withdraw them. A request that was already withdrawn stays empty.
@@ -96,7 +96,7 @@ impl<M: Machine> Request<M> {
 }
 
 /// Withdraws a request's commands when it is dropped, unless the shard has claimed them.
-struct RevokeOnDrop<M: Machine>(Revocable<M>);
+struct RevokeOnDrop<M: Machine>(RevocableCommands<M>);
 
 impl<M: Machine> Drop for RevokeOnDrop<M> {
     fn drop(&mut self) {
@@ -109,7 +109,7 @@ impl<M: Machine> Drop for RevokeOnDrop<M> {
 pub struct ShardProgress {
     /// All slots below this one are durable.
     durable: AtomicU64,
-    /// Wakes the callers of [`Shard::durable_beyond`].
+    /// Wakes the callers of [`Shard::wait_until_durable_beyond`].
     advanced: Notify,
     /// The monotonic time since which the shard has been waiting for the store, in microseconds plus one; 0 if it is not waiting.
     waits_since: AtomicU64,
@@ -128,18 +128,18 @@ impl ShardProgress {
     }
 
     /// Sets the monotonic time since which the shard has been waiting for the store; None if it is not waiting.
-    pub(crate) fn set_waits_since(&self, since: Option<Duration>) {
+    pub(crate) fn set_store_wait_start(&self, since: Option<Duration>) {
         let micros = since.map_or(0, |since| since.as_micros() as u64 + 1);
         self.waits_since.store(micros, Ordering::Relaxed);
     }
 
     /// Records the latency and size of an entry that has become durable.
-    pub(crate) fn count_append(&self, took: Duration, bytes: u32) {
+    pub(crate) fn record_durable_append(&self, took: Duration, bytes: u32) {
         self.appends.count(took);
         self.appended_bytes.fetch_add(bytes.into(), Ordering::Relaxed);
     }
 
-    pub(crate) fn set_checkpointed(&self, now: Duration) {
+    pub(crate) fn set_last_checkpoint_time(&self, now: Duration) {
         self.checkpointed.store(now.as_micros() as u64 + 1, Ordering::Relaxed);
     }
 
@@ -232,7 +232,7 @@ impl<M: Machine> Shard<M> {
     }
 
     async fn enqueue(&self, request: Request<M>) -> Result<(), ShardError> {
-        const QUEUE_WAIT: Duration = Duration::from_secs(30);
+        const ENQUEUE_TIMEOUT: Duration = Duration::from_secs(30);
         let sent = match self.enqueue_lock.try_read() {
             Ok(_no_sender_waits) => self.queue.try_send(request),
             Err(_) => Err(TrySendError::Full(request)),
@@ -245,7 +245,7 @@ impl<M: Machine> Shard<M> {
                     let _first = self.enqueue_lock.write().await;
                     self.queue.send(request).await
                 };
-                match tokio::time::timeout(QUEUE_WAIT, waiting).await {
+                match tokio::time::timeout(ENQUEUE_TIMEOUT, waiting).await {
                     Ok(Ok(())) => {}
                     Ok(Err(_)) => return Err(ShardError::NotServing),
                     Err(_) => return Err(ShardError::Busy),
@@ -290,7 +290,7 @@ impl<M: Machine> Shard<M> {
     /// Seals the active journal file, and trims the journal to a checkpoint that starts after this call. Returns false if the disk is full,
     /// the shard lost its journal, or the store took too long.
     pub async fn checkpoint(&self) -> bool {
-        const CHECKPOINT_WAIT: Duration = Duration::from_secs(30);
+        const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(30);
         let (request, done) = oneshot::channel();
         {
             let mut requests = self.progress.checkpoint_requests.lock();
@@ -302,7 +302,7 @@ impl<M: Machine> Shard<M> {
         tokio::select! { biased;
             succeeded = succeeded => succeeded,
             () = self.terminated() => false,
-            () = tokio::time::sleep(CHECKPOINT_WAIT) => false,
+            () = tokio::time::sleep(CHECKPOINT_TIMEOUT) => false,
         }
     }
 
@@ -312,7 +312,7 @@ impl<M: Machine> Shard<M> {
     }
 
     /// Waits until [`Self::durable`] is above this slot.
-    pub async fn durable_beyond(&self, slot: Slot) {
+    pub async fn wait_until_durable_beyond(&self, slot: Slot) {
         loop {
             let advanced = self.progress.advanced.notified();
             if self.durable() > slot {

@@ -9,14 +9,14 @@ use crate::{
     checkpoint::{Checkpoint, LoadError},
     following::{self, FollowError},
     partitions::LiveOffsets,
-    recovery::{READ_BYTES, RecoverError},
+    recovery::{JOURNAL_READ_BYTES, RecoverError},
 };
 
 /// The maximum number of times that a shard is read again because its owner changed it during the read.
-const RETRIES_MAX: usize = 5;
+const REREADS_MAX: usize = 5;
 
 /// The result of inspecting a shard in its stores.
-pub struct Inspected<M> {
+pub struct ShardInspection<M> {
     /// The state at the end of the journal.
     pub machine: M,
     /// The number of journal entries after the newest checkpoint.
@@ -29,8 +29,8 @@ pub struct Inspected<M> {
 ///
 /// # Errors
 /// The error that [`crate::Shard`] would report while it loads.
-pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, FollowError> {
-    read_stable(store, |_| None).await
+pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<ShardInspection<M>, FollowError> {
+    read_until_stable(store, |_| None).await
 }
 
 /// Inspects a partition shard. A segment without live records is not reported as missing, because the owner may have deleted it although
@@ -39,8 +39,8 @@ pub async fn inspect<M: Machine>(store: &ShardStore) -> Result<Inspected<M>, Fol
 /// # Errors
 /// Those of [`inspect`].
 #[klamm_env::boxed]
-pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitions>, FollowError> {
-    read_stable(store, |machine: &Partitions| {
+pub async fn inspect_partitions(store: &ShardStore) -> Result<ShardInspection<Partitions>, FollowError> {
+    read_until_stable(store, |machine: &Partitions| {
         let mut live = LiveOffsets::default();
         for (id, partition) in machine.iter() {
             live.add(&layers::all(&partition.layers, id), partition.log_start_offset);
@@ -51,10 +51,10 @@ pub async fn inspect_partitions(store: &ShardStore) -> Result<Inspected<Partitio
 }
 
 /// Reads the shard until two consecutive reads report the same error or missing segments, because a concurrent owner can cause either.
-async fn read_stable<M: Machine>(
+async fn read_until_stable<M: Machine>(
     store: &ShardStore,
     live: fn(&M) -> Option<LiveOffsets>,
-) -> Result<Inspected<M>, FollowError> {
+) -> Result<ShardInspection<M>, FollowError> {
     let (mut previous, mut retries) = (Ok(Vec::new()), 0);
     loop {
         let result = read(store, live).await;
@@ -62,7 +62,7 @@ async fn read_stable<M: Machine>(
             Ok(inspected) => Ok(inspected.storage.missing.clone()),
             Err(error) => Err(error.clone()),
         };
-        if findings.as_ref().is_ok_and(Vec::is_empty) || findings == previous || retries == RETRIES_MAX {
+        if findings.as_ref().is_ok_and(Vec::is_empty) || findings == previous || retries == REREADS_MAX {
             return result.map_err(|error| FollowError::new(error, store));
         }
         (previous, retries) = (findings, retries + 1);
@@ -72,20 +72,20 @@ async fn read_stable<M: Machine>(
 async fn read<M: Machine>(
     store: &ShardStore,
     live: fn(&M) -> Option<LiveOffsets>,
-) -> Result<Inspected<M>, RecoverError> {
+) -> Result<ShardInspection<M>, RecoverError> {
     let tail = store.journal.tail().await?;
     let (mut machine, mut slot) = (M::default(), Slot(0));
     if let Some(head) = &tail.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;
         machine = checkpoint.load(&*store.snapshots).await?;
-        checkpoint.begin_segments(store, tail.next.epoch).await??;
+        checkpoint.init_segment_store(store, tail.next.epoch).await??;
         slot = head.slot;
     } else {
         store.segments.begin(tail.next.epoch, slot, Vec::new()).await?;
     }
     let entries = tail.next.slot.0.saturating_sub(slot.0);
     while slot < tail.next.slot {
-        let batch = store.journal.read(slot, READ_BYTES).await?;
+        let batch = store.journal.read(slot, JOURNAL_READ_BYTES).await?;
         let Some(last) = batch.last() else { break };
         slot = last.header.key.slot.next();
         batch.into_iter().try_for_each(|entry| following::replay(&mut machine, entry))?;
@@ -94,5 +94,5 @@ async fn read<M: Machine>(
     let is_dead = |info: &&CompressedSegment| live.as_ref().is_some_and(|live| !live.needs(info));
     let dead: Vec<_> = segments.iter().filter(is_dead).map(|info| info.id).collect();
     let storage = store.segments.check_except(&dead).await?;
-    Ok(Inspected { machine, entries, storage })
+    Ok(ShardInspection { machine, entries, storage })
 }

@@ -32,10 +32,10 @@ pub use following::{FollowError, Follower};
 pub use halt::{Halt, HaltCause};
 pub use handle::{Ack, ReadyError, Shard, ShardError, ShardProgress, ShardState};
 pub use image::{Image, ImageView, Observer};
-pub use inspection::{Inspected, inspect, inspect_partitions};
+pub use inspection::{ShardInspection, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
-    CheckStep, Compacted, CompactionPlan, DirtyStats, EraseError, Fetched, PartitionRead, PartitionView,
+    DamageCheckStep, Compacted, CompactionPlan, DirtyStats, EraseError, Fetched, PartitionRead, PartitionView,
     Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory, SegmentMetrics, TimestampQuery, Waiter,
     Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
 };

@@ -24,7 +24,7 @@ use klamm_model::PartitionId;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};
 
-pub use check::CheckStep;
+pub use check::DamageCheckStep;
 pub use compacting::{Compacted, CompactionPlan, DirtyStats};
 pub use erasure::EraseError;
 pub(crate) use erasure::LiveOffsets;

@@ -35,7 +35,7 @@ pub(crate) enum EntryContent<M: Machine> {
 }
 
 /// A journal entry that was appended, but is not durable yet.
-pub(crate) struct InFlight<M: Machine> {
+pub(crate) struct InFlightEntry<M: Machine> {
     pub(crate) key: Key,
     pub(crate) time_ms: i64,
     /// The monotonic time of the append, and the size of the payload in bytes.
@@ -54,7 +54,7 @@ pub(crate) enum WriteNotice {
     Never,
 }
 
-impl<M: Machine> InFlight<M> {
+impl<M: Machine> InFlightEntry<M> {
     /// Releases the `acks=1` replies once the entry is written. Returns true if those of later entries may be released too.
     fn poll_written(&mut self, cx: &mut Context<'_>, has_released: &mut bool) -> bool {
         if let WriteNotice::Waiting(write_notice) = &mut self.write_notice {
@@ -76,7 +76,7 @@ impl<M: Machine> InFlight<M> {
 
 /// Releases the `acks=1` replies of written entries, in slot order. Returns `Ready` if it released any.
 pub(crate) fn poll_written<M: Machine>(
-    in_flight: &mut VecDeque<InFlight<M>>,
+    in_flight: &mut VecDeque<InFlightEntry<M>>,
     cx: &mut Context<'_>,
 ) -> Poll<()> {
     let mut has_released = false;
@@ -85,7 +85,7 @@ pub(crate) fn poll_written<M: Machine>(
 }
 
 /// The records of a journal entry that is still being built.
-pub(crate) struct Draft<M: Machine> {
+pub(crate) struct DraftEntry<M: Machine> {
     payload: PayloadWriter,
     records: Vec<(M::Record, usize)>,
     /// The position in the payload where the current request's records start.
@@ -94,7 +94,7 @@ pub(crate) struct Draft<M: Machine> {
     pub(crate) proves_ownership: bool,
 }
 
-impl<M: Machine> Draft<M> {
+impl<M: Machine> DraftEntry<M> {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let payload = PayloadWriter::with_capacity(bytes);
         Self { payload, records: Vec::new(), request: Mark::default(), proves_ownership: false }
@@ -119,7 +119,7 @@ impl<M: Machine> Draft<M> {
     }
 
     /// Copies the shared bytes of the current request's records, so that they no longer keep the request's frame in memory.
-    pub(crate) fn unshare_request(&mut self) {
+    pub(crate) fn copy_out_of_request_frame(&mut self) {
         self.payload.unshare_since(self.request);
     }
 
@@ -134,7 +134,7 @@ impl<M: Machine> Draft<M> {
     /// Returns the payload, and each record with its served bytes, which are slices of the payload.
     pub(crate) fn finish(self) -> (Vec<Bytes>, Vec<PositionedRecord<M::Record>>) {
         let pieces = self.payload.finish();
-        let mut cursor = Cursor { pieces: &pieces, piece: 0, start: 0 };
+        let mut cursor = PayloadCursor { pieces: &pieces, piece: 0, start: 0 };
         let place = |(record, start): (M::Record, usize)| {
             let (at, served) = match record.served() {
                 Some(range) => (start + range.start, cursor.slice(start + range.start, range.len())),
@@ -148,13 +148,13 @@ impl<M: Machine> Draft<M> {
 }
 
 /// Extracts byte ranges, at increasing positions, from a payload that consists of several pieces.
-struct Cursor<'a> {
+struct PayloadCursor<'a> {
     pieces: &'a [Bytes],
     piece: usize,
     start: usize,
 }
 
-impl Cursor<'_> {
+impl PayloadCursor<'_> {
     fn slice(&mut self, at: usize, bytes: usize) -> ServedBytes {
         while at - self.start >= self.pieces[self.piece].len() {
             self.start += self.pieces[self.piece].len();

@@ -14,7 +14,7 @@ use klamm_store::{CompressedSegment, Entry, EntryHash, EntryKind, Head, ShardSto
 
 use crate::{
     FollowError, Partitions, PartitionsView, Shard, ShardState, View as _,
-    checkpoint::{Checkpoint, LoadError, LoadedChunks},
+    checkpoint::{Checkpoint, LoadError, LoadedChunkRanges},
     recovery::{RecoverError, replay},
 };
 
@@ -34,7 +34,7 @@ pub struct ReadReplica {
     /// Batches below this slot are read from segments.
     sealed: Slot,
     /// The chunks of the manifest that the segment store has loaded.
-    chunks: LoadedChunks,
+    chunks: LoadedChunkRanges,
 }
 
 impl ReadReplica {
@@ -56,7 +56,7 @@ impl ReadReplica {
             next: Slot(0),
             hash: None,
             sealed: Slot(0),
-            chunks: LoadedChunks::default(),
+            chunks: LoadedChunkRanges::default(),
         };
         if let Some(head) = head {
             replica.restore(head).await.map_err(|error| FollowError::new(error, &replica.store))?;
@@ -85,10 +85,10 @@ impl ReadReplica {
     /// # Errors
     /// As [`Self::load`]. The view stays correct as of an earlier slot. To continue, load a new replica.
     pub async fn advance_to(&mut self, end: Slot) -> Result<(), FollowError> {
-        self.publish_below(end).await.map_err(|error| FollowError::new(error, &self.store))
+        self.publish_entries_below(end).await.map_err(|error| FollowError::new(error, &self.store))
     }
 
-    async fn publish_below(&mut self, end: Slot) -> Result<(), RecoverError> {
+    async fn publish_entries_below(&mut self, end: Slot) -> Result<(), RecoverError> {
         let journal = Arc::clone(&self.store.journal);
         while self.next < end {
             let slots = self.next.0..end.0.min(self.next.0 + CONCURRENT_READS_MAX);
@@ -122,7 +122,7 @@ impl ReadReplica {
         let checkpoint = replay(entry, &mut self.machine, &mut self.view, &BTreeMap::new())?;
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.slot > self.sealed) {
             let is_updated =
-                self.sealed > Slot(0) && checkpoint.update_segments(&self.store, &mut self.chunks).await??;
+                self.sealed > Slot(0) && checkpoint.update_segment_store(&self.store, &mut self.chunks).await??;
             let segments = if is_updated {
                 self.store.segments.list_compressed().await?
             } else {
@@ -142,7 +142,7 @@ impl ReadReplica {
         checkpoint: &Checkpoint,
     ) -> Result<Vec<CompressedSegment>, RecoverError> {
         // No owner has epoch 0, so the store reports a deleted segment as `Gone` rather than as data loss.
-        self.chunks = checkpoint.begin_segments(&self.store, Epoch(0)).await??;
+        self.chunks = checkpoint.init_segment_store(&self.store, Epoch(0)).await??;
         Ok(self.store.segments.list_compressed().await?)
     }
 }

@@ -14,18 +14,18 @@ use klamm_store::{
 
 use crate::{
     PositionedRecord, PublishedEntry, ServedBytes, TakeoverPermit, View,
-    checkpoint::{Boundary, Checkpoint, LoadError},
+    checkpoint::{RollPoint, Checkpoint, LoadError},
 };
 
 /// The number of bytes of the journal that one read requests.
-pub(crate) const READ_BYTES: usize = 4 << 20;
+pub(crate) const JOURNAL_READ_BYTES: usize = 4 << 20;
 
 /// The state of a shard that has been taken over and loaded, and is ready to serve.
 pub(crate) struct Loaded<M> {
     pub(crate) machine: M,
     pub(crate) ownership: Ownership,
     /// Complete files that are not sealed yet, or not covered by a checkpoint.
-    pub(crate) boundaries: Vec<Boundary<M>>,
+    pub(crate) boundaries: Vec<RollPoint<M>>,
     /// The first slot of the active file.
     pub(crate) file_start: Slot,
     /// The names of the chunks that any checkpoint in the journal refers to, from the head on.
@@ -144,7 +144,7 @@ async fn load<M: Machine, V: View<M>>(
     if let Some(checkpoint) = &start {
         let loaded = async {
             let machine: M = checkpoint.load(&*store.snapshots).await?;
-            Ok::<_, LoadError>((machine, checkpoint.begin_segments(store, ownership.epoch).await?))
+            Ok::<_, LoadError>((machine, checkpoint.init_segment_store(store, ownership.epoch).await?))
         };
         let (restored, segments_result) = match loaded.await {
             Err(LoadError::Store(SnapshotError::Missing(_)))
@@ -182,7 +182,7 @@ async fn load<M: Machine, V: View<M>>(
     let (mut boundaries, mut states, mut replayed, mut newer) = (Vec::new(), BTreeMap::new(), 0, None);
     let mut last_time_ms = i64::MIN;
     while slot <= ownership.takeover {
-        let entries = store.journal.read(slot, READ_BYTES).await?;
+        let entries = store.journal.read(slot, JOURNAL_READ_BYTES).await?;
         if entries.is_empty() {
             let what = "it was there when the journal was scanned, and is gone".to_owned();
             return Err(klamm_store::ReadError::Damaged { slot, what }.into());
@@ -194,7 +194,7 @@ async fn load<M: Machine, V: View<M>>(
             }
             if let Some((slots, sealed)) = ends.remove(&entry.header.key.slot) {
                 let boundary_entry = Some((entry.header.key.epoch, entry.header.hash()));
-                boundaries.push(Boundary { slots, sealed, machine: machine.clone(), entry: boundary_entry });
+                boundaries.push(RollPoint { slots, sealed, machine: machine.clone(), entry: boundary_entry });
             }
             slot = entry.header.key.slot.next();
             replayed += 1;

@@ -4,7 +4,7 @@ use klamm_machine::{PayloadWriter, Record, SPACE_AS_ENCODED};
 use klamm_store::{Segments, entry::HEADER_BYTES};
 
 /// Returns the bytes to reserve for a command before it is decided. A command of unknown size usually needs far less than the estimate.
-pub(crate) fn estimate(space: u64) -> u64 {
+pub(crate) fn bytes_to_reserve(space: u64) -> u64 {
     if space == SPACE_AS_ENCODED { 16 << 10 } else { space }
 }
 

@@ -33,11 +33,11 @@ use self::{
 };
 use crate::{
     Shard, ShardState, TakeoverPermit, View,
-    checkpoint::{Boundary, Checkpoint, ChunkHashes},
-    cleaning::Cleaner,
+    checkpoint::{RollPoint, Checkpoint, ChunkHashCache},
+    cleaning::SegmentCleaner,
     halt::Halt,
-    handle::{QUEUE_MAX, Request, ShardProgress},
-    pipeline::{InFlight, poll_written},
+    handle::{QUEUED_REQUESTS_MAX, Request, ShardProgress},
+    pipeline::{InFlightEntry, poll_written},
     recovery::{self, Loaded},
 };
 
@@ -80,7 +80,7 @@ pub struct ShardConfig {
 impl<M: Machine> Shard<M> {
     /// Spawns the shard's task. The shard is [`ShardState::Loading`] until it has been taken over and loaded.
     pub fn start<V: View<M>>(env: Env, store: ShardStore, config: ShardConfig, view: V) -> Self {
-        let (queue, requests) = mpsc::channel(QUEUE_MAX);
+        let (queue, requests) = mpsc::channel(QUEUED_REQUESTS_MAX);
         let (state_sender, state) = watch::channel(ShardState::Loading);
         let (stop, stop_signal) = watch::channel(false);
         let (progress, is_remote) = (Arc::<ShardProgress>::default(), store.is_shared);
@@ -130,7 +130,7 @@ async fn run<M: Machine, V: View<M>>(
             }
         };
         context.progress.set_durable(loaded.ownership.next.slot);
-        context.progress.set_waits_since(None);
+        context.progress.set_store_wait_start(None);
         context.state.send_replace(ShardState::Serving(loaded.ownership.epoch));
 
         let mut owner = Owner::new(&context, loaded, &mut view);
@@ -203,7 +203,7 @@ async fn take_over<M: Machine, V: View<M>>(
             }
             Err(error) => {
                 let first_attempt = context.progress.waits_since().unwrap_or(started);
-                context.progress.set_waits_since(Some(first_attempt));
+                context.progress.set_store_wait_start(Some(first_attempt));
                 tracing::warn!(shard = shard.0, %error, "the shard could not be loaded; trying again");
             }
         }
@@ -230,11 +230,11 @@ struct Owner<'a, M: Machine, V> {
     /// All slots below this one are durable.
     durable: Slot,
     /// The entries that are appended but not yet durable, in slot order.
-    in_flight: VecDeque<InFlight<M>>,
+    in_flight: VecDeque<InFlightEntry<M>>,
     /// One future for each entry of `in_flight`.
     appends: FuturesOrdered<BoxFuture<'static, Result<(), AppendError>>>,
     /// The rolled files that no checkpoint covers yet, oldest first. The background job works on the first.
-    boundaries: VecDeque<Boundary<M>>,
+    boundaries: VecDeque<RollPoint<M>>,
     /// The first slot of the active file.
     file_start: Slot,
     /// When the active file received its first records, by the monotonic clock.
@@ -248,11 +248,11 @@ struct Owner<'a, M: Machine, V> {
     trimmed: Slot,
     /// The newest checkpoint of this owner.
     checkpoint: Option<Checkpoint>,
-    chunk_hashes: ChunkHashes,
+    chunk_hashes: ChunkHashCache,
     /// Callers of [`Shard::checkpoint`], each with the slot that the journal's head has to reach.
     checkpoint_waiters: Vec<(Slot, oneshot::Sender<()>)>,
     background_job: Option<BoxFuture<'static, Result<JobOutput, SegmentError>>>,
-    cleaner: Cleaner,
+    cleaner: SegmentCleaner,
     checkpoint_log_limit: LogLimit,
     seal_log_limit: LogLimit,
 }
@@ -308,10 +308,10 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
-            chunk_hashes: ChunkHashes::default(),
+            chunk_hashes: ChunkHashCache::default(),
             checkpoint_waiters: Vec::new(),
             background_job: Some(sweep.map(Ok).boxed()),
-            cleaner: Cleaner::new(context.config.shard, &context.store, &context.progress),
+            cleaner: SegmentCleaner::new(context.config.shard, &context.store, &context.progress),
             checkpoint_log_limit: LogLimit::once_per_minute(),
             seal_log_limit: LogLimit::once_per_minute(),
         }

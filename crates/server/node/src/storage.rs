@@ -10,7 +10,7 @@ use klamm_broker::Coordinators;
 use klamm_cluster::{Cluster, ShardRole};
 use klamm_env::Env;
 use klamm_model::ShardId;
-use klamm_shard::{FollowError, Inspected, inspect, inspect_partitions};
+use klamm_shard::{FollowError, ShardInspection, inspect, inspect_partitions};
 use klamm_store::StorageCheck;
 use tokio::time::timeout;
 
@@ -93,7 +93,7 @@ pub async fn check(config: &Config, env: &Env) -> Result<Vec<ShardReport>, Store
     let unreadable = |shard: ShardId| {
         move |error: FollowError| StoreError::Refused(format!("shard {shard} can't be read: {error}"))
     };
-    fn report<M>(shard: ShardId, holds: String, found: Inspected<M>) -> ShardReport {
+    fn report<M>(shard: ShardId, holds: String, found: ShardInspection<M>) -> ShardReport {
         ShardReport { shard: shard.0, holds, entries: found.entries, storage: found.storage }
     }
     let id = ShardId::CLUSTER;

@@ -15,22 +15,22 @@ use klamm_store::{ManifestEntry, SegmentError, ShardStore, SnapshotError, Snapsh
 use parking_lot::Mutex;
 
 use super::{
-    CHUNK_BYTES_MAX, CONCURRENT_CALLS_MAX, Checkpoint, Chunk, LoadError, PAIR_FRAME_BYTES, ends_chunk, hash,
+    CHUNK_BYTES_MAX, CONCURRENT_STORE_CALLS_MAX, Checkpoint, Chunk, LoadError, PAIR_LENGTH_PREFIXES_BYTES, is_chunk_boundary_key, hash,
     name, pairs, put_pair,
 };
 
 /// The maximum number of new chunks in an incremental update, which holds them all in memory. Above it, the whole manifest is streamed.
-const UPDATE_CHUNKS_MAX: usize = 128;
+const INCREMENTAL_UPDATE_CHUNKS_MAX: usize = 128;
 
 /// A cache of the content hashes of the manifest chunks that the owner saved last, keyed by [`ManifestChunk::fingerprint`]. Clones share the cache.
 #[derive(Clone, Default)]
-pub(crate) struct ChunkHashes(Arc<Mutex<BTreeMap<u128, u128>>>);
+pub(crate) struct ChunkHashCache(Arc<Mutex<BTreeMap<u128, u128>>>);
 
 /// The manifest chunks that a store has loaded: the key range of each, keyed by the chunk's hash.
 #[derive(Default)]
-pub(crate) struct LoadedChunks(BTreeMap<u128, RangeInclusive<Bytes>>);
+pub(crate) struct LoadedChunkRanges(BTreeMap<u128, RangeInclusive<Bytes>>);
 
-impl LoadedChunks {
+impl LoadedChunkRanges {
     fn insert(&mut self, chunk: Chunk, pairs: &[SnapshotPair]) {
         if let Some((first, last)) = pairs.first().zip(pairs.last()) {
             // Copy the keys, because a slice would keep the whole chunk in memory.
@@ -43,7 +43,7 @@ impl LoadedChunks {
 #[derive(Default)]
 pub(crate) struct Manifest {
     parts: Vec<ManifestChunk>,
-    hashes: ChunkHashes,
+    hashes: ChunkHashCache,
 }
 
 /// The manifest entries that make up one chunk.
@@ -86,14 +86,14 @@ impl ManifestChunk {
 
 impl Manifest {
     /// Divides sorted entries into chunks, by the same rule as [`super::chunks`].
-    pub(crate) fn new(entries: Vec<Arc<dyn ManifestEntry>>, hashes: ChunkHashes) -> Self {
+    pub(crate) fn new(entries: Vec<Arc<dyn ManifestEntry>>, hashes: ChunkHashCache) -> Self {
         let (mut parts, mut current) = (Vec::new(), ManifestChunk::default());
         for entry in entries {
-            let bytes = entry.key().len() + entry.value_bytes() + PAIR_FRAME_BYTES;
+            let bytes = entry.key().len() + entry.value_bytes() + PAIR_LENGTH_PREFIXES_BYTES;
             if current.bytes > 0 && current.bytes + bytes > CHUNK_BYTES_MAX {
                 parts.push(std::mem::take(&mut current));
             }
-            let is_last = ends_chunk(entry.key());
+            let is_last = is_chunk_boundary_key(entry.key());
             current.entries.push(entry);
             current.bytes += bytes;
             if is_last {
@@ -106,17 +106,17 @@ impl Manifest {
         Self { parts, hashes }
     }
 
-    /// Saves the chunks that the store lacks, and returns references to all chunks. At most [`CONCURRENT_CALLS_MAX`] are in memory at a time.
+    /// Saves the chunks that the store lacks, and returns references to all chunks. At most [`CONCURRENT_STORE_CALLS_MAX`] are in memory at a time.
     pub(super) async fn save(&self, target: &SaveTarget<'_>) -> Result<Vec<Chunk>, SnapshotError> {
-        let saves: Vec<_> = self.parts.iter().map(|part| self.save_part(part, target)).collect();
+        let saves: Vec<_> = self.parts.iter().map(|part| self.save_chunk(part, target)).collect();
         let saved: Vec<(Option<u128>, Chunk)> =
-            stream::iter(saves).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
+            stream::iter(saves).buffered(CONCURRENT_STORE_CALLS_MAX).try_collect().await?;
         let hashes = saved.iter().filter_map(|(fingerprint, chunk)| Some(((*fingerprint)?, chunk.hash)));
         *self.hashes.0.lock() = hashes.collect();
         Ok(saved.into_iter().map(|(_, chunk)| chunk).collect())
     }
 
-    async fn save_part(
+    async fn save_chunk(
         &self,
         part: &ManifestChunk,
         target: &SaveTarget<'_>,
@@ -143,36 +143,36 @@ impl Manifest {
 impl Checkpoint {
     /// Initializes the segment store for `epoch` with this checkpoint's manifest. The outer error means that a chunk could not be loaded.
     /// The inner error comes from the segment store.
-    pub(crate) async fn begin_segments(
+    pub(crate) async fn init_segment_store(
         &self,
         store: &ShardStore,
         epoch: Epoch,
-    ) -> Result<Result<LoadedChunks, SegmentError>, LoadError> {
+    ) -> Result<Result<LoadedChunkRanges, SegmentError>, LoadError> {
         let progress = Mutex::new(LoadProgress::default());
         let loads: Vec<_> =
-            self.segments.iter().map(|chunk| self.stream_part(*chunk, store, &progress)).collect();
-        let manifest = stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).boxed();
+            self.segments.iter().map(|chunk| self.load_and_track_manifest_chunk(*chunk, store, &progress)).collect();
+        let manifest = stream::iter(loads).buffered(CONCURRENT_STORE_CALLS_MAX).boxed();
         let result = store.segments.begin_streamed(epoch, self.slot, manifest).await;
         let LoadProgress { loaded, failure } = std::mem::take(&mut *progress.lock());
         failure.map_or(Ok(result.map(|()| loaded)), Err)
     }
 
     /// Updates a read replica's segment store from the manifest of `loaded` to this checkpoint's, loading only the chunks that differ. On
-    /// success, `loaded` is updated too. Returns false if the caller must use [`Checkpoint::begin_segments`] instead, which has the same
+    /// success, `loaded` is updated too. Returns false if the caller must use [`Checkpoint::init_segment_store`] instead, which has the same
     /// errors.
-    pub(crate) async fn update_segments(
+    pub(crate) async fn update_segment_store(
         &self,
         store: &ShardStore,
-        loaded: &mut LoadedChunks,
+        loaded: &mut LoadedChunkRanges,
     ) -> Result<Result<bool, SegmentError>, LoadError> {
         let new: Vec<Chunk> =
             self.segments.iter().copied().filter(|chunk| !loaded.0.contains_key(&chunk.hash)).collect();
-        if new.len() > UPDATE_CHUNKS_MAX {
+        if new.len() > INCREMENTAL_UPDATE_CHUNKS_MAX {
             return Ok(Ok(false));
         }
-        let loads: Vec<_> = new.iter().map(|chunk| self.load_part(*chunk, store)).collect();
+        let loads: Vec<_> = new.iter().map(|chunk| self.load_manifest_chunk(*chunk, store)).collect();
         let parts: Vec<Vec<SnapshotPair>> =
-            stream::iter(loads).buffered(CONCURRENT_CALLS_MAX).try_collect().await?;
+            stream::iter(loads).buffered(CONCURRENT_STORE_CALLS_MAX).try_collect().await?;
 
         let referenced: BTreeSet<u128> = self.segments.iter().map(|chunk| chunk.hash).collect();
         let obsolete = loaded.0.iter().filter(|(hash, _)| !referenced.contains(*hash));
@@ -189,19 +189,19 @@ impl Checkpoint {
     }
 
     /// Loads a manifest chunk and decodes its key-value pairs.
-    async fn load_part(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<SnapshotPair>, LoadError> {
+    async fn load_manifest_chunk(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<SnapshotPair>, LoadError> {
         let bytes = self.load_chunk(chunk, &*store.snapshots).await?;
         Ok(pairs(bytes).collect::<Result<Vec<SnapshotPair>, Corrupt>>()?)
     }
 
-    /// Calls [`Checkpoint::load_part`] for the stream that the segment store consumes, and records the outcome in `progress`.
-    async fn stream_part(
+    /// Calls [`Checkpoint::load_manifest_chunk`] for the stream that the segment store consumes, and records the outcome in `progress`.
+    async fn load_and_track_manifest_chunk(
         &self,
         chunk: Chunk,
         store: &ShardStore,
         progress: &Mutex<LoadProgress>,
     ) -> Result<Vec<SnapshotPair>, SegmentError> {
-        match self.load_part(chunk, store).await {
+        match self.load_manifest_chunk(chunk, store).await {
             Ok(pairs) => {
                 progress.lock().loaded.insert(chunk, &pairs);
                 Ok(pairs)
@@ -218,7 +218,7 @@ impl Checkpoint {
 /// The outcome of the chunk loads that the segment store has requested so far.
 #[derive(Default)]
 struct LoadProgress {
-    loaded: LoadedChunks,
+    loaded: LoadedChunkRanges,
     /// The first load error. It is stored here because the stream can only carry a `SegmentError`.
     failure: Option<LoadError>,
 }
@@ -264,7 +264,7 @@ mod tests {
     #[derive(Default)]
     struct Owner {
         store: MemoryStore,
-        hashes: ChunkHashes,
+        hashes: ChunkHashCache,
         last: Option<Checkpoint>,
     }
 

@@ -19,7 +19,7 @@ impl Checkpoint {
     }
 
     /// Returns the exclusive end of the slots that the snapshot covers.
-    pub fn covers_below(&self) -> Slot {
+    pub fn end_slot(&self) -> Slot {
         self.slot
     }
 

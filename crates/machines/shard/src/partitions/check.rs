@@ -7,19 +7,19 @@ use klamm_store::{BatchAt, SegmentError};
 
 use super::{
     PartitionView, Partitions, ReadError,
-    read::{READ_ATTEMPTS_MAX, count_fitting},
+    read::{READ_ATTEMPTS_MAX, count_fitting_batches},
 };
 
 /// The approximate number of bytes that one step of a check reads.
-const STEP_BYTES: usize = 4 << 20;
+const CHECK_STEP_BYTES: usize = 4 << 20;
 /// The maximum number of unsealed batches that one step of a check reads.
-const STEP_BATCHES: usize = 4096;
+const CHECK_STEP_BATCHES_MAX: usize = 4096;
 /// The maximum number of damaged offset ranges that are stored for a partition.
 const DAMAGED_RANGES_MAX: usize = 16;
 
 /// The result of one step of checking a partition for damage.
 #[derive(Debug, Default)]
-pub struct CheckStep {
+pub struct DamageCheckStep {
     /// The offset at which the next step starts. It does not advance at the end of the log.
     pub next: Offset,
     /// The number of bytes that the step read.
@@ -33,14 +33,14 @@ pub struct CheckStep {
 impl Partitions {
     /// Checks the next batches from offset `from` on. It always reads them from the store, even if they are in the in-memory tail.
     #[klamm_env::boxed]
-    pub async fn check(&self, view: &PartitionView, from: Offset) -> Result<CheckStep, ReadError> {
+    pub async fn check(&self, view: &PartitionView, from: Offset) -> Result<DamageCheckStep, ReadError> {
         let (mut tries, mut may_repair) = (0, true);
         let step = loop {
             if view.state.lock().dropped {
                 return Err(ReadError::Dropped);
             }
             tries += 1;
-            match self.try_check(view, from.max(view.watermarks().log_start), &mut may_repair).await {
+            match self.try_check_for_damage(view, from.max(view.watermarks().log_start), &mut may_repair).await {
                 Ok(Some(step)) => break step,
                 // The segment was repaired or merged, so retry.
                 Ok(None) => {}
@@ -55,23 +55,23 @@ impl Partitions {
     }
 
     /// Performs one attempt of `check`. Returns None if it repaired a segment and the caller must retry. `may_repair` allows one repair.
-    async fn try_check(
+    async fn try_check_for_damage(
         &self,
         view: &PartitionView,
         from: Offset,
         may_repair: &mut bool,
-    ) -> Result<Option<CheckStep>, SegmentError> {
+    ) -> Result<Option<DamageCheckStep>, SegmentError> {
         let (sealed, mut batches, end) = {
             let state = view.state.lock();
-            let open = state.open.range(state.unsealed_index_at(from)..).take(STEP_BATCHES);
+            let open = state.open.range(state.unsealed_index_at(from)..).take(CHECK_STEP_BATCHES_MAX);
             (state.extents.iter_from_offset(from).next(), Vec::from_iter(open.copied()), state.high_watermark)
         };
         let first =
             sealed.map(|(_, extent)| extent.base_offset).or(batches.first().map(|batch| batch.base_offset));
         if let Some(lost) = view.lost_offsets(from).filter(|lost| lost.start < first.unwrap_or(end)) {
-            return Ok(Some(CheckStep { next: lost.end, lost: Some(lost), ..CheckStep::default() }));
+            return Ok(Some(DamageCheckStep { next: lost.end, lost: Some(lost), ..DamageCheckStep::default() }));
         }
-        let mut step = CheckStep { next: end.max(from), ..CheckStep::default() };
+        let mut step = DamageCheckStep { next: end.max(from), ..DamageCheckStep::default() };
         if let Some((id, extent)) = sealed {
             step.next = extent.last_offset + 1;
             batches = match self.read_index(id, &extent).await {
@@ -90,7 +90,7 @@ impl Partitions {
             return Ok(Some(step));
         }
         batches.truncate(self.segments.count_in_first_part(&batches));
-        batches.truncate(count_fitting(&batches, STEP_BYTES).max(1));
+        batches.truncate(count_fitting_batches(&batches, CHECK_STEP_BYTES).max(1));
         step.next = batches[batches.len() - 1].last_offset + 1;
         step.bytes = batches.iter().map(|batch| u64::from(batch.bytes)).sum();
         match self.read_verified(&batches).await {
@@ -101,7 +101,7 @@ impl Partitions {
                 {
                     return Ok(None);
                 }
-                step.damaged = self.find_damaged(&batches).await?;
+                step.damaged = self.find_damaged_offsets(&batches).await?;
             }
             fetched => drop(fetched?),
         }
@@ -109,7 +109,7 @@ impl Partitions {
     }
 
     /// Reads each batch separately to find the damaged ones. Adjacent damaged batches are reported as one range.
-    async fn find_damaged(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, SegmentError> {
+    async fn find_damaged_offsets(&self, batches: &[BatchAt]) -> Result<Vec<Range<Offset>>, SegmentError> {
         let mut damaged = Vec::<Range<Offset>>::new();
         for batch in batches {
             match self.read_verified(std::slice::from_ref(batch)).await {

@@ -7,15 +7,15 @@ use klamm_model::combines_early;
 use klamm_store::SegmentInfo;
 
 /// A multipart segment is at most the shard's live data divided by this, which bounds the space that retention frees late.
-const SHARD_DIVISOR: u64 = 64;
+const LIVE_BYTES_DIVISOR: u64 = 64;
 /// The maximum number of segments in a combination. It also caps the result at this multiple of the configured file size.
-const INPUTS_MAX: u64 = 128;
+const INPUT_SEGMENTS_MAX: u64 = 128;
 /// The minimum number of segments in a combination. Each input must also fit this many times into the result, so a batch is reindexed only
 /// a few times.
-const INPUTS_MIN: u64 = 4;
+const INPUT_SEGMENTS_MIN: u64 = 4;
 /// The maximum number of batches in a multipart segment. Its index is in memory while it is built, and in the cache while a consumer reads
 /// all its partitions.
-const BATCHES_MAX: u64 = 256 << 10;
+const MULTIPART_BATCHES_MAX: u64 = 256 << 10;
 /// The maximum number of one partition's batches in a multipart segment, because each fetch decodes the index of a whole extent.
 const PARTITION_BATCHES_MAX: u64 = 4096;
 
@@ -47,9 +47,9 @@ impl SegmentSize {
 
     /// Returns true if `times` copies of this size fit into one multipart segment.
     fn fits(self, times: u64, bytes_max: u64) -> bool {
-        self.segments <= INPUTS_MAX / times
+        self.segments <= INPUT_SEGMENTS_MAX / times
             && self.bytes <= bytes_max / times
-            && self.batches <= BATCHES_MAX / times
+            && self.batches <= MULTIPART_BATCHES_MAX / times
             && self.partition_batches <= PARTITION_BATCHES_MAX / times
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
     if combines_early() {
         return u64::MAX;
     }
-    (live_bytes / SHARD_DIVISOR).min(file_bytes.saturating_mul(INPUTS_MAX))
+    (live_bytes / LIVE_BYTES_DIVISOR).min(file_bytes.saturating_mul(INPUT_SEGMENTS_MAX))
 }
 
 /// Returns the first run of adjacent segments that can't grow any further. `segments` is in slot order, with None for a segment that can't
@@ -70,11 +70,11 @@ pub(super) fn choose(
 ) -> Option<Range<usize>> {
     let (mut start, mut sum) = (0, SegmentSize::default());
     for (index, size) in segments.enumerate() {
-        let size = size.filter(|size| size.fits(INPUTS_MIN, bytes_max));
+        let size = size.filter(|size| size.fits(INPUT_SEGMENTS_MIN, bytes_max));
         match size {
             _ if sum.segments >= 2 && combines_early() => return Some(start..index),
             Some(size) if sum.plus(size).fits(1, bytes_max) => sum = sum.plus(size),
-            _ if sum.segments >= INPUTS_MIN => return Some(start..index),
+            _ if sum.segments >= INPUT_SEGMENTS_MIN => return Some(start..index),
             _ => (start, sum) = (index + 1, SegmentSize::default()),
         }
     }

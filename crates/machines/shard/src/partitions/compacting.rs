@@ -59,7 +59,7 @@ impl CompactionPlan {
     }
 
     /// Returns the first extent, from slot `at` on, that must be rewritten.
-    fn next_extent(&self, view: &PartitionView, at: Slot) -> Option<(SegmentId, Extent)> {
+    fn next_extent_to_rewrite(&self, view: &PartitionView, at: Slot) -> Option<(SegmentId, Extent)> {
         let changes = |extent: &Extent| {
             let next = self.changed.partition_point(|offsets| offsets.end <= extent.base_offset);
             self.changed.get(next).is_some_and(|offsets| offsets.start <= extent.last_offset)
@@ -69,7 +69,7 @@ impl CompactionPlan {
     }
 }
 
-fn changes_any(rules: &Compaction, bytes: &Bytes) -> Result<bool, BatchError> {
+fn changes_any_batch(rules: &Compaction, bytes: &Bytes) -> Result<bool, BatchError> {
     for raw in batches(bytes) {
         if rules.compact_batch(&validate(raw?, &Limits::broker())?)?.is_some() {
             return Ok(true);
@@ -87,9 +87,9 @@ pub(super) struct CompactionPass {
 }
 
 /// Applies a partition's compaction rules to its batches during a merge.
-struct Rewriter(Arc<Compaction>);
+struct CompactionRewriter(Arc<Compaction>);
 
-impl Rewrite for Rewriter {
+impl Rewrite for CompactionRewriter {
     fn rewrite(&self, _: &BatchAt, bytes: &Bytes) -> Result<Option<Bytes>, String> {
         let batch = single(bytes).and_then(|raw| validate(raw, &Limits::broker()));
         batch.and_then(|batch| self.0.compact_batch(&batch)).map_err(|error| error.to_string())
@@ -135,7 +135,7 @@ impl PartitionView {
 
 impl Partitions {
     /// Returns the partitions that share batches with a fork or with their source. They can't be compacted.
-    pub fn forked(&self) -> BTreeSet<PartitionId> {
+    pub fn ids_with_shared_batches(&self) -> BTreeSet<PartitionId> {
         let (mut users, mut forked) = (BTreeMap::new(), BTreeSet::new());
         for view in self.views.read().values() {
             for layer in &view.state.lock().layers {
@@ -165,7 +165,7 @@ impl Partitions {
                     .await?;
                 at = if fetched.bytes == 0 { end } else { fetched.end };
                 let bytes = flatten(fetched.pieces);
-                let changes = busy(|| changes_any(&rules, &bytes));
+                let changes = busy(|| changes_any_batch(&rules, &bytes));
                 if changes.map_err(|error| ReadError::Storage(error.to_string()))? {
                     changed.push(extent.base_offset..end);
                     break;
@@ -184,7 +184,7 @@ impl Partitions {
         receiver
     }
 
-    /// Advances the compaction pass, and returns the next segment to rewrite. Segments that end after `below` are left alone. `end_of`
+    /// Advances the compaction pass, and returns the next segment to rewrite. Segments that end after `below` are left alone. `mergeable_end_slot`
     /// returns a segment's end slot if the segment can be rewritten.
     pub(super) fn next_compaction_step(
         &self,
@@ -197,7 +197,7 @@ impl Partitions {
         let at = current.at;
         // Finds the next segment in which a partition has an extent to rewrite.
         let next_of = |id: PartitionId, plan: &CompactionPlan| {
-            plan.next_extent(&*self.get(id)?, at).map(|(segment, _)| segment)
+            plan.next_extent_to_rewrite(&*self.get(id)?, at).map(|(segment, _)| segment)
         };
         // Drop the partitions that share batches with a fork, which must not change, and those whose next segment is damaged.
         current.partitions.retain(|id, compaction| {
@@ -234,7 +234,7 @@ impl Partitions {
         for (id, compaction) in &current.partitions {
             if let Some(view) = self.get(*id) {
                 for layer in &view.state.lock().layers {
-                    rewrite.insert(layer.stored_id, Arc::new(Rewriter(Arc::clone(&compaction.rules))));
+                    rewrite.insert(layer.stored_id, Arc::new(CompactionRewriter(Arc::clone(&compaction.rules))));
                 }
             }
         }
@@ -243,7 +243,7 @@ impl Partitions {
 
     /// Returns the offset up to which a partition is compacted, once the pass has reached slot `at`.
     fn compacted_until(&self, id: PartitionId, plan: &CompactionPlan, at: Slot) -> Option<Offset> {
-        let (left, until) = (plan.next_extent(&*self.get(id)?, at), plan.rules.until());
+        let (left, until) = (plan.next_extent_to_rewrite(&*self.get(id)?, at), plan.rules.until());
         Some(left.map_or(until, |(_, extent)| extent.base_offset.min(until)))
     }
 

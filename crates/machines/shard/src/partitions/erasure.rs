@@ -17,7 +17,7 @@ use super::Partitions;
 use crate::Shard;
 
 /// The placeholder id under which an index lists a batch of a deleted partition. No real topic has this id.
-const ORPHANED: PartitionId = PartitionId { topic: TopicId([0; 16]), index: i32::MAX };
+const DELETED_PARTITION_ID: PartitionId = PartitionId { topic: TopicId([0; 16]), index: i32::MAX };
 
 /// The reason that deleted records could not be erased from the store.
 #[derive(Debug, thiserror::Error)]
@@ -82,7 +82,7 @@ pub(super) struct RewriteQueue {
     done: oneshot::Sender<()>,
 }
 
-fn is_below(batch: &BatchAt, end: Slot) -> bool {
+fn is_below_slot(batch: &BatchAt, end: Slot) -> bool {
     matches!(batch.place, Place::Journal { key, .. } if key.slot < end)
 }
 
@@ -90,21 +90,21 @@ impl ErasureState {
     /// Adds one orphaned batch below `end`, if there is one, to a journal file's sorted batches. This marks the segment for erasure.
     pub(super) fn mark_orphans(&self, end: Slot, batches: &mut Vec<(PartitionId, BatchAt)>) {
         let key = |(id, batch): &(PartitionId, BatchAt)| (*id, batch.base_offset);
-        let mut orphans = self.orphans.iter().filter(|(_, batch)| is_below(batch, end));
+        let mut orphans = self.orphans.iter().filter(|(_, batch)| is_below_slot(batch, end));
         let unlisted = orphans.find(|orphan| batches.binary_search_by_key(&key(orphan), key).is_err());
         if let Some((_, batch)) = unlisted {
-            let at = batches.partition_point(|(id, _)| *id < ORPHANED);
-            batches.insert(at, (ORPHANED, *batch));
+            let at = batches.partition_point(|(id, _)| *id < DELETED_PARTITION_ID);
+            batches.insert(at, (DELETED_PARTITION_ID, *batch));
         }
     }
 
     pub(super) fn sealed(&mut self, end: Slot) {
-        self.orphans.retain(|(_, batch)| !is_below(batch, end));
+        self.orphans.retain(|(_, batch)| !is_below_slot(batch, end));
     }
 
     /// Returns the next segment to rewrite, once the previous one is done. A merge may have replaced a segment since it was queued, so
     /// `holder` returns the segment that now contains a slot, and whether it is damaged.
-    pub(super) fn next_segment(
+    pub(super) fn next_segment_to_rewrite(
         &mut self,
         holder: impl Fn(Slot) -> Option<(SegmentId, bool)>,
     ) -> Option<SegmentId> {
@@ -130,14 +130,14 @@ impl Partitions {
     /// # Errors
     /// If deleted batches may remain in the store. The call can be retried.
     pub async fn erase(&self, shard: &Shard<Machine>) -> Result<usize, EraseError> {
-        if self.journal_has_deleted() && !shard.checkpoint().await {
+        if self.journal_has_deleted_batches() && !shard.checkpoint().await {
             return Err(EraseError::Checkpoint);
         }
         let intact: Vec<SegmentId> = self.erasure.lock().intact.iter().copied().collect();
         let (segments, mut damage) = (self.segments.list_except(&intact).await?, None);
         let (live, mut queue) = (self.live_offsets(), Vec::new());
         for segment in &segments {
-            match self.has_deleted(segment, &live).await {
+            match self.has_deleted_batches(segment, &live).await {
                 Ok(true) => queue.push(segment.id),
                 Ok(false) | Err(SegmentError::Gone(_)) => {}
                 Err(error @ SegmentError::Damaged { .. }) => damage = Some(error),
@@ -173,11 +173,11 @@ impl Partitions {
     }
 
     /// Seals the journal of `shard` if it has deleted batches, so that merges can free their space. Returns false if sealing failed.
-    pub async fn seal_deleted(&self, shard: &Shard<Machine>) -> bool {
-        !self.journal_has_deleted() || shard.checkpoint().await
+    pub async fn seal_if_deleted_batches(&self, shard: &Shard<Machine>) -> bool {
+        !self.journal_has_deleted_batches() || shard.checkpoint().await
     }
 
-    fn journal_has_deleted(&self) -> bool {
+    fn journal_has_deleted_batches(&self) -> bool {
         let has_orphans = !self.erasure.lock().orphans.is_empty();
         has_orphans
             || self.views.read().values().any(|view| {
@@ -196,7 +196,7 @@ impl Partitions {
     }
 
     /// Returns true if a segment has deleted batches. It reads an index only for an extent in which a log starts or a fork's layer ends.
-    async fn has_deleted(
+    async fn has_deleted_batches(
         &self,
         segment: &CompressedSegment,
         live: &LiveOffsets,
@@ -233,7 +233,7 @@ fn a_pass_follows_replaced_segments_and_reports_damaged_ones() {
             10 | 20 => Some((merged, false)),
             _ => None,
         };
-        let rewritten: Vec<_> = std::iter::from_fn(|| erasure.next_segment(holder)).collect();
+        let rewritten: Vec<_> = std::iter::from_fn(|| erasure.next_segment_to_rewrite(holder)).collect();
         assert_eq!(rewritten, [merged, SegmentId::sealed(Slot(0))][..if is_damaged { 1 } else { 2 }]);
         assert_eq!(receiver.try_recv().is_ok(), !is_damaged);
     }

@@ -7,7 +7,7 @@ use klamm_store::{BatchAt, SegmentError, Value};
 
 use super::{
     fetch_plan::{FetchBudget, FetchPlan, PartitionRead, StoreRead},
-    read::{Fetched, ReadError, Verifier, report_unreadable},
+    read::{Fetched, ReadError, BatchVerifier, report_unreadable},
 };
 
 /// The maximum number of concurrent store reads of one fetch.
@@ -23,10 +23,10 @@ pub async fn read_partitions(
 ) -> Vec<Result<Fetched, ReadError>> {
     let budget = FetchBudget { bytes: bytes_max, stored_bytes: stored_bytes_max, at_least_one };
     let FetchPlan { mut results, store_reads, first } = FetchPlan::new(reads, budget).await;
-    let calls: Vec<_> = store_reads.iter().map(call_store).collect();
+    let calls: Vec<_> = store_reads.iter().map(execute_store_read).collect();
     let responses: Vec<Result<Vec<Value>, SegmentError>> =
         futures_util::stream::iter(calls).buffered(CONCURRENT_STORE_READS_MAX).collect().await;
-    let (mut verifier, mut has_failed) = (Verifier::default(), false);
+    let (mut verifier, mut has_failed) = (BatchVerifier::default(), false);
     for (store_read, response) in store_reads.iter().zip(responses) {
         let mut values = match response {
             Ok(values) => values.into_iter(),
@@ -54,7 +54,7 @@ pub async fn read_partitions(
     results.into_iter().map(|result| result.unwrap_or_else(|| Ok(Fetched::default()))).collect()
 }
 
-async fn call_store(store_read: &StoreRead<'_>) -> Result<Vec<Value>, SegmentError> {
+async fn execute_store_read(store_read: &StoreRead<'_>) -> Result<Vec<Value>, SegmentError> {
     let mut batches: Vec<BatchAt> = Vec::new();
     for candidates in &store_read.candidates {
         batches.extend_from_slice(candidates.chosen());

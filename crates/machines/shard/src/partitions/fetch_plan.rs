@@ -11,15 +11,15 @@ use klamm_store::{BatchAt, Place, SegmentError};
 
 use super::{
     PartitionView, Partitions,
-    read::{Fetched, Located, ReadError, ReadLimits, count_fitting, report_unreadable},
+    read::{Fetched, LocatedBatches, ReadError, ReadLimits, count_fitting_batches, report_unreadable},
 };
 
 /// The guaranteed shares of all partitions add up to the response's budget for stored bytes, divided by this.
-const SHARES_DIVISOR: usize = 4;
+const GUARANTEED_SHARES_DIVISOR: usize = 4;
 /// Once there are enough candidate batches to fill the response, planning stops reading indexes after this many decoded entries.
-const INDEX_ENTRIES_MAX: usize = 32 << 10;
-/// The minimum number of entries that each index lookup counts toward `INDEX_ENTRIES_MAX`.
-const INDEX_ENTRIES_MIN: usize = 128;
+const DECODED_INDEX_ENTRIES_MAX: usize = 32 << 10;
+/// The minimum number of entries that each index lookup counts toward `DECODED_INDEX_ENTRIES_MAX`.
+const CHARGED_ENTRIES_PER_LOOKUP_MIN: usize = 128;
 
 /// The part of a fetch request that concerns one partition.
 pub struct PartitionRead<'a> {
@@ -45,7 +45,7 @@ pub(super) struct FetchBudget {
 }
 
 /// The stored batches of one partition that may be in the response.
-pub(super) struct Candidates {
+pub(super) struct CandidateBatches {
     /// The partition's index in the fetch.
     pub(super) read_index: usize,
     batches: Vec<BatchAt>,
@@ -56,7 +56,7 @@ pub(super) struct Candidates {
 /// The batches that one call to a store reads, for one or more partitions of a shard.
 pub(super) struct StoreRead<'a> {
     pub(super) partitions: &'a Partitions,
-    pub(super) candidates: Vec<Candidates>,
+    pub(super) candidates: Vec<CandidateBatches>,
 }
 
 /// The batches that were chosen for a fetch response.
@@ -85,12 +85,12 @@ impl FetchBudget {
     }
 
     /// Returns the number of bytes that may still be read from stores.
-    fn for_stores(self) -> usize {
+    fn store_bytes_left(self) -> usize {
         self.bytes.min(self.stored_bytes)
     }
 }
 
-impl Candidates {
+impl CandidateBatches {
     pub(super) fn chosen(&self) -> &[BatchAt] {
         &self.batches[..self.count]
     }
@@ -107,7 +107,7 @@ impl Candidates {
 impl<'a> FetchPlan<'a> {
     /// Plans a response. Batches in memory are taken at once, and the others are looked up in indexes.
     pub(super) async fn new(reads: &[PartitionRead<'a>], budget: FetchBudget) -> Self {
-        let share = budget.for_stores() / SHARES_DIVISOR / reads.len().max(1);
+        let share = budget.store_bytes_left() / GUARANTEED_SHARES_DIVISOR / reads.len().max(1);
         let mut plan =
             Self { results: Vec::with_capacity(reads.len()), store_reads: Vec::new(), first: None };
         let mut interleaved: Vec<StoreRead<'a>> = Vec::new();
@@ -119,23 +119,23 @@ impl<'a> FetchPlan<'a> {
             let limits =
                 read.limits(if is_full { FetchBudget { stored_bytes: 0, ..remaining } } else { remaining });
             let result = match partitions.locate(view, offset, limits, at_least_one).await {
-                Ok(Located::Done(result)) => result,
-                Ok(Located::Stored { batches, .. }) if batches.is_empty() => {
+                Ok(LocatedBatches::Done(result)) => result,
+                Ok(LocatedBatches::Stored { batches, .. }) if batches.is_empty() => {
                     // A response that is nearly full is not worth an index read for each further partition.
-                    is_full |= remaining.for_stores() < budget.for_stores() / SHARES_DIVISOR;
+                    is_full |= remaining.store_bytes_left() < budget.store_bytes_left() / GUARANTEED_SHARES_DIVISOR;
                     plan.results.push(None);
                     continue;
                 }
-                Ok(Located::Stored { batches, decoded }) => {
+                Ok(LocatedBatches::Stored { batches, decoded }) => {
                     let is_interleaved = partitions.segments.is_interleaved();
                     let count =
-                        if is_interleaved { count_fitting(&batches, share).max(1) } else { batches.len() };
+                        if is_interleaved { count_fitting_batches(&batches, share).max(1) } else { batches.len() };
                     let bytes = total_bytes(&batches[..count]);
                     remaining.spend(bytes, bytes);
                     spare_bytes += total_bytes(&batches[count..]);
-                    index_entries += decoded.max(INDEX_ENTRIES_MIN);
-                    is_full |= spare_bytes >= remaining.for_stores() && index_entries >= INDEX_ENTRIES_MAX;
-                    let candidates = Candidates { read_index, batches, count };
+                    index_entries += decoded.max(CHARGED_ENTRIES_PER_LOOKUP_MIN);
+                    is_full |= spare_bytes >= remaining.store_bytes_left() && index_entries >= DECODED_INDEX_ENTRIES_MAX;
+                    let candidates = CandidateBatches { read_index, batches, count };
                     let same_shard =
                         interleaved.iter().position(|other| std::ptr::eq(other.partitions, partitions));
                     match same_shard {
@@ -161,7 +161,7 @@ impl<'a> FetchPlan<'a> {
             }
             plan.results.push(Some(result));
         }
-        distribute(&mut interleaved, remaining.for_stores());
+        distribute_bytes(&mut interleaved, remaining.store_bytes_left());
         plan.store_reads.append(&mut interleaved);
         plan
     }
@@ -172,7 +172,7 @@ fn total_bytes(batches: &[BatchAt]) -> usize {
 }
 
 /// Divides `bytes` among shards in proportion to their numbers of partitions, because positions in different shards can't be compared.
-fn distribute(shards: &mut [StoreRead<'_>], mut bytes: usize) {
+fn distribute_bytes(shards: &mut [StoreRead<'_>], mut bytes: usize) {
     let mut partitions: usize = shards.iter().map(|shard| shard.candidates.len()).sum();
     for shard in shards {
         let own = shard.candidates.len();
@@ -183,8 +183,8 @@ fn distribute(shards: &mut [StoreRead<'_>], mut bytes: usize) {
 }
 
 /// Chooses further batches in the order of their file positions. Returns their total size, which is at most `bytes_max`.
-fn choose_in_file_order(all: &mut [Candidates], bytes_max: usize) -> usize {
-    let entry = |at: usize, candidates: &Candidates| Some(Reverse((candidates.next_position()?, at)));
+fn choose_in_file_order(all: &mut [CandidateBatches], bytes_max: usize) -> usize {
+    let entry = |at: usize, candidates: &CandidateBatches| Some(Reverse((candidates.next_position()?, at)));
     let mut heap: BinaryHeap<_> =
         all.iter().enumerate().filter_map(|(at, candidates)| entry(at, candidates)).collect();
     let mut bytes = 0;

@@ -11,7 +11,7 @@ use klamm_store::{CompressedSegment, Extent, SegmentId, SegmentInfo};
 
 use super::{
     combining::{self, SegmentSize},
-    policy::{self, Candidate},
+    policy::{self, MergeCandidate},
 };
 
 /// The approximate size of a batch's index entry. It counts as needed, so that segments of tiny batches are not mistaken for garbage.
@@ -90,15 +90,15 @@ struct TrackedSegment {
 
 /// Running totals over all segments, so that a change to one segment needs no scan of the others.
 #[derive(Default, Clone, Copy)]
-struct Totals {
+struct SegmentTotals {
     bytes: u64,
     live_bytes: u64,
-    /// The sums of [`Candidate::bytes`] and [`Candidate::needed`] over the segments that are not damaged.
+    /// The sums of [`MergeCandidate::bytes`] and [`MergeCandidate::needed`] over the segments that are not damaged.
     mergeable_bytes: u64,
     mergeable_needed: u64,
 }
 
-impl Totals {
+impl SegmentTotals {
     fn add(&mut self, segment: &TrackedSegment) {
         self.bytes += segment.bytes;
         self.live_bytes += segment.live.bytes;
@@ -122,7 +122,7 @@ impl Totals {
 #[derive(Default)]
 pub(super) struct SegmentTracker {
     tracked: BTreeMap<SegmentId, TrackedSegment>,
-    totals: Totals,
+    totals: SegmentTotals,
     /// The segments without live data.
     dead: BTreeSet<SegmentId>,
     merged_bytes: u64,
@@ -242,7 +242,7 @@ impl SegmentTracker {
     }
 
     /// Adds to [`SegmentMetrics::merged_bytes`].
-    pub(super) fn count_merged(&mut self, bytes: u64) {
+    pub(super) fn add_merged_bytes(&mut self, bytes: u64) {
         self.merged_bytes += bytes;
     }
 
@@ -293,7 +293,7 @@ impl SegmentTracker {
             let (ids, candidates): (Vec<_>, Vec<_>) =
                 eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
             let run = match self.merge_bytes_max {
-                Some(bytes_max) => policy::choose_under_pressure(&candidates, file_bytes, bytes_max),
+                Some(bytes_max) => policy::choose_run_under_space_pressure(&candidates, file_bytes, bytes_max),
                 None => policy::choose(&candidates, file_bytes),
             };
             if let Some(run) = run {
@@ -336,7 +336,7 @@ impl SegmentTracker {
     }
 
     /// Returns the end slot of a segment that can be merged, or None if the segment is gone or damaged.
-    pub(super) fn end_of(&self, id: SegmentId) -> Option<Slot> {
+    pub(super) fn mergeable_end_slot(&self, id: SegmentId) -> Option<Slot> {
         self.tracked.get(&id).filter(|segment| !segment.is_damaged).map(|segment| segment.slots.end)
     }
 
@@ -350,7 +350,7 @@ impl SegmentTracker {
         if std::mem::replace(&mut self.are_metrics_current, true) {
             return None;
         }
-        let Totals { bytes, live_bytes, .. } = self.totals;
+        let SegmentTotals { bytes, live_bytes, .. } = self.totals;
         Some(SegmentMetrics {
             segments: self.tracked.len(),
             bytes,
@@ -361,8 +361,8 @@ impl SegmentTracker {
 }
 
 impl TrackedSegment {
-    fn candidate(&self) -> Candidate {
-        Candidate { bytes: self.bytes, needed: self.live.needed(), is_damaged: self.is_damaged }
+    fn candidate(&self) -> MergeCandidate {
+        MergeCandidate { bytes: self.bytes, needed: self.live.needed(), is_damaged: self.is_damaged }
     }
 }
 

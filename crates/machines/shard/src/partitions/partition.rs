@@ -77,7 +77,7 @@ impl PartitionView {
     /// Returns the first range of offsets at or after `from` whose records were lost with a missing segment. Readers skip them.
     pub fn lost_offsets(&self, from: Offset) -> Option<Range<Offset>> {
         let state = self.state.lock();
-        if state.has_lost_records { state.first_gap(from) } else { None }
+        if state.has_lost_records { state.first_lost_range(from) } else { None }
     }
 
     /// Returns true if a mirror wrote all of the partition's offsets, or it has none yet.

@@ -1,6 +1,6 @@
 //! Chooses the segments to merge next. This module does no I/O.
 //!
-//! The goal is that all segments together use at most [`SPACE_TENTHS_MAX`] tenths of the space that their live data needs, with as little
+//! The goal is that all segments together use at most [`SPACE_AMPLIFICATION_TENTHS_MAX`] tenths of the space that their live data needs, with as little
 //! rewriting as possible. Every merge either frees at least a quarter of a segment or joins many small segments into one, so merging
 //! terminates.
 
@@ -8,7 +8,7 @@ use std::ops::Range;
 
 /// A segment that may be merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Candidate {
+pub(super) struct MergeCandidate {
     /// The segment's size in the store.
     pub(super) bytes: u64,
     /// The estimated size of the segment if it were rewritten with only its live data.
@@ -18,24 +18,24 @@ pub(super) struct Candidate {
 }
 
 /// Merging starts when the segments use more than this many tenths of the space that their live data needs.
-const SPACE_TENTHS_MAX: u64 = 14;
+const SPACE_AMPLIFICATION_TENTHS_MAX: u64 = 14;
 /// A segment is worth rewriting on its own if its garbage is at least its size divided by this. If the segments together exceed
-/// [`SPACE_TENTHS_MAX`], the worst of them always qualifies.
-const GARBAGE_DIVISOR: u64 = 4;
+/// [`SPACE_AMPLIFICATION_TENTHS_MAX`], the worst of them always qualifies.
+const REWRITE_GARBAGE_DIVISOR: u64 = 4;
 /// When the disk is short of space, a segment is rewritten if its garbage is at least its size divided by this.
 const PRESSURE_GARBAGE_DIVISOR: u64 = 10;
 /// The minimum garbage for a merge under space pressure. Less may be the overhead of a small segment, which no merge removes.
-const PRESSURE_GARBAGE_MIN: u64 = 16 << 10;
+const PRESSURE_GARBAGE_BYTES_MIN: u64 = 16 << 10;
 /// The minimum number of adjacent small segments that are joined. A segment is small if this many of its size fit into one file.
-const JOIN_MIN: usize = 8;
+const JOINED_SEGMENTS_MIN: usize = 8;
 
-impl Candidate {
+impl MergeCandidate {
     fn garbage(&self) -> u64 {
         self.bytes.saturating_sub(self.needed)
     }
 
     fn is_worth_rewriting(&self) -> bool {
-        self.garbage() * GARBAGE_DIVISOR >= self.bytes
+        self.garbage() * REWRITE_GARBAGE_DIVISOR >= self.bytes
     }
 
     /// Returns true if this segment has a higher share of garbage than `other`.
@@ -47,27 +47,27 @@ impl Candidate {
 
 /// Returns the run of adjacent segments to merge next, or None if no merge is needed. `segments` is in slot order. The result of merging
 /// several segments is at most about `file_bytes`.
-pub(super) fn choose(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
+pub(super) fn choose(segments: &[MergeCandidate], file_bytes: u64) -> Option<Range<usize>> {
     let mergeable = || segments.iter().filter(|segment| !segment.is_damaged);
     let (bytes, needed) =
         mergeable().fold((0, 0), |(bytes, needed), segment| (bytes + segment.bytes, needed + segment.needed));
     if has_too_much_garbage(bytes, needed) {
-        most_garbage(segments).map(|seed| extend_run(segments, seed, file_bytes))
+        index_with_most_garbage(segments).map(|seed| extend_run(segments, seed, file_bytes))
     } else {
-        small_run(segments, file_bytes)
+        first_run_of_small_segments(segments, file_bytes)
     }
 }
 
 /// Like [`choose`], for a disk that is short of space: less garbage justifies a merge, and no result exceeds about `bytes_max`.
-pub(super) fn choose_under_pressure(
-    segments: &[Candidate],
+pub(super) fn choose_run_under_space_pressure(
+    segments: &[MergeCandidate],
     file_bytes: u64,
     bytes_max: u64,
 ) -> Option<Range<usize>> {
-    let qualifies = |(_, segment): &(usize, &Candidate)| {
+    let qualifies = |(_, segment): &(usize, &MergeCandidate)| {
         !segment.is_damaged
             && segment.needed <= bytes_max
-            && segment.garbage() >= PRESSURE_GARBAGE_MIN.max(segment.bytes / PRESSURE_GARBAGE_DIVISOR)
+            && segment.garbage() >= PRESSURE_GARBAGE_BYTES_MIN.max(segment.bytes / PRESSURE_GARBAGE_DIVISOR)
     };
     let worst = segments
         .iter()
@@ -75,20 +75,20 @@ pub(super) fn choose_under_pressure(
         .filter(qualifies)
         .reduce(|worst, next| if next.1.has_higher_garbage_ratio(worst.1) { next } else { worst });
     let bytes_max = bytes_max.min(file_bytes);
-    worst.map(|(seed, _)| extend_run(segments, seed, bytes_max)).or_else(|| small_run(segments, bytes_max))
+    worst.map(|(seed, _)| extend_run(segments, seed, bytes_max)).or_else(|| first_run_of_small_segments(segments, bytes_max))
 }
 
 /// Returns true if segments of `bytes` in total, of which `needed` are live, should be merged to free space.
 pub(super) fn has_too_much_garbage(bytes: u64, needed: u64) -> bool {
-    bytes * 10 > needed * SPACE_TENTHS_MAX
+    bytes * 10 > needed * SPACE_AMPLIFICATION_TENTHS_MAX
 }
 
 /// Returns true if a segment is small enough to be joined with its neighbors.
 pub(super) fn is_joinable(bytes: u64, file_bytes: u64) -> bool {
-    bytes * JOIN_MIN as u64 <= file_bytes
+    bytes * JOINED_SEGMENTS_MIN as u64 <= file_bytes
 }
 
-fn most_garbage(segments: &[Candidate]) -> Option<usize> {
+fn index_with_most_garbage(segments: &[MergeCandidate]) -> Option<usize> {
     let mut worst: Option<usize> = None;
     for (index, segment) in segments.iter().enumerate().filter(|(_, segment)| !segment.is_damaged) {
         if worst.is_none_or(|worst| segment.has_higher_garbage_ratio(&segments[worst])) {
@@ -100,7 +100,7 @@ fn most_garbage(segments: &[Candidate]) -> Option<usize> {
 
 /// Extends a merge from `seed` to the neighbors that have enough garbage themselves, or are no larger than the data that is rewritten
 /// anyway. A neighbor of the second kind at least doubles in size, so each byte is rewritten this way only a few times.
-fn extend_run(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usize> {
+fn extend_run(segments: &[MergeCandidate], seed: usize, file_bytes: u64) -> Range<usize> {
     let mut run = seed..seed + 1;
     let mut needed = segments[seed].needed;
     loop {
@@ -126,8 +126,8 @@ fn extend_run(segments: &[Candidate], seed: usize, file_bytes: u64) -> Range<usi
     }
 }
 
-/// Returns the first run of at least `JOIN_MIN` adjacent small segments.
-fn small_run(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
+/// Returns the first run of at least `JOINED_SEGMENTS_MIN` adjacent small segments.
+fn first_run_of_small_segments(segments: &[MergeCandidate], file_bytes: u64) -> Option<Range<usize>> {
     let (mut run, mut needed) = (0..0, 0);
     for (index, segment) in segments.iter().enumerate() {
         let is_small = !segment.is_damaged && is_joinable(segment.bytes, file_bytes);
@@ -136,12 +136,12 @@ fn small_run(segments: &[Candidate], file_bytes: u64) -> Option<Range<usize>> {
             needed += segment.needed;
             continue;
         }
-        if run.len() >= JOIN_MIN {
+        if run.len() >= JOINED_SEGMENTS_MIN {
             return Some(run);
         }
         (run, needed) = if is_small { (index..index + 1, segment.needed) } else { (index + 1..index + 1, 0) };
     }
-    (run.len() >= JOIN_MIN).then_some(run)
+    (run.len() >= JOINED_SEGMENTS_MIN).then_some(run)
 }
 
 #[cfg(test)]
@@ -151,8 +151,8 @@ mod tests {
     /// Checks the choice among segments given as (bytes, needed), for a file size of 100. A segment of 0 bytes stands for a damaged one.
     fn check(segments: &[(u64, u64)], expected: Option<Range<usize>>) {
         let candidate = |(bytes, needed): &(u64, u64)| match bytes {
-            0 => Candidate { bytes: 100, needed: 10, is_damaged: true },
-            _ => Candidate { bytes: *bytes, needed: *needed, is_damaged: false },
+            0 => MergeCandidate { bytes: 100, needed: 10, is_damaged: true },
+            _ => MergeCandidate { bytes: *bytes, needed: *needed, is_damaged: false },
         };
         let candidates: Vec<_> = segments.iter().map(candidate).collect();
         assert_eq!(choose(&candidates, 100), expected, "{segments:?}");
@@ -169,12 +169,12 @@ mod tests {
     #[test]
     fn space_pressure_lowers_the_threshold_and_limits_the_result() {
         let choose_mib = |segments: &[(u64, u64)], mib_max: u64| {
-            let candidate = |(bytes, needed): &(u64, u64)| Candidate {
+            let candidate = |(bytes, needed): &(u64, u64)| MergeCandidate {
                 bytes: bytes << 20,
                 needed: needed << 20,
                 is_damaged: false,
             };
-            choose_under_pressure(&Vec::from_iter(segments.iter().map(candidate)), 100 << 20, mib_max << 20)
+            choose_run_under_space_pressure(&Vec::from_iter(segments.iter().map(candidate)), 100 << 20, mib_max << 20)
         };
         assert_eq!(choose_mib(&[(100, 100), (100, 90), (100, 100)], 100), Some(1..2));
         assert_eq!(choose_mib(&[(100, 91)], 100), None);
@@ -243,7 +243,7 @@ mod tests {
                     let needed = |parts: &[u64; 3]| parts.iter().sum::<u64>();
                     let candidates: Vec<_> = segments
                         .iter()
-                        .map(|(bytes, parts)| Candidate {
+                        .map(|(bytes, parts)| MergeCandidate {
                             bytes: *bytes,
                             needed: needed(parts),
                             is_damaged: false,
@@ -252,7 +252,7 @@ mod tests {
                     let Some(run) = choose(&candidates, FILE) else {
                         let (bytes, needed) =
                             candidates.iter().fold((0, 0), |sum, c| (sum.0 + c.bytes, sum.1 + c.needed));
-                        assert!(bytes * 10 <= needed * SPACE_TENTHS_MAX);
+                        assert!(bytes * 10 <= needed * SPACE_AMPLIFICATION_TENTHS_MAX);
                         break;
                     };
                     let mut parts = [0; 3];

@@ -19,10 +19,10 @@ use crate::ServedBytes;
 /// The maximum number of attempts of a read whose file is sealed or trimmed while it runs.
 pub(super) const READ_ATTEMPTS_MAX: u32 = 8;
 /// The number of bytes that are verified before the task yields to other tasks.
-const YIELD_BYTES: usize = 512 << 10;
+const VERIFIED_BYTES_PER_YIELD: usize = 512 << 10;
 
 /// The next part of a segment is prefetched when a reader has fewer bytes than this left in the current part.
-const PREFETCH_BYTES: usize = 4 << 20;
+const PREFETCH_THRESHOLD_BYTES: usize = 4 << 20;
 /// Nothing is prefetched for a partition with fewer bytes than this in a part, because readers of many such partitions would only evict
 /// each other's data from the cache.
 const PREFETCH_RUN_BYTES_MIN: usize = 1 << 20;
@@ -82,7 +82,7 @@ pub enum TimestampQuery {
 }
 
 /// The result of locating the batches of a read.
-pub(super) enum Located {
+pub(super) enum LocatedBatches {
     /// The read is complete, and needs no store.
     Done(Result<Fetched, ReadError>),
     /// The batches must be read from the store.
@@ -96,11 +96,11 @@ pub(super) enum Located {
 
 /// Verifies batches that were read from a store. It yields periodically, so that a reader of old data does not delay producers.
 #[derive(Default)]
-pub(super) struct Verifier {
+pub(super) struct BatchVerifier {
     bytes_since_yield: usize,
 }
 
-impl Verifier {
+impl BatchVerifier {
     /// Verifies the checksum and offsets of each value that a store returned for `batches`.
     pub(super) async fn verify(
         &mut self,
@@ -109,7 +109,7 @@ impl Verifier {
     ) -> Result<Fetched, SegmentError> {
         let mut fetched = Fetched { pieces: Vec::with_capacity(batches.len()), ..Fetched::default() };
         for (value, batch) in values.into_iter().zip(batches) {
-            if self.bytes_since_yield >= YIELD_BYTES {
+            if self.bytes_since_yield >= VERIFIED_BYTES_PER_YIELD {
                 tokio::task::yield_now().await;
                 self.bytes_since_yield = 0;
             }
@@ -144,9 +144,9 @@ impl Partitions {
         for _ in 0..READ_ATTEMPTS_MAX {
             let mut first = None;
             let read = match self.locate(view, offset, limits, at_least_one).await {
-                Ok(Located::Done(result)) => return result,
-                Ok(Located::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
-                Ok(Located::Stored { batches, .. }) => {
+                Ok(LocatedBatches::Done(result)) => return result,
+                Ok(LocatedBatches::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
+                Ok(LocatedBatches::Stored { batches, .. }) => {
                     first = Some(batches[0]);
                     self.read_verified(&batches).await
                 }
@@ -185,19 +185,19 @@ impl Partitions {
         offset: Offset,
         limits: ReadLimits,
         at_least_one: bool,
-    ) -> Result<Located, SegmentError> {
+    ) -> Result<LocatedBatches, SegmentError> {
         let ReadLimits { bytes: bytes_max, stored_bytes, end } = limits;
         let stored_max = bytes_max.min(stored_bytes);
         let source = view.state.lock().locate(offset, end, bytes_max);
         let mut batches = match source {
-            BatchSource::OutOfRange => return Ok(Located::Done(Err(ReadError::OutOfRange))),
-            BatchSource::Dropped => return Ok(Located::Done(Err(ReadError::Dropped))),
-            BatchSource::End => return Ok(Located::Done(Ok(Fetched::default()))),
+            BatchSource::OutOfRange => return Ok(LocatedBatches::Done(Err(ReadError::OutOfRange))),
+            BatchSource::Dropped => return Ok(LocatedBatches::Done(Err(ReadError::Dropped))),
+            BatchSource::End => return Ok(LocatedBatches::Done(Ok(Fetched::default()))),
             BatchSource::Tail(batches) => {
-                return Ok(Located::Done(Ok(from_tail(batches, bytes_max, at_least_one))));
+                return Ok(LocatedBatches::Done(Ok(fetch_from_tail(batches, bytes_max, at_least_one))));
             }
             BatchSource::Open(_) | BatchSource::Sealed(..) if stored_max == 0 && !at_least_one => {
-                return Ok(Located::Stored { batches: Vec::new(), decoded: 0 });
+                return Ok(LocatedBatches::Stored { batches: Vec::new(), decoded: 0 });
             }
             BatchSource::Open(batches) => batches,
             BatchSource::Sealed(id, extent) => self.read_index(id, &extent).await?,
@@ -205,13 +205,13 @@ impl Partitions {
         let decoded = batches.len();
         batches.retain(|batch| batch.last_offset >= offset && batch.base_offset < end);
         if batches.is_empty() {
-            return Ok(Located::Done(Ok(trailing_gap(view, offset, end))));
+            return Ok(LocatedBatches::Done(Ok(empty_batch_for_gap(view, offset, end))));
         }
         let part = &batches[..self.segments.count_in_first_part(&batches)];
-        let count = count_fitting(part, stored_max).max(usize::from(at_least_one));
-        let ends_soon = count > 0 && count_fitting(&part[count..], PREFETCH_BYTES) == part.len() - count;
+        let count = count_fitting_batches(part, stored_max).max(usize::from(at_least_one));
+        let ends_soon = count > 0 && count_fitting_batches(&part[count..], PREFETCH_THRESHOLD_BYTES) == part.len() - count;
         if ends_soon
-            && count_fitting(part, PREFETCH_RUN_BYTES_MIN) < part.len()
+            && count_fitting_batches(part, PREFETCH_RUN_BYTES_MIN) < part.len()
             && part[0].segment().is_some()
         {
             self.prefetch(view, part[part.len() - 1].last_offset + 1);
@@ -219,7 +219,7 @@ impl Partitions {
         batches.truncate(count);
         // Release the spare capacity, because a fetch holds the batch lists of all its partitions at once.
         batches.shrink_to_fit();
-        Ok(Located::Stored { batches, decoded })
+        Ok(LocatedBatches::Stored { batches, decoded })
     }
 
     fn prefetch(&self, view: &PartitionView, from: Offset) {
@@ -242,7 +242,7 @@ impl Partitions {
 
     pub(super) async fn read_verified(&self, batches: &[BatchAt]) -> Result<Fetched, SegmentError> {
         let values = self.segments.read(batches).await?;
-        Verifier::default().verify(batches, values).await
+        BatchVerifier::default().verify(batches, values).await
     }
 
     /// Finds a record by timestamp, and returns it with the leader epoch in which it was written. `cap` limits decompression.
@@ -254,7 +254,7 @@ impl Partitions {
     ) -> Result<Option<(TimestampOffset, Option<Epoch>)>, ReadError> {
         let mut from = view.watermarks().log_start;
         loop {
-            let Some(base_offset) = self.batch_by_time(view, query, from).await? else { return Ok(None) };
+            let Some(base_offset) = self.find_batch_by_time(view, query, from).await? else { return Ok(None) };
             let fetched = self.read(view, base_offset.max(from), 0, true).await?;
             let bytes = flatten(fetched.pieces);
             let storage = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());
@@ -279,14 +279,14 @@ impl Partitions {
     }
 
     /// Returns the base offset of the first batch from `from` on that may contain a record matching `query`.
-    async fn batch_by_time(
+    async fn find_batch_by_time(
         &self,
         view: &PartitionView,
         query: TimestampQuery,
         from: Offset,
     ) -> Result<Option<Offset>, ReadError> {
         for _ in 0..READ_ATTEMPTS_MAX {
-            match self.try_batch_by_time(view, query, from).await {
+            match self.try_find_batch_by_time(view, query, from).await {
                 Err(SegmentError::Gone(_)) => {}
                 Err(error) => return Err(ReadError::Storage(error.to_string())),
                 Ok(found) => return found,
@@ -295,7 +295,7 @@ impl Partitions {
         Err(ReadError::Storage("the segments went away while they were read".to_owned()))
     }
 
-    async fn try_batch_by_time(
+    async fn try_find_batch_by_time(
         &self,
         view: &PartitionView,
         query: TimestampQuery,
@@ -339,7 +339,7 @@ impl Partitions {
         from: Offset,
     ) -> Result<Option<i64>, SegmentError> {
         let (mut max, mut next) = (None, from);
-        for (id, extent) in partial_extents(extents, layers, from) {
+        for (id, extent) in partly_searched_extents(extents, layers, from) {
             let mut batches = self.read_index(id, &extent).await?;
             batches.retain(|batch| batch.last_offset >= from);
             max = extents.max_timestamp(next..extent.last_offset).max(max_batch_timestamp(&batches)).max(max);
@@ -351,7 +351,7 @@ impl Partitions {
 
 /// Returns, in order, the extents whose largest timestamp may belong to a batch outside the searched offsets: the one that starts before
 /// `from`, and those in which a layer ends.
-fn partial_extents(extents: &ExtentList, layers: &[Layer], from: Offset) -> Vec<(SegmentId, Extent)> {
+fn partly_searched_extents(extents: &ExtentList, layers: &[Layer], from: Offset) -> Vec<(SegmentId, Extent)> {
     let ends = layers.iter().filter(|layer| layer.end > from).map(|layer| layer.end - 1);
     let mut partial: Vec<_> = std::iter::once(from)
         .chain(ends)
@@ -372,7 +372,7 @@ fn first_batch_at_or_after(batches: &[BatchAt], time: i64) -> Option<Offset> {
 }
 
 /// Returns the leading batches from the in-memory tail that fit into `bytes_max`.
-fn from_tail(batches: Vec<(Offset, ServedBytes)>, bytes_max: usize, at_least_one: bool) -> Fetched {
+fn fetch_from_tail(batches: Vec<(Offset, ServedBytes)>, bytes_max: usize, at_least_one: bool) -> Fetched {
     let mut fetched = Fetched::default();
     for (last_offset, served) in batches {
         let bytes = served.first.len() + served.second.len();
@@ -400,7 +400,7 @@ pub(super) fn report_unreadable(view: &PartitionView, offset: Offset, error: &Se
 
 /// Returns an empty batch that advances the reader to the end of a fork's layer. This is needed if the layer has no batch from `offset` on,
 /// because compaction removed them before the fork was created.
-fn trailing_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
+fn empty_batch_for_gap(view: &PartitionView, offset: Offset, end: Offset) -> Fetched {
     let layer_end = view.state.lock().layers.iter().map(|layer| layer.end).find(|end| offset < *end);
     let limit = end.min(view.watermarks().high_watermark);
     let Some(end) = layer_end.filter(|end| *end <= limit) else { return Fetched::default() };
@@ -426,7 +426,7 @@ pub fn are_batches_intact(bytes: &Bytes) -> bool {
 }
 
 /// Returns the number of leading batches that together fit into `bytes_max`.
-pub(super) fn count_fitting(batches: &[BatchAt], bytes_max: usize) -> usize {
+pub(super) fn count_fitting_batches(batches: &[BatchAt], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let mut fits = |batch: &BatchAt| {
         bytes += batch.bytes as usize;

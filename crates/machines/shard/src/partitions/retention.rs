@@ -94,7 +94,7 @@ impl Partitions {
         view: &PartitionView,
         keep: &Keep,
     ) -> Result<Offset, ReadError> {
-        let Some(first) = self.first_batch(view).await? else { return self.start_after_gap(view).await };
+        let Some(first) = self.first_batch(view).await? else { return self.log_start_after_compacted_gap(view).await };
         let (mut prefix, extents, layers, open) = {
             let state = view.state.lock();
             if (state.log_start, state.first_segment()) != (first.log_start, first.segment) {
@@ -142,7 +142,7 @@ impl Partitions {
     }
 
     /// Returns the log start offset, or the end of a fork's first extent if compaction has left no live batch in that extent.
-    async fn start_after_gap(&self, view: &PartitionView) -> Result<Offset, ReadError> {
+    async fn log_start_after_compacted_gap(&self, view: &PartitionView) -> Result<Offset, ReadError> {
         let (log_start, front) = {
             let state = view.state.lock();
             (

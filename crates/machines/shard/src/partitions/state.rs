@@ -88,13 +88,13 @@ pub(super) fn ends_at_layer_boundary(layers: &[Layer], extent: &Extent) -> bool 
 }
 
 /// Returns the range of the first slots of these adjacent segments. A segment that they were merged into starts in this range too.
-fn slots_of(segments: &[SegmentId]) -> RangeInclusive<Slot> {
+fn first_slot_range(segments: &[SegmentId]) -> RangeInclusive<Slot> {
     segments[0].first..=segments[segments.len() - 1].first
 }
 
-/// Returns the indexes of the extents whose segments start within [`slots_of`] these segments.
-fn extents_in(extents: &[(SegmentId, Extent)], segments: &[SegmentId]) -> Range<usize> {
-    let (first, last) = slots_of(segments).into_inner();
+/// Returns the indexes of the extents whose segments start within [`first_slot_range`] these segments.
+fn extent_indexes_in(extents: &[(SegmentId, Extent)], segments: &[SegmentId]) -> Range<usize> {
+    let (first, last) = first_slot_range(segments).into_inner();
     extents.partition_point(|(id, _)| id.first < first)..extents.partition_point(|(id, _)| id.first <= last)
 }
 
@@ -148,13 +148,13 @@ impl PartitionState {
         fork.transactions = self.transactions.before(end);
         let open = self.open.range(self.unsealed_index_at(fork.log_start)..);
         fork.open = open.copied().take_while(|batch| batch.base_offset < end).collect();
-        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.own_part(extent)?)));
+        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.own_part_of_extent(extent)?)));
         fork.extents = extents.collect();
         fork
     }
 
     /// Returns this partition's part of an extent that it may share with forks, or None if it has no part of it.
-    pub(super) fn own_part(&self, extent: Extent) -> Option<Extent> {
+    pub(super) fn own_part_of_extent(&self, extent: Extent) -> Option<Extent> {
         let at = self.layers.iter().position(|layer| layer.stored_id == extent.partition)?;
         let (start, end) = (self.layer_start(at), self.layers[at].end);
         if start <= extent.base_offset && extent.last_offset < end {
@@ -217,7 +217,7 @@ impl PartitionState {
 
     /// Removes the extents in these adjacent segments.
     pub(super) fn remove_segments(&mut self, segments: &[SegmentId]) {
-        let slots = slots_of(segments);
+        let slots = first_slot_range(segments);
         if self.extents.iter_from_slot(*slots.start()).next().is_some_and(|(id, _)| slots.contains(&id.first))
         {
             self.extents.edit(slots, |extents| extents.retain(|(id, _)| segments.binary_search(id).is_err()));
@@ -233,8 +233,8 @@ impl PartitionState {
     }
 
     /// Returns the offset ranges that the partition needs from these adjacent segments, each with its stored partition id.
-    pub(super) fn needed_ranges(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
-        let (first, last) = slots_of(segments).into_inner();
+    pub(super) fn needed_offset_ranges(&self, segments: &[SegmentId]) -> Vec<(PartitionId, Range<Offset>)> {
+        let (first, last) = first_slot_range(segments).into_inner();
         let extents = self.extents.iter_from_slot(first).take_while(|(id, _)| id.first <= last);
         let mut needs: Vec<(PartitionId, Range<Offset>)> = Vec::new();
         for (_, extent) in extents {
@@ -251,8 +251,8 @@ impl PartitionState {
     /// Replaces one layer's extents in the adjacent segments `inputs` by the merged `extent`. Returns the number of replaced extents.
     pub(super) fn merge(&mut self, inputs: &[SegmentId], id: SegmentId, extent: Extent) -> usize {
         let (layers, log_start) = (&self.layers[..], self.log_start);
-        self.extents.edit(slots_of(inputs), |extents| {
-            let Range { start, end } = extents_in(extents, inputs);
+        self.extents.edit(first_slot_range(inputs), |extents| {
+            let Range { start, end } = extent_indexes_in(extents, inputs);
             let of_layer = |(_, old): &(SegmentId, Extent)| old.partition == extent.partition;
             let before = extents[start..end].iter().take_while(|old| !of_layer(old)).count();
             let count = extents[start + before..end].iter().take_while(|old| of_layer(old)).count();
@@ -291,7 +291,7 @@ impl PartitionState {
     /// Removes a fork's extents in merged segments if all their live offsets were a gap. Returns the live size of each.
     pub(super) fn remove_gap_extents(&mut self, inputs: &[SegmentId]) -> Vec<(SegmentId, LiveSize)> {
         let (layers, log_start) = (&self.layers[..], self.log_start);
-        self.extents.edit(slots_of(inputs), |extents| {
+        self.extents.edit(first_slot_range(inputs), |extents| {
             let gaps = extents
                 .extract_if(.., |(id, extent)| inputs.contains(id) && ends_at_layer_boundary(layers, extent));
             gaps.map(|(id, extent)| (id, LiveSize::of(&extent, log_start))).collect()
@@ -322,7 +322,7 @@ impl PartitionState {
 
     /// Returns the first range of offsets at or after `from` that has no batches, although neither retention nor compaction removed them,
     /// here or at a mirror's source.
-    pub(super) fn first_gap(&self, from: Offset) -> Option<Range<Offset>> {
+    pub(super) fn first_lost_range(&self, from: Offset) -> Option<Range<Offset>> {
         let sealed = self.extents.iter().map(|(_, extent)| (extent.base_offset, extent.last_offset));
         let open = self.open.iter().map(|batch| (batch.base_offset, batch.last_offset));
         let mut next = self.log_start.max(self.compacted).max(self.mirrored_end).max(from);

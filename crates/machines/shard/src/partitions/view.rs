@@ -21,7 +21,7 @@ use klamm_store::{
 
 use super::{
     PartitionView, Partitions, RecordsMemory,
-    file_size::{self, UnsealedCounts},
+    file_size::{self, UnsealedBatchCounts},
     held::{LiveSize, SegmentTracker},
     state::PartitionState,
 };
@@ -37,7 +37,7 @@ pub struct PartitionsView {
     /// The lease that accounts for `resident_bytes` in the broker's memory pool for records.
     memory: Option<(RecordsMemory, MemoryLease)>,
     segments: SegmentTracker,
-    unsealed: UnsealedCounts,
+    unsealed: UnsealedBatchCounts,
     /// For each stored partition id, the partitions with a different id (forks and moved partitions) whose batches are stored under it.
     borrowers: HashMap<PartitionId, Vec<PartitionId>>,
     format_level: Box<dyn Fn() -> FormatLevel + Send + Sync>,
@@ -60,7 +60,7 @@ impl PartitionsView {
             tail_bytes,
             memory: None,
             segments: SegmentTracker::default(),
-            unsealed: UnsealedCounts::default(),
+            unsealed: UnsealedBatchCounts::default(),
             borrowers: HashMap::new(),
             format_level: Box::new(FormatLevel::default),
         }
@@ -233,7 +233,7 @@ impl PartitionsView {
             for id in [extent.partition].iter().chain(borrowers.into_iter().flatten()) {
                 if let Some(view) = self.shared.get(*id) {
                     let state = view.state.lock();
-                    let part = state.own_part(*extent);
+                    let part = state.own_part_of_extent(*extent);
                     is_needed |= part == Some(*extent) && state.log_start <= extent.base_offset;
                     drop(state);
                     extents.extend(part.map(|part| (view, part)));
@@ -304,7 +304,7 @@ impl View<Machine> for PartitionsView {
     fn restore(&mut self, machine: &Machine, segments: &[CompressedSegment]) {
         self.resident.clear();
         self.resident_bytes = 0;
-        self.unsealed = UnsealedCounts::default();
+        self.unsealed = UnsealedBatchCounts::default();
         self.segments.clear();
         self.shared.abort_compaction();
         *self.shared.erasure.lock() = Default::default();
@@ -336,7 +336,7 @@ impl View<Machine> for PartitionsView {
             // A fork or a moved partition may have gaps from an earlier compaction, which are not data loss.
             let is_original =
                 state.phase == MovePhase::Serving && state.layers.iter().all(|layer| layer.stored_id == *id);
-            if is_original && let Some(offsets) = state.first_gap(0) {
+            if is_original && let Some(offsets) = state.first_lost_range(0) {
                 state.has_lost_records = true;
                 tracing::error!(topic_id = %id.topic, partition = id.index, ?offsets,
                     "a segment is missing, and readers skip its records; stop the broker and put it back, or run `klamm storage salvage`");
@@ -405,7 +405,7 @@ impl View<Machine> for PartitionsView {
     }
 
     fn grown_file_bytes(&self, file_bytes: u64) -> u64 {
-        if !self.unsealed.allows_growth() {
+        if !self.unsealed.allows_file_growth() {
             return file_bytes;
         }
         file_size::grown_file_bytes(file_bytes, self.segments.live_bytes())
@@ -429,7 +429,7 @@ impl View<Machine> for PartitionsView {
         self.shared.erasure.lock().sealed(segment.slots.end);
         let (id, end) = (segment.id, segment.slots.end);
         self.track(segment, |state, extent| state.seal(id, end, extent));
-        self.unsealed = UnsealedCounts::default();
+        self.unsealed = UnsealedBatchCounts::default();
         for view in self.shared.views.read().values() {
             let batches = view.state.lock().open.len();
             self.unsealed.add(batches, batches);
@@ -453,13 +453,13 @@ impl View<Machine> for PartitionsView {
             let others = self.borrowers.get(&stored).map_or(0, Vec::len);
             others + usize::from(self.shared.get(stored).is_some()) > 1
         };
-        let step = self.shared.next_compaction_step(below, |id| self.segments.end_of(id), is_shared);
+        let step = self.shared.next_compaction_step(below, |id| self.segments.mergeable_end_slot(id), is_shared);
         let (inputs, rewrite) = match step {
             Some(step) => (vec![step.segment], step.rewrite),
             None => {
                 let inputs = self.segments.plan(below, file_bytes).or_else(|| {
                     let holder = |slot| self.segments.holder(slot, below);
-                    self.shared.erasure.lock().next_segment(holder).map(|id| vec![id])
+                    self.shared.erasure.lock().next_segment_to_rewrite(holder).map(|id| vec![id])
                 });
                 (inputs?, BTreeMap::new())
             }
@@ -468,8 +468,8 @@ impl View<Machine> for PartitionsView {
     }
 
     fn merged(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
-        self.replace_inputs(merge, segment);
-        self.segments.count_merged(segment.map_or(0, |info| info.bytes));
+        self.replace_merged_segments(merge, segment);
+        self.segments.add_merged_bytes(segment.map_or(0, |info| info.bytes));
     }
 
     fn plan_combination(&mut self, below: Slot, file_bytes: u64) -> Option<Merge> {
@@ -479,7 +479,7 @@ impl View<Machine> for PartitionsView {
     }
 
     fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
-        self.replace_inputs(merge, segment);
+        self.replace_merged_segments(merge, segment);
     }
 
     fn merge_failed(&mut self, damaged: Option<SegmentId>) {

@@ -19,12 +19,12 @@ use super::Owner;
 use crate::{
     PublishedEntry, View,
     handle::Ack,
-    pipeline::{Draft, EntryContent, InFlight, Waiting, WriteNotice},
+    pipeline::{DraftEntry, EntryContent, InFlightEntry, Waiting, WriteNotice},
 };
 
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Appends a draft. The `waiting` replies are released once it is durable.
-    pub(super) async fn append_records(&mut self, draft: Draft<M>, waiting: Vec<Waiting<M>>, time_ms: i64) {
+    pub(super) async fn append_records(&mut self, draft: DraftEntry<M>, waiting: Vec<Waiting<M>>, time_ms: i64) {
         if draft.is_empty() {
             // The requests changed nothing, but their replies may reflect records that are not durable yet.
             match self.in_flight.back_mut() {
@@ -89,7 +89,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         };
         self.appends.push_back(append.boxed());
         let appended = (self.now(), payload_bytes);
-        let mut entry = InFlight { key: self.next, time_ms, appended, content, waiting, write_notice };
+        let mut entry = InFlightEntry { key: self.next, time_ms, appended, content, waiting, write_notice };
         if planted(Bug::AnswerEarly) {
             entry.waiting.drain(..).for_each(Waiting::release);
         }
@@ -100,7 +100,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             self.view.publish(PublishedEntry { key: entry.key, at, records });
         }
         if self.in_flight.is_empty() {
-            self.context.progress.set_waits_since(Some(self.now()));
+            self.context.progress.set_store_wait_start(Some(self.now()));
         }
         self.in_flight.push_back(entry);
         self.next.slot = self.next.slot.next();
@@ -115,10 +115,10 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let (appended, bytes) = entry.appended;
         let now = self.now();
         let took = now.saturating_sub(appended);
-        self.context.progress.count_append(took, bytes);
+        self.context.progress.record_durable_append(took, bytes);
         self.group_commit.on_entry_durable(now, took, entry.waiting.len() + pending_count);
         let has_more = !self.in_flight.is_empty();
-        self.context.progress.set_waits_since(has_more.then_some(now));
+        self.context.progress.set_store_wait_start(has_more.then_some(now));
         match entry.content {
             EntryContent::Records(_) if planted(Bug::ServePastHighWatermark) => {}
             EntryContent::Records(records) => {

@@ -20,7 +20,7 @@ use klamm_store::{
 use super::Owner;
 use crate::{
     View,
-    checkpoint::{Boundary, Checkpoint, Manifest, sweep_earlier_epochs},
+    checkpoint::{RollPoint, Checkpoint, Manifest, delete_chunks_of_earlier_epochs},
     pipeline::EntryContent,
 };
 
@@ -59,7 +59,7 @@ pub(super) async fn sweep_snapshots(
     referenced: BTreeSet<String>,
     store: ShardStore,
 ) -> JobOutput {
-    if let Err(error) = sweep_earlier_epochs(&*store.snapshots, epoch, &referenced).await {
+    if let Err(error) = delete_chunks_of_earlier_epochs(&*store.snapshots, epoch, &referenced).await {
         tracing::warn!(shard = shard.0, %error, "old snapshot files were not removed; the next checkpoint removes them");
     }
     JobOutput::Swept
@@ -153,7 +153,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             Err(SegmentError::Full(_)) => return Ok(()),
             Err(error) => return Err(AppendError::Io(at, error.to_string())),
         }
-        self.boundaries.push_back(Boundary {
+        self.boundaries.push_back(RollPoint {
             slots: self.file_start..at,
             sealed: false,
             machine: self.machine.clone(),
@@ -264,7 +264,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
                 self.trimmed = slot;
                 self.context.store.segments.head_moved(slot);
                 self.cleaner.head_moved();
-                self.context.progress.set_checkpointed(self.now());
+                self.context.progress.set_last_checkpoint_time(self.now());
                 for (_, waiter) in self.checkpoint_waiters.extract_if(.., |(end, _)| *end <= slot) {
                     let _ = waiter.send(());
                 }

@@ -13,7 +13,7 @@ use super::Owner;
 use crate::{
     View,
     handle::{Ack, Request},
-    pipeline::{Draft, Waiting},
+    pipeline::{DraftEntry, Waiting},
     room::{self, SpaceBudget},
 };
 
@@ -27,9 +27,9 @@ const RECORD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - Pace::ENTRY_BYTES_MAX;
 /// The entries that are being built from one batch of requests.
 struct Batch<M: Machine> {
     /// The entry that receives the next record.
-    draft: Draft<M>,
+    draft: DraftEntry<M>,
     /// The entries that the current request has filled, and that are not appended yet.
-    filled: Vec<Draft<M>>,
+    filled: Vec<DraftEntry<M>>,
     /// The replies that are released with the next entry to be appended.
     waiting: Vec<Waiting<M>>,
     /// The disk space that further records may use.
@@ -47,9 +47,9 @@ impl<M: Machine> Batch<M> {
     }
 
     /// Starts a new entry, and returns the previous one.
-    fn close_draft(&mut self) -> Draft<M> {
+    fn close_draft(&mut self) -> DraftEntry<M> {
         self.budget.charge_entry_header();
-        mem::replace(&mut self.draft, Draft::with_capacity(DRAFT_CAPACITY_BYTES))
+        mem::replace(&mut self.draft, DraftEntry::with_capacity(DRAFT_CAPACITY_BYTES))
     }
 }
 
@@ -83,7 +83,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         }
 
         let mut batch = Batch {
-            draft: Draft::with_capacity(DRAFT_CAPACITY_BYTES),
+            draft: DraftEntry::with_capacity(DRAFT_CAPACITY_BYTES),
             filled: Vec::new(),
             waiting: Vec::new(),
             budget,
@@ -119,7 +119,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             request_bytes += record_bytes;
         }
         if request_bytes < request.pinned_bytes / PINNED_RATIO_MAX {
-            batch.filled.iter_mut().chain([&mut batch.draft]).for_each(Draft::unshare_request);
+            batch.filled.iter_mut().chain([&mut batch.draft]).for_each(DraftEntry::copy_out_of_request_frame);
         }
         Waiting { reply: request.reply, replies, ack: request.ack }
     }
@@ -151,5 +151,5 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 /// Estimates the disk space that the records of these requests need.
 fn estimate_bytes<M: Machine>(requests: &[Request<M>]) -> u64 {
     let commands = requests.iter().flat_map(|request| &request.commands);
-    commands.filter_map(M::space_bytes).map(room::estimate).sum()
+    commands.filter_map(M::space_bytes).map(room::bytes_to_reserve).sum()
 }

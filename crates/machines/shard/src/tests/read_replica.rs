@@ -162,7 +162,7 @@ async fn wakes_fetches_on_new_records_and_when_dropped() {
     let is_woken =
         async || tokio::time::timeout(std::time::Duration::from_secs(1), waiter.changed()).await.is_ok();
     let next = replica.next();
-    tokio::join!(owner.shard.durable_beyond(next), owner.write(0, "news"));
+    tokio::join!(owner.shard.wait_until_durable_beyond(next), owner.write(0, "news"));
     assert!(!is_woken().await);
     replica.advance_to(owner.shard.durable()).await.unwrap();
     assert!(is_woken().await);

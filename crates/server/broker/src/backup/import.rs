@@ -85,7 +85,7 @@ pub(super) async fn import_batches(
         Some(_) => seal.next_producer_id,
         None => image.next_producer_id(),
     };
-    let from = MoveState::restored(seal.start..seal.end, aborted, forgotten_below);
+    let from = MoveState::for_restored_log(seal.start..seal.end, aborted, forgotten_below);
     let step = MoveStep::Serve { from, reserved_end: location.reserved_end };
     Ok(import_progress(&submit_move_steps(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
 }
@@ -98,7 +98,7 @@ fn import_progress(standing: &MoveState) -> api::ImportProgress {
     }
 }
 
-/// Parses and validates the batches, with their leader epoch set to 0 (see `MoveState::restored`). The CRC does not cover that field.
+/// Parses and validates the batches, with their leader epoch set to 0 (see `MoveState::for_restored_log`). The CRC does not cover that field.
 fn parse_batches_with_epoch_zero(payload: &Bytes) -> Result<Vec<ValidBatch>, BatchError> {
     let (mut copy, mut at) = (payload.to_vec(), 0);
     for batch in klamm_records::batches(payload) {

@@ -138,7 +138,7 @@ impl Broker {
         let shard = self.local_shards.shard(poll.shard).ok_or(NotOwner(poll.shard))?.shard;
         self.replica_selector.record_poll(&poll, self.env.clock.monotonic());
         if poll.is_serving {
-            let _ = timeout(LONG_POLL_WAIT_MAX, shard.durable_beyond(poll.next)).await;
+            let _ = timeout(LONG_POLL_WAIT_MAX, shard.wait_until_durable_beyond(poll.next)).await;
         }
         if self.local_shards.is_cut_off() || !matches!(shard.state(), ShardState::Serving(_)) {
             return Err(NotOwner(poll.shard).into());

@@ -59,7 +59,7 @@ impl Compaction {
             if !shard.shard.checkpoint().await {
                 tracing::warn!("the journal can't be sealed, so its newest records are not compacted");
             }
-            let forked = shard.view.forked();
+            let forked = shard.view.ids_with_shared_batches();
             let mut due = Vec::new();
             for (id, schedule) in partitions {
                 if forked.contains(id) {
@@ -144,7 +144,7 @@ impl Broker {
             if !rolls && schedule.due(now_ms).is_none() {
                 continue;
             }
-            if forked.get_or_insert_with(|| shard.view.forked()).contains(id) {
+            if forked.get_or_insert_with(|| shard.view.ids_with_shared_batches()).contains(id) {
                 schedule.report_fork();
                 continue;
             }

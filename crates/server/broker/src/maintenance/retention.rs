@@ -63,7 +63,7 @@ impl Broker {
     /// it has grown enough, which can't happen on a full disk.
     async fn seal_deleted_if_full(&self) {
         for (id, shard) in self.local_shards.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
-            if !shard.view.seal_deleted(&shard.shard).await {
+            if !shard.view.seal_if_deleted_batches(&shard.shard).await {
                 tracing::debug!(shard = %id, "deleted records stay in the journal until the next round");
             }
         }

@@ -30,7 +30,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     async fn read(disk: &dyn Disk, folder: &Path, checkpoint: &Checkpoint) -> Result<Self, RecoveryError> {
-        let mut snapshot = Self { slot: checkpoint.covers_below(), pairs: Vec::new(), faults: Vec::new() };
+        let mut snapshot = Self { slot: checkpoint.end_slot(), pairs: Vec::new(), faults: Vec::new() };
         for (number, name) in checkpoint.state_chunk_names().iter().enumerate() {
             let path = folder.join(chunk_path(name));
             let chunk = match read_chunk(disk, folder, name).await {
@@ -154,7 +154,7 @@ async fn find_checkpoints(
                 let checkpoint = Checkpoint::decode(entry.payload);
                 let checkpoint = checkpoint
                     .map_err(|corrupt| RecoveryError::unreadable(listed.path.display(), corrupt))?;
-                checkpoints.insert(checkpoint.covers_below(), checkpoint);
+                checkpoints.insert(checkpoint.end_slot(), checkpoint);
             }
         }
     }

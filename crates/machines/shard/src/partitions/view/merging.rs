@@ -16,14 +16,14 @@ impl PartitionsView {
     ) -> Merge {
         let mut keep = BTreeMap::<_, Vec<_>>::new();
         for view in self.shared.views.read().values() {
-            for (stored, offsets) in view.state.lock().needed_ranges(&inputs) {
+            for (stored, offsets) in view.state.lock().needed_offset_ranges(&inputs) {
                 keep.entry(stored).or_default().push(offsets);
             }
         }
         Merge { inputs, keep, rewrite, check: is_batch_intact }
     }
 
-    pub(super) fn replace_inputs(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
+    pub(super) fn replace_merged_segments(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         let (mut live_sizes, mut replaced) = (Vec::new(), 0);
         let parts = segment.map(|info| self.extents_of(info));
         let mut is_intact = parts.as_ref().is_some_and(|parts| parts.is_intact);
