@@ -162,7 +162,7 @@ Examples:
 
 `klamm COMMAND --help` has examples of each; `klamm serve --help` lists every configuration key.";
 
-const WITHOUT_SQL: &str = "\
+const NO_SQL_SUPPORT_MESSAGE: &str = "\
 this binary was built without SQL; get it in a clone of Klamm with
   cargo install --locked --path crates/klamm --features sql";
 
@@ -175,7 +175,7 @@ pub(crate) struct Invocation {
     pub(crate) remote: Remote,
 }
 
-fn assignment(text: &str) -> Result<(String, String), InvalidValue> {
+fn parse_key_value(text: &str) -> Result<(String, String), InvalidValue> {
     match text.split_once('=') {
         Some((key, value)) if !key.trim().is_empty() => Ok((key.trim().to_owned(), value.trim().to_owned())),
         _ => Err(InvalidValue::Assignment),
@@ -190,11 +190,11 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
     let matches = command.clone().try_get_matches_from(&args);
     let matches = matches.map_err(|error| match error.get(ContextKind::InvalidSubcommand) {
         Some(ContextValue::String(name))
-            if name == "sql" && cfg!(not(feature = "sql")) && is_first_command(&command, &args) =>
+            if name == "sql" && cfg!(not(feature = "sql")) && is_sql_top_level_command(&command, &args) =>
         {
-            CliError::failed(WITHOUT_SQL)
+            CliError::failed(NO_SQL_SUPPORT_MESSAGE)
         }
-        _ => CliError::Clap(suggest_json(error, &command, &args)),
+        _ => CliError::Clap(suggest_json_flag(error, &command, &args)),
     })?;
     let cli = Cli::from_arg_matches(&matches).map_err(CliError::Clap)?;
     let serves = matches!(cli.command, None | Some(Command::Serve(_)));
@@ -213,14 +213,14 @@ pub(crate) fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocati
 }
 
 /// Returns true if no command precedes the word `sql`. In `klamm topic sql`, one does.
-fn is_first_command(root: &clap::Command, args: &[OsString]) -> bool {
+fn is_sql_top_level_command(root: &clap::Command, args: &[OsString]) -> bool {
     let before = args.iter().take_while(|word| *word != "sql");
     let lenient = root.clone().ignore_errors(true).try_get_matches_from(before);
     lenient.is_ok_and(|matches| matches.subcommand().is_none())
 }
 
 /// Suggests the right flag to a user who confuses `--json`, which formats records, with `--output json`, which formats lists.
-fn suggest_json(mut error: clap::Error, root: &clap::Command, args: &[OsString]) -> clap::Error {
+fn suggest_json_flag(mut error: clap::Error, root: &clap::Command, args: &[OsString]) -> clap::Error {
     let command = args.iter().fold(root, |command, word| command.find_subcommand(word).unwrap_or(command));
     let has = |long| command.get_arguments().any(|argument| argument.get_long() == Some(long));
     let suggestion = match error.get(ContextKind::InvalidArg) {
@@ -263,8 +263,8 @@ pub(crate) async fn run(Invocation { command, remote }: Invocation) -> Result<()
         Command::Mirror(args) => Box::pin(mirror::run(args, &remote)).await,
         Command::Top(args) => top::run(&args, &remote).await,
         Command::Doctor(args) => doctor::run(&args).await,
-        Command::Completion(args) => pages::complete(&args, Cli::command()),
-        Command::Man(args) => pages::man(&args, Cli::command()).await,
+        Command::Completion(args) => pages::print_completion_script(&args, Cli::command()),
+        Command::Man(args) => pages::write_man_pages(&args, Cli::command()).await,
     }
 }
 

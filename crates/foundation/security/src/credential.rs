@@ -46,13 +46,13 @@ impl Mechanism {
     }
 
     pub(crate) fn sign(self, key: &[u8], data: &[u8]) -> Vec<u8> {
-        fn with<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
+        fn compute_mac<M: Mac + KeyInit>(key: &[u8], data: &[u8]) -> Vec<u8> {
             let mac = <M as KeyInit>::new_from_slice(key).expect("a key may have any length");
             mac.chain_update(data).finalize().into_bytes().to_vec()
         }
         match self {
-            Self::Sha256 => with::<Hmac<Sha256>>(key, data),
-            Self::Sha512 => with::<Hmac<Sha512>>(key, data),
+            Self::Sha256 => compute_mac::<Hmac<Sha256>>(key, data),
+            Self::Sha512 => compute_mac::<Hmac<Sha512>>(key, data),
         }
     }
 

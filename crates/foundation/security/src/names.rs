@@ -17,11 +17,11 @@ enum Rule {
     /// Uses the subject unchanged.
     Default,
     /// Rewrites the subject with a regular expression, and then converts its case.
-    Rewrite(Box<Rewrite>, Case),
+    Rewrite(Box<Rewrite>, CaseConversion),
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Case {
+enum CaseConversion {
     Keep,
     Lower,
     Upper,
@@ -74,9 +74,9 @@ impl PrincipalMapper {
             let Rule::Rewrite(rewrite, case) = rule else { return Some(subject.to_owned()) };
             if let Some(name) = rewrite.apply(subject).ok()? {
                 return Some(match case {
-                    Case::Keep => name,
-                    Case::Lower => name.to_lowercase(),
-                    Case::Upper => name.to_uppercase(),
+                    CaseConversion::Keep => name,
+                    CaseConversion::Lower => name.to_lowercase(),
+                    CaseConversion::Upper => name.to_uppercase(),
                 });
             }
         }
@@ -92,9 +92,9 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), RuleError> {
     let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or(RuleError::Syntax)?;
     let (replacement, after) = split_at_slash(rest).ok_or(RuleError::Syntax)?;
     let (case, after) = match after.chars().next() {
-        Some('L') => (Case::Lower, &after[1..]),
-        Some('U') => (Case::Upper, &after[1..]),
-        _ => (Case::Keep, after),
+        Some('L') => (CaseConversion::Lower, &after[1..]),
+        Some('U') => (CaseConversion::Upper, &after[1..]),
+        _ => (CaseConversion::Keep, after),
     };
     Ok((Rule::Rewrite(Box::new(Rewrite::new(pattern, replacement)?), case), after))
 }

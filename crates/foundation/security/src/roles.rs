@@ -14,7 +14,7 @@ pub const GROUP_PREFIX: &str = "Group:";
 pub const ROLE_PREFIX: &str = "Role:";
 const USER_PREFIX: &str = "User:";
 
-const ROLE_BYTES_MAX: usize = 249;
+const ROLE_NAME_BYTES_MAX: usize = 249;
 const MEMBER_BYTES_MAX: usize = 1000;
 
 /// An invalid role name or member principal.
@@ -22,7 +22,7 @@ const MEMBER_BYTES_MAX: usize = 1000;
 pub enum InvalidName {
     /// The role name is invalid.
     #[error(
-        "\"{0:.255}\" is not a valid role; expected 1 to {ROLE_BYTES_MAX} letters, digits, '.', '_' and '-'"
+        "\"{0:.255}\" is not a valid role; expected 1 to {ROLE_NAME_BYTES_MAX} letters, digits, '.', '_' and '-'"
     )]
     Role(String),
     /// The member's principal is invalid.
@@ -38,7 +38,7 @@ pub enum InvalidName {
 /// If the name is invalid.
 pub fn role_principal(name: &str) -> Result<String, InvalidName> {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
-    match is_plain && (1..=ROLE_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..") {
+    match is_plain && (1..=ROLE_NAME_BYTES_MAX).contains(&name.len()) && !matches!(name, "." | "..") {
         true => Ok(format!("{ROLE_PREFIX}{name}")),
         false => Err(InvalidName::Role(name.to_owned())),
     }
@@ -67,13 +67,13 @@ impl Membership {
     }
 }
 
-type Index = OrdMap<Arc<str>, OrdSet<Arc<str>>>;
+type MembershipIndex = OrdMap<Arc<str>, OrdSet<Arc<str>>>;
 
 /// All memberships, indexed in both directions. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Roles {
-    members_by_role: Index,
-    roles_by_member: Index,
+    members_by_role: MembershipIndex,
+    roles_by_member: MembershipIndex,
 }
 
 impl Roles {
@@ -109,7 +109,7 @@ impl Roles {
     }
 }
 
-fn remove_entry(index: &mut Index, key: &str, value: &str) {
+fn remove_entry(index: &mut MembershipIndex, key: &str, value: &str) {
     let Some(values) = index.get_mut(key) else { return };
     values.remove(value);
     if values.is_empty() {

@@ -14,7 +14,7 @@ pub const SIGNATURE_BYTES: usize = 32;
 /// as ended too.
 const ENDED_PER_USER_MAX: usize = 64;
 
-fn mac(key: &[u8], binding: &[u8], claims: &[u8]) -> Hmac<Sha256> {
+fn session_mac(key: &[u8], binding: &[u8], claims: &[u8]) -> Hmac<Sha256> {
     let mac = <Hmac<Sha256> as KeyInit>::new_from_slice(key).expect("a key may have any length");
     let binding_length = (binding.len() as u64).to_be_bytes();
     mac.chain_update(b"console session")
@@ -25,12 +25,12 @@ fn mac(key: &[u8], binding: &[u8], claims: &[u8]) -> Hmac<Sha256> {
 
 /// Signs a session's claims. `binding` identifies the user's credential, so the signature becomes invalid when the credential changes.
 pub fn sign(key: &[u8], binding: &[u8], claims: &[u8]) -> Vec<u8> {
-    mac(key, binding, claims).finalize().into_bytes().to_vec()
+    session_mac(key, binding, claims).finalize().into_bytes().to_vec()
 }
 
 /// Checks a signature in constant time.
 pub fn verify(key: &[u8], binding: &[u8], claims: &[u8], signature: &[u8]) -> bool {
-    mac(key, binding, claims).verify_slice(signature).is_ok()
+    session_mac(key, binding, claims).verify_slice(signature).is_ok()
 }
 
 /// Identifies a session among the sessions of its user. Older sessions sort first.

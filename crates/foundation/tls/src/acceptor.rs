@@ -9,7 +9,7 @@ use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::RefusalLog, trust_store::TrustStore,
+    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::HandshakeFailureLog, trust_store::TrustStore,
     verifier::ClientVerifier,
 };
 
@@ -37,7 +37,7 @@ pub enum ClientAuth<'a> {
 pub struct Acceptor {
     config: ArcSwap<ServerConfig>,
     suites: CipherSuites,
-    refusals: Arc<RefusalLog>,
+    refusals: Arc<HandshakeFailureLog>,
 }
 
 impl Acceptor {
@@ -58,8 +58,8 @@ impl Acceptor {
         clients: ClientAuth<'_>,
         suites: CipherSuites,
     ) -> Result<Self, BadPem> {
-        let config = ArcSwap::new(config(identity, clients, &suites)?);
-        Ok(Self { config, suites, refusals: Arc::new(RefusalLog::new()) })
+        let config = ArcSwap::new(build_server_config(identity, clients, &suites)?);
+        Ok(Self { config, suites, refusals: Arc::new(HandshakeFailureLog::new()) })
     }
 
     /// Replaces the certificate and the client policy for new connections. Open connections are not affected.
@@ -67,7 +67,7 @@ impl Acceptor {
     /// # Errors
     /// The same as for [`Self::new`]. The previous configuration then stays in use.
     pub fn replace(&self, identity: Identity<'_>, clients: ClientAuth<'_>) -> Result<(), BadPem> {
-        self.config.store(config(identity, clients, &self.suites)?);
+        self.config.store(build_server_config(identity, clients, &self.suites)?);
         Ok(())
     }
 
@@ -101,7 +101,7 @@ impl Acceptor {
     }
 }
 
-fn config(
+fn build_server_config(
     identity: Identity<'_>,
     clients: ClientAuth<'_>,
     suites: &CipherSuites,

@@ -12,51 +12,51 @@ use klamm_env::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsStream};
 
-use crate::{names, refusal::RefusalLog};
+use crate::{names, refusal::HandshakeFailureLog};
 
-type Inner = Box<dyn Connection>;
+type InnerConnection = Box<dyn Connection>;
 
 /// A connection that is wrapped in TLS.
 pub(crate) struct TlsConnection {
-    state: State,
+    state: HandshakeState,
     local: SocketAddr,
     peer: SocketAddr,
 }
 
-enum State {
-    Accepting(Box<Accept<Inner>>, Arc<RefusalLog>),
-    Open(Box<TlsStream<Inner>>),
+enum HandshakeState {
+    Accepting(Box<Accept<InnerConnection>>, Arc<HandshakeFailureLog>),
+    Open(Box<TlsStream<InnerConnection>>),
     Failed,
 }
 
 impl TlsConnection {
     pub(crate) fn accepting(
-        accept: Accept<Inner>,
-        refusals: Arc<RefusalLog>,
+        accept: Accept<InnerConnection>,
+        refusals: Arc<HandshakeFailureLog>,
         local: SocketAddr,
         peer: SocketAddr,
     ) -> Self {
-        Self { state: State::Accepting(Box::new(accept), refusals), local, peer }
+        Self { state: HandshakeState::Accepting(Box::new(accept), refusals), local, peer }
     }
 
-    pub(crate) fn open(stream: TlsStream<Inner>, local: SocketAddr, peer: SocketAddr) -> Self {
-        Self { state: State::Open(Box::new(stream)), local, peer }
+    pub(crate) fn open(stream: TlsStream<InnerConnection>, local: SocketAddr, peer: SocketAddr) -> Self {
+        Self { state: HandshakeState::Open(Box::new(stream)), local, peer }
     }
 
     /// Drives the handshake to completion, and then returns the TLS stream.
-    fn stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Inner>>>> {
-        if let State::Accepting(accept, refusals) = &mut self.state {
+    fn poll_stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<InnerConnection>>>> {
+        if let HandshakeState::Accepting(accept, refusals) = &mut self.state {
             match ready!(Pin::new(&mut **accept).poll(cx)) {
-                Ok(stream) => self.state = State::Open(Box::new(stream.into())),
+                Ok(stream) => self.state = HandshakeState::Open(Box::new(stream.into())),
                 Err(error) => {
                     let error = refusals.report(error, self.peer);
-                    self.state = State::Failed;
+                    self.state = HandshakeState::Failed;
                     return Poll::Ready(Err(error));
                 }
             }
         }
         match &mut self.state {
-            State::Open(stream) => Poll::Ready(Ok(Pin::new(&mut **stream))),
+            HandshakeState::Open(stream) => Poll::Ready(Ok(Pin::new(&mut **stream))),
             _ => Poll::Ready(Err(io::Error::other("the TLS handshake failed"))),
         }
     }
@@ -68,7 +68,7 @@ impl AsyncRead for TlsConnection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = ready!(self.stream(cx))?.poll_read(cx, buf);
+        let read = ready!(self.poll_stream(cx))?.poll_read(cx, buf);
         // Many clients close the socket without a TLS `close_notify`. Treat that as a normal end of stream.
         match read {
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
@@ -79,7 +79,7 @@ impl AsyncRead for TlsConnection {
 
 impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.stream(cx))?.poll_write(cx, buf)
+        ready!(self.poll_stream(cx))?.poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -87,7 +87,7 @@ impl AsyncWrite for TlsConnection {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.stream(cx))?.poll_write_vectored(cx, bufs)
+        ready!(self.poll_stream(cx))?.poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -95,12 +95,12 @@ impl AsyncWrite for TlsConnection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.stream(cx))?.poll_flush(cx)
+        ready!(self.poll_stream(cx))?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
-            State::Open(stream) => Pin::new(&mut **stream).poll_shutdown(cx),
+            HandshakeState::Open(stream) => Pin::new(&mut **stream).poll_shutdown(cx),
             _ => Poll::Ready(Ok(())),
         }
     }
@@ -117,19 +117,19 @@ impl Connection for TlsConnection {
 
     fn reset_at_end(&self, on: bool) {
         match &self.state {
-            State::Accepting(accept, _) => {
+            HandshakeState::Accepting(accept, _) => {
                 if let Some(inner) = accept.get_ref() {
                     inner.reset_at_end(on);
                 }
             }
-            State::Open(stream) => stream.get_ref().0.reset_at_end(on),
-            State::Failed => {}
+            HandshakeState::Open(stream) => stream.get_ref().0.reset_at_end(on),
+            HandshakeState::Failed => {}
         }
     }
 
     fn peer_name(&self) -> Option<String> {
         match &self.state {
-            State::Open(stream) => names::subject(stream.get_ref().1.peer_certificates()?.first()?),
+            HandshakeState::Open(stream) => names::subject(stream.get_ref().1.peer_certificates()?.first()?),
             _ => None,
         }
     }

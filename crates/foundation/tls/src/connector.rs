@@ -7,7 +7,7 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    BadPem, Identity, connection::TlsConnection, pem, provider::provider, refusal::explain, server_verifier,
+    BadPem, Identity, connection::TlsConnection, pem, provider::provider, refusal::with_remedy, server_verifier,
 };
 
 /// The certificates that a client trusts when it verifies a server.
@@ -58,7 +58,7 @@ impl Connector {
         // Read the addresses before the handshake. A server that rejects the client resets the socket, and the error from `peer_address`
         // would then hide the rejection.
         let (local, peer) = (stream.local_address()?, stream.peer_address()?);
-        let stream = self.0.connect(host, stream).await.map_err(explain)?;
+        let stream = self.0.connect(host, stream).await.map_err(with_remedy)?;
         Ok(Box::new(TlsConnection::open(stream.into(), local, peer)))
     }
 }

@@ -56,7 +56,7 @@ impl KeyPair {
 
 /// The contents of a PKCS12 or JKS store. Certificates are in DER.
 #[derive(Default)]
-struct Entries {
+struct StoreEntries {
     keys: Vec<KeyEntry>,
     /// The certificates that are marked as trusted.
     trusted: Vec<Vec<u8>>,
@@ -87,13 +87,13 @@ enum StoredKey {
 pub fn open_key_store(bytes: &[u8], passwords: Passwords<'_>, role: Role) -> Result<KeyPair, StoreError> {
     let key_password = if passwords.key.is_empty() { passwords.store } else { passwords.key };
     let mut budget = IterationBudget::default();
-    let Some(Entries { keys, .. }) = parse_entries(bytes, passwords.store, &mut budget)? else {
+    let Some(StoreEntries { keys, .. }) = parse_entries(bytes, passwords.store, &mut budget)? else {
         let key =
             text::has_key(bytes).then(|| decrypt_key(bytes, key_password)).ok_or(StoreError::NoKey)??;
         return Ok(KeyPair { certificates: text::certificates(bytes), key, selected_alias: None });
     };
     // `max_by_key` returns the last maximum, so reverse the keys to select the first of equal rank.
-    let entry = keys.iter().rev().max_by_key(|entry| rank(&entry.chain[0], role)).ok_or(StoreError::NoKey)?;
+    let entry = keys.iter().rev().max_by_key(|entry| certificate_preference(&entry.chain[0], role)).ok_or(StoreError::NoKey)?;
     Ok(KeyPair {
         certificates: text::encode("CERTIFICATE", &entry.chain),
         key: entry.key.to_pem(key_password, &mut budget)?,
@@ -110,7 +110,7 @@ pub fn open_key_store(bytes: &[u8], passwords: Passwords<'_>, role: Role) -> Res
 /// # Errors
 /// If the password is wrong, or the bytes are not a trust store.
 pub fn open_trust_store(bytes: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let Some(Entries { keys, mut trusted, unmarked }) =
+    let Some(StoreEntries { keys, mut trusted, unmarked }) =
         parse_entries(bytes, password, &mut IterationBudget::default())?
     else {
         return Ok(bytes.to_vec());
@@ -138,7 +138,7 @@ fn parse_entries(
     bytes: &[u8],
     password: &str,
     budget: &mut IterationBudget,
-) -> Result<Option<Entries>, StoreError> {
+) -> Result<Option<StoreEntries>, StoreError> {
     match bytes {
         [0xfe, 0xed, 0xfe, 0xed, ..] => jks::read(bytes, password).map(Some),
         [0xce, 0xce, 0xce, 0xce, ..] => Err(StoreError::Jceks),
@@ -150,7 +150,7 @@ fn parse_entries(
 }
 
 /// Returns the sort key for selecting a certificate: whether it allows the role, and then its expiry time.
-fn rank(certificate: &[u8], role: Role) -> Option<(bool, i64)> {
+fn certificate_preference(certificate: &[u8], role: Role) -> Option<(bool, i64)> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
     let allows = certificate.extended_key_usage().ok()?.is_none_or(|usage| match role {
         Role::Server => usage.value.server_auth,

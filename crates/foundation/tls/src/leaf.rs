@@ -18,10 +18,10 @@ use x509_parser::{
 use crate::provider;
 
 /// The field `version [0] EXPLICIT INTEGER` with the value for version 3. Version 1 omits the field.
-const VERSION_3: &[u8] = &[0xa0, 3, 2, 1, 2];
+const VERSION_3_DER: &[u8] = &[0xa0, 3, 2, 1, 2];
 
 /// An end-entity certificate.
-pub(crate) struct Leaf<'a> {
+pub(crate) struct LeafCertificate<'a> {
     /// The certificate as the peer sent it.
     pub(crate) parsed: X509Certificate<'a>,
     /// The certificate, encoded as version 3.
@@ -30,16 +30,16 @@ pub(crate) struct Leaf<'a> {
     reencoded_tbs: Option<Vec<u8>>,
 }
 
-impl<'a> Leaf<'a> {
+impl<'a> LeafCertificate<'a> {
     pub(crate) fn parse(der: &'a [u8]) -> Result<Self, Error> {
         let Ok(([], parsed)) = parse_x509_certificate(der) else { return Err(Error::BadDer) };
         if parsed.version() != X509Version::V1 || !parsed.extensions().is_empty() {
             return Ok(Self { parsed, der: der.into(), reencoded_tbs: None });
         }
-        let (certificate, _) = split(der)?;
-        let (fields, signature) = split(certificate)?;
-        let tbs = sequence(VERSION_3, fields)?;
-        Ok(Self { parsed, der: sequence(&tbs, signature)?.into(), reencoded_tbs: Some(tbs) })
+        let (certificate, _) = split_der_value(der)?;
+        let (fields, signature) = split_der_value(certificate)?;
+        let tbs = encode_der_sequence(VERSION_3_DER, fields)?;
+        Ok(Self { parsed, der: encode_der_sequence(&tbs, signature)?.into(), reencoded_tbs: Some(tbs) })
     }
 
     /// Validates a path from this certificate to one of the anchors.
@@ -51,7 +51,7 @@ impl<'a> Leaf<'a> {
         usage: KeyUsage,
     ) -> Result<(), Error> {
         let (reencoded, original) = (self.reencoded_tbs.as_deref(), self.parsed.tbs_certificate.as_ref());
-        let wrapped: Vec<_> = provider::algorithms()
+        let wrapped: Vec<_> = provider::verification_algorithms()
             .all
             .iter()
             .map(|&inner| OriginalBytesVerifier { inner, reencoded, original })
@@ -65,12 +65,12 @@ impl<'a> Leaf<'a> {
 }
 
 /// Returns the contents of the first DER value, and the bytes after it.
-fn split(der: &[u8]) -> Result<(&[u8], &[u8]), Error> {
+fn split_der_value(der: &[u8]) -> Result<(&[u8], &[u8]), Error> {
     let (rest, value) = <Any<'_> as FromDer<'_, asn1_rs::Error>>::from_der(der).map_err(|_| Error::BadDer)?;
     Ok((value.data, rest))
 }
 
-fn sequence(first: &[u8], second: &[u8]) -> Result<Vec<u8>, Error> {
+fn encode_der_sequence(first: &[u8], second: &[u8]) -> Result<Vec<u8>, Error> {
     Sequence::new([first, second].concat().into()).to_der_vec().map_err(|_| Error::BadDer)
 }
 

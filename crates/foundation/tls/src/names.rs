@@ -47,14 +47,14 @@ pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     Some(match ATTRIBUTE_KEYWORDS.iter().find(|(known, _)| *known == id) {
-        Some((_, name)) => format!("{name}={}", text(value).or_else(|| hex(value))?),
-        None => format!("{id}={}", hex(value)?),
+        Some((_, name)) => format!("{name}={}", escaped_string_value(value).or_else(|| hex_der_value(value))?),
+        None => format!("{id}={}", hex_der_value(value)?),
     })
 }
 
 /// Returns the escaped text of a string attribute, or `None` if it is not a UTF-8 string. Java substitutes U+FFFD for invalid bytes, which
 /// gives different subjects the same name.
-fn text(value: &Any<'_>) -> Option<String> {
+fn escaped_string_value(value: &Any<'_>) -> Option<String> {
     let is_string = value.class() == Class::Universal && STRING_TAGS.contains(&value.tag());
     let value = std::str::from_utf8(value.data).ok().filter(|_| is_string)?;
     let blank = [' ', '\r'];
@@ -71,7 +71,7 @@ fn text(value: &Any<'_>) -> Option<String> {
 }
 
 /// Formats a value as `#` and the hex of its DER encoding, including its tag and length.
-fn hex(value: &Any<'_>) -> Option<String> {
+fn hex_der_value(value: &Any<'_>) -> Option<String> {
     let digits: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
     Some(format!("#{digits}"))
 }
@@ -91,7 +91,7 @@ pub fn expiry_time(pem: &[u8]) -> Result<i64, BadPem> {
 fn formats_attribute_values_like_java() {
     let check = |tag, bytes: &[u8], expected: &str| {
         let value = Any::from_tag_and_data(tag, bytes);
-        assert_eq!(text(&value).or_else(|| hex(&value)).unwrap(), expected);
+        assert_eq!(escaped_string_value(&value).or_else(|| hex_der_value(&value)).unwrap(), expected);
     };
     check(Tag::Utf8String, b"  a b  ", r"\ \ a b\ \ ");
     check(Tag::Utf8String, b"  ", r"\ \ ");

@@ -14,19 +14,19 @@ use rustls::{
 };
 use sha2::{Digest as _, Sha256, Sha384, Sha512};
 
-type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
+type SignatureAlgorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
 /// The signature algorithms that are added to ring's, by scheme. TLS 1.3 uses only the first algorithm of a scheme. In TLS 1.2 a scheme
 /// fixes the hash, but not the curve.
-const EXTRA_ALGORITHMS: [(SignatureScheme, Algorithms); 3] = [
-    (SignatureScheme::ECDSA_NISTP256_SHA256, &[&Ecdsa(Curve::P521, Hash::Sha256)]),
-    (SignatureScheme::ECDSA_NISTP384_SHA384, &[&Ecdsa(Curve::P521, Hash::Sha384)]),
+const EXTRA_ALGORITHMS: [(SignatureScheme, SignatureAlgorithms); 3] = [
+    (SignatureScheme::ECDSA_NISTP256_SHA256, &[&EcdsaVerifier(Curve::P521, Hash::Sha256)]),
+    (SignatureScheme::ECDSA_NISTP384_SHA384, &[&EcdsaVerifier(Curve::P521, Hash::Sha384)]),
     (
         SignatureScheme::ECDSA_NISTP521_SHA512,
         &[
-            &Ecdsa(Curve::P521, Hash::Sha512),
-            &Ecdsa(Curve::P384, Hash::Sha512),
-            &Ecdsa(Curve::P256, Hash::Sha512),
+            &EcdsaVerifier(Curve::P521, Hash::Sha512),
+            &EcdsaVerifier(Curve::P384, Hash::Sha512),
+            &EcdsaVerifier(Curve::P256, Hash::Sha512),
         ],
     ),
 ];
@@ -55,7 +55,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::clone(&PROVIDER)
 }
 
-pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
+pub(crate) fn verification_algorithms() -> WebPkiSupportedAlgorithms {
     PROVIDER.signature_verification_algorithms
 }
 
@@ -83,9 +83,9 @@ enum Hash {
 }
 
 #[derive(Debug)]
-struct Ecdsa(Curve, Hash);
+struct EcdsaVerifier(Curve, Hash);
 
-impl SignatureVerificationAlgorithm for Ecdsa {
+impl SignatureVerificationAlgorithm for EcdsaVerifier {
     fn verify_signature(&self, key: &[u8], message: &[u8], signature: &[u8]) -> Result<(), InvalidSignature> {
         let digest = match self.1 {
             Hash::Sha256 => Sha256::digest(message).to_vec(),

@@ -69,23 +69,23 @@ impl From<webpki::Error> for RejectionCause {
 
 #[derive(thiserror::Error)]
 #[error("the certificate of '{subject}' {cause}")]
-struct Refusal {
+struct CertificateRejection {
     subject: String,
     cause: RejectionCause,
 }
 
 /// Delegates to `Display`, because rustls formats custom errors with `Debug`.
-impl fmt::Debug for Refusal {
+impl fmt::Debug for CertificateRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
     }
 }
 
 /// Returns the rustls error that aborts a handshake because of this certificate.
-pub(crate) fn refuse(der: &[u8], cause: RejectionCause) -> Error {
+pub(crate) fn certificate_error(der: &[u8], cause: RejectionCause) -> Error {
     let subject = names::subject(der).unwrap_or_default();
     let subject = subject.chars().filter(|c| !c.is_control()).take(SUBJECT_CHARS_MAX).collect();
-    CertificateError::Other(OtherError(Arc::new(Refusal { subject, cause }))).into()
+    CertificateError::Other(OtherError(Arc::new(CertificateRejection { subject, cause }))).into()
 }
 
 fn tls_error(error: &io::Error) -> Option<&Error> {
@@ -93,10 +93,10 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 }
 
 /// Adds the remedy to a handshake error. Network errors are returned unchanged.
-pub(crate) fn explain(error: io::Error) -> io::Error {
+pub(crate) fn with_remedy(error: io::Error) -> io::Error {
     let remedy = match tls_error(&error) {
         None => return error,
-        Some(Error::InvalidCertificate(CertificateError::Other(other))) if other.0.is::<Refusal>() => {
+        Some(Error::InvalidCertificate(CertificateError::Other(other))) if other.0.is::<CertificateRejection>() => {
             return io::Error::new(error.kind(), other.0.to_string());
         }
         Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its CA",
@@ -119,13 +119,13 @@ pub(crate) fn explain(error: io::Error) -> io::Error {
 }
 
 /// Logs the failed handshakes of an acceptor. Certificate errors have their own rate limit, so that port scans can't suppress them.
-pub(crate) struct RefusalLog {
+pub(crate) struct HandshakeFailureLog {
     clock: OsClock,
     certificate_errors: LogLimit,
     other_errors: LogLimit,
 }
 
-impl RefusalLog {
+impl HandshakeFailureLog {
     pub(crate) fn new() -> Self {
         Self {
             clock: OsClock::new(),
@@ -145,7 +145,7 @@ impl RefusalLog {
                 return error;
             }
         };
-        let error = explain(error);
+        let error = with_remedy(error);
         match limit.count(self.clock.monotonic()) {
             Some(count) => tracing::warn!(%error, %address, count, "TLS handshake refused"),
             None => tracing::debug!(%error, %address, "TLS handshake refused"),

@@ -10,7 +10,7 @@ use rustls::{
 use webpki::{EndEntityCert, Error, KeyUsage};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate, x509::X509Version};
 
-use crate::{BadPem, leaf::Leaf, pem, refusal::RejectionCause};
+use crate::{BadPem, leaf::LeafCertificate, pem, refusal::RejectionCause};
 
 /// The contents of a file of trusted certificates.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl TrustStore {
         let (mut authorities, mut hints) = (RootCertStore::empty(), Vec::new());
         for der in &certificates {
             let (_, certificate) = parse_x509_certificate(der).map_err(BadPem::unfit)?;
-            let issuer = if is_authority(&certificate) {
+            let issuer = if is_certificate_authority(&certificate) {
                 authorities.add(der.clone()).map_err(BadPem::unfit)?;
                 certificate.subject()
             } else {
@@ -44,7 +44,7 @@ impl TrustStore {
     /// Checks that the certificate is trusted now for this use. The handshake proves that the peer holds its key.
     pub(crate) fn verify(
         &self,
-        leaf: &Leaf<'_>,
+        leaf: &LeafCertificate<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
         usage: KeyUsage,
@@ -59,7 +59,7 @@ impl TrustStore {
     /// common name is used (RFC 6125, 6.4.4), unless that would evade name constraints.
     pub(crate) fn verify_host(
         &self,
-        leaf: &Leaf<'_>,
+        leaf: &LeafCertificate<'_>,
         intermediates: &[CertificateDer<'_>],
         host: &ServerName<'_>,
     ) -> Result<(), RejectionCause> {
@@ -76,7 +76,7 @@ impl TrustStore {
     }
 }
 
-fn is_authority(certificate: &X509Certificate<'_>) -> bool {
+fn is_certificate_authority(certificate: &X509Certificate<'_>) -> bool {
     let may_sign =
         certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
     certificate.version() == X509Version::V1 || (certificate.is_ca() && may_sign)

@@ -13,9 +13,9 @@ use webpki::KeyUsage;
 
 use crate::{
     BadPem,
-    leaf::Leaf,
-    provider::algorithms,
-    refusal::{RejectionCause, refuse},
+    leaf::LeafCertificate,
+    provider::verification_algorithms,
+    refusal::{RejectionCause, certificate_error},
     trust_store::TrustStore,
 };
 
@@ -46,11 +46,11 @@ pub fn server_verifier(
 }
 
 /// Parses a certificate and runs `verify` on it. An error includes the certificate's subject.
-fn check<T>(der: &[u8], verify: impl FnOnce(&Leaf<'_>) -> Result<T, RejectionCause>) -> Result<T, Error> {
-    Leaf::parse(der)
+fn parse_and_verify<T>(der: &[u8], verify: impl FnOnce(&LeafCertificate<'_>) -> Result<T, RejectionCause>) -> Result<T, Error> {
+    LeafCertificate::parse(der)
         .map_err(RejectionCause::from)
         .and_then(|leaf| verify(&leaf))
-        .map_err(|cause| refuse(der, cause))
+        .map_err(|cause| certificate_error(der, cause))
 }
 
 /// Generates the methods that both verifier traits share. They check that the peer holds its certificate's private key.
@@ -60,7 +60,7 @@ macro_rules! proof_of_possession {
         proof_of_possession!(verify_tls13_signature);
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            algorithms().supported_schemes()
+            verification_algorithms().supported_schemes()
         }
     };
     ($method:ident) => {
@@ -70,8 +70,8 @@ macro_rules! proof_of_possession {
             der: &CertificateDer<'_>,
             signature: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, Error> {
-            check(der, |leaf| {
-                crypto::$method(message, &leaf.der, signature, &algorithms())
+            parse_and_verify(der, |leaf| {
+                crypto::$method(message, &leaf.der, signature, &verification_algorithms())
                     .map_err(RejectionCause::Possession)
             })
         }
@@ -95,7 +95,7 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        check(der, |leaf| self.trusted.verify(leaf, intermediates, now, KeyUsage::client_auth()))?;
+        parse_and_verify(der, |leaf| self.trusted.verify(leaf, intermediates, now, KeyUsage::client_auth()))?;
         Ok(ClientCertVerified::assertion())
     }
 }
@@ -111,7 +111,7 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        check(der, |leaf| {
+        parse_and_verify(der, |leaf| {
             let Some(trusted) = &self.trusted else { return Ok(()) };
             trusted.verify(leaf, intermediates, now, KeyUsage::server_auth())?;
             if self.checks_host { trusted.verify_host(leaf, intermediates, host) } else { Ok(()) }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm acl`.
@@ -19,7 +19,7 @@ pub(crate) enum AclCommand {
         #[arg(long)]
         user: Option<String>,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Allow a user operations on a resource
     #[command(after_help = "\
@@ -60,7 +60,7 @@ pub(crate) struct CheckArgs {
     #[arg(long)]
     host: Option<String>,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The arguments of `klamm acl allow`, `deny` and `remove`. They describe one ACL for each operation.
@@ -164,13 +164,13 @@ async fn check(args: CheckArgs, access: &Access) -> Result<(), CliError> {
     let decision =
         access.check(Check { principal: principal(&user), groups, operation, resource, host }).await?;
     match list.output {
-        OutputFormat::Table => print(&explain(&decision))?,
+        OutputFormat::Table => print(&format_decision(&decision))?,
         OutputFormat::Json => print_json(&json!(decision))?,
     }
     if decision.allowed { Ok(()) } else { Err(CliError::Denied) }
 }
 
-fn explain(decision: &Decision) -> String {
+fn format_decision(decision: &Decision) -> String {
     let reason = match decision.reason {
         Reason::NoAuthorizer => "the cluster has no authorizer",
         Reason::SuperUser => "the user, or one of its groups or roles, is in super.users",

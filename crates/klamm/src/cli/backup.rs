@@ -20,15 +20,15 @@ use serde_json::{Value, json};
 
 use super::{
     CliError, InvalidValue, Remote, datetime,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     text, units,
 };
 
 /// The interval at which new notes and the progress are polled.
-const TICK: Duration = Duration::from_secs(1);
+const PROGRESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// If standard error is not a terminal, progress is printed once in this many ticks. A terminal is updated on every tick.
-const TICKS_PER_LOG_LINE: u64 = 10;
+const POLLS_PER_LOG_LINE: u64 = 10;
 /// The size limit of a key file. A larger file is rejected as an invalid key.
 const KEY_FILE_BYTES_MAX: usize = 4096;
 
@@ -51,9 +51,9 @@ Examples:
   klamm backup list backups")]
     List {
         #[command(flatten)]
-        location: Location,
+        location: LocationArgs,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Read a backup, and compare it with its checksums
     #[command(after_help = "\
@@ -81,22 +81,22 @@ Examples:
 #[command(group(ArgGroup::new("keep").required(true).multiple(true)))]
 pub(crate) struct PruneArgs {
     #[command(flatten)]
-    location: Location,
+    location: LocationArgs,
     /// Keep this many of the newest backups of each cluster
     #[arg(long, value_name = "COUNT", group = "keep", value_parser = clap::value_parser!(u32).range(1..))]
     keep_last: Option<u32>,
     /// Keep the backups that are at most this much older than the newest, such as 12h or 30d
-    #[arg(long, value_name = "DURATION", group = "keep", value_parser = age)]
+    #[arg(long, value_name = "DURATION", group = "keep", value_parser = parse_keep_within)]
     keep_within: Option<Duration>,
     /// Only show what would be deleted
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// Parses the value of `--keep-within`: a duration, which must have a unit.
-fn age(text: &str) -> Result<Duration, InvalidValue> {
+fn parse_keep_within(text: &str) -> Result<Duration, InvalidValue> {
     let millis = units::number(Kind::Millis { min: 0, max: i64::MAX }, text)
         .filter(|_| text.trim().ends_with(char::is_alphabetic));
     millis.map(Duration::from_millis).ok_or(InvalidValue::BackupAge)
@@ -104,7 +104,7 @@ fn age(text: &str) -> Result<Duration, InvalidValue> {
 
 /// The location of the backups, and their encryption key.
 #[derive(Debug, Args)]
-pub(crate) struct Location {
+pub(crate) struct LocationArgs {
     /// A directory, or a URL such as s3://BUCKET/PREFIX
     location: String,
     /// A file with the key of encrypted backups, from `openssl rand -hex 32`
@@ -112,7 +112,7 @@ pub(crate) struct Location {
     encryption_key_file: Option<PathBuf>,
 }
 
-impl Location {
+impl LocationArgs {
     async fn open(&self, env: &Env) -> Result<Archive, CliError> {
         let key = self.key(env).await?;
         Ok(Archive::open(env, &self.location).await.map_err(CliError::failed)?.with_key(key))
@@ -147,12 +147,12 @@ async fn read_key_file(env: &Env, path: &Path) -> io::Result<Vec<u8>> {
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
     #[command(flatten)]
-    location: Location,
+    location: LocationArgs,
     /// Do not print progress on standard error
     #[arg(short, long)]
     quiet: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The arguments of `klamm restore`.
@@ -174,10 +174,10 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
     /// Restore only this topic, into a running cluster, under its own name or a new one; repeatable
-    #[arg(long, value_name = "NAME[=NEW]", value_parser = topic_choice)]
+    #[arg(long, value_name = "NAME[=NEW]", value_parser = parse_topic_choice)]
     topic: Vec<TopicChoice>,
     /// Restore only the records before this time, such as 2026-11-21T10:00; UTC unless it has a zone
-    #[arg(long, value_name = "TIME", requires = "topic", value_parser = until)]
+    #[arg(long, value_name = "TIME", requires = "topic", value_parser = parse_restore_time)]
     until: Option<i64>,
     /// Leave out SQL's tables and views
     #[arg(long)]
@@ -190,7 +190,7 @@ pub(crate) struct RestoreArgs {
     no_verify: bool,
 }
 
-fn topic_choice(text: &str) -> Result<TopicChoice, InvalidValue> {
+fn parse_topic_choice(text: &str) -> Result<TopicChoice, InvalidValue> {
     let (source, target) = text.split_once('=').unwrap_or((text, text));
     if source.is_empty() || target.is_empty() {
         return Err(InvalidValue::RestoreTopic);
@@ -198,7 +198,7 @@ fn topic_choice(text: &str) -> Result<TopicChoice, InvalidValue> {
     Ok(TopicChoice { source: source.to_owned(), target: target.to_owned() })
 }
 
-fn until(text: &str) -> Result<i64, InvalidValue> {
+fn parse_restore_time(text: &str) -> Result<i64, InvalidValue> {
     datetime::parse(text).ok_or(InvalidValue::RestoreTime)
 }
 
@@ -214,8 +214,8 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), C
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
             let line =
-                format!("created {}, of which {} were copied", describe(&summary), mib(summary.copied_bytes));
-            report(&line, &summary, &progress, &args.list)
+                format!("created {}, of which {} were copied", format_summary(&summary), format_mib(summary.copied_bytes));
+            print_summary(&line, &summary, &progress, &args.list)
         }
         BackupCommand::List { location, list: args } => list(&location.open(&env).await?, &args).await,
         BackupCommand::Prune(args) => Box::pin(prune(&env, args)).await,
@@ -223,7 +223,7 @@ pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), C
             let archive = args.location.open(&env).await?;
             let work = Box::pin(klamm_backup::verify(&archive, backup.as_deref(), &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
-            report(&format!("verified {}", describe(&summary)), &summary, &progress, &args.list)
+            print_summary(&format!("verified {}", format_summary(&summary)), &summary, &progress, &args.list)
         }
     }
 }
@@ -242,7 +242,7 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), CliError> {
     for id in &pruned.deleted {
         print(&format!("{verb} backup {id}\n"))?;
     }
-    let (deleted, freed) = (plural(pruned.deleted.len(), "backup"), mib(pruned.freed_bytes));
+    let (deleted, freed) = (plural(pruned.deleted.len(), "backup"), format_mib(pruned.freed_bytes));
     print(&format!("{verb} {deleted} and {freed}; {} left\n", pruned.kept))
 }
 
@@ -270,17 +270,17 @@ pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), Cl
         ));
         await_with_progress(work, &progress, args.quiet).await?
     };
-    report(&format!("restored {}", describe(&summary)), &summary, &progress, &args.list)
+    print_summary(&format!("restored {}", format_summary(&summary)), &summary, &progress, &args.list)
 }
 
 /// Lists the readable backups, and then fails if any backup is unreadable.
-async fn list(archive: &Archive, args: &ListArgs) -> Result<(), CliError> {
+async fn list(archive: &Archive, args: &OutputArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
     let (mut summaries, mut errors) = (Vec::new(), Vec::new());
     for (id, summary) in archive.list().await.map_err(CliError::failed)? {
         match summary {
             Ok(one) => {
-                let (size, copied) = (mib(one.bytes), mib(one.copied_bytes));
+                let (size, copied) = (format_mib(one.bytes), format_mib(one.copied_bytes));
                 listing.push(vec![
                     json!(id),
                     json!(one.cluster),
@@ -310,7 +310,7 @@ async fn await_with_progress(
     let is_terminal = std::io::stderr().is_terminal();
     let (mut work, mut printed_notes, mut ticks) = (pin!(work), 0, 0_u64);
     loop {
-        let outcome = tokio::time::timeout(TICK, work.as_mut()).await;
+        let outcome = tokio::time::timeout(PROGRESS_POLL_INTERVAL, work.as_mut()).await;
         if is_terminal && !quiet {
             // Erase the previous progress line.
             let _ = write!(std::io::stderr(), "\r\x1b[K");
@@ -324,15 +324,15 @@ async fn await_with_progress(
         }
         ticks += 1;
         let (phase, done, total) = progress.current();
-        if !quiet && !phase.is_empty() && (is_terminal || ticks.is_multiple_of(TICKS_PER_LOG_LINE)) {
-            let of = total.map_or_else(String::new, |total| format!(" of {}", mib(total)));
+        if !quiet && !phase.is_empty() && (is_terminal || ticks.is_multiple_of(POLLS_PER_LOG_LINE)) {
+            let of = total.map_or_else(String::new, |total| format!(" of {}", format_mib(total)));
             let end = if is_terminal { "" } else { "\n" };
-            let _ = write!(std::io::stderr(), "progress: {phase}, {}{of}{end}", mib(done));
+            let _ = write!(std::io::stderr(), "progress: {phase}, {}{of}{end}", format_mib(done));
         }
     }
 }
 
-fn report(line: &str, summary: &Summary, progress: &Progress, args: &ListArgs) -> Result<(), CliError> {
+fn print_summary(line: &str, summary: &Summary, progress: &Progress, args: &OutputArgs) -> Result<(), CliError> {
     if args.output == OutputFormat::Table {
         return print(&format!("{line}\n"));
     }
@@ -341,7 +341,7 @@ fn report(line: &str, summary: &Summary, progress: &Progress, args: &ListArgs) -
     print_json(&value)
 }
 
-fn describe(summary: &Summary) -> String {
+fn format_summary(summary: &Summary) -> String {
     let (topics, groups) = (plural(summary.topics, "topic"), plural(summary.groups, "group"));
     let sql = match summary.sql_entries {
         0 => String::new(),
@@ -351,9 +351,9 @@ fn describe(summary: &Summary) -> String {
         0 => String::new(),
         count => format!(", {}", plural(count as usize, "schema")),
     };
-    format!("backup {}: {topics}, {groups}{schemas}{sql}, {}", summary.id, mib(summary.bytes))
+    format!("backup {}: {topics}, {groups}{schemas}{sql}, {}", summary.id, format_mib(summary.bytes))
 }
 
-fn mib(bytes: u64) -> String {
+fn format_mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1_u32 << 20))
 }

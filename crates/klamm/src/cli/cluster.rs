@@ -13,7 +13,7 @@ use serde_json::json;
 use self::served::{ServedShard, served_shards};
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, print},
+    listing::{OutputArgs, Listing, print},
     say::print_stderr,
 };
 
@@ -27,7 +27,7 @@ Examples:
   klamm cluster status -o json")]
     Status {
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Show the brokers, and how many partitions each leads
     #[command(after_help = "\
@@ -36,7 +36,7 @@ Examples:
   klamm cluster brokers -o json")]
     Brokers {
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Show the shards: what they hold, and which broker serves them
     #[command(after_help = "\
@@ -46,7 +46,7 @@ Examples:
   klamm cluster shards")]
     Shards {
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Read all stored records, and report those that are lost or damaged
     #[command(after_help = "\
@@ -114,9 +114,9 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
     };
     let client = remote.client().await?;
     match command {
-        ClusterCommand::Status { list } => status(&client, &list).await,
+        ClusterCommand::Status { list } => print_status(&client, &list).await,
         ClusterCommand::Brokers { list } => brokers(&client, &list).await,
-        ClusterCommand::Shards { list } => shards(&client, &list).await,
+        ClusterCommand::Shards { list } => list_shards(&client, &list).await,
         ClusterCommand::Balance(args) => balance::run(&client, &args).await,
         ClusterCommand::Check(args) => Box::pin(check::run(&client, &args)).await,
         ClusterCommand::Upgrade(args) => upgrade::run(&client, &args).await,
@@ -132,7 +132,7 @@ pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), 
     }
 }
 
-async fn status(client: &Client, args: &ListArgs) -> Result<(), CliError> {
+async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
@@ -151,7 +151,7 @@ async fn status(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     listing.print(args)
 }
 
-async fn brokers(client: &Client, args: &ListArgs) -> Result<(), CliError> {
+async fn brokers(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
@@ -174,7 +174,7 @@ async fn brokers(client: &Client, args: &ListArgs) -> Result<(), CliError> {
     listing.print(args)
 }
 
-async fn shards(client: &Client, args: &ListArgs) -> Result<(), CliError> {
+async fn list_shards(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
     let metadata = client.refresh(Some(&[]), false).await?;
     let mut all = Vec::new();
     for broker in metadata.brokers.keys() {

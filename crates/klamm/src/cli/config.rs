@@ -12,8 +12,8 @@ use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{
-    CliError, Remote, ServeArgs, assignment,
-    listing::{ListArgs, Listing, print},
+    CliError, Remote, ServeArgs, parse_key_value,
+    listing::{OutputArgs, Listing, print},
     say::{plural, print_stderr},
 };
 
@@ -38,7 +38,7 @@ Examples:
         #[command(flatten)]
         whose: ResourceArgs,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Configure running brokers; the values are persisted, and override the brokers' files and flags
     #[command(after_help = "\
@@ -49,7 +49,7 @@ Examples:
   klamm config set --client-metrics all metrics=* interval.ms=10000    clients push their metrics every 10 s")]
     Set {
         /// Keys and values
-        #[arg(value_name = "KEY=VALUE", value_parser = assignment, required = true)]
+        #[arg(value_name = "KEY=VALUE", value_parser = parse_key_value, required = true)]
         values: Vec<(String, String)>,
         #[command(flatten)]
         whose: ResourceArgs,
@@ -81,7 +81,7 @@ pub(crate) struct PrintArgs {
     #[command(flatten)]
     serve: ServeArgs,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The arguments of `klamm config check`.
@@ -134,14 +134,14 @@ pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), C
                 let text = decode(file, &bytes)?;
                 if Format::of(file, &text) == Format::Properties {
                     translate(&text)?;
-                    return check_translated(ServeArgs { config: properties, ..serve }).await;
+                    return check_translated_config(ServeArgs { config: properties, ..serve }).await;
                 }
             }
             serve.config = properties.or(serve.config);
             let config = load(&serve).await?;
             check_plan(&config).map_err(CliError::failed)?;
             config.caveats().iter().for_each(|caveat| print_stderr(format!("note: {caveat}")));
-            for (key, reason) in serve.unused(&*Env::os().disk, &config).await {
+            for (key, reason) in serve.ignored_kafka_settings(&*Env::os().disk, &config).await {
                 print_stderr(format!("{} has no effect: {reason}", key.escape_debug()));
             }
             let set_count = KEYS.iter().filter(|key| config.sources.of(key.name).is_set()).count();
@@ -175,7 +175,7 @@ async fn load(args: &ServeArgs) -> Result<Config, CliError> {
 
 /// Fails if a broker could not start with a translated file, although each of its settings is valid. Kafka needs no `--insecure`, so the
 /// need for that flag is only a note.
-async fn check_translated(mut serve: ServeArgs) -> Result<(), CliError> {
+async fn check_translated_config(mut serve: ServeArgs) -> Result<(), CliError> {
     if let Err(insecure_error @ ConfigError::Open { .. }) = serve.configure(&*Env::os().disk).await {
         print_stderr(format!("note: {insecure_error}"));
         serve.insecure = true;

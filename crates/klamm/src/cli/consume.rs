@@ -89,10 +89,10 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, value_name = "ID", requires = "group", conflicts_with_all = ["partition", "share_group"])]
     instance_id: Option<String>,
     /// Read as a member of this share group, and accept each record that was written
-    #[arg(long, value_name = "GROUP", conflicts_with_all = NOT_IN_SHARE_GROUPS)]
+    #[arg(long, value_name = "GROUP", conflicts_with_all = NON_SHARE_GROUP_FLAGS)]
     share_group: Option<String>,
     /// How many records to acquire at a time in a share group [default: 1 for a pipe, else 500]
-    #[arg(long, value_name = "COUNT", requires = "share_group", conflicts_with_all = NOT_IN_SHARE_GROUPS)]
+    #[arg(long, value_name = "COUNT", requires = "share_group", conflicts_with_all = NON_SHARE_GROUP_FLAGS)]
     max_records: Option<NonZeroUsize>,
     /// Show the records of open and aborted transactions too
     #[arg(long)]
@@ -108,7 +108,7 @@ pub(crate) struct ConsumeArgs {
 }
 
 /// The flags that do not apply to share groups.
-const NOT_IN_SHARE_GROUPS: [&str; 4] = ["group", "partition", "filter", "read_uncommitted"];
+const NON_SHARE_GROUP_FLAGS: [&str; 4] = ["group", "partition", "filter", "read_uncommitted"];
 
 /// The group protocol that `--group-protocol` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -154,7 +154,7 @@ impl ConsumeArgs {
 }
 
 /// After a signal, the reader of standard output has this long to read the records that are already buffered.
-const FLUSH_GRACE: Duration = Duration::from_secs(1);
+const FLUSH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// The time limit of the final commit and of leaving the group, so that an unreachable broker can't block the exit.
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
@@ -162,7 +162,7 @@ const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), CliError> {
     let client = remote.client().await?;
     let mut printer = args.printer(args.decoder(remote).await?)?;
-    match (read(args, client, &mut printer).await, printer.undecoded()) {
+    match (consume_without_group(args, client, &mut printer).await, printer.undecoded()) {
         (Ok(()) | Err(CliError::Quiet), count @ 1..) => {
             Err(CliError::failed(format!("{} could not be decoded", plural(count, "record"))))
         }
@@ -170,7 +170,7 @@ pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), CliErr
     }
 }
 
-async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Result<(), CliError> {
+async fn consume_without_group(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Result<(), CliError> {
     if let Some(name) = &args.group {
         return group::run(&args, client, name, printer).await;
     }
@@ -201,7 +201,7 @@ async fn read(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Resul
         done = reading => return done,
     }
     // After a signal, flush the buffer so that no record is truncated, unless the reader has stalled.
-    match timeout(FLUSH_GRACE, printer.flush()).await {
+    match timeout(FLUSH_GRACE_PERIOD, printer.flush()).await {
         Ok(flushed) => Ok(flushed?),
         Err(_) => Ok(()),
     }

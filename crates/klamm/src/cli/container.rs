@@ -27,8 +27,8 @@ const MOUNTED_CONFIG_PATHS: [&str; 3] = [
 /// The default data directories of Bitnami's and Confluent's images.
 const KAFKA_DATA_DIRS: [&str; 2] = ["/bitnami/kafka/data", "/var/lib/kafka/data"];
 /// The values that `deploy/Dockerfile` gives `KLAMM_LISTEN` and `KLAMM_DATA`.
-const IMAGE_LISTEN: &str = "0.0.0.0:9092";
-const IMAGE_DATA: &str = "/var/lib/klamm/data";
+const IMAGE_DEFAULT_LISTEN: &str = "0.0.0.0:9092";
+const IMAGE_DEFAULT_DATA_DIR: &str = "/var/lib/klamm/data";
 
 /// Reads Kafka's settings, or returns `None` if none apply. A properties file is removed from `inputs`.
 async fn read(disk: &dyn Disk, inputs: &mut Inputs) -> Result<Option<Container>, ConfigError> {
@@ -40,7 +40,7 @@ async fn read(disk: &dyn Disk, inputs: &mut Inputs) -> Result<Option<Container>,
         let options: Vec<_> = inputs.environment.iter().filter(names_jaas).cloned().collect();
         return Ok(config_file.map(|(path, text)| Container::new(Some((&path, &text)), &options)));
     }
-    let file = match (mounted(disk).await?, config_file) {
+    let file = match (read_mounted_properties(disk).await?, config_file) {
         (Some((mounted, _)), Some((config_file, _))) if config_file != mounted => {
             let problem = format!("{} has Kafka's settings too; keep one file", mounted.display());
             return Err(ConfigError::unreadable(&config_file, problem));
@@ -52,7 +52,7 @@ async fn read(disk: &dyn Disk, inputs: &mut Inputs) -> Result<Option<Container>,
 }
 
 /// Returns the path and text of the first mounted `server.properties`.
-async fn mounted(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigError> {
+async fn read_mounted_properties(disk: &dyn Disk) -> Result<Option<(PathBuf, String)>, ConfigError> {
     for path in MOUNTED_CONFIG_PATHS.map(Path::new) {
         match disk.read_input(path).await {
             Ok(bytes) => return Ok(Some((path.to_owned(), decode(path, &bytes)?))),
@@ -78,7 +78,7 @@ async fn with_mounted_jaas(disk: &dyn Disk, environment: &[(String, String)]) ->
 }
 
 fn is_container(environment: &[(String, String)]) -> bool {
-    variable(environment, KAFKA_ENV_VARIABLE).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
+    find_env_variable(environment, KAFKA_ENV_VARIABLE).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
 }
 
 /// Loads the configuration. If Kafka's settings apply, Klamm's own settings override them.
@@ -90,14 +90,14 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
     // The image's defaults are variables too. Kafka's settings override these defaults, but not values that the user set. In either case, a
     // data directory that has data wins over an empty one.
     if container.get("listen").is_some() {
-        inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value != IMAGE_LISTEN);
+        inputs.environment.retain(|(name, value)| name != "KLAMM_LISTEN" || value != IMAGE_DEFAULT_LISTEN);
     }
     if let (Some(kafka_dir), Some(klamm_dir)) =
-        (container.get("data"), variable(&inputs.environment, "KLAMM_DATA"))
+        (container.get("data"), find_env_variable(&inputs.environment, "KLAMM_DATA"))
     {
         let prefers_kafka_dir = match (has_data(disk, &kafka_dir).await, has_data(disk, klamm_dir).await) {
             (kafka_has_data, klamm_has_data) if kafka_has_data != klamm_has_data => kafka_has_data,
-            _ => klamm_dir == IMAGE_DATA,
+            _ => klamm_dir == IMAGE_DEFAULT_DATA_DIR,
         };
         if prefers_kafka_dir {
             inputs.environment.retain(|(name, _)| name != "KLAMM_DATA");
@@ -105,10 +105,10 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
     }
     if container.get("data").is_none()
         && let Some((_, klamm_dir)) =
-            inputs.environment.iter_mut().find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DATA)
-        && !has_data(disk, IMAGE_DATA).await
+            inputs.environment.iter_mut().find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DEFAULT_DATA_DIR)
+        && !has_data(disk, IMAGE_DEFAULT_DATA_DIR).await
         && let Ok(mounts) = disk.read(Path::new("/proc/self/mounts")).await
-        && let Some(kafka_dir) = data_on_volume(&String::from_utf8_lossy(&mounts))
+        && let Some(kafka_dir) = kafka_data_dir_on_volume(&String::from_utf8_lossy(&mounts))
     {
         kafka_dir.clone_into(klamm_dir);
     }
@@ -117,16 +117,16 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
 
 /// Returns the default data directory of a Kafka image, if it is on a volume and the directory of Klamm's image is not. `mounts` is the
 /// text of `/proc/self/mounts`.
-fn data_on_volume(mounts: &str) -> Option<&'static str> {
+fn kafka_data_dir_on_volume(mounts: &str) -> Option<&'static str> {
     let is_on_volume = |folder: &str| {
         let mut points = mounts.lines().filter_map(|line| line.split(' ').nth(1));
         points.any(|point| point != "/" && Path::new(folder).starts_with(point))
     };
-    KAFKA_DATA_DIRS.into_iter().find(|folder| is_on_volume(folder) && !is_on_volume(IMAGE_DATA))
+    KAFKA_DATA_DIRS.into_iter().find(|folder| is_on_volume(folder) && !is_on_volume(IMAGE_DEFAULT_DATA_DIR))
 }
 
 /// Returns Kafka's settings that have no effect, as keys with the reason. The values are omitted because they may be secret.
-pub(super) async fn unused(disk: &dyn Disk, mut inputs: Inputs, config: &Config) -> Vec<(String, String)> {
+pub(super) async fn ignored_kafka_settings(disk: &dyn Disk, mut inputs: Inputs, config: &Config) -> Vec<(String, String)> {
     let Ok(Some(container)) = read(disk, &mut inputs).await else { return Vec::new() };
     // Drop `KLAMM_DATA` if `load` has overridden it.
     let data = config.sources.of("data");
@@ -149,7 +149,7 @@ pub(super) async fn unused(disk: &dyn Disk, mut inputs: Inputs, config: &Config)
     unused
 }
 
-fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a str> {
+fn find_env_variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a str> {
     environment.iter().find(|(name, _)| name == wanted).map(|(_, value)| value.as_str())
 }
 
@@ -161,21 +161,21 @@ async fn has_data(disk: &dyn Disk, folder: &str) -> bool {
 #[test]
 fn picks_the_data_directory_on_a_volume() {
     let mounted = |points: &[&str]| {
-        data_on_volume(
+        kafka_data_dir_on_volume(
             &points.iter().flat_map(|point| ["/dev/a ", point, " ext4 rw 0 0\n"]).collect::<String>(),
         )
     };
-    assert_eq!(mounted(&["/", "/proc", "/var/lib/kafka/data-old"]), None);
-    assert_eq!(mounted(&["/", "/bitnami"]), Some("/bitnami/kafka/data"));
-    assert_eq!(mounted(&["/", "/var/lib/kafka/data"]), Some("/var/lib/kafka/data"));
-    assert_eq!(mounted(&["/", "/bitnami/kafka", "/var/lib/klamm"]), None);
+    assert_eq!(read_mounted_properties(&["/", "/proc", "/var/lib/kafka/data-old"]), None);
+    assert_eq!(read_mounted_properties(&["/", "/bitnami"]), Some("/bitnami/kafka/data"));
+    assert_eq!(read_mounted_properties(&["/", "/var/lib/kafka/data"]), Some("/var/lib/kafka/data"));
+    assert_eq!(read_mounted_properties(&["/", "/bitnami/kafka", "/var/lib/klamm"]), None);
 }
 
 #[cfg(test)]
 #[test]
 fn image_defaults_match_the_dockerfile() {
     let words: Vec<_> = include_str!("../../../../deploy/Dockerfile").split_whitespace().collect();
-    for variable in [format!("KLAMM_LISTEN={IMAGE_LISTEN}"), format!("KLAMM_DATA={IMAGE_DATA}")] {
+    for variable in [format!("KLAMM_LISTEN={IMAGE_DEFAULT_LISTEN}"), format!("KLAMM_DATA={IMAGE_DEFAULT_DATA_DIR}")] {
         assert!(words.contains(&variable.as_str()), "{variable}");
     }
 }

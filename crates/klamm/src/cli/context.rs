@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, print},
+    listing::{OutputArgs, Listing, print},
 };
 
 /// The subcommands of `klamm context`.
@@ -35,7 +35,7 @@ Examples:
     /// Unset the current context
     Leave,
     /// List the contexts
-    List(ListArgs),
+    List(OutputArgs),
     /// Delete a context
     Delete {
         /// The context's name
@@ -61,7 +61,7 @@ pub(super) struct Context {
 /// The contents of `contexts.toml`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Contexts {
+struct ContextsFile {
     #[serde(skip_serializing_if = "Option::is_none")]
     current: Option<String>,
     contexts: BTreeMap<String, Context>,
@@ -76,7 +76,7 @@ fn path() -> Result<PathBuf, CliError> {
     Ok(folder.join("klamm").join("contexts.toml"))
 }
 
-impl Contexts {
+impl ContextsFile {
     async fn read(env: &Env) -> Result<Self, CliError> {
         let path = path()?;
         let text = match env.disk.read_input(&path).await {
@@ -117,14 +117,14 @@ pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context
     if name.is_none() && path().is_err() {
         return Ok(None);
     }
-    let saved = Contexts::read(env).await?;
+    let saved = ContextsFile::read(env).await?;
     name.or(saved.current.as_deref()).map(|name| saved.named(name).cloned()).transpose()
 }
 
 /// Runs `klamm context`.
 pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), CliError> {
     let env = Env::os();
-    let mut saved = Contexts::read(&env).await?;
+    let mut saved = ContextsFile::read(&env).await?;
     let message = match command {
         ContextCommand::List(args) => {
             let mut listing = Listing::new(&["name", "broker", "user", "tls", "current"]);

@@ -12,11 +12,11 @@ use klamm::{
 use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
-    CliError, InvalidValue, ServeArgs, assignment, log, serve,
+    CliError, InvalidValue, ServeArgs, parse_key_value, log, serve,
     signals::{HANG_UP, Signals},
 };
 
-const FREE_PORT: &str = "127.0.0.1:0";
+const EPHEMERAL_LOOPBACK_ADDRESS: &str = "127.0.0.1:0";
 /// The interval between checks that the process of `--parent` is still alive.
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -47,21 +47,21 @@ pub(crate) struct DevArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=9))]
     brokers: u8,
     /// Create a topic before the broker is ready; may be repeated
-    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE;…]]", value_parser = topic)]
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE;…]]", value_parser = parse_new_topic)]
     topics: Vec<NewTopic>,
     /// Exit when this process ends
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(i32).range(1..))]
     parent: Option<i32>,
     /// Set a configuration key; may be repeated
-    #[arg(short = 'c', long = "set", value_name = "KEY=VALUE", value_parser = assignment)]
+    #[arg(short = 'c', long = "set", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     set: Vec<(String, String)>,
 }
 
 /// The settings of `klamm dev` that differ from those of `klamm serve`. The user's `-c` flags override them.
-const DEFAULTS: &[(&str, &str)] =
+const DEV_DEFAULT_SETTINGS: &[(&str, &str)] =
     &[("store", "memory:"), ("auto.create.topics.enable", "true"), ("klamm.log", "warn")];
 
-fn topic(text: &str) -> Result<NewTopic, InvalidValue> {
+fn parse_new_topic(text: &str) -> Result<NewTopic, InvalidValue> {
     let mut parts = text.splitn(3, ':');
     let name = parts.next().unwrap_or_default().to_owned();
     let count = |text: &str| text.parse().ok().filter(|count| *count > 0);
@@ -69,15 +69,15 @@ fn topic(text: &str) -> Result<NewTopic, InvalidValue> {
     let partitions = partitions
         .map(|text| count(text).ok_or_else(|| InvalidValue::PartitionCount { topic: name.clone() }));
     let configs = parts.next().into_iter().flat_map(|text| text.split(';')).filter(|text| !text.is_empty());
-    let configs = configs.map(assignment).collect::<Result<_, _>>()?;
+    let configs = configs.map(parse_key_value).collect::<Result<_, _>>()?;
     Ok(NewTopic { partitions: partitions.transpose()?, name, replicas: None, configs })
 }
 
 impl DevArgs {
     fn serve_args(&self) -> ServeArgs {
-        let defaults = DEFAULTS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let listen = ("listen", if self.json { FREE_PORT } else { "127.0.0.1:9092" });
-        let addresses = [listen].into_iter().chain(self.json.then_some(("http", FREE_PORT)));
+        let defaults = DEV_DEFAULT_SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let listen = ("listen", if self.json { EPHEMERAL_LOOPBACK_ADDRESS } else { "127.0.0.1:9092" });
+        let addresses = [listen].into_iter().chain(self.json.then_some(("http", EPHEMERAL_LOOPBACK_ADDRESS)));
         let addresses = addresses.map(|(key, value)| (key.to_owned(), value.to_owned()));
         ServeArgs {
             listen: self.listen.clone(),
@@ -91,13 +91,13 @@ impl DevArgs {
         let mut options = DevOptions::default();
         options.brokers = self.brokers.into();
         options.topics.clone_from(&self.topics);
-        options.control = self.control.clone().or(self.json.then(|| FREE_PORT.to_owned()));
+        options.control = self.control.clone().or(self.json.then(|| EPHEMERAL_LOOPBACK_ADDRESS.to_owned()));
         options
     }
 }
 
 /// Removes the delays with which groups wait for more members, unless the user has configured them.
-fn without_delays(mut config: Config) -> Config {
+fn without_rebalance_delays(mut config: Config) -> Config {
     if !config.sources.of("group.initial.rebalance.delay.ms").is_set() {
         config.group_initial_rebalance_delay_ms = 0;
     }
@@ -110,7 +110,7 @@ fn without_delays(mut config: Config) -> Config {
 /// Runs `klamm dev`.
 pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
     let (env, serve) = (Env::os(), args.serve_args());
-    let parent = args.parent.and_then(Pid::from_raw).map(Parent::new).transpose()?;
+    let parent = args.parent.and_then(Pid::from_raw).map(ParentProcess::new).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
     let cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
     serve::with_log(&config, cluster).await
@@ -122,19 +122,19 @@ async fn run_cluster(
     env: Env,
     config: Config,
     fit: Fit,
-    parent: Option<Parent>,
+    parent: Option<ParentProcess>,
 ) -> Result<(), CliError> {
     serve::warn_about_settings(serve, &env, &config, &fit).await;
-    let (config, options) = (without_delays(config), args.options());
+    let (config, options) = (without_rebalance_delays(config), args.options());
     let (cluster, mut signals) = tokio::select! {
         started = Signals::during_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
-        () = Parent::wait_for_exit(parent) => return Ok(()),
+        () = ParentProcess::wait_for_exit(parent) => return Ok(()),
     };
     let mut cluster = cluster.map_err(CliError::failed)?;
     let state = cluster.state().await;
     let ready = match args.json {
         true => serde_json::to_string(&state).map_err(CliError::failed)?,
-        false => welcome(&state),
+        false => format_ready_message(&state),
     };
     // `serve` logs this URL, but here the log level is `warn`. It goes to standard error because programs parse standard output.
     if let Some(url) = state.console.filter(|_| !args.json) {
@@ -145,7 +145,7 @@ async fn run_cluster(
         let event = tokio::select! { biased;
             event = cluster.next_event() => event,
             signal = signals.next() => if signal == HANG_UP { DevEvent::ReloadAsked } else { break },
-            () = Parent::wait_for_exit(parent) => break,
+            () = ParentProcess::wait_for_exit(parent) => break,
         };
         match event {
             DevEvent::Failed(reason) => return Err(CliError::failed(reason)),
@@ -153,7 +153,7 @@ async fn run_cluster(
             DevEvent::ReloadAsked => {
                 let reloaded = match serve.configure(&*env.disk).await {
                     Ok((config, _)) => {
-                        cluster.reload(&without_delays(config)).await.map_err(CliError::failed)
+                        cluster.reload(&without_rebalance_delays(config)).await.map_err(CliError::failed)
                     }
                     Err(error) => Err(error.into()),
                 };
@@ -170,13 +170,13 @@ async fn run_cluster(
 
 /// The process of `--parent`.
 #[derive(Debug, Clone, Copy)]
-struct Parent {
+struct ParentProcess {
     pid: Pid,
     /// True if it is this process's direct parent. Its exit is then detected even before it is reaped.
     is_direct: bool,
 }
 
-impl Parent {
+impl ParentProcess {
     fn new(pid: Pid) -> Result<Self, CliError> {
         let parent = Self { pid, is_direct: getppid() == Some(pid) };
         match parent.is_alive() {
@@ -202,7 +202,7 @@ impl Parent {
 }
 
 /// Returns the ready message, with an example line for each client.
-fn welcome(state: &DevState) -> String {
+fn format_ready_message(state: &DevState) -> String {
     let address = state.brokers[0].address;
     let others = match state.brokers.len() {
         1 => String::new(),
@@ -231,12 +231,12 @@ mod tests {
 
     #[test]
     fn topics_are_parsed() {
-        let parsed = topic("orders:3:cleanup.policy=compact,delete;retention.ms=5").unwrap();
+        let parsed = parse_new_topic("orders:3:cleanup.policy=compact,delete;retention.ms=5").unwrap();
         assert_eq!((parsed.name.as_str(), parsed.partitions), ("orders", Some(3)));
         assert_eq!(parsed.configs[0], ("cleanup.policy".to_owned(), "compact,delete".to_owned()));
-        assert_eq!(topic("orders::a=b").unwrap().partitions, None);
+        assert_eq!(parse_new_topic("orders::a=b").unwrap().partitions, None);
         for bad in ["orders:0", "orders:a=b", "orders:1:compact"] {
-            assert!(topic(bad).is_err(), "{bad}");
+            assert!(parse_new_topic(bad).is_err(), "{bad}");
         }
     }
 }

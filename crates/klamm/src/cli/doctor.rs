@@ -57,13 +57,13 @@ impl fmt::Display for Finding {
 /// The timeout of one check. A later response counts as none.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of sequential synced writes that measure the disk's latency.
-const SYNC_SAMPLES: usize = 20;
+const SYNC_LATENCY_SAMPLES: usize = 20;
 /// A sync latency above this makes every `acks=all` response slow.
 const SYNC_LATENCY_MAX: Duration = Duration::from_millis(15);
 /// The lowest advisable limit of open files. Client connections and topics both use file descriptors.
 const OPEN_FILES_MIN: u64 = 4096;
 const GIB: u64 = 1 << 30;
-const DAY_S: i64 = 86_400;
+const SECONDS_PER_DAY: i64 = 86_400;
 
 /// Runs `klamm doctor`.
 pub(super) async fn run(args: &DoctorArgs) -> Result<(), CliError> {
@@ -212,7 +212,7 @@ async fn check_disk(env: &Env, folder: &Path) -> Vec<Finding> {
             false => report("space in", Severity::Good, free),
         }
     }
-    match sync_time(env, folder).await {
+    match measure_sync_latency(env, folder).await {
         Ok(took) if took > SYNC_LATENCY_MAX => {
             let advice_text = "each response to acks=all waits for it; a local SSD takes 0.1 to 5 ms";
             report("a synced write in", Severity::Advice, format!("{}; {advice_text}", format_ms(took)));
@@ -228,12 +228,12 @@ fn to_gib(bytes: u64) -> f64 {
 }
 
 /// Measures the median latency of a synced write in the directory.
-async fn sync_time(env: &Env, folder: &Path) -> std::io::Result<Duration> {
+async fn measure_sync_latency(env: &Env, folder: &Path) -> std::io::Result<Duration> {
     let path = folder.join("doctor.tmp");
     let file = env.disk.open(&path, OpenMode::Create).await?;
     let mut times = Vec::new();
     let measured = async {
-        for index in 0..SYNC_SAMPLES as u64 {
+        for index in 0..SYNC_LATENCY_SAMPLES as u64 {
             let started_at = env.clock.monotonic();
             file.write_at(index * BLOCK_BYTES as u64, &mut [IoSlice::new(&[7; BLOCK_BYTES])])?;
             file.sync_data().await?;
@@ -252,7 +252,7 @@ async fn check_certificates(env: &Env, config: &Config) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (file, expires) in klamm::certificate_expiries(env, config).await {
         let (severity, message) =
-            match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(DAY_S)) {
+            match expires.map(|at_s| (at_s - env.clock.wall_ms() / 1000).div_euclid(SECONDS_PER_DAY)) {
                 Err(error) => (Severity::Bad, error.cause().to_owned()),
                 Ok(days) if days < 0 => (Severity::Bad, "it has expired; put a new one there".to_owned()),
                 Ok(days) if days < 30 => (

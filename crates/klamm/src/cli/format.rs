@@ -9,7 +9,7 @@ use super::escape::unescape;
 
 /// A literal text or a `%` token of a format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Part {
+enum FormatPart {
     Text(Vec<u8>),
     Topic,
     Partition,
@@ -37,7 +37,7 @@ pub(super) struct UnknownToken {
 /// A parsed format string, which determines how a record is printed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Format {
-    parts: Vec<Part>,
+    parts: Vec<FormatPart>,
     null: &'static str,
 }
 
@@ -48,35 +48,35 @@ impl Format {
         let mut rest = text;
         while let Some(at) = rest.find('%') {
             if at > 0 {
-                parts.push(Part::Text(unescape(&rest[..at])));
+                parts.push(FormatPart::Text(unescape(&rest[..at])));
             }
             let token = rest[at + 1..].chars().next();
             parts.push(match token {
-                Some('t') => Part::Topic,
-                Some('p') => Part::Partition,
-                Some('o') => Part::Offset,
-                Some('k') => Part::Key,
-                Some('K') => Part::KeyLength,
-                Some('s') => Part::Value,
-                Some('S') => Part::ValueLength,
-                Some('R') => Part::ValueLengthBinary,
-                Some('T') => Part::Timestamp,
-                Some('h') => Part::Headers,
-                Some('%') => Part::Text(b"%".to_vec()),
+                Some('t') => FormatPart::Topic,
+                Some('p') => FormatPart::Partition,
+                Some('o') => FormatPart::Offset,
+                Some('k') => FormatPart::Key,
+                Some('K') => FormatPart::KeyLength,
+                Some('s') => FormatPart::Value,
+                Some('S') => FormatPart::ValueLength,
+                Some('R') => FormatPart::ValueLengthBinary,
+                Some('T') => FormatPart::Timestamp,
+                Some('h') => FormatPart::Headers,
+                Some('%') => FormatPart::Text(b"%".to_vec()),
                 _ => return Err(UnknownToken { token }),
             });
             rest = &rest[at + 2..];
         }
         if !rest.is_empty() {
-            parts.push(Part::Text(unescape(rest)));
+            parts.push(FormatPart::Text(unescape(rest)));
         }
         Ok(Self { parts, null })
     }
 
     /// Creates the default format: the value and a delimiter, preceded by the key if there is a key separator.
     pub(super) fn plain(key_separator: Option<Vec<u8>>, delimiter: Vec<u8>, null: &'static str) -> Self {
-        let key = key_separator.map(|separator| [Part::Key, Part::Text(separator)]);
-        let parts = key.into_iter().flatten().chain([Part::Value, Part::Text(delimiter)]).collect();
+        let key = key_separator.map(|separator| [FormatPart::Key, FormatPart::Text(separator)]);
+        let parts = key.into_iter().flatten().chain([FormatPart::Value, FormatPart::Text(delimiter)]).collect();
         Self { parts, null }
     }
 
@@ -87,24 +87,24 @@ impl Format {
             |field: &Option<Bytes>| field.clone().unwrap_or_else(|| Bytes::from_static(self.null.as_bytes()));
         for part in &self.parts {
             match part {
-                Part::Text(text) => out.write_all(text)?,
-                Part::Topic => out.write_all(of.topic.as_bytes())?,
-                Part::Partition => write!(out, "{}", of.partition)?,
-                Part::Offset => write!(out, "{}", record.offset)?,
-                Part::Key => out.write_all(&or_null(&record.key))?,
-                Part::KeyLength => write!(out, "{}", length(&record.key))?,
-                Part::Value => out.write_all(&or_null(&record.value))?,
-                Part::ValueLength => write!(out, "{}", length(&record.value))?,
-                Part::ValueLengthBinary => out.write_all(&(length(&record.value) as i32).to_be_bytes())?,
-                Part::Timestamp => write!(out, "{}", record.timestamp_ms)?,
-                Part::Headers => headers(out, record)?,
+                FormatPart::Text(text) => out.write_all(text)?,
+                FormatPart::Topic => out.write_all(of.topic.as_bytes())?,
+                FormatPart::Partition => write!(out, "{}", of.partition)?,
+                FormatPart::Offset => write!(out, "{}", record.offset)?,
+                FormatPart::Key => out.write_all(&or_null(&record.key))?,
+                FormatPart::KeyLength => write!(out, "{}", length(&record.key))?,
+                FormatPart::Value => out.write_all(&or_null(&record.value))?,
+                FormatPart::ValueLength => write!(out, "{}", length(&record.value))?,
+                FormatPart::ValueLengthBinary => out.write_all(&(length(&record.value) as i32).to_be_bytes())?,
+                FormatPart::Timestamp => write!(out, "{}", record.timestamp_ms)?,
+                FormatPart::Headers => write_headers(out, record)?,
             }
         }
         Ok(())
     }
 }
 
-fn headers(out: &mut impl Write, record: &Record) -> io::Result<()> {
+fn write_headers(out: &mut impl Write, record: &Record) -> io::Result<()> {
     for (index, (key, value)) in record.headers.iter().enumerate() {
         let comma = if index > 0 { "," } else { "" };
         write!(out, "{comma}{key}=")?;

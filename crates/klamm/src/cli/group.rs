@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::config::GroupConfigCommand;
 use super::{
     CliError, InvalidValue, Remote,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
 };
@@ -29,7 +29,7 @@ Examples:
         #[arg(long = "type", value_name = "TYPE", value_parser = parse_group_type)]
         group_type: Option<GroupType>,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Show a group's state, its members and their assignments
     #[command(after_help = "\
@@ -86,7 +86,7 @@ pub(crate) struct GroupArgs {
     /// The group
     group: String,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// Runs `klamm group`.
@@ -99,7 +99,7 @@ pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), Cl
             let offsets = lag(&client, &args.group, committed).await?;
             match args.list.output {
                 OutputFormat::Json => print_json(&offsets.json()),
-                OutputFormat::Table => print(&lag_text(&args.group, &offsets)),
+                OutputFormat::Table => print(&format_lag(&args.group, &offsets)),
             }
         }
         GroupCommand::Reset(args) => reset::run(&client, &args).await,
@@ -114,7 +114,7 @@ pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), Cl
     }
 }
 
-async fn list(client: &Client, group_type: Option<GroupType>, args: &ListArgs) -> Result<(), CliError> {
+async fn list(client: &Client, group_type: Option<GroupType>, args: &OutputArgs) -> Result<(), CliError> {
     let groups = match group_type {
         Some(group_type) => client.groups_of_type(group_type).await?,
         None => client.groups().await?,
@@ -167,7 +167,7 @@ async fn describe(client: &Client, args: &GroupArgs) -> Result<(), CliError> {
     }
     let assignor = if assignor.is_empty() { String::new() } else { format!(", assignor {assignor}") };
     let members = if described.members.is_empty() { "no members\n".to_owned() } else { members.table() };
-    let offsets = lag_text(&args.group, &offsets);
+    let offsets = format_lag(&args.group, &offsets);
     print(&format!("{}: {state}{assignor}, {group_type} group\n{members}\n{offsets}", args.group))
 }
 
@@ -193,7 +193,7 @@ async fn delete_offsets(
     ))
 }
 
-fn lag_text(group: &str, offsets: &Listing) -> String {
+fn format_lag(group: &str, offsets: &Listing) -> String {
     if offsets.is_empty() { format!("group {group} has no committed offsets\n") } else { offsets.table() }
 }
 

@@ -34,7 +34,7 @@ impl Splitter {
 
     /// Returns the next complete piece, without its delimiter.
     pub(super) fn next_piece(&mut self) -> Option<Result<Bytes, TooLong>> {
-        let Some(at) = find(&self.buffer[self.searched..], &self.delimiter) else {
+        let Some(at) = find_subslice(&self.buffer[self.searched..], &self.delimiter) else {
             self.searched = (self.buffer.len() + 1).saturating_sub(self.delimiter.len());
             if self.searched > self.piece_bytes_max {
                 self.buffer.advance(self.searched);
@@ -60,7 +60,7 @@ impl Splitter {
     }
 }
 
-fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
+fn find_subslice(bytes: &[u8], needle: &[u8]) -> Option<usize> {
     match needle {
         [one] => bytes.iter().position(|byte| byte == one),
         _ => bytes.windows(needle.len()).position(|window| window == needle),
@@ -94,7 +94,7 @@ pub(super) struct LineFormat {
 }
 
 /// A record, and the partition that its line specifies, if any.
-pub(super) type Line = (Record, Option<i32>);
+pub(super) type ParsedLine = (Record, Option<i32>);
 
 impl LineFormat {
     /// Returns true if a line, or its key or value, is JSON.
@@ -103,7 +103,7 @@ impl LineFormat {
     }
 
     /// Converts a line to a record. Returns `None` for an empty line, which kcat skips too. A record without a timestamp gets `now_ms`.
-    pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<Line>, LineError> {
+    pub(super) fn read(&self, line: &Bytes, now_ms: i64) -> Result<Option<ParsedLine>, LineError> {
         // Strip the byte order mark with which Windows starts a UTF-8 file.
         let text = line.strip_prefix(b"\xef\xbb\xbf").filter(|_| self.has_json()).unwrap_or(line);
         let text = text.strip_suffix(b"\r").filter(|_| self.encoders.has(Side::Value)).unwrap_or(text);
@@ -127,7 +127,7 @@ impl LineFormat {
     fn read_plain(&self, line: &Bytes, now_ms: i64) -> Record {
         let field = |bytes: Bytes| (!bytes.is_empty() || !self.empty_is_null).then_some(bytes);
         let at =
-            self.key_separator.as_ref().and_then(|separator| Some((find(line, separator)?, separator.len())));
+            self.key_separator.as_ref().and_then(|separator| Some((find_subslice(line, separator)?, separator.len())));
         let (key, value) = match at {
             Some((at, length)) => (field(line.slice(..at)), field(line.slice(at + length..))),
             None => (None, field(line.clone())),
@@ -135,7 +135,7 @@ impl LineFormat {
         Record { offset: -1, timestamp_ms: now_ms, key, value, headers: vec![] }
     }
 
-    fn read_json(&self, line: &[u8], now_ms: i64) -> Result<Line, EncodeError> {
+    fn read_json(&self, line: &[u8], now_ms: i64) -> Result<ParsedLine, EncodeError> {
         let (record, partition) = self.encoders.parse(line)?;
         let timestamp_ms = if record.timestamp_ms == -1 { now_ms } else { record.timestamp_ms };
         Ok((Record { timestamp_ms, ..record }, partition))

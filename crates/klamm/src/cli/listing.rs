@@ -22,7 +22,7 @@ pub(crate) enum OutputFormat {
 
 /// The `--output` flag, which all listing commands share.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct ListArgs {
+pub(crate) struct OutputArgs {
     /// The output format
     #[arg(short = 'o', long = "output", value_enum, default_value_t)]
     pub(super) output: OutputFormat,
@@ -59,7 +59,7 @@ impl Listing {
 
     pub(super) fn table(&self) -> String {
         let header: Vec<String> = self.columns.iter().map(|name| name.to_uppercase()).collect();
-        let rows: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(cell).collect()).collect();
+        let rows: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(format_cell).collect()).collect();
         let width = |column: usize| {
             let cells = rows.iter().map(|row| row[column].chars().count());
             let cells = cells.filter(|chars| *chars <= COLUMN_CHARS_MAX);
@@ -89,7 +89,7 @@ impl Listing {
     }
 
     /// Prints the rows in the format that `--output` selects.
-    pub(super) fn print(&self, args: &ListArgs) -> Result<(), CliError> {
+    pub(super) fn print(&self, args: &OutputArgs) -> Result<(), CliError> {
         match args.output {
             OutputFormat::Table => print(&self.table()),
             OutputFormat::Json => print_json(&self.json()),
@@ -97,12 +97,12 @@ impl Listing {
     }
 }
 
-fn cell(value: &Value) -> String {
+fn format_cell(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         // Clients choose names such as group ids, and a terminal would interpret control characters in them.
         Value::String(text) => text.replace(char::is_control, "\u{fffd}"),
-        Value::Array(all) => all.iter().map(cell).collect::<Vec<_>>().join(","),
+        Value::Array(all) => all.iter().map(format_cell).collect::<Vec<_>>().join(","),
         other => other.to_string(),
     }
 }

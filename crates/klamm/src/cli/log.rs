@@ -21,7 +21,7 @@ use tracing_subscriber::{
     reload,
 };
 
-use self::{fields::Fields, line::EscapingWriter};
+use self::{fields::TextFieldFormatter, line::EscapingWriter};
 
 /// Returns true if the log format is JSON.
 pub(super) fn is_json(config: &Config) -> bool {
@@ -29,11 +29,11 @@ pub(super) fn is_json(config: &Config) -> bool {
 }
 
 /// The handle with which this process's log filter is changed at run time.
-static FILTER: OnceLock<reload::Handle<EnvFilter, Traced>> = OnceLock::new();
+static FILTER: OnceLock<reload::Handle<EnvFilter, TracedRegistry>> = OnceLock::new();
 
 /// The subscriber below the log layer: the registry with the optional trace exporter.
-type Traced = Layered<Traces, Registry>;
-type Traces = Option<Box<dyn Layer<Registry> + Send + Sync>>;
+type TracedRegistry = Layered<OptionalTraceLayer, Registry>;
+type OptionalTraceLayer = Option<Box<dyn Layer<Registry> + Send + Sync>>;
 
 /// The traces that `klamm.traces` configures can't be sent.
 #[derive(Debug, thiserror::Error)]
@@ -67,7 +67,7 @@ pub(super) fn start(config: &Config) -> Result<(), TracesError> {
     Ok(())
 }
 
-fn traces(endpoint: &str) -> Result<Traces, TracesError> {
+fn traces(endpoint: &str) -> Result<OptionalTraceLayer, TracesError> {
     if endpoint.is_empty() {
         return Ok(None);
     }
@@ -79,7 +79,7 @@ fn traces(endpoint: &str) -> Result<Traces, TracesError> {
 
 fn log<W: Write + 'static>(
     config: &Config,
-    traces: Traces,
+    traces: OptionalTraceLayer,
     out: impl Fn() -> W + Send + Sync + 'static,
 ) -> Dispatch {
     let (filter, handle) = reload::Layer::new(filter(&config.klamm_log));
@@ -90,13 +90,13 @@ fn log<W: Write + 'static>(
         layer().with_ansi(false).with_writer(move || EscapingWriter(out())).log_internal_errors(false);
     let lines = match is_json(config) {
         true => lines.json().flatten_event(true).with_current_span(false).with_span_list(false).boxed(),
-        false => lines.fmt_fields(Fields).boxed(),
+        false => lines.fmt_fields(TextFieldFormatter).boxed(),
     };
     Registry::default().with(traces).with(lines.with_filter(filter)).into()
 }
 
 fn filter(klamm_log: &str) -> EnvFilter {
-    let klamm_log = moved::with_current_names(klamm_log);
+    let klamm_log = moved::with_current_module_names(klamm_log);
     // The Raft and Delta Lake libraries log routine steps at a visible level, so they are off unless `klamm.log` names them.
     EnvFilter::try_new(format!("openraft=off,deltalake=off,buoyant_kernel=off,{klamm_log}"))
         .unwrap_or_default()

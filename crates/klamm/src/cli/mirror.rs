@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::{progress::Progress, report::printable};
 use super::{
     CliError, Remote,
-    listing::{ListArgs, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     units,
 };
@@ -80,7 +80,7 @@ Examples:
 It reads all records on both sides. The exit code is 1 if they differ. What is not copied yet is no difference.")]
     Verify {
         /// The topics to compare; * stands for any characters [default: all]
-        #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::pattern)]
+        #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::parse_topic_pattern)]
         topics: Vec<String>,
     },
     /// Make the topics writable, once the source is quiet and all is copied
@@ -94,7 +94,7 @@ Stop the topics' producers and consumers at the source first. Either all of the 
 A promoted topic does not follow the source again.")]
     Promote {
         /// The topics to promote; * stands for any characters [default: all, which ends the mirror]
-        #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::pattern)]
+        #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::parse_topic_pattern)]
         topics: Vec<String>,
         /// Promote despite any obstacles, and list the offsets that are missing
         #[arg(long)]
@@ -118,13 +118,13 @@ fn name(text: &str) -> Result<String, InvalidName> {
 
 /// Runs `klamm mirror`.
 pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliError> {
-    let (env, list) = (Env::os(), ListArgs { output: args.output });
+    let (env, list) = (Env::os(), OutputArgs { output: args.output });
     let mirrors = Mirrors::of(&remote.client().await?);
     let name = args.name.as_deref().unwrap_or(DEFAULT_NAME);
     match args.command {
         MirrorCommand::Start { settings, dry_run } => {
             let plan = mirrors.start(name, settings.read(&env).await?, dry_run).await?;
-            show(&list, &json!(plan), &report::plan(name, &plan, dry_run))?;
+            print_json_or_text(&list, &json!(plan), &report::format_plan(name, &plan, dry_run))?;
             if !dry_run {
                 print_next_step(&list, &format!("{} shows the lag", report::command("status", name)));
             }
@@ -135,7 +135,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliErro
         }
         MirrorCommand::Verify { topics } => {
             let verification = verify(&env, &mirrors, name, &topics).await?;
-            show(&list, &json!(verification), &report::verification(&verification))?;
+            print_json_or_text(&list, &json!(verification), &report::verification(&verification))?;
             match verification.differences.len() {
                 0 => Ok(()),
                 count => Err(CliError::failed(format!(
@@ -154,18 +154,18 @@ pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliErro
                 }
             };
             drop(progress);
-            show(&list, &json!(promotion), &report::promotion(&promotion))?;
+            print_json_or_text(&list, &json!(promotion), &report::format_promotion(&promotion))?;
             if !promotion.obstacles.is_empty() {
-                return Err(CliError::failed(report::obstacles(&promotion, wait.is_some())));
+                return Err(CliError::failed(report::format_promotion_obstacles(&promotion, wait.is_some())));
             }
-            print_next_step(&list, &report::after_promotion(name, topics.is_empty()));
+            print_next_step(&list, &report::advice_after_promotion(name, topics.is_empty()));
             Ok(())
         }
         MirrorCommand::Stop => {
             let topics = mirrors.stop(name).await?;
-            show(&list, &json!({ "read_only_topics": topics }), &report::stop(name, &topics))?;
+            print_json_or_text(&list, &json!({ "read_only_topics": topics }), &report::stop(name, &topics))?;
             if !topics.is_empty() {
-                print_next_step(&list, &report::after_stop(name));
+                print_next_step(&list, &report::advice_after_stop(name));
             }
             Ok(())
         }
@@ -182,7 +182,7 @@ async fn verify(
     let mut progress = Progress::new(env, None);
     let mut last = mirrors.verify(name, topics).await?;
     while last.is_running {
-        progress.wait_for_next_poll(&report::verifying(&last)).await;
+        progress.wait_for_next_poll(&report::format_verification_progress(&last)).await;
         last = match mirrors.verification(name).await {
             Ok(next) if next.started_at_ms == last.started_at_ms => next,
             Ok(_) => {
@@ -197,7 +197,7 @@ async fn verify(
     Ok(last)
 }
 
-fn show(list: &ListArgs, value: &Value, text: &str) -> Result<(), CliError> {
+fn print_json_or_text(list: &OutputArgs, value: &Value, text: &str) -> Result<(), CliError> {
     match list.output {
         OutputFormat::Table => print(text),
         OutputFormat::Json => print_json(value),
@@ -205,7 +205,7 @@ fn show(list: &ListArgs, value: &Value, text: &str) -> Result<(), CliError> {
 }
 
 /// Prints the suggested next step on standard error, unless the output format is JSON.
-fn print_next_step(list: &ListArgs, advice: &str) {
+fn print_next_step(list: &OutputArgs, advice: &str) {
     if list.output == OutputFormat::Table {
         print_stderr(format_args!("next: {advice}"));
     }

@@ -1,4 +1,4 @@
-//! `klamm completion` and `klamm man`: generate shell completions and man pages from the clap definition of the command line.
+//! `klamm completion` and `klamm write_man_pages`: generate shell completions and man pages from the clap definition of the command line.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -20,7 +20,7 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-/// The arguments of `klamm man`.
+/// The arguments of `klamm write_man_pages`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -31,7 +31,7 @@ pub(crate) struct ManArgs {
 }
 
 /// Writes a shell's completion script to standard output.
-pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<(), CliError> {
+pub(super) fn print_completion_script(args: &CompletionArgs, mut command: Command) -> Result<(), CliError> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "klamm", &mut script);
     let mut out = std::io::stdout().lock();
@@ -39,7 +39,7 @@ pub(super) fn complete(args: &CompletionArgs, mut command: Command) -> Result<()
 }
 
 /// Writes a man page for each command and subcommand.
-pub(super) async fn man(args: &ManArgs, mut command: Command) -> Result<(), CliError> {
+pub(super) async fn write_man_pages(args: &ManArgs, mut command: Command) -> Result<(), CliError> {
     let disk = Env::os().disk;
     let write_error =
         |error| CliError::failed(format!("can't write pages to {}: {error}", args.folder.display()));

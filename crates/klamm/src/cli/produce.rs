@@ -9,7 +9,7 @@ use std::{convert::Infallible, io::IsTerminal as _, path::PathBuf, time::Duratio
 use clap::{Args, ValueEnum};
 use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, Summary};
 
-use self::{encode::EncodeArgs, failures::FailureReporter, feed::Feed};
+use self::{encode::EncodeArgs, failures::FailureReporter, feed::InputFeeder};
 use super::{
     CliError, InvalidValue, Remote,
     escape::Delimiter,
@@ -58,13 +58,13 @@ pub(crate) struct ProduceArgs {
     #[arg(short = 'D', long, value_name = "DELIMITER", default_value = "\\n")]
     delimiter: Delimiter,
     /// A header of every record; may be repeated
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = header)]
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<Header>,
     /// The partition [default: by key, as Java does; without a key any]
     #[arg(short, long, allow_hyphen_values = true)]
     partition: Option<i32>,
     /// How batches are compressed: none, gzip, snappy, lz4, zstd
-    #[arg(short = 'z', long = "compression", value_name = "CODEC", default_value = "none", value_parser = codec)]
+    #[arg(short = 'z', long = "compression", value_name = "CODEC", default_value = "none", value_parser = parse_codec)]
     codec: Codec,
     /// Empty keys and values are null
     #[arg(short = 'Z', long)]
@@ -88,14 +88,14 @@ pub(crate) struct ProduceArgs {
 /// The producer's linger time, so that a line typed on a terminal is sent without waiting for the next one.
 const LINGER: Duration = Duration::from_millis(10);
 
-fn header(text: &str) -> Result<Header, Infallible> {
+fn parse_header(text: &str) -> Result<Header, Infallible> {
     match text.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), Some(value.to_owned().into()))),
         None => Ok((text.to_owned(), None)),
     }
 }
 
-fn codec(text: &str) -> Result<Codec, InvalidValue> {
+fn parse_codec(text: &str) -> Result<Codec, InvalidValue> {
     text.parse().map_err(|()| InvalidValue::Codec)
 }
 
@@ -126,7 +126,7 @@ pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), CliErr
         }
     })
     .await?;
-    let mut feed = Feed::new(client, producer, failures, encoders, &args);
+    let mut feed = InputFeeder::new(client, producer, failures, encoders, &args);
     let mut signals = Signals::new()?;
     let read_result = feed.read_all(&args.files, &mut signals).await;
     let (summary, took) = tokio::select! { biased;

@@ -6,14 +6,14 @@ use serde_json::json;
 
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, print},
+    listing::{OutputArgs, Listing, print},
 };
 
 /// The subcommands of `klamm quota`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
     /// List the quotas
-    List(ListArgs),
+    List(OutputArgs),
     /// Set the per-broker quotas of a user, a client id or an IP address
     #[command(after_help = "\
 Examples:

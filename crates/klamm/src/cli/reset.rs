@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CliError, datetime,
-    listing::{ListArgs, Listing, OutputFormat},
+    listing::{OutputArgs, Listing, OutputFormat},
     say::print_stderr,
 };
 
@@ -43,7 +43,7 @@ pub(crate) struct ResetArgs {
     #[arg(long)]
     execute: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The parsed value of `--to`: a position to look up in each partition, or an absolute offset.

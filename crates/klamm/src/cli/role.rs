@@ -7,14 +7,14 @@ use serde_json::json;
 use super::{
     CliError, Remote,
     acl::principal,
-    listing::{ListArgs, Listing, print},
+    listing::{OutputArgs, Listing, print},
 };
 
 /// The subcommands of `klamm role`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// List roles, with their members and their number of ACLs
-    List(ListArgs),
+    List(OutputArgs),
     /// Add users and groups to a role; creates the role if needed
     #[command(after_help = "\
 Examples:

@@ -12,7 +12,7 @@ use serde_json::json;
 use self::file::SchemaFile;
 use super::{
     CliError, Remote,
-    listing::{ListArgs, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, print, print_json},
     registry::RegistryArgs,
 };
 
@@ -46,7 +46,7 @@ Examples:
         #[arg(long)]
         normalize: bool,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Check that a schema is compatible with a subject; if not, print the reasons and exit with 1
     #[command(after_help = "\
@@ -60,7 +60,7 @@ Examples:
         #[arg(long, value_name = "NUMBER", value_parser = value_parser!(i32).range(1..))]
         version: Option<i32>,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Delete a subject, or one of its versions
     #[command(after_help = "\
@@ -122,7 +122,7 @@ fn failure(action: &str, error: Error) -> CliError {
 async fn register(
     file: &SchemaFile,
     normalize: bool,
-    list: &ListArgs,
+    list: &OutputArgs,
     registry: &RegistryClient,
 ) -> Result<(), CliError> {
     let subject = &file.subject;
@@ -143,7 +143,7 @@ async fn register(
 async fn check(
     file: &SchemaFile,
     version: Option<i32>,
-    list: &ListArgs,
+    list: &OutputArgs,
     registry: &RegistryClient,
 ) -> Result<(), CliError> {
     let (subject, name, definition) = (&file.subject, file.name(), file.read().await?);

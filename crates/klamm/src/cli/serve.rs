@@ -10,7 +10,7 @@ use klamm::{
 use klamm_env::Disk;
 
 use super::{
-    CliError, assignment, container, log,
+    CliError, parse_key_value, container, log,
     signals::{HANG_UP, Signals},
 };
 
@@ -66,7 +66,7 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) config: Option<PathBuf>,
     /// Set a configuration key; may be repeated
-    #[arg(short = 'c', long = "set", value_name = "KEY=VALUE", value_parser = assignment)]
+    #[arg(short = 'c', long = "set", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub(super) set: Vec<(String, String)>,
 }
 
@@ -108,9 +108,9 @@ impl ServeArgs {
     }
 
     /// Returns the keys of Kafka's settings that have no effect in this process's environment, each with the reason.
-    pub(super) async fn unused(&self, disk: &dyn Disk, config: &Config) -> Vec<(String, String)> {
+    pub(super) async fn ignored_kafka_settings(&self, disk: &dyn Disk, config: &Config) -> Vec<(String, String)> {
         let inputs = self.inputs(disk, std::env::vars_os()).await.unwrap_or_default();
-        container::unused(disk, inputs, config).await
+        container::ignored_kafka_settings(disk, inputs, config).await
     }
 
     async fn inputs(
@@ -224,7 +224,7 @@ pub(super) async fn warn_about_settings(args: &ServeArgs, env: &Env, config: &Co
     if let Fit::Short(message) = fit {
         tracing::warn!("{message}");
     }
-    for (key, reason) in args.unused(&*env.disk, config).await {
+    for (key, reason) in args.ignored_kafka_settings(&*env.disk, config).await {
         tracing::warn!(%key, why = %reason, "a setting for Kafka has no effect");
     }
 }

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CliError, ServeArgs,
-    listing::{ListArgs, Listing},
+    listing::{OutputArgs, Listing},
     recovery::{self, RepairArgs},
 };
 
@@ -44,7 +44,7 @@ pub(crate) struct CheckArgs {
     #[command(flatten)]
     serve: ServeArgs,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// Runs `klamm storage`.

@@ -10,8 +10,8 @@ use klamm_client::{
 use serde_json::{Value, json};
 
 use super::{
-    CliError, Remote, assignment,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    CliError, Remote, parse_key_value,
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::plural,
 };
 
@@ -36,7 +36,7 @@ Examples:
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Show partitions, offsets and configuration of a topic, or of all
     #[command(after_help = "\
@@ -91,7 +91,7 @@ pub(crate) struct CreateArgs {
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replicas: Option<i16>,
     /// A configuration of the topic; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     config: Vec<(String, String)>,
     /// Succeed if the topic exists already
     #[arg(long)]
@@ -107,7 +107,7 @@ pub(crate) struct DescribeArgs {
     #[arg(long)]
     defaults: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The arguments of `klamm topic alter`.
@@ -119,7 +119,7 @@ pub(crate) struct AlterArgs {
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Set a configuration; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     config: Vec<(String, String)>,
     /// Reset a configuration to its default; may be repeated
     #[arg(long, value_name = "KEY")]
@@ -148,7 +148,7 @@ pub(crate) struct ForkArgs {
     /// The new topic
     pub(super) name: String,
     /// A configuration of the new topic, instead of its source's; may be repeated
-    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
+    #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = parse_key_value)]
     pub(super) config: Vec<(String, String)>,
 }
 
@@ -182,7 +182,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<(), CliError> {
     print(&format!("created topic {} with {}\n", new.name, plural(count, "partition")))
 }
 
-async fn list(client: &Client, all: bool, args: &ListArgs) -> Result<(), CliError> {
+async fn list(client: &Client, all: bool, args: &OutputArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["topic", "partitions", "replicas"]);
     for topic in client.topics().await?.iter().filter(|topic| all || !is_internal(topic)) {
         let replicas = topic.partitions.first().map(|partition| partition.replicas.len());

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm txn`.
@@ -24,7 +24,7 @@ Consumers with isolation.level=read_committed can't read past the first record o
         #[arg(long)]
         topic: Option<String>,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Show a transactional id: its producer, state and partitions
     #[command(after_help = "\
@@ -34,7 +34,7 @@ Examples:
         /// The transactional id
         id: String,
         #[command(flatten)]
-        list: ListArgs,
+        list: OutputArgs,
     },
     /// Abort an open transaction, and fence its producer
     #[command(after_help = "\
@@ -72,7 +72,7 @@ pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), CliE
     }
 }
 
-async fn list(client: &Client, args: &ListArgs) -> Result<(), CliError> {
+async fn list(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
     let mut listing = Listing::new(&["id", "producer", "state"]);
     for transaction in client.transactions().await? {
         listing.push(vec![json!(transaction.id), json!(transaction.producer), json!(transaction.state)]);
@@ -84,7 +84,7 @@ fn seconds_since(client: &Client, time_ms: i64) -> i64 {
     (client.env().clock.wall_ms() - time_ms).max(0) / 1000
 }
 
-async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), CliError> {
+async fn open(client: &Client, topic: &str, args: &OutputArgs) -> Result<(), CliError> {
     let open = client.open_transactions(topic).await?;
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
     let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);
@@ -105,7 +105,7 @@ async fn open(client: &Client, topic: &str, args: &ListArgs) -> Result<(), CliEr
     listing.print(args)
 }
 
-async fn describe(client: &Client, id: &str, args: &ListArgs) -> Result<(), CliError> {
+async fn describe(client: &Client, id: &str, args: &OutputArgs) -> Result<(), CliError> {
     let Some(transaction) = client.describe_transaction(id).await? else {
         let message = format!("there is no transactional id {id}; `klamm txn list` lists them");
         return Err(CliError::failed(message));

@@ -7,14 +7,14 @@ use serde_json::json;
 
 use super::{
     CliError, Remote,
-    listing::{ListArgs, Listing, print},
+    listing::{OutputArgs, Listing, print},
 };
 
 /// The subcommands of `klamm user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// List users
-    List(ListArgs),
+    List(OutputArgs),
     /// Set a user's password; creates the user if needed
     #[command(after_help = "\
 Examples:

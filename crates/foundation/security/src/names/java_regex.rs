@@ -4,7 +4,7 @@
 //! valid. So every construct is parsed instead of passed through, and one without an exact translation is an error.
 
 /// Java's line terminators, as the contents of a character class.
-const TERMINATORS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
+const LINE_TERMINATORS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
 const POSIX_CLASSES: [&str; 13] = [
     "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
     "XDigit", "Space",
@@ -45,7 +45,7 @@ pub(super) fn translate(pattern: &str) -> Result<String, Untranslatable> {
     let mut out = String::new();
     while !translator.rest.is_empty() {
         let rest = translator.rest;
-        out += &translator.token().ok_or_else(|| Untranslatable(rest.to_owned()))?;
+        out += &translator.translate_token().ok_or_else(|| Untranslatable(rest.to_owned()))?;
     }
     Ok(out)
 }
@@ -78,36 +78,36 @@ impl<'a> Translator<'a> {
         Some(taken)
     }
 
-    fn token(&mut self) -> Option<String> {
+    fn translate_token(&mut self) -> Option<String> {
         let was_repeatable = std::mem::replace(&mut self.is_repeatable, true);
         if let Some(start) = self.eat_any(&["*", "+", "?", "{"]) {
-            return self.quantifier(start).filter(|_| was_repeatable);
+            return self.translate_quantifier(start).filter(|_| was_repeatable);
         }
         if let Some(same) = self.eat_any(&["|", "^", r"\A", r"\z", r"\b", r"\B"]) {
             self.is_repeatable = false;
             return Some(same.to_owned());
         }
         Some(match self.eat_any(&["(", ")", "$", r"\Z", ".", r"\Q"]) {
-            Some("(") => self.group()?,
+            Some("(") => self.translate_group_start()?,
             Some(")") => {
                 self.flags = self.outer_flags.pop()?;
                 ")".to_owned()
             }
-            Some("$" | r"\Z") => format!(r"(?=(?:\r\n|[{TERMINATORS}])?\z)"),
+            Some("$" | r"\Z") => format!(r"(?=(?:\r\n|[{LINE_TERMINATORS}])?\z)"),
             Some(".") if self.flags.dot_all => "(?s:.)".to_owned(),
-            Some(".") => format!("[^{TERMINATORS}]"),
+            Some(".") => format!("[^{LINE_TERMINATORS}]"),
             Some(_) => {
                 let quoted = self.take_until(r"\E").unwrap_or_else(|| std::mem::take(&mut self.rest));
-                quoted.chars().map(|c| self.standalone_atom(Atom::Literal(c))).collect()
+                quoted.chars().map(|c| self.translate_standalone_atom(Atom::Literal(c))).collect()
             }
             None => match self.rest.as_bytes() {
-                [b'\\', b'1'..=b'9' | b'k', ..] => self.back_reference()?,
-                _ => self.atom().map(|atom| self.standalone_atom(atom))?,
+                [b'\\', b'1'..=b'9' | b'k', ..] => self.translate_back_reference()?,
+                _ => self.parse_atom().map(|atom| self.translate_standalone_atom(atom))?,
             },
         })
     }
 
-    fn quantifier(&mut self, start: &str) -> Option<String> {
+    fn translate_quantifier(&mut self, start: &str) -> Option<String> {
         self.is_repeatable = false;
         let mut out = start.to_owned();
         if start == "{" {
@@ -123,7 +123,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates the start of a group, after its `(`.
-    fn group(&mut self) -> Option<String> {
+    fn translate_group_start(&mut self) -> Option<String> {
         self.is_repeatable = false;
         self.outer_flags.push(self.flags);
         if !self.eat("?") {
@@ -150,7 +150,7 @@ impl<'a> Translator<'a> {
         }
     }
 
-    fn back_reference(&mut self) -> Option<String> {
+    fn translate_back_reference(&mut self) -> Option<String> {
         let reference = match self.eat(r"\k<") {
             true => format!(r"\k<{}>", self.take_until(">")?),
             false => {
@@ -161,16 +161,16 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates an atom that is outside a character class.
-    fn standalone_atom(&self, atom: Atom) -> String {
+    fn translate_standalone_atom(&self, atom: Atom) -> String {
         let class = match atom {
-            Atom::Literal(c) => format!("[{}]", self.range(c, c)),
+            Atom::Literal(c) => format!("[{}]", self.format_class_range(c, c)),
             Atom::Class(class) => class,
         };
         if self.flags.ignore_case && self.flags.unicode_case { format!("(?i:{class})") } else { class }
     }
 
     /// Formats a range as the contents of a character class. If case is ignored, adds both cases of its ASCII letters.
-    fn range(&self, first: char, last: char) -> String {
+    fn format_class_range(&self, first: char, last: char) -> String {
         let mut out = format!(r"\x{{{:x}}}-\x{{{:x}}}", u32::from(first), u32::from(last));
         if self.flags.ignore_case {
             let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
@@ -179,16 +179,16 @@ impl<'a> Translator<'a> {
         out
     }
 
-    fn atom(&mut self) -> Option<Atom> {
+    fn parse_atom(&mut self) -> Option<Atom> {
         match self.take_char()? {
-            '[' => self.class().map(Atom::Class),
-            '\\' => self.escape(),
+            '[' => self.translate_class().map(Atom::Class),
+            '\\' => self.parse_escape(),
             c => Some(Atom::Literal(c)),
         }
     }
 
     /// Translates a character class, after its `[`.
-    fn class(&mut self) -> Option<String> {
+    fn translate_class(&mut self) -> Option<String> {
         let negation = self.eat_any(&["^"]).unwrap_or_default();
         let mut items = String::new();
         while items.is_empty() || !self.eat("]") {
@@ -202,21 +202,21 @@ impl<'a> Translator<'a> {
                 }
                 items += "&&";
             }
-            items += &match (self.atom()?, self.rest.as_bytes()) {
+            items += &match (self.parse_atom()?, self.rest.as_bytes()) {
                 (Atom::Class(class), _) => class,
                 (Atom::Literal(first), [b'-', next, ..]) if !b"[]".contains(next) => {
                     self.eat("-");
-                    let Atom::Literal(last) = self.atom()? else { return None };
-                    self.range(first, last)
+                    let Atom::Literal(last) = self.parse_atom()? else { return None };
+                    self.format_class_range(first, last)
                 }
-                (Atom::Literal(c), _) => self.range(c, c),
+                (Atom::Literal(c), _) => self.format_class_range(c, c),
             };
         }
         Some(format!("[{negation}{items}]"))
     }
 
     /// Translates an escape sequence, after its backslash.
-    fn escape(&mut self) -> Option<Atom> {
+    fn parse_escape(&mut self) -> Option<Atom> {
         let code = |digits: &str| u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
         Some(Atom::Literal(match self.take_char()? {
             't' => '\t',
@@ -242,7 +242,7 @@ impl<'a> Translator<'a> {
     fn predefined_class(&mut self, letter: char) -> Option<String> {
         let items = match letter {
             'd' | 's' | 'w' if self.flags.unicode_classes => return Some(format!(r"\{letter}")),
-            'p' => return self.property(),
+            'p' => return self.translate_property(),
             'd' => "0-9",
             's' => r"\x09-\x0d\x20",
             'w' => "0-9A-Za-z_",
@@ -254,7 +254,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Translates the name after `\p`: a POSIX class, a general category or a script.
-    fn property(&mut self) -> Option<String> {
+    fn translate_property(&mut self) -> Option<String> {
         let name = if self.eat("{") { self.take_until("}")? } else { self.take(1)? };
         if POSIX_CLASSES.contains(&name) {
             let name =

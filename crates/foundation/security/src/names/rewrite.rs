@@ -19,7 +19,7 @@ enum ReplacementPart {
 }
 
 /// The regex engine hit its backtracking limit, so it is unknown whether the rule applies.
-pub(super) struct BacktrackLimit;
+pub(super) struct BacktrackLimitExceeded;
 
 impl Rewrite {
     pub(super) fn new(pattern: &str, replacement: &str) -> Result<Self, RuleError> {
@@ -31,14 +31,14 @@ impl Rewrite {
     }
 
     /// Returns the rewritten subject, or `None` if the pattern does not match the whole subject.
-    pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, BacktrackLimit> {
-        if !self.anchored.is_match(subject).map_err(|_| BacktrackLimit)? {
+    pub(super) fn apply(&self, subject: &str) -> Result<Option<String>, BacktrackLimitExceeded> {
+        if !self.anchored.is_match(subject).map_err(|_| BacktrackLimitExceeded)? {
             return Ok(None);
         }
         // Unlike `replace_all`, Java also replaces an empty match that follows another match.
         let (mut name, mut copied, mut from) = (String::new(), 0, 0);
         while from <= subject.len()
-            && let Some(groups) = self.pattern.captures_from_pos(subject, from).map_err(|_| BacktrackLimit)?
+            && let Some(groups) = self.pattern.captures_from_pos(subject, from).map_err(|_| BacktrackLimitExceeded)?
             && let Some(found) = groups.get(0)
         {
             name += &subject[copied..found.start()];

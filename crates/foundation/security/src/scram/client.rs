@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use super::{
     ScramError,
-    message::{decode, encode, take, text, xor},
+    message::{decode_base64, encode_base64, take, text, xor},
 };
 use crate::{Credential, Mechanism};
 
@@ -25,7 +25,7 @@ pub struct AwaitingServerFinal(String);
 impl Client {
     /// Creates a client, and returns it with its first message. `random` is the nonce, and must never be reused.
     pub fn new(mechanism: Mechanism, user: &str, password: &str, random: [u8; 16]) -> (Self, Vec<u8>) {
-        let nonce = encode(&random);
+        let nonce = encode_base64(&random);
         let client_first_bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
         let message = format!("n,,{client_first_bare}").into_bytes();
         (Self { mechanism, password: password.to_owned(), nonce, client_first_bare }, message)
@@ -39,7 +39,7 @@ impl Client {
         let text = text(message)?;
         let mut rest = text;
         let (nonce, salt, iterations) =
-            (take(&mut rest, 'r')?, decode(take(&mut rest, 's')?)?, take(&mut rest, 'i')?);
+            (take(&mut rest, 'r')?, decode_base64(take(&mut rest, 's')?)?, take(&mut rest, 'i')?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(ScramError("the broker's SCRAM nonce does not match"));
         }
@@ -49,12 +49,12 @@ impl Client {
         let salted = self.mechanism.salt(&self.password, &salt, iterations);
         let Credential { stored_key, server_key, .. } =
             Credential::from_salted_password(self.mechanism, &salted, salt, iterations);
-        let without_proof = format!("c={},r={nonce}", encode(b"n,,"));
+        let without_proof = format!("c={},r={nonce}", encode_base64(b"n,,"));
         let auth_message = format!("{},{text},{without_proof}", self.client_first_bare);
         let signature = self.mechanism.sign(&stored_key, auth_message.as_bytes());
         let proof = xor(&self.mechanism.sign(&salted, b"Client Key"), &signature);
-        let expected = format!("v={}", encode(&self.mechanism.sign(&server_key, auth_message.as_bytes())));
-        Ok((AwaitingServerFinal(expected), format!("{without_proof},p={}", encode(&proof)).into_bytes()))
+        let expected = format!("v={}", encode_base64(&self.mechanism.sign(&server_key, auth_message.as_bytes())));
+        Ok((AwaitingServerFinal(expected), format!("{without_proof},p={}", encode_base64(&proof)).into_bytes()))
     }
 }
 

@@ -16,11 +16,11 @@ pub(super) fn text(message: &[u8]) -> Result<&str, ScramError> {
     std::str::from_utf8(message).map_err(|_| ScramError("a SCRAM message is not UTF-8"))
 }
 
-pub(super) fn encode(bytes: &[u8]) -> String {
+pub(super) fn encode_base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-pub(super) fn decode(text: &str) -> Result<Vec<u8>, ScramError> {
+pub(super) fn decode_base64(text: &str) -> Result<Vec<u8>, ScramError> {
     BASE64_STANDARD.decode(text).map_err(|_| ScramError("a SCRAM message has bad base64"))
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     ScramError,
-    message::{decode, encode, take, text, xor},
+    message::{decode_base64, encode_base64, take, text, xor},
 };
 use crate::{Credential, Mechanism};
 
@@ -79,8 +79,8 @@ impl ClientFirst {
         credential: Credential,
         random: [u8; 16],
     ) -> (AwaitingClientFinal, Vec<u8>) {
-        let nonce = format!("{}{}", self.nonce, encode(&random));
-        let message = format!("r={nonce},s={},i={}", encode(&credential.salt), credential.iterations);
+        let nonce = format!("{}{}", self.nonce, encode_base64(&random));
+        let message = format!("r={nonce},s={},i={}", encode_base64(&credential.salt), credential.iterations);
         let first_messages = format!("{},{message}", self.client_first_bare);
         (
             AwaitingClientFinal { mechanism, credential, nonce, gs2_header: self.gs2_header, first_messages },
@@ -98,7 +98,7 @@ impl AwaitingClientFinal {
         let text = text(message)?;
         let mut rest = text;
         let (gs2_header, nonce) = (take(&mut rest, 'c')?, take(&mut rest, 'r')?);
-        if decode(gs2_header)? != self.gs2_header.as_bytes() {
+        if decode_base64(gs2_header)? != self.gs2_header.as_bytes() {
             return Err(ScramError("the client's SCRAM messages contradict each other"));
         }
         if nonce != self.nonce {
@@ -109,10 +109,10 @@ impl AwaitingClientFinal {
         let auth_message = format!("{},{without_proof}", self.first_messages);
         let Credential { stored_key, server_key, .. } = &self.credential;
         let signature = self.mechanism.sign(stored_key, auth_message.as_bytes());
-        let proof = decode(proof)?;
+        let proof = decode_base64(proof)?;
         if proof.len() != signature.len() || self.mechanism.hash(&xor(&proof, &signature)) != *stored_key {
             return Err(ScramError("invalid credentials"));
         }
-        Ok(format!("v={}", encode(&self.mechanism.sign(server_key, auth_message.as_bytes()))).into_bytes())
+        Ok(format!("v={}", encode_base64(&self.mechanism.sign(server_key, auth_message.as_bytes()))).into_bytes())
     }
 }

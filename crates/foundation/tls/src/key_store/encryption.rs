@@ -27,10 +27,10 @@ use super::StoreError;
 
 /// The limit on the total key derivation iterations of one file, which take a few seconds. keytool uses 10,000 for each part, and OpenSSL
 /// 2,048.
-pub(super) const ROUNDS_MAX: u64 = 10_000_000;
+pub(super) const KDF_ITERATIONS_MAX: u64 = 10_000_000;
 /// The limit on scrypt's memory, in blocks of 128 bytes: 256 MiB.
 const SCRYPT_BLOCKS_MAX: u64 = 1 << 21;
-const DAMAGED: StoreError = StoreError::Damaged("encrypted as PKCS#8 and PKCS12 define");
+const DAMAGED_ERROR: StoreError = StoreError::Damaged("encrypted as PKCS#8 and PKCS12 define");
 
 /// The number of key derivation iterations that one file has used so far.
 #[derive(Default)]
@@ -39,7 +39,7 @@ pub(super) struct IterationBudget(u64);
 impl IterationBudget {
     fn charge(&mut self, rounds: u64) -> Result<(), StoreError> {
         self.0 = self.0.saturating_add(rounds);
-        if self.0 > ROUNDS_MAX { Err(StoreError::TooCostly) } else { Ok(()) }
+        if self.0 > KDF_ITERATIONS_MAX { Err(StoreError::TooCostly) } else { Ok(()) }
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn decrypt_pkcs8(
     password: &str,
     budget: &mut IterationBudget,
 ) -> Result<Option<Vec<u8>>, StoreError> {
-    let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| DAMAGED)?;
+    let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| DAMAGED_ERROR)?;
     decrypt(&info.encryption_algorithm, info.encrypted_data.as_bytes(), password, budget)
 }
 
@@ -60,26 +60,26 @@ pub(super) fn decrypt(
     password: &str,
     budget: &mut IterationBudget,
 ) -> Result<Option<Vec<u8>>, StoreError> {
-    let parameters = algorithm.parameters.as_ref().ok_or(DAMAGED);
+    let parameters = algorithm.parameters.as_ref().ok_or(DAMAGED_ERROR);
     let key_bytes = match algorithm.oid {
         pbes2::PBES2_OID => {
             let parameters = pbes2::Parameters::try_from(der::AnyRef::from(parameters?));
             let parameters = parameters.map_err(|error| match error.kind() {
-                ErrorKind::OidUnknown { oid } => unsupported(oid),
-                _ => unsupported(algorithm.oid),
+                ErrorKind::OidUnknown { oid } => unsupported_algorithm(oid),
+                _ => unsupported_algorithm(algorithm.oid),
             })?;
-            budget.charge(rounds(&parameters.kdf))?;
+            budget.charge(kdf_iterations(&parameters.kdf))?;
             return Ok(parameters.decrypt(password, data).ok());
         }
         SHA1_3DES => 24,
         SHA1_RC2_128 => 16,
         SHA1_RC2_40 => 5,
-        other => return Err(unsupported(other)),
+        other => return Err(unsupported_algorithm(other)),
     };
-    let Pkcs12PbeParams { salt, iterations } = parameters?.decode_as().map_err(|_| DAMAGED)?;
+    let Pkcs12PbeParams { salt, iterations } = parameters?.decode_as().map_err(|_| DAMAGED_ERROR)?;
     for password in password_encodings(password) {
         let mut derive =
-            |purpose, bytes| derive::<Sha1>(&password, salt.as_bytes(), purpose, iterations, bytes, budget);
+            |purpose, bytes| derive_pkcs12_key::<Sha1>(&password, salt.as_bytes(), purpose, iterations, bytes, budget);
         let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, key_bytes)?, derive(Pkcs12KeyType::Iv, 8)?);
         let plain = match algorithm.oid {
             SHA1_3DES => decrypt_cbc::<des::TdesEde3>(&key, &iv, data),
@@ -94,21 +94,21 @@ pub(super) fn decrypt(
 }
 
 /// Returns whether the MAC of a PKCS12 store is valid for this password.
-pub(super) fn verify(
+pub(super) fn verify_mac(
     mac: &MacData,
     data: &[u8],
     password: &str,
     budget: &mut IterationBudget,
 ) -> Result<bool, StoreError> {
     let verify = match mac.mac.algorithm.oid.to_string().as_str() {
-        "1.3.14.3.2.26" => verify_with::<Sha1>,
-        "2.16.840.1.101.3.4.2.1" => verify_with::<Sha256>,
-        "2.16.840.1.101.3.4.2.2" => verify_with::<Sha384>,
-        "2.16.840.1.101.3.4.2.3" => verify_with::<Sha512>,
-        "2.16.840.1.101.3.4.2.4" => verify_with::<Sha224>,
-        _ => return Err(unsupported(mac.mac.algorithm.oid)),
+        "1.3.14.3.2.26" => verify_mac_with_digest::<Sha1>,
+        "2.16.840.1.101.3.4.2.1" => verify_mac_with_digest::<Sha256>,
+        "2.16.840.1.101.3.4.2.2" => verify_mac_with_digest::<Sha384>,
+        "2.16.840.1.101.3.4.2.3" => verify_mac_with_digest::<Sha512>,
+        "2.16.840.1.101.3.4.2.4" => verify_mac_with_digest::<Sha224>,
+        _ => return Err(unsupported_algorithm(mac.mac.algorithm.oid)),
     };
-    verify(mac, data, &null_terminated(password), budget)
+    verify(mac, data, &null_terminated_utf16(password), budget)
 }
 
 /// Encodes a password as big-endian UTF-16, like Java's characters.
@@ -116,29 +116,29 @@ pub(super) fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
-fn null_terminated(password: &str) -> Vec<u8> {
+fn null_terminated_utf16(password: &str) -> Vec<u8> {
     [utf16(password), vec![0, 0]].concat()
 }
 
 /// Returns the password encodings to try. PKCS12 terminates a password with a null character, but some writers omit it for the empty
 /// password.
 fn password_encodings(password: &str) -> impl Iterator<Item = Vec<u8>> {
-    std::iter::once(null_terminated(password)).chain(password.is_empty().then(Vec::new))
+    std::iter::once(null_terminated_utf16(password)).chain(password.is_empty().then(Vec::new))
 }
 
-fn verify_with<D: Digest + FixedOutputReset + BlockSizeUser>(
+fn verify_mac_with_digest<D: Digest + FixedOutputReset + BlockSizeUser>(
     mac: &MacData,
     data: &[u8],
     password: &[u8],
     budget: &mut IterationBudget,
 ) -> Result<bool, StoreError> {
     let (salt, bytes) = (mac.mac_salt.as_bytes(), <D as Digest>::output_size());
-    let key = derive::<D>(password, salt, Pkcs12KeyType::Mac, mac.iterations, bytes, budget)?;
-    let hmac = SimpleHmac::<D>::new_from_slice(&key).map_err(|_| DAMAGED)?;
+    let key = derive_pkcs12_key::<D>(password, salt, Pkcs12KeyType::Mac, mac.iterations, bytes, budget)?;
+    let hmac = SimpleHmac::<D>::new_from_slice(&key).map_err(|_| DAMAGED_ERROR)?;
     Ok(hmac.chain_update(data).verify_slice(mac.mac.digest.as_bytes()).is_ok())
 }
 
-fn derive<D: Digest + FixedOutputReset + BlockSizeUser>(
+fn derive_pkcs12_key<D: Digest + FixedOutputReset + BlockSizeUser>(
     password: &[u8],
     salt: &[u8],
     purpose: Pkcs12KeyType,
@@ -146,8 +146,8 @@ fn derive<D: Digest + FixedOutputReset + BlockSizeUser>(
     bytes: usize,
     budget: &mut IterationBudget,
 ) -> Result<Vec<u8>, StoreError> {
-    budget.charge(iterations.try_into().map_err(|_| DAMAGED)?)?;
-    derive_key::<D>(password, salt, purpose, iterations, bytes).map_err(|_| DAMAGED)
+    budget.charge(iterations.try_into().map_err(|_| DAMAGED_ERROR)?)?;
+    derive_key::<D>(password, salt, purpose, iterations, bytes).map_err(|_| DAMAGED_ERROR)
 }
 
 fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {
@@ -155,7 +155,7 @@ fn decrypt_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u
     decryptor.decrypt_padded_vec::<Pkcs7>(data).ok()
 }
 
-fn rounds(kdf: &Kdf) -> u64 {
+fn kdf_iterations(kdf: &Kdf) -> u64 {
     match kdf {
         Kdf::Pbkdf2(pbkdf2) => pbkdf2.iteration_count.into(),
         Kdf::Scrypt(scrypt) => {
@@ -169,6 +169,6 @@ fn rounds(kdf: &Kdf) -> u64 {
     }
 }
 
-fn unsupported(algorithm: ObjectIdentifier) -> StoreError {
+fn unsupported_algorithm(algorithm: ObjectIdentifier) -> StoreError {
     StoreError::Unsupported(algorithm.to_string())
 }

@@ -1,6 +1,6 @@
 //! Errors from opening key stores, trust stores and encrypted keys.
 
-use super::encryption::ROUNDS_MAX;
+use super::encryption::KDF_ITERATIONS_MAX;
 
 /// The reason why a key store, a trust store or a private key can't be opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +42,7 @@ pub enum StoreError {
     )]
     Unsupported(String),
     /// The key derivation would take too much time or memory.
-    #[error("its passwords take more than {ROUNDS_MAX} iterations or 256 MiB; write it again with fewer")]
+    #[error("its passwords take more than {KDF_ITERATIONS_MAX} iterations or 256 MiB; write it again with fewer")]
     TooCostly,
     /// The file can't be parsed in its detected format, which the string describes.
     #[error("it is damaged, or not {0}")]

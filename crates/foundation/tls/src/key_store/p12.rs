@@ -14,16 +14,16 @@ use pkcs12::{
 use x509_parser::parse_x509_certificate;
 
 use super::{
-    Entries, KeyEntry, StoreError, StoredKey,
+    StoreEntries, KeyEntry, StoreError, StoredKey,
     encryption::{self, IterationBudget},
 };
 
-const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
-const ENCRYPTED_DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.6");
-const FRIENDLY_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.20");
-const LOCAL_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21");
+const DATA_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
+const ENCRYPTED_DATA_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.6");
+const FRIENDLY_NAME_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.20");
+const LOCAL_KEY_ID_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21");
 /// The bag attribute with which Java marks a trusted certificate.
-const TRUSTED: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
+const JAVA_TRUSTED_CERT_OID: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
 
 struct Certificate<'a> {
     bag: &'a SafeBag,
@@ -36,33 +36,33 @@ pub(super) fn read(
     bytes: &[u8],
     password: &str,
     budget: &mut IterationBudget,
-) -> Result<Entries, StoreError> {
-    let store = Pfx::from_der(bytes).map_err(damaged)?;
-    let safes: OctetString = store.auth_safe.content.decode_as().map_err(damaged)?;
+) -> Result<StoreEntries, StoreError> {
+    let store = Pfx::from_der(bytes).map_err(damaged_error)?;
+    let safes: OctetString = store.auth_safe.content.decode_as().map_err(damaged_error)?;
     if let Some(mac) = store.mac_data.filter(|_| !password.is_empty())
-        && !encryption::verify(&mac, safes.as_bytes(), password, budget)?
+        && !encryption::verify_mac(&mac, safes.as_bytes(), password, budget)?
     {
         return Err(StoreError::StorePasswordWrong);
     }
     let mut bags = Vec::new();
-    for safe in AuthenticatedSafe::from_der(safes.as_bytes()).map_err(damaged)? {
-        bags.extend(open_safe(&safe, password, budget)?);
+    for safe in AuthenticatedSafe::from_der(safes.as_bytes()).map_err(damaged_error)? {
+        bags.extend(read_safe_contents(&safe, password, budget)?);
     }
-    link_entries(&bags)
+    entries_from_bags(&bags)
 }
 
-fn open_safe(
+fn read_safe_contents(
     safe: &ContentInfo,
     password: &str,
     budget: &mut IterationBudget,
 ) -> Result<SafeContents, StoreError> {
     match safe.content_type {
-        DATA => {
-            let plain: OctetString = safe.content.decode_as().map_err(damaged)?;
-            SafeContents::from_der(plain.as_bytes()).map_err(damaged)
+        DATA_OID => {
+            let plain: OctetString = safe.content.decode_as().map_err(damaged_error)?;
+            SafeContents::from_der(plain.as_bytes()).map_err(damaged_error)
         }
-        ENCRYPTED_DATA => {
-            let info = safe.content.decode_as::<EncryptedData>().map_err(damaged)?.enc_content_info;
+        ENCRYPTED_DATA_OID => {
+            let info = safe.content.decode_as::<EncryptedData>().map_err(damaged_error)?.enc_content_info;
             let Some(data) = info.encrypted_content else { return Ok(Vec::new()) };
             let plain = encryption::decrypt(&info.content_enc_alg, data.as_bytes(), password, budget)?;
             plain.and_then(|plain| SafeContents::from_der(&plain).ok()).ok_or(match password {
@@ -74,30 +74,30 @@ fn open_safe(
     }
 }
 
-fn link_entries(bags: &[SafeBag]) -> Result<Entries, StoreError> {
+fn entries_from_bags(bags: &[SafeBag]) -> Result<StoreEntries, StoreError> {
     let certificates = bags.iter().filter(|bag| bag.bag_id == PKCS_12_CERT_BAG_OID).map(certificate);
     let certificates: Vec<_> = certificates.collect::<Result<_, _>>()?;
-    let mut entries = Entries::default();
+    let mut entries = StoreEntries::default();
     for bag in bags {
         let key = match bag.bag_id {
-            PKCS_12_KEY_BAG_OID => StoredKey::Plain(content(bag)?),
-            PKCS_12_PKCS8_KEY_BAG_OID => StoredKey::Pkcs8(content(bag)?),
+            PKCS_12_KEY_BAG_OID => StoredKey::Plain(bag_content(bag)?),
+            PKCS_12_PKCS8_KEY_BAG_OID => StoredKey::Pkcs8(bag_content(bag)?),
             _ => continue,
         };
         let with_same = |name| {
-            let wanted = attribute(bag, name)?;
-            certificates.iter().find(|one| attribute(one.bag, name) == Some(wanted))
+            let wanted = bag_attribute(bag, name)?;
+            certificates.iter().find(|one| bag_attribute(one.bag, name) == Some(wanted))
         };
-        let first = certificates.first().filter(|_| attribute(bag, LOCAL_KEY_ID).is_none());
-        let Some(leaf) = with_same(LOCAL_KEY_ID).or_else(|| with_same(FRIENDLY_NAME)).or(first) else {
+        let first = certificates.first().filter(|_| bag_attribute(bag, LOCAL_KEY_ID_OID).is_none());
+        let Some(leaf) = with_same(LOCAL_KEY_ID_OID).or_else(|| with_same(FRIENDLY_NAME_OID)).or(first) else {
             continue;
         };
-        let alias = attribute(bag, FRIENDLY_NAME).and_then(|name| name.decode_as::<BmpString>().ok());
+        let alias = bag_attribute(bag, FRIENDLY_NAME_OID).and_then(|name| name.decode_as::<BmpString>().ok());
         let alias = alias.map_or_else(|| (entries.keys.len() + 1).to_string(), |alias| alias.to_string());
         entries.keys.push(KeyEntry { alias, key, chain: chain(leaf, &certificates) });
     }
     for Certificate { bag, der, .. } in certificates {
-        match attribute(bag, TRUSTED) {
+        match bag_attribute(bag, JAVA_TRUSTED_CERT_OID) {
             Some(_) => entries.trusted.push(der),
             None => entries.unmarked.push(der),
         }
@@ -121,21 +121,21 @@ fn chain(leaf: &Certificate<'_>, all: &[Certificate<'_>]) -> Vec<Vec<u8>> {
 }
 
 fn certificate(bag: &SafeBag) -> Result<Certificate<'_>, StoreError> {
-    let der = CertBag::from_der(&content(bag)?).map_err(damaged)?.cert_value.as_bytes().to_vec();
-    let (_, parsed) = parse_x509_certificate(&der).map_err(damaged)?;
+    let der = CertBag::from_der(&bag_content(bag)?).map_err(damaged_error)?.cert_value.as_bytes().to_vec();
+    let (_, parsed) = parse_x509_certificate(&der).map_err(damaged_error)?;
     let (subject, issuer) = (parsed.subject().as_raw().to_vec(), parsed.issuer().as_raw().to_vec());
     Ok(Certificate { bag, der, subject, issuer })
 }
 
 /// Returns the DER value inside a bag's context-specific tag.
-fn content(bag: &SafeBag) -> Result<Vec<u8>, StoreError> {
-    ContextSpecific::<Any>::from_der(&bag.bag_value).and_then(|tagged| tagged.value.to_der()).map_err(damaged)
+fn bag_content(bag: &SafeBag) -> Result<Vec<u8>, StoreError> {
+    ContextSpecific::<Any>::from_der(&bag.bag_value).and_then(|tagged| tagged.value.to_der()).map_err(damaged_error)
 }
 
-fn attribute(bag: &SafeBag, name: ObjectIdentifier) -> Option<&Any> {
+fn bag_attribute(bag: &SafeBag, name: ObjectIdentifier) -> Option<&Any> {
     bag.bag_attributes.as_ref()?.iter().find(|attribute| attribute.oid == name)?.values.iter().next()
 }
 
-fn damaged<E>(_: E) -> StoreError {
+fn damaged_error<E>(_: E) -> StoreError {
     StoreError::Damaged("a PKCS12 store in DER; `keytool -importkeystore` writes one")
 }

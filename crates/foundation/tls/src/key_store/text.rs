@@ -5,38 +5,38 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::StoreError;
 
-const BEGIN: &str = "-----BEGIN ";
-const LINE_CHARS: usize = 64;
+const PEM_BEGIN_PREFIX: &str = "-----BEGIN ";
+const PEM_LINE_CHARS: usize = 64;
 
 pub(super) fn is_pem(bytes: &[u8]) -> bool {
-    String::from_utf8_lossy(bytes).contains(BEGIN)
+    String::from_utf8_lossy(bytes).contains(PEM_BEGIN_PREFIX)
 }
 
 /// Encodes each DER item as a PEM section with this label.
 pub(super) fn encode(label: &str, items: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    items.iter().flat_map(|der| section(label, &STANDARD.encode(der))).collect()
+    items.iter().flat_map(|der| format_pem_section(label, &STANDARD.encode(der))).collect()
 }
 
 /// Restores the line breaks of PEM from a Kafka setting such as `ssl.keystore.key`, where they are replaced by spaces or missing.
 pub fn rewrap_pem(text: &str) -> Vec<u8> {
-    sections(text).flat_map(|(label, body)| section(label, &body)).collect()
+    pem_sections(text).flat_map(|(label, body)| format_pem_section(label, &body)).collect()
 }
 
 pub(super) fn has_key(pem: &[u8]) -> bool {
-    sections(&String::from_utf8_lossy(pem)).any(|(label, _)| label.ends_with("PRIVATE KEY"))
+    pem_sections(&String::from_utf8_lossy(pem)).any(|(label, _)| label.ends_with("PRIVATE KEY"))
 }
 
 /// Returns only the certificate sections of a PEM text.
 pub(super) fn certificates(pem: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
-    let certificates = sections(&text).filter(|(label, _)| *label == "CERTIFICATE");
-    certificates.flat_map(|(label, body)| section(label, &body)).collect()
+    let certificates = pem_sections(&text).filter(|(label, _)| *label == "CERTIFICATE");
+    certificates.flat_map(|(label, body)| format_pem_section(label, &body)).collect()
 }
 
 /// Returns the DER of the first private key, if that key is encrypted.
 pub(super) fn encrypted_key(pem: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let text = String::from_utf8_lossy(pem);
-    match sections(&text).find(|(label, _)| label.ends_with("PRIVATE KEY")) {
+    match pem_sections(&text).find(|(label, _)| label.ends_with("PRIVATE KEY")) {
         Some(("ENCRYPTED PRIVATE KEY", body)) => {
             STANDARD.decode(body).map(Some).map_err(|_| StoreError::Damaged("a PEM key"))
         }
@@ -46,16 +46,16 @@ pub(super) fn encrypted_key(pem: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
 }
 
 /// Iterates over the PEM sections, yielding each label and its body without white space.
-fn sections(text: &str) -> impl Iterator<Item = (&str, String)> {
-    text.split(BEGIN).skip(1).map(|section| {
+fn pem_sections(text: &str) -> impl Iterator<Item = (&str, String)> {
+    text.split(PEM_BEGIN_PREFIX).skip(1).map(|section| {
         let (label, rest) = section.split_once("-----").unwrap_or(("", section));
         let body = rest.split_once("-----END").map_or(rest, |(body, _)| body);
         (label, body.split_whitespace().collect())
     })
 }
 
-fn section(label: &str, base64: &str) -> Vec<u8> {
-    let lines = base64.as_bytes().chunks(LINE_CHARS).collect::<Vec<_>>().join(&b'\n');
-    [format!("{BEGIN}{label}-----\n").into_bytes(), lines, format!("\n-----END {label}-----\n").into_bytes()]
+fn format_pem_section(label: &str, base64: &str) -> Vec<u8> {
+    let lines = base64.as_bytes().chunks(PEM_LINE_CHARS).collect::<Vec<_>>().join(&b'\n');
+    [format!("{PEM_BEGIN_PREFIX}{label}-----\n").into_bytes(), lines, format!("\n-----END {label}-----\n").into_bytes()]
         .concat()
 }

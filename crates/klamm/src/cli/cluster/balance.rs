@@ -1,4 +1,4 @@
-//! `klamm cluster balance`: moves partitions until each broker leads as many as the others. The pure function [`plan`] chooses the moves.
+//! `klamm cluster balance`: moves partitions until each broker leads as many as the others. The pure function [`plan_leader_moves`] chooses the moves.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,11 +24,11 @@ const PINNING_NOTICE: &str = "from format level 2 on, durable shards that get pa
     a pin ends when its broker restarts or is drained (docs/operate/clusters.md)";
 
 /// The id of the leader of each partition.
-type Leaders = BTreeMap<TopicPartition, i32>;
+type PartitionLeaders = BTreeMap<TopicPartition, i32>;
 
 /// Returns the partitions to move, with their new leaders. It first spreads each topic over the brokers, and then evens out the brokers'
 /// totals. No partition moves unnecessarily.
-fn plan(leaders: &Leaders, brokers: &BTreeSet<i32>) -> Leaders {
+fn plan_leader_moves(leaders: &PartitionLeaders, brokers: &BTreeSet<i32>) -> PartitionLeaders {
     let mut topics = BTreeMap::<&str, BTreeMap<i32, Vec<&TopicPartition>>>::new();
     let mut totals: BTreeMap<i32, usize> = brokers.iter().map(|broker| (*broker, 0)).collect();
     for (partition, leader) in leaders.iter().filter(|(_, leader)| brokers.contains(leader)) {
@@ -37,7 +37,7 @@ fn plan(leaders: &Leaders, brokers: &BTreeSet<i32>) -> Leaders {
         led.entry(*leader).or_default().push(partition);
         *totals.entry(*leader).or_default() += 1;
     }
-    let mut moves = Leaders::new();
+    let mut moves = PartitionLeaders::new();
     let mut shift =
         |led: &mut BTreeMap<i32, Vec<_>>, totals: &mut BTreeMap<i32, usize>, from: i32, to: i32| {
             let partition: &TopicPartition =
@@ -84,7 +84,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
             brokers.entry(shard.contents).or_default().insert(*broker);
         }
     }
-    let (mut leaders, mut replicas) = (BTreeMap::<String, Leaders>::new(), BTreeMap::new());
+    let (mut leaders, mut replicas) = (BTreeMap::<String, PartitionLeaders>::new(), BTreeMap::new());
     for topic in client.topics().await?.into_iter().filter(|topic| !topic.internal) {
         let configs = client.configs(&ConfigOwner::Topic(topic.name.clone())).await?;
         let class = configs.into_iter().find(|config| config.name == "klamm.storage.class");
@@ -96,10 +96,10 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
             replicas.insert(topic_partition, partition.replicas);
         }
     }
-    let of_class = |(class, leaders): (&String, &Leaders)| {
-        brokers.get(class).map(|brokers| plan(leaders, brokers)).unwrap_or_default()
+    let of_class = |(class, leaders): (&String, &PartitionLeaders)| {
+        brokers.get(class).map(|brokers| plan_leader_moves(leaders, brokers)).unwrap_or_default()
     };
-    let moves: Leaders = leaders.iter().flat_map(of_class).collect();
+    let moves: PartitionLeaders = leaders.iter().flat_map(of_class).collect();
     if moves.is_empty() {
         return print("the partitions are spread evenly already\n");
     }
@@ -152,13 +152,13 @@ mod tests {
                 |(index, leader): (i32, &i32)| (TopicPartition::new((*topic).to_owned(), index), *leader);
             (0..).zip(*leaders).map(of)
         });
-        let mut leaders: Leaders = partitions.collect();
-        let moves = plan(&leaders, &brokers);
+        let mut leaders: PartitionLeaders = partitions.collect();
+        let moves = plan_leader_moves(&leaders, &brokers);
         let actual: Vec<_> =
             moves.iter().map(|(of, to)| format!("{}-{}>{to}", of.topic, of.partition)).collect();
         assert_eq!(actual.join(" "), expected);
         leaders.extend(moves);
-        assert_eq!(plan(&leaders, &brokers), Leaders::new(), "the second time, nothing moves");
+        assert_eq!(plan_leader_moves(&leaders, &brokers), PartitionLeaders::new(), "the second time, nothing moves");
     }
 
     #[test]

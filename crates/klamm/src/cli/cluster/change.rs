@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const POLLS_BEFORE_REPORT: usize = 2;
 const POLLS_PER_REPORT: usize = 20;
 /// The maximum number of shards that a progress report lists.
-const NAMED_SHARDS_MAX: usize = 5;
+const LISTED_SHARDS_MAX: usize = 5;
 
 /// The number of times that `init` retries after an error, because the brokers may still be starting.
 const INIT_RETRIES_MAX: u32 = 6;
@@ -142,7 +142,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
         MembershipChange::Remove { broker, no_verify, if_exists, at } => {
             let operator = operator(at).await?;
             let Some(leaving) = disks_of(&operator, broker).await?.into_iter().next() else {
-                return no_such_broker(broker, if_exists);
+                return report_unknown_broker(broker, if_exists);
             };
             if !no_verify {
                 verify_other_replicas(&operator, &leaving, false).await?;
@@ -152,7 +152,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             print_stderr(format!(
                 "copying the replicas of broker {broker} to others; this continues if the command exits"
             ));
-            let mut progress = Progress::default();
+            let mut progress = ProgressThrottle::default();
             while operator
                 .disks()
                 .await
@@ -171,9 +171,9 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             let operator = operator(at).await?;
             let disks = disks_of(&operator, broker).await?;
             if disks.is_empty() {
-                return no_such_broker(broker, if_exists);
+                return report_unknown_broker(broker, if_exists);
             }
-            let lost = retire_lost(&operator, disks, no_verify).await?;
+            let lost = retire_lost_disks(&operator, disks, no_verify).await?;
             print_stderr(format!(
                 "broker {broker} can rejoin with an empty data directory; its replicas will be restored"
             ));
@@ -181,7 +181,7 @@ pub(super) async fn run(change: MembershipChange) -> Result<(), CliError> {
             if no_wait {
                 return Ok(());
             }
-            let mut progress = Progress::default();
+            let mut progress = ProgressThrottle::default();
             while !operator.disks().await.map_err(CliError::failed)?.iter().any(is_new) {
                 progress
                     .report(|| format!("waiting for broker {broker} to join with an empty data directory"));
@@ -230,9 +230,9 @@ async fn init(operator: &Operator, expect: usize, if_not_exists: bool) -> Result
 
 /// Counts the polls of a wait, to limit how often its progress is reported.
 #[derive(Default)]
-struct Progress(usize);
+struct ProgressThrottle(usize);
 
-impl Progress {
+impl ProgressThrottle {
     fn report(&mut self, line: impl FnOnce() -> String) {
         self.0 += 1;
         if self.0 % POLLS_PER_REPORT == POLLS_BEFORE_REPORT {
@@ -242,7 +242,7 @@ impl Progress {
 }
 
 fn settlement_progress(Settlement { shards, pending_shards, silent_brokers }: &Settlement) -> String {
-    let pending = pending_shards.iter().take(NAMED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
+    let pending = pending_shards.iter().take(LISTED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
     let silent = silent_brokers.iter().map(|broker| format!("broker {broker}, which does not respond"));
     let awaited = Vec::from_iter(pending.chain(silent)).join("; ");
     let awaited = if awaited.is_empty() { "the cluster to record the change" } else { &awaited };
@@ -255,7 +255,7 @@ async fn verify_other_replicas(
     leaving: &ClusterDisk,
     is_lost: bool,
 ) -> Result<(), CliError> {
-    let mut progress = Progress::default();
+    let mut progress = ProgressThrottle::default();
     let report = |done: &Verification| {
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
         progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
@@ -280,7 +280,7 @@ async fn verify_other_replicas(
 }
 
 /// Retires a broker's unresponsive disks, and returns their ids. A broker has two disks if its new disk joined before the old one left.
-async fn retire_lost(
+async fn retire_lost_disks(
     operator: &Operator,
     disks: Vec<ClusterDisk>,
     no_verify: bool,
@@ -308,7 +308,7 @@ async fn disks_of(operator: &Operator, broker: i32) -> Result<Vec<ClusterDisk>, 
 }
 
 /// Reports that the cluster has no disk of a broker, which is a failure without `--if-exists`.
-fn no_such_broker(broker: i32, if_exists: bool) -> Result<(), CliError> {
+fn report_unknown_broker(broker: i32, if_exists: bool) -> Result<(), CliError> {
     let message = format!("the cluster has no broker {broker}");
     if if_exists { print(&format!("{message}\n")) } else { Err(CliError::failed(message)) }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::{plural, print_stderr},
 };
 
@@ -23,7 +23,7 @@ pub(crate) struct CheckArgs {
     #[arg(long)]
     topic: Option<String>,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), CliError> {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::print_stderr,
 };
 
@@ -26,7 +26,7 @@ pub(crate) struct UpgradeArgs {
     #[arg(long, value_name = "ID,…", value_delimiter = ',', conflicts_with = "dry_run")]
     unregister: Vec<i32>,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// Returns the format levels that a broker supports, or `None` if it has not responded. A broker that does not know the feature supports
@@ -48,7 +48,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
     let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
     let target = args.level.unwrap_or(newest);
     let refusal =
-        if target == before { None } else { raise(client, &features, target, args.dry_run).await? };
+        if target == before { None } else { raise_format_level(client, &features, target, args.dry_run).await? };
     let (result, level, line) = if refusal.is_some() {
         ("refused", before, format!("the cluster stays at format level {before}"))
     } else if target == before {
@@ -59,7 +59,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
     } else {
         ("raised", target, format!("the format level is raised from {before} to {target}"))
     };
-    let brokers = listing(&features.brokers);
+    let brokers = broker_levels_table(&features.brokers);
     match args.list.output {
         OutputFormat::Table => print(&format!("{}{line}\n", brokers.table()))?,
         OutputFormat::Json => print_json(&json!({
@@ -74,7 +74,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
 }
 
 /// Requests a format level from the controller. Returns the reason if the request is refused.
-async fn raise(
+async fn raise_format_level(
     client: &Client,
     features: &FeatureLevels,
     level: i16,
@@ -98,7 +98,7 @@ async fn raise(
     }
 }
 
-fn listing(brokers: &[BrokerFeature]) -> Listing {
+fn broker_levels_table(brokers: &[BrokerFeature]) -> Listing {
     let mut listing = Listing::new(&["broker", "address", "state", "min_level", "max_level"]);
     for broker in brokers {
         let state = match (broker.is_fenced, broker.has_responded) {

@@ -10,7 +10,7 @@ use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions,
 use tokio::time::{Interval, interval, timeout};
 
 use super::{
-    ConsumeArgs, FLUSH_GRACE, LEAVE_WAIT_MAX, Protocol, UnfinishedPartitions, printer::Printer,
+    ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, Protocol, UnfinishedPartitions, printer::Printer,
     start::StartPosition,
 };
 use crate::cli::{CliError, say::print_stderr, signals::Signals};
@@ -136,7 +136,7 @@ impl GroupReader<'_> {
                 }
             }
             if self.stopped {
-                match timeout(FLUSH_GRACE, self.printer.deliver()).await {
+                match timeout(FLUSH_GRACE_PERIOD, self.printer.deliver()).await {
                     Ok(delivered) => delivered?,
                     Err(_) => return Ok(false),
                 }

@@ -9,7 +9,7 @@ use std::{num::NonZeroUsize, time::Duration};
 use klamm_client::{Acknowledgement, AcquireMode, Client, ShareConsumer, ShareOptions, ShareRecord};
 use tokio::time::{sleep, timeout};
 
-use super::{ConsumeArgs, FLUSH_GRACE, LEAVE_WAIT_MAX, printer::Printer};
+use super::{ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, printer::Printer};
 use crate::cli::{CliError, say::print_stderr, signals::Signals};
 
 /// The lock timeout to assume if the broker reports none. It is Kafka's default.
@@ -130,7 +130,7 @@ impl ShareReader<'_> {
                 }
             }
         }
-        match timeout(FLUSH_GRACE, self.printer.deliver()).await {
+        match timeout(FLUSH_GRACE_PERIOD, self.printer.deliver()).await {
             Ok(delivered) => Ok(delivered.map(|()| true)?),
             Err(_) => Ok(false),
         }

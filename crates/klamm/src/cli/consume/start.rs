@@ -67,13 +67,13 @@ impl StartPosition {
                     .offsets_of_last(partitions, count.unsigned_abs(), isolation, usize::MAX)
                     .await?);
             }
-            Self::Offset(offset) => return at_offset(client, partitions, offset).await,
+            Self::Offset(offset) => return positions_at_offset(client, partitions, offset).await,
         };
         Ok(client.offsets(partitions, at, committed).await?)
     }
 }
 
-async fn at_offset(
+async fn positions_at_offset(
     client: &Client,
     partitions: &[TopicPartition],
     offset: i64,

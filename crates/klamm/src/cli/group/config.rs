@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::GroupArgs;
 use crate::cli::{
-    CliError, assignment,
+    CliError, parse_key_value,
     listing::{Listing, print},
     say::plural,
 };
@@ -28,7 +28,7 @@ Examples:
         /// The group
         group: String,
         /// Keys and values
-        #[arg(value_name = "KEY=VALUE", value_parser = assignment, required = true)]
+        #[arg(value_name = "KEY=VALUE", value_parser = parse_key_value, required = true)]
         values: Vec<(String, String)>,
     },
     /// Return keys to their defaults

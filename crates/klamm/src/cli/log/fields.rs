@@ -10,27 +10,27 @@ use tracing_subscriber::{
 };
 
 /// The field formatter of the text log.
-pub(super) struct Fields;
+pub(super) struct TextFieldFormatter;
 
-impl<'writer> FormatFields<'writer> for Fields {
+impl<'writer> FormatFields<'writer> for TextFieldFormatter {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
-        let mut text = Text { writer, result: Ok(()) };
+        let mut text = TextFieldVisitor { writer, result: Ok(()) };
         fields.record(&mut text);
         text.result
     }
 }
 
-struct Text<'writer> {
+struct TextFieldVisitor<'writer> {
     writer: Writer<'writer>,
     result: fmt::Result,
 }
 
-impl Visit for Text<'_> {
+impl Visit for TextFieldVisitor<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         if self.result.is_ok() {
             self.result = match field.name() {
                 "message" => self.writer.write_str(value),
-                name => write!(self.writer, " {name}={}", Value(value)),
+                name => write!(self.writer, " {name}={}", MaybeQuoted(value)),
             };
         }
     }
@@ -41,9 +41,9 @@ impl Visit for Text<'_> {
 }
 
 /// A field's value, which is displayed in quotes if necessary.
-struct Value<'a>(&'a str);
+struct MaybeQuoted<'a>(&'a str);
 
-impl fmt::Display for Value<'_> {
+impl fmt::Display for MaybeQuoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let needs_quotes = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '"' | '\\' | '=');
         if !self.0.is_empty() && !self.0.contains(needs_quotes) {
@@ -63,7 +63,7 @@ impl fmt::Display for Value<'_> {
 #[cfg(test)]
 #[test]
 fn quotes_values_with_separators() {
-    let shown = |value| Value(value).to_string();
+    let shown = |value| MaybeQuoted(value).to_string();
     assert_eq!(["orders", "127.0.0.1:9092", "ä"].map(shown), ["orders", "127.0.0.1:9092", "ä"]);
     assert_eq!(["", "a b", "x topic=y"].map(shown), ["\"\"", "\"a b\"", "\"x topic=y\""]);
     assert_eq!(["x\" topic=\"y", "\\"].map(shown), [r#""x\" topic=\"y""#, r#""\\""#]);

@@ -23,7 +23,7 @@ impl<W: Write> Write for EscapingWriter<W> {
 /// Escapes an event's control characters with JSON's escapes, so that the result is also valid inside JSON strings.
 fn escape(event: &str) -> Cow<'_, str> {
     let (text, end) = event.strip_suffix('\n').map_or((event, ""), |text| (text, "\n"));
-    if !text.contains(is_escaped) {
+    if !text.contains(needs_escaping) {
         return Cow::Borrowed(event);
     }
     let mut line = String::with_capacity(event.len() + 16);
@@ -32,7 +32,7 @@ fn escape(event: &str) -> Cow<'_, str> {
             '\n' => line.push_str("\\n"),
             '\r' => line.push_str("\\r"),
             '\t' => line.push_str("\\t"),
-            character if is_escaped(character) => {
+            character if needs_escaping(character) => {
                 let _ = write!(line, "\\u{:04x}", u32::from(character));
             }
             character => line.push(character),
@@ -42,7 +42,7 @@ fn escape(event: &str) -> Cow<'_, str> {
 }
 
 /// Returns true for control characters, Unicode line separators and bidirectional text controls.
-fn is_escaped(character: char) -> bool {
+fn needs_escaping(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }

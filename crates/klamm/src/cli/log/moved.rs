@@ -1,7 +1,7 @@
 //! `klamm.log` sets levels by module. If a module has been renamed since a release, directives with its old name still apply to it.
 
 /// Each module's released name and current name. The first matching row applies.
-const MOVED: [(&str, &str); 13] = [
+const RENAMED_MODULES: [(&str, &str); 13] = [
     ("klamm::issuer", "klamm_node::jwks"),
     ("klamm::tuning", "klamm_node::dynamic_config"),
     ("klamm::", "klamm_node::"),
@@ -18,10 +18,10 @@ const MOVED: [(&str, &str); 13] = [
 ];
 
 /// Returns the directives, and adds a copy with the current module name after each one that uses an old name.
-pub(super) fn with_current_names(directives: &str) -> String {
+pub(super) fn with_current_module_names(directives: &str) -> String {
     let both = |directive: &str| {
         let moved =
-            MOVED.iter().find_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?)));
+            RENAMED_MODULES.iter().find_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?)));
         format!("{directive}{}", moved.unwrap_or_default())
     };
     directives.split(',').map(both).collect::<Vec<_>>().join(",")
@@ -30,9 +30,9 @@ pub(super) fn with_current_names(directives: &str) -> String {
 #[cfg(test)]
 #[test]
 fn released_names_still_select_their_modules() {
-    assert_eq!(with_current_names("warn,klamm_net=debug"), "warn,klamm_net=debug");
+    assert_eq!(with_current_module_names("warn,klamm_net=debug"), "warn,klamm_net=debug");
     assert_eq!(
-        with_current_names("klamm::node=info,klamm::issuer=off"),
+        with_current_module_names("klamm::node=info,klamm::issuer=off"),
         "klamm::node=info,klamm_node::node=info,klamm::issuer=off,klamm_node::jwks=off"
     );
 }

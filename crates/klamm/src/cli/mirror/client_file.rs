@@ -15,9 +15,9 @@ use klamm_tls::{
 use super::report::printable;
 use crate::cli::{CliError, say::print_stderr};
 
-const KEY_PASSWORD: &str = "ssl.key.password";
-const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
-const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
+const KEY_PASSWORD_PROPERTY: &str = "ssl.key.password";
+const KEYSTORE_PASSWORD_PROPERTY: &str = "ssl.keystore.password";
+const TRUSTSTORE_PASSWORD_PROPERTY: &str = "ssl.truststore.password";
 
 /// Reads the file. Returns the source's settings without addresses, and the file's `bootstrap.servers`.
 pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<String>), CliError> {
@@ -40,16 +40,16 @@ async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, CliError
     match (file.get("ssl.truststore.location"), file.get("ssl.truststore.certificates")) {
         (None, text) => Ok(text.map(rewrap_pem)),
         (Some(store), None) => {
-            let password = file.get(TRUSTSTORE_PASSWORD).unwrap_or_default();
+            let password = file.get(TRUSTSTORE_PASSWORD_PROPERTY).unwrap_or_default();
             let roots = open_trust_store(&bytes(env, Path::new(store)).await?, password);
-            roots.map(Some).map_err(|error| store_error(store, &error, TRUSTSTORE_PASSWORD))
+            roots.map(Some).map_err(|error| store_error(store, &error, TRUSTSTORE_PASSWORD_PROPERTY))
         }
         _ => Err(CliError::failed("keep either ssl.truststore.location or ssl.truststore.certificates")),
     }
 }
 
 async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, CliError> {
-    let [store, key] = [KEYSTORE_PASSWORD, KEY_PASSWORD].map(|key| file.get(key).unwrap_or_default());
+    let [store, key] = [KEYSTORE_PASSWORD_PROPERTY, KEY_PASSWORD_PROPERTY].map(|key| file.get(key).unwrap_or_default());
     let sources = ["ssl.keystore.location", "ssl.keystore.certificate.chain", "ssl.keystore.key"];
     let (name, opened) = match sources.map(|key| file.get(key)) {
         [None, None, None] => return Ok(None),
@@ -67,7 +67,7 @@ async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, CliEr
             ));
         }
     };
-    opened.map(Some).map_err(|error| store_error(name, &error, KEYSTORE_PASSWORD))
+    opened.map(Some).map_err(|error| store_error(name, &error, KEYSTORE_PASSWORD_PROPERTY))
 }
 
 async fn bytes(env: &Env, path: &Path) -> Result<Vec<u8>, CliError> {
@@ -95,7 +95,7 @@ fn only_certificates(pem: &str) -> String {
 }
 
 fn store_error(name: &str, error: &StoreError, store_password: &str) -> CliError {
-    let key = error.password_to_correct(store_password, KEY_PASSWORD);
+    let key = error.password_to_correct(store_password, KEY_PASSWORD_PROPERTY);
     let hint = key.map(|key| format!("; check {key}")).unwrap_or_default();
     CliError::failed(format!("can't use {}: {error}{hint}", printable(name)))
 }

@@ -16,7 +16,7 @@ const POLL_BACKOFF: Backoff = Backoff::BROKER;
 /// The interval between progress lines if standard error is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The escape sequence that returns to the start of the line and erases it.
-const ERASE: &str = "\r\x1b[K";
+const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The state of a polling wait. Dropping it erases its progress line from the terminal.
 pub(super) struct Progress {
@@ -44,7 +44,7 @@ impl Progress {
         let mut stderr = std::io::stderr();
         if stderr.is_terminal() {
             // Turn line wrapping off, because a wrapped line could not be erased.
-            let _ = write!(stderr, "{ERASE}\x1b[?7l{}\x1b[?7h", printable(line));
+            let _ = write!(stderr, "{ERASE_LINE}\x1b[?7l{}\x1b[?7h", printable(line));
             self.is_shown = true;
         } else if now >= self.logged_at + LOG_INTERVAL {
             let _ = writeln!(stderr, "{}", printable(line));
@@ -59,7 +59,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.is_shown {
-            let _ = write!(std::io::stderr(), "{ERASE}");
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}");
         }
     }
 }

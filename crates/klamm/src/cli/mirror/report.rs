@@ -13,7 +13,7 @@ pub(super) fn printable(text: &str) -> String {
 }
 
 /// Formats each text as a line that starts with `label`.
-pub(super) fn labelled<'a>(label: &str, texts: impl IntoIterator<Item = &'a String>) -> String {
+pub(super) fn labeled_lines<'a>(label: &str, texts: impl IntoIterator<Item = &'a String>) -> String {
     texts.into_iter().map(|text| format!("{label}{}\n", printable(text))).collect()
 }
 
@@ -44,7 +44,7 @@ pub(super) fn table(listing: &Listing) -> String {
     if listing.is_empty() { String::new() } else { listing.table() }
 }
 
-pub(super) fn plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
+pub(super) fn format_plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
     let mut listing = Listing::new(&["topic", "partitions", "offsets"]);
     for topic in &plan.topics {
         listing.push(vec![json!(topic.name), json!(topic.partitions), json!(topic.offsets)]);
@@ -53,7 +53,7 @@ pub(super) fn plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
     format!(
         "{}{}mirror {name} {verb} {}, {}, {}, {} and {} from cluster {}{end}\n",
         table(&listing),
-        labelled("warning: ", &plan.warnings),
+        labeled_lines("warning: ", &plan.warnings),
         plural(plan.topics.len(), "topic"),
         count(plan.groups, "group"),
         count(plan.acls, "ACL"),
@@ -63,7 +63,7 @@ pub(super) fn plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
     )
 }
 
-pub(super) fn verifying(so_far: &Verification) -> String {
+pub(super) fn format_verification_progress(so_far: &Verification) -> String {
     let Verification { compared_partitions, partitions, bytes, .. } = so_far;
     format!(
         "progress: compared {compared_partitions} of {}, {}",
@@ -89,7 +89,7 @@ pub(super) fn verification(found: &Verification) -> String {
     format!(
         "{}{}compared {} ({}) in {}: {result}{lag}\n",
         table(&listing),
-        labelled("warning: ", &found.warnings),
+        labeled_lines("warning: ", &found.warnings),
         count(found.records, "record"),
         size(found.bytes),
         count(found.compared_partitions, "partition"),
@@ -97,7 +97,7 @@ pub(super) fn verification(found: &Verification) -> String {
 }
 
 /// Formats the result of a promotion. The obstacles are omitted, because they become the command's error.
-pub(super) fn promotion(promotion: &Promotion) -> String {
+pub(super) fn format_promotion(promotion: &Promotion) -> String {
     let mut listing = Listing::new(&["topic", "partition", "missing offsets"]);
     for gap in &promotion.missing {
         let offsets = match gap.source_end {
@@ -108,20 +108,20 @@ pub(super) fn promotion(promotion: &Promotion) -> String {
     }
     let result = match (&promotion.promoted[..], &promotion.obstacles[..]) {
         ([], []) => "no topic was left to promote\n".to_owned(),
-        (topics, _) => labelled("promoted topic ", topics),
+        (topics, _) => labeled_lines("promoted topic ", topics),
     };
-    format!("{result}{}{}", table(&listing), labelled("warning: ", &promotion.warnings))
+    format!("{result}{}{}", table(&listing), labeled_lines("warning: ", &promotion.warnings))
 }
 
-pub(super) fn obstacles(promotion: &Promotion, has_waited: bool) -> String {
+pub(super) fn format_promotion_obstacles(promotion: &Promotion, has_waited: bool) -> String {
     let (when, wait) = if has_waited { (" in time", "") } else { ("", "--wait DURATION keeps trying; ") };
-    let obstacles = labelled("  ", &promotion.obstacles);
+    let obstacles = labeled_lines("  ", &promotion.obstacles);
     format!(
         "nothing was promoted{when}:\n{obstacles}{wait}--force promotes all the same, and loses what is not copied"
     )
 }
 
-pub(super) fn after_promotion(name: &str, is_complete: bool) -> String {
+pub(super) fn advice_after_promotion(name: &str, is_complete: bool) -> String {
     match is_complete {
         true => format!(
             "start the clients on this cluster; {} removes the mirror and its secrets",
@@ -134,11 +134,11 @@ pub(super) fn after_promotion(name: &str, is_complete: bool) -> String {
 pub(super) fn stop(name: &str, read_only_topics: &[String]) -> String {
     match read_only_topics {
         [] => format!("stopped and removed mirror {name}\n"),
-        topics => format!("stopped mirror {name}\n{}", labelled("still read-only: topic ", topics)),
+        topics => format!("stopped mirror {name}\n{}", labeled_lines("still read-only: topic ", topics)),
     }
 }
 
-pub(super) fn after_stop(name: &str) -> String {
+pub(super) fn advice_after_stop(name: &str) -> String {
     format!(
         "{} resumes; {} makes the topics writable as they are; or delete them",
         command("start --from …", name),
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn prints_inclusive_offset_ranges_and_replaces_control_characters() {
         let gap = |partition, source_end| Gap { topic: "a".to_owned(), partition, from: 5, source_end };
-        let text = promotion(&Promotion {
+        let text = format_promotion(&Promotion {
             promoted: vec!["a".to_owned()],
             missing: vec![gap(0, Some(8)), gap(1, None)],
             warnings: vec!["group \x1b[2J".to_owned()],

@@ -31,19 +31,19 @@ pub(super) struct SettingsArgs {
     #[arg(long, value_name = "HOST:PORT,…", required_unless_present = "from_config")]
     from: Option<String>,
     /// The topics to copy, also future ones; * stands for any characters [default: all]
-    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = pattern)]
+    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = parse_topic_pattern)]
     topics: Vec<String>,
     /// The topics to leave out, in the same form
-    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = pattern)]
+    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = parse_topic_pattern)]
     exclude_topics: Vec<String>,
     /// What not to copy
-    #[arg(long, value_name = "PART,…", value_delimiter = ',', value_parser = part())]
+    #[arg(long, value_name = "PART,…", value_delimiter = ',', value_parser = skipped_part_parser())]
     skip: Vec<Part>,
     /// The most bytes per second that all brokers together copy, such as 50MiB
-    #[arg(long, value_name = "RATE", value_parser = throttle)]
+    #[arg(long, value_name = "RATE", value_parser = parse_throttle)]
     throttle: Option<u64>,
     /// How often topics, configurations, group offsets, ACLs and quotas are synced [default: 5s]
-    #[arg(long, value_name = "DURATION", value_parser = sync_interval)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_sync_interval)]
     sync_interval: Option<Duration>,
     /// The source's schema registry, unless the source is a Klamm; a URL with a password belongs in KLAMM_MIRROR_REGISTRY
     #[arg(long, value_name = "URL")]
@@ -83,7 +83,7 @@ pub(super) struct SettingsArgs {
 }
 
 /// Parses a topic name or pattern. An empty value, as from an unset shell variable, is rejected so that it can't select all topics.
-pub(super) fn pattern(text: &str) -> Result<String, InvalidValue> {
+pub(super) fn parse_topic_pattern(text: &str) -> Result<String, InvalidValue> {
     let text = text.trim();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
     match is_plain && !text.is_empty() {
@@ -92,17 +92,17 @@ pub(super) fn pattern(text: &str) -> Result<String, InvalidValue> {
     }
 }
 
-fn part() -> impl clap::builder::TypedValueParser<Value = Part> {
+fn skipped_part_parser() -> impl clap::builder::TypedValueParser<Value = Part> {
     let names = PossibleValuesParser::new(["groups", "acls", "quotas", "schemas"]);
     names.try_map(|name| serde_json::from_value::<Part>(name.into()))
 }
 
-fn throttle(text: &str) -> Result<u64, InvalidValue> {
+fn parse_throttle(text: &str) -> Result<u64, InvalidValue> {
     let rate = units::rate(text).ok().filter(|rate| *rate >= 1024);
     rate.ok_or(InvalidValue::MirrorThrottle)
 }
 
-fn sync_interval(text: &str) -> Result<Duration, InvalidValue> {
+fn parse_sync_interval(text: &str) -> Result<Duration, InvalidValue> {
     let interval = units::duration(text).ok().filter(|time| (100..=3_600_000).contains(&time.as_millis()));
     interval.ok_or(InvalidValue::MirrorSyncInterval)
 }
@@ -154,7 +154,7 @@ impl SettingsArgs {
     }
 
     async fn sasl(&self, env: &Env) -> Result<Option<Sasl>, CliError> {
-        let in_variable = variable(PASSWORD_VARIABLE)?.map(Secret);
+        let in_variable = read_env_variable(PASSWORD_VARIABLE)?.map(Secret);
         let Some(user) = self.from_user.clone() else {
             if in_variable.is_some() {
                 print_stderr(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
@@ -175,7 +175,7 @@ impl SettingsArgs {
 
     async fn registry(&self, env: &Env) -> Result<Option<Registry>, CliError> {
         let has_flag = self.registry.is_some() || self.registry_ca.is_some();
-        let (url, origin) = match (&self.registry, variable(REGISTRY_VARIABLE)?) {
+        let (url, origin) = match (&self.registry, read_env_variable(REGISTRY_VARIABLE)?) {
             _ if self.skip.contains(&Part::Schemas) && has_flag => {
                 return Err(CliError::failed(
                     "--skip schemas can't be used with --registry or --registry-ca",
@@ -206,7 +206,7 @@ impl SettingsArgs {
 }
 
 /// Reads an environment variable. An empty one counts as unset.
-fn variable(name: &str) -> Result<Option<String>, CliError> {
+fn read_env_variable(name: &str) -> Result<Option<String>, CliError> {
     let value = std::env::var_os(name).filter(|value| !value.is_empty());
     value
         .map(|value| value.into_string().map_err(|_| CliError::failed(format!("{name} is not UTF-8"))))

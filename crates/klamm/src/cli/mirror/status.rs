@@ -8,11 +8,11 @@ use serde_json::json;
 
 use super::{
     progress::Progress,
-    report::{after_stop, command, count, labelled, printable, size, table},
+    report::{advice_after_stop, command, count, labeled_lines, printable, size, table},
 };
 use crate::cli::{
     CliError,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::{plural, print_stderr},
 };
 
@@ -30,7 +30,7 @@ pub(super) async fn run(
     mirrors: &Mirrors,
     name: Option<&str>,
     wait: Option<Duration>,
-    list: &ListArgs,
+    list: &OutputArgs,
 ) -> Result<(), CliError> {
     let mut progress = Progress::new(env, wait);
     let (all, failure) = loop {
@@ -64,8 +64,8 @@ pub(super) async fn run(
         OutputFormat::Table => {
             for (index, mirror) in all.iter().enumerate() {
                 let gap = if index == 0 { "" } else { "\n" };
-                print(&format!("{gap}{}", describe(mirror, env.clock.wall_ms())))?;
-                print_stderr(format_args!("next: {}", next_step(mirror)));
+                print(&format!("{gap}{}", format_status(mirror, env.clock.wall_ms())))?;
+                print_stderr(format_args!("next: {}", next_step_advice(mirror)));
             }
         }
     }
@@ -111,7 +111,7 @@ fn format_duration(seconds: u64) -> String {
 }
 
 /// Formats a mirror's status. Topics that need attention come first. The summary comes last, so that it stays visible below a long list.
-fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
+fn format_status(mirror: &MirrorStatus, now_ms: i64) -> String {
     let mut topics: Vec<_> = mirror.topics.iter().collect();
     topics.sort_by_key(|topic| {
         let is_failed = topic.state == TopicState::Failed;
@@ -160,19 +160,19 @@ fn describe(mirror: &MirrorStatus, now_ms: i64) -> String {
     format!(
         "{}{}{}mirror {} from {source} is {state}\n",
         table(&listing),
-        labelled("warning: ", &mirror.warnings),
-        labelled("error: ", &errors),
+        labeled_lines("warning: ", &mirror.warnings),
+        labeled_lines("error: ", &errors),
         printable(&mirror.name),
     )
 }
 
-fn next_step(mirror: &MirrorStatus) -> String {
+fn next_step_advice(mirror: &MirrorStatus) -> String {
     let name = &mirror.name;
     let failed = mirror.topics.iter().filter(|topic| topic.state == TopicState::Failed).count();
     let has_error = mirror.error.is_some() || mirror.topics.iter().any(|topic| topic.error.is_some());
     match mirror.state {
         MirrorState::Stopped if mirror.topics.iter().any(|topic| topic.state != TopicState::Promoted) => {
-            after_stop(name)
+            advice_after_stop(name)
         }
         MirrorState::Stopped | MirrorState::Promoted => {
             format!("{} removes the mirror and its secrets", command("stop", name))

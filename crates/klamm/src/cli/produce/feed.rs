@@ -29,7 +29,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 const LINE_BYTES_MAX: usize = (100 << 20) - (64 << 10);
 
 /// Reads the inputs, converts their lines to records and sends them to the producer.
-pub(super) struct Feed {
+pub(super) struct InputFeeder {
     client: Client,
     producer: Producer,
     failures: FailureReporter,
@@ -49,7 +49,7 @@ pub(super) struct Feed {
     progress_shown_at: Option<Duration>,
 }
 
-impl Feed {
+impl InputFeeder {
     pub(super) fn new(
         client: Client,
         producer: Producer,
@@ -174,7 +174,7 @@ impl Feed {
 
     async fn send_line(&mut self, piece: Result<Bytes, TooLong>) -> Result<(), CliError> {
         self.origin.line += 1;
-        self.note_carriage_return(&piece);
+        self.hint_if_crlf(&piece);
         let now_ms = self.client.env().clock.wall_ms();
         let read = piece.map_err(LineError::from).and_then(|piece| self.format.read(&piece, now_ms));
         let reason = match read {
@@ -195,7 +195,7 @@ impl Feed {
     }
 
     /// Prints a hint if a file's first line ends with CR LF. Records are sent byte for byte, so each one would keep its CR.
-    fn note_carriage_return(&self, piece: &Result<Bytes, TooLong>) {
+    fn hint_if_crlf(&self, piece: &Result<Bytes, TooLong>) {
         let is_text = self.delimiter == b"\n" && !self.format.has_json() && self.prints_hints;
         if is_text && self.origin.line == 1 && piece.as_ref().is_ok_and(|piece| piece.ends_with(b"\r")) {
             print_stderr("the lines end with CR LF, and each record keeps its CR; -D '\\r\\n' leaves it out");

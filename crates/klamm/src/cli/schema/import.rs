@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{ListArgs, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, print, print_json},
     registry,
     say::{plural, print_stderr},
     signals::Signals,
@@ -37,7 +37,7 @@ pub(super) struct ImportArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), CliError> {

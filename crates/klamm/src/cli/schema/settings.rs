@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{ListArgs, Listing},
+    listing::{OutputArgs, Listing},
 };
 
 const LEVELS: [&str; 7] =
@@ -23,7 +23,7 @@ struct Scope {
     #[arg(long, conflicts_with = "value")]
     unset: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 impl Scope {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError, InvalidValue,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::print_stderr,
 };
 
@@ -26,7 +26,7 @@ pub(super) struct ListSchemasArgs {
     #[arg(long)]
     deleted: bool,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 /// The arguments of `klamm schema show`.
@@ -50,7 +50,7 @@ pub(super) struct ShowArgs {
     #[arg(long, value_name = "NAME", conflicts_with = "subject")]
     schema_context: Option<String>,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 fn schema_id(text: &str) -> Result<SchemaId, InvalidValue> {

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::cli::{
     CliError, InvalidValue,
-    listing::{ListArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     log,
     say::print_stderr,
     signals::Signals,
@@ -57,7 +57,7 @@ pub(crate) struct CostArgs {
     #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = record_bytes)]
     record_bytes: usize,
     #[command(flatten)]
-    list: ListArgs,
+    list: OutputArgs,
 }
 
 fn time(text: &str) -> Result<Duration, InvalidValue> {
@@ -105,7 +105,7 @@ fn rounded(value: f64, digits: i32) -> Option<Number> {
     if digits == 0 { Some((value as u64).into()) } else { Number::from_f64(value) }
 }
 
-fn show(Costs { written, read }: &Costs, list: &ListArgs) -> Result<(), CliError> {
+fn show(Costs { written, read }: &Costs, list: &OutputArgs) -> Result<(), CliError> {
     let mut requests = Listing::new(&["request", "writing 1 GiB", "MiB sent", "reading 1 GiB", "MiB read"]);
     for (at, request) in Request::ALL.into_iter().enumerate() {
         let [(writes, sent), (reads, got)] = [written, read].map(|part| {
