@@ -29,10 +29,10 @@ use crate::{
     part::Part,
 };
 
-const ROOT: &str = "klamm-backup";
-pub(crate) const MANIFESTS: &str = "manifests";
+const ROOT_FOLDER: &str = "klamm-backup";
+pub(crate) const MANIFESTS_FOLDER: &str = "manifests";
 /// The archive's folder for the manifests of backups whose parts are being deleted.
-pub(crate) const PRUNING: &str = "pruning";
+pub(crate) const PRUNING_FOLDER: &str = "pruning";
 /// The timeout of one call to the store. It is long, because several parts are transferred at once and share the disk or the network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum size of a manifest file.
@@ -92,7 +92,7 @@ impl Archive {
         let objects = klamm_store_object::objects(&url, &variables).map_err(|error| failed(&error))?;
         Ok(Self {
             location: if is_url(location) { objects.place } else { location.to_owned() },
-            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT)).with_deadline(CALL_TIMEOUT),
+            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT_FOLDER)).with_deadline(CALL_TIMEOUT),
             folder_url: objects.is_folder.then_some(url),
             key: None,
             entropy: Arc::clone(&env.entropy),
@@ -114,7 +114,7 @@ impl Archive {
         let archive = Self::open(env, location).await?;
         if let Some(url) = &archive.folder_url {
             // Partial files only waste space, so a failed cleanup does not fail the backup. The next backup retries it.
-            let _ = klamm_store_object::remove_interrupted_puts(url, ROOT).await;
+            let _ = klamm_store_object::remove_interrupted_puts(url, ROOT_FOLDER).await;
         }
         Ok(archive)
     }
@@ -132,8 +132,8 @@ impl Archive {
     /// Fails if this archive's key, or its lack of one, does not match the newest backup. A forgotten flag must not add plaintext records
     /// to an encrypted archive.
     pub(crate) async fn check_key(&self) -> Result<()> {
-        let Some((id, cluster)) = self.list_ids(MANIFESTS).await?.pop() else { return Ok(()) };
-        match self.read_manifest(MANIFESTS, &cluster, &id).await {
+        let Some((id, cluster)) = self.list_backup_ids(MANIFESTS_FOLDER).await?.pop() else { return Ok(()) };
+        match self.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await {
             Err(error @ Error::Key { .. }) => Err(error),
             // Ignore other errors: a damaged backup must not prevent a new one.
             _ => Ok(()),
@@ -151,11 +151,11 @@ impl Archive {
     }
 
     fn damaged_error(&self, name: &str, fault: &str) -> Error {
-        Error::Damaged(vec![format!("{}/{ROOT}/{name} {fault}", self.location.trim_end_matches('/'))])
+        Error::Damaged(vec![format!("{}/{ROOT_FOLDER}/{name} {fault}", self.location.trim_end_matches('/'))])
     }
 
     /// Returns the backup id and the cluster id of each manifest in `folder`, oldest first.
-    pub(crate) async fn list_ids(&self, folder: &str) -> Result<Vec<(String, String)>> {
+    pub(crate) async fn list_backup_ids(&self, folder: &str) -> Result<Vec<(String, String)>> {
         let listed = self.blobs.list(folder).await.map_err(|error| self.error(error))?;
         let mut ids = Vec::new();
         for blob in listed {
@@ -176,9 +176,9 @@ impl Archive {
     /// If the store can't be listed.
     pub async fn list(&self) -> Result<Vec<(String, Result<Summary>)>> {
         let mut all = Vec::new();
-        for (id, cluster) in self.list_ids(MANIFESTS).await? {
+        for (id, cluster) in self.list_backup_ids(MANIFESTS_FOLDER).await? {
             let summary =
-                self.read_manifest(MANIFESTS, &cluster, &id).await.map(|manifest| manifest.summary());
+                self.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await.map(|manifest| manifest.summary());
             all.push((id, summary));
         }
         Ok(all)
@@ -186,14 +186,14 @@ impl Archive {
 
     /// Reads the manifest of the backup `id`, or of the newest backup. If it is damaged, this does not fall back to an older one.
     pub(crate) async fn manifest(&self, id: Option<&str>) -> Result<Manifest> {
-        let (id, cluster) = self.candidate_ids(id).await?.pop().expect("there is a candidate");
-        self.read_manifest(MANIFESTS, &cluster, &id).await
+        let (id, cluster) = self.matching_backup_ids(id).await?.pop().expect("there is a candidate");
+        self.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await
     }
 
     /// Returns the backup id and the cluster id of the backup `id`, or without `id` of all backups, oldest first. Fails if there are none,
     /// or if `id` is None and the archive holds backups of several clusters.
-    pub(crate) async fn candidate_ids(&self, id: Option<&str>) -> Result<Vec<(String, String)>> {
-        let mut ids = self.list_ids(MANIFESTS).await?;
+    pub(crate) async fn matching_backup_ids(&self, id: Option<&str>) -> Result<Vec<(String, String)>> {
+        let mut ids = self.list_backup_ids(MANIFESTS_FOLDER).await?;
         ids.retain(|(known, _)| id.is_none_or(|id| id == known));
         let clusters: BTreeSet<&String> = ids.iter().map(|(_, cluster)| cluster).collect();
         match (id, clusters.len()) {

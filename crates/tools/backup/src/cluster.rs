@@ -18,19 +18,19 @@ const WRITE_FILE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The total time for which a step is retried. It is long enough for a broker's failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The minimum backoff before a step is retried.
-const STEP_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(2));
+const RETRY_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(2));
 /// The backoff after a slow attempt is as long as the attempt, up to this limit. Commits can therefore proceed between failed attempts at a
 /// cut, which hold them back.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// A client of the running cluster that is backed up or restored.
-pub(crate) struct Cluster {
+pub(crate) struct ClusterClient {
     client: Client,
     /// Idle connections, by broker id. A broker handles one call at a time on each connection, so concurrent calls need several.
     idle: Mutex<BTreeMap<i32, Vec<Client>>>,
 }
 
-impl Cluster {
+impl ClusterClient {
     pub(crate) async fn connect(env: Env, options: Options, token: Option<TokenSource>) -> Result<Self> {
         let mut client = Client::new(env, Options { client_id: CLIENT_ID.to_owned(), ..options });
         if let Some(token) = token {
@@ -86,7 +86,7 @@ impl Cluster {
             }
             failures += 1;
             let delay =
-                (clock.monotonic() - attempt_started_at).clamp(STEP_BACKOFF.delay(failures), RETRY_DELAY_MAX);
+                (clock.monotonic() - attempt_started_at).clamp(RETRY_BACKOFF.delay(failures), RETRY_DELAY_MAX);
             tokio::time::sleep(delay).await;
             // Ignore a failed metadata refresh: the next attempt fails for the same reason.
             let _ = self.refresh().await;

@@ -19,35 +19,35 @@ use klamm_backup_api::{ExportCatalog, File, LogBounds, PartitionKey, ReadLogEnds
 use klamm_client::{Options, TokenSource};
 use klamm_env::Env;
 
-use self::{cut::Cut, log::LogCopy};
+use self::{cut::ConsistentCut, log::PartitionCopyState};
 use crate::{
     Archive, Error, Progress, Result, Summary,
-    archive::MANIFESTS,
-    cluster::Cluster,
+    archive::MANIFESTS_FOLDER,
+    cluster::ClusterClient,
     concurrently,
     manifest::{Manifest, PartitionBackup, topic_names},
     prune, tables,
 };
 
 /// The maximum number of cuts to try before the backup fails.
-const CUTS_MAX: usize = 10;
+const CUT_ATTEMPTS_MAX: usize = 10;
 /// The maximum number of catch-up passes over all partitions before a cut.
-const PASSES_MAX: usize = 3;
+const CATCH_UP_PASSES_MAX: usize = 3;
 /// A catch-up pass that copies fewer bytes than this was quick, so little new data arrived during it, and the cut can be taken.
-const SHORT_PASS_BYTES: u64 = 64 << 20;
+const CAUGHT_UP_THRESHOLD_BYTES: u64 = 64 << 20;
 
 /// The request for the cluster's metadata without users, ACLs and quotas.
 const CATALOG_WITHOUT_SECURITY: ExportCatalog = ExportCatalog { with_security: false, knows_registry: true };
 
 /// The context that all steps of one backup share.
 struct BackupRun<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     cluster_id: String,
     archive: &'a Archive,
     progress: &'a Progress,
 }
 
-type LogCopies = BTreeMap<PartitionKey, LogCopy>;
+type LogCopiesByPartition = BTreeMap<PartitionKey, PartitionCopyState>;
 
 /// Backs up the cluster that `options` point to into `archive`.
 ///
@@ -62,38 +62,38 @@ pub async fn create(
     progress: &Progress,
 ) -> Result<Summary> {
     progress.start_phase("copying", None);
-    let cluster = Cluster::connect(env, options, token).await?;
+    let cluster = ClusterClient::connect(env, options, token).await?;
     let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
     let run = BackupRun { cluster: &cluster, cluster_id: catalog.cluster_id, archive, progress };
-    let (mut copies, mut cuts) = (LogCopies::new(), 0);
+    let (mut copies, mut cuts) = (LogCopiesByPartition::new(), 0);
     archive.check_key().await?;
     let earlier = prune::known_backups(archive).await?;
     loop {
-        for _ in 0..PASSES_MAX {
+        for _ in 0..CATCH_UP_PASSES_MAX {
             let before = progress.done_bytes();
             copies = Box::pin(run.catch_up(copies)).await?;
-            if progress.done_bytes() - before < SHORT_PASS_BYTES {
+            if progress.done_bytes() - before < CAUGHT_UP_THRESHOLD_BYTES {
                 break;
             }
         }
-        let mut cut = cluster.retry(async || cut::take(&cluster).await).await?;
+        let mut cut = cluster.retry(async || cut::take_consistent_cut(&cluster).await).await?;
         if cut.catalog.cluster_id != run.cluster_id {
             return Err(Error::Changed("another cluster took this one's address".to_owned()));
         }
-        let notes = std::mem::take(&mut cut.notes);
+        let notes = std::mem::take_consistent_cut(&mut cut.notes);
         cuts += 1;
         match Box::pin(run.copy_to_cut(cut, &mut copies)).await {
             Ok(manifest) => {
-                archive.put_manifest(MANIFESTS, &manifest).await?;
+                archive.put_manifest(MANIFESTS_FOLDER, &manifest).await?;
                 if !Box::pin(prune::is_safe_from_prune(archive, &manifest, &earlier)).await? {
-                    archive.delete(&[format!("{MANIFESTS}/{}/{}", run.cluster_id, manifest.id)]).await?;
+                    archive.delete(&[format!("{MANIFESTS_FOLDER}/{}/{}", run.cluster_id, manifest.id)]).await?;
                     return Err(archive.error("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
                 }
                 progress.note(notes);
-                progress.note([manifest.omissions()]);
+                progress.note([manifest.omitted_state_note()]);
                 return Ok(manifest.summary());
             }
-            Err(Error::Changed(_)) if cuts < CUTS_MAX => {}
+            Err(Error::Changed(_)) if cuts < CUT_ATTEMPTS_MAX => {}
             Err(error) => return Err(error),
         }
     }
@@ -101,7 +101,7 @@ pub async fn create(
 
 impl BackupRun<'_> {
     /// Copies each partition up to its current last stable offset, and the files of all SQL tables.
-    async fn catch_up(&self, mut copies: LogCopies) -> Result<LogCopies> {
+    async fn catch_up(&self, mut copies: LogCopiesByPartition) -> Result<LogCopiesByPartition> {
         let cluster = self.cluster;
         let (catalog, _) = cluster.call_controller(&CATALOG_WITHOUT_SECURITY, Bytes::new()).await?;
         let (has_tables, ends) = cluster.retry(async || read_log_ends(cluster).await).await?;
@@ -126,16 +126,16 @@ impl BackupRun<'_> {
 
     async fn catch_up_log(
         &self,
-        mut copy: LogCopy,
+        mut copy: PartitionCopyState,
         topic: &str,
         offsets: &LogBounds,
-    ) -> Result<(PartitionKey, LogCopy)> {
+    ) -> Result<(PartitionKey, PartitionCopyState)> {
         copy.catch_up(self, topic, offsets).await?;
         Ok((offsets.partition.clone(), copy))
     }
 
     async fn catch_up_tables(&self) -> Result<()> {
-        for table in tables::from_entries(&tables::entries(self.cluster).await?) {
+        for table in tables::tables_in_catalog(&tables::read_catalog_entries(self.cluster).await?) {
             let listed = tables::files(self.cluster, &table).await?;
             files::copy(self, &table.folder, &listed).await?;
         }
@@ -144,9 +144,9 @@ impl BackupRun<'_> {
 
     /// Copies the remaining data up to `cut`, and builds the manifest. Fails with [`Error::Changed`] if the cluster no longer has that
     /// data.
-    async fn copy_to_cut(&self, cut: Cut, copies: &mut LogCopies) -> Result<Manifest> {
+    async fn copy_to_cut(&self, cut: ConsistentCut, copies: &mut LogCopiesByPartition) -> Result<Manifest> {
         // List the tables' files first, before a vacuum can delete files that the versions at the cut need.
-        let listings = cut.tables.iter().map(|table| self.list_table(table));
+        let listings = cut.tables.iter().map(|table| self.list_table_files(table));
         let mut listings = concurrently(listings).await?;
         listings.sort_unstable_by_key(|(folder, _)| *folder);
 
@@ -190,13 +190,13 @@ impl BackupRun<'_> {
         })
     }
 
-    async fn list_table<'t>(&self, table: &'t tables::Table) -> Result<(&'t str, Vec<File>)> {
+    async fn list_table_files<'t>(&self, table: &'t tables::DeltaTable) -> Result<(&'t str, Vec<File>)> {
         Ok((table.folder.as_str(), tables::files(self.cluster, table).await?))
     }
 }
 
 /// Returns whether the cluster has a store for SQL tables, and the end offsets of all partitions that have a leader.
-async fn read_log_ends(cluster: &Cluster) -> Result<(bool, BTreeMap<PartitionKey, LogBounds>)> {
+async fn read_log_ends(cluster: &ClusterClient) -> Result<(bool, BTreeMap<PartitionKey, LogBounds>)> {
     let status = cluster.status().await?;
     let logs =
         cluster.call_each(&status.brokers, &ReadLogEnds {}).await?.into_iter().flat_map(|ends| ends.logs);

@@ -74,7 +74,7 @@ impl EncryptionKey {
         u64::from_be_bytes(self.digest(&hash.to_be_bytes()))
     }
 
-    fn file_key(&self, salt: &[u8], name: &str) -> (LessSafeKey, Nonce) {
+    fn derive_file_key(&self, salt: &[u8], name: &str) -> (LessSafeKey, Nonce) {
         let pseudorandom = Salt::new(HKDF_SHA256, salt).extract(&self.secret);
         let info = [b"klamm-backup file ", name.as_bytes()];
         let key = pseudorandom.expand(&info, &CHACHA20_POLY1305).expect("one block is short enough");
@@ -83,7 +83,7 @@ impl EncryptionKey {
 
     /// Encrypts `contents` for the file `name`, and returns the file's bytes. `salt` must be random.
     pub(crate) fn encrypt(&self, name: &str, salt: [u8; SALT_BYTES], contents: Vec<Bytes>) -> Vec<Bytes> {
-        let ((key, nonce), mut body) = (self.file_key(&salt, name), contents.concat());
+        let ((key, nonce), mut body) = (self.derive_file_key(&salt, name), contents.concat());
         let tag =
             key.seal_in_place_separate_tag(nonce, Aad::empty(), &mut body).expect("a file is below 256 GiB");
         vec![Bytes::copy_from_slice(&salt), body.into(), Bytes::copy_from_slice(tag.as_ref())]
@@ -93,7 +93,7 @@ impl EncryptionKey {
     pub(crate) fn decrypt(&self, name: &str, file: Bytes) -> Option<Bytes> {
         let mut file = Vec::from(file);
         let (salt, body) = file.split_at_mut_checked(SALT_BYTES)?;
-        let (key, nonce) = self.file_key(salt, name);
+        let (key, nonce) = self.derive_file_key(salt, name);
         let length = key.open_in_place(nonce, Aad::empty(), body).ok()?.len();
         Some(Bytes::from(file).slice(SALT_BYTES..SALT_BYTES + length))
     }

@@ -23,9 +23,9 @@ const MAGIC: &[u8] = b"KLAMMBAK";
 /// lowest version that can hold its contents.
 const FIRST_VERSION: u32 = 1;
 /// The manifest version that adds share groups and group configurations.
-const GROUPS_VERSION: u32 = 2;
+const VERSION_WITH_SHARE_GROUPS: u32 = 2;
 /// The manifest version that adds the schema registry.
-const REGISTRY_VERSION: u32 = 3;
+const VERSION_WITH_REGISTRY: u32 = 3;
 /// The version of an encrypted manifest. Its frame holds the key's fingerprint, followed by an encrypted frame of one of the other
 /// versions.
 const ENCRYPTED_VERSION: u32 = 4;
@@ -167,7 +167,7 @@ fn frame(version: u32, message: &[u8]) -> Vec<u8> {
 }
 
 /// Verifies a frame's magic bytes and checksum, and returns its version and its message.
-fn unframe(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
+fn verify_and_strip_frame(bytes: &[u8]) -> Result<(u32, &[u8]), ManifestError> {
     let (rest, checksum) = bytes.split_last_chunk::<8>().ok_or(ManifestError::Damaged)?;
     let rest = rest.strip_prefix(MAGIC).filter(|_| hash(rest) == u64::from_be_bytes(*checksum));
     let (version, message) =
@@ -183,8 +183,8 @@ pub(crate) fn frame_encrypted(key: &EncryptionKey, encrypted: &[Bytes]) -> Vec<u
 impl Manifest {
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let version = match self.registry {
-            Some(_) => REGISTRY_VERSION,
-            None if self.needs_groups_version() => GROUPS_VERSION,
+            Some(_) => VERSION_WITH_REGISTRY,
+            None if self.has_share_groups_or_group_configs() => VERSION_WITH_SHARE_GROUPS,
             None => FIRST_VERSION,
         };
         frame(version, &self.encode_to_vec())
@@ -200,13 +200,13 @@ impl Manifest {
 
     /// Returns whether the manifest has share groups or group configurations, which commands and brokers that know only version 1 would
     /// drop.
-    pub(crate) fn needs_groups_version(&self) -> bool {
+    pub(crate) fn has_share_groups_or_group_configs(&self) -> bool {
         self.has_share_groups() || !self.catalog.group_configs.is_empty()
     }
 
     fn from_bytes(bytes: &[u8]) -> Result<Self, ManifestError> {
-        match unframe(bytes)? {
-            (FIRST_VERSION..=REGISTRY_VERSION, message) => {
+        match verify_and_strip_frame(bytes)? {
+            (FIRST_VERSION..=VERSION_WITH_REGISTRY, message) => {
                 Self::decode(message).map_err(|_| ManifestError::Damaged)
             }
             (ENCRYPTED_VERSION, _) => Err(ManifestError::Key(KeyMismatch::Missing)),
@@ -221,7 +221,7 @@ impl Manifest {
         name: &str,
     ) -> Result<Self, ManifestError> {
         let Some(key) = key else { return Self::from_bytes(bytes) };
-        let (ENCRYPTED_VERSION, message) = unframe(bytes)? else {
+        let (ENCRYPTED_VERSION, message) = verify_and_strip_frame(bytes)? else {
             return Self::from_bytes(bytes).and(Err(ManifestError::Key(KeyMismatch::Unencrypted)));
         };
         let encrypted =
@@ -230,7 +230,7 @@ impl Manifest {
     }
 
     /// Returns a note for the user that lists the state that the backup does not include.
-    pub(crate) fn omissions(&self) -> String {
+    pub(crate) fn omitted_state_note(&self) -> String {
         let mut omitted =
             vec!["the brokers' own configuration", "transactional ids", "the members of groups"];
         omitted.extend(self.has_share_groups().then_some("the delivery counts of share groups"));

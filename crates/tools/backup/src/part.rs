@@ -42,7 +42,7 @@ pub(crate) struct Part {
 }
 
 #[derive(Message)]
-struct Trailer {
+struct PartTrailer {
     /// The aborted transactions among the part's records. They are stored with the records, because the cluster drops them once it has
     /// compacted those records.
     #[prost(message, repeated, tag = "1")]
@@ -68,7 +68,7 @@ impl Part {
         aborted: Vec<AbortedTransaction>,
         key: Option<&EncryptionKey>,
     ) -> (Self, Vec<Bytes>) {
-        let mut trailer = Trailer { aborted }.encode_to_vec();
+        let mut trailer = PartTrailer { aborted }.encode_to_vec();
         self.checksum = blind(key, self.checksum_of(&body, &trailer));
         let length = trailer.len() as u32;
         trailer.extend(length.to_be_bytes());
@@ -89,7 +89,7 @@ impl Part {
         {
             return None;
         }
-        Some((contents.slice(..body.len()), Trailer::decode(trailer).ok()?.aborted))
+        Some((contents.slice(..body.len()), PartTrailer::decode(trailer).ok()?.aborted))
     }
 
     fn checksum_of(&self, body: &[u8], trailer: &[u8]) -> u64 {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::{
     Archive, Error, Result,
-    archive::{MANIFESTS, PRUNING},
+    archive::{MANIFESTS_FOLDER, PRUNING_FOLDER},
     manifest::{Manifest, log_folder, registry_folder, table_folder},
     part::Part,
 };
@@ -72,14 +72,14 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
             garbage.insert(name, bytes);
         })
     };
-    let mut unfinished = archive.list_ids(PRUNING).await?;
+    let mut unfinished = archive.list_backup_ids(PRUNING_FOLDER).await?;
     for (id, cluster) in &unfinished {
-        add_garbage(&archive.read_manifest(PRUNING, cluster, id).await?);
+        add_garbage(&archive.read_manifest(PRUNING_FOLDER, cluster, id).await?);
     }
     // For each cluster: the number of backups visited so far, and the time of its newest backup.
     let mut clusters = BTreeMap::<String, (usize, i64)>::new();
-    for (id, cluster) in archive.list_ids(MANIFESTS).await?.into_iter().rev() {
-        let manifest = archive.read_manifest(MANIFESTS, &cluster, &id).await?;
+    for (id, cluster) in archive.list_backup_ids(MANIFESTS_FOLDER).await?.into_iter().rev() {
+        let manifest = archive.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await?;
         let (newer, newest_ms) = clusters.entry(cluster.clone()).or_insert((0, manifest.created_ms));
         if policy.keeps(*newer, newest_ms.saturating_sub(manifest.created_ms)) {
             kept.push((id, cluster));
@@ -92,17 +92,17 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
     let deleted = expired.iter().rev().map(|(id, _)| id.clone()).collect();
     if !policy.dry_run {
         for (id, cluster) in expired {
-            archive.put_manifest(PRUNING, &archive.read_manifest(MANIFESTS, &cluster, &id).await?).await?;
-            archive.delete(&[format!("{MANIFESTS}/{cluster}/{id}")]).await?;
+            archive.put_manifest(PRUNING_FOLDER, &archive.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await?).await?;
+            archive.delete(&[format!("{MANIFESTS_FOLDER}/{cluster}/{id}")]).await?;
             unfinished.push((id, cluster));
         }
         // List again, because a backup may have completed in the meantime. A backup that completes later detects the deletion itself, in
         // `is_safe_from_prune`.
-        kept = archive.list_ids(MANIFESTS).await?;
+        kept = archive.list_backup_ids(MANIFESTS_FOLDER).await?;
     }
     // The manifests are read again, so that only one is in memory at a time.
     for (id, cluster) in &kept {
-        visit_parts(&archive.read_manifest(MANIFESTS, cluster, id).await?, &mut |name, _| {
+        visit_parts(&archive.read_manifest(MANIFESTS_FOLDER, cluster, id).await?, &mut |name, _| {
             garbage.remove(&name);
         });
     }
@@ -114,7 +114,7 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
         archive.delete(names).await?;
     }
     for (id, cluster) in unfinished {
-        archive.delete(&[format!("{PRUNING}/{cluster}/{id}")]).await?;
+        archive.delete(&[format!("{PRUNING_FOLDER}/{cluster}/{id}")]).await?;
     }
     Ok(pruned)
 }
@@ -126,8 +126,8 @@ pub(crate) async fn is_safe_from_prune(
     manifest: &Manifest,
     before: &[(String, String)],
 ) -> Result<bool> {
-    let listed = archive.list_ids(MANIFESTS).await?;
-    let pruning = archive.list_ids(PRUNING).await?;
+    let listed = archive.list_backup_ids(MANIFESTS_FOLDER).await?;
+    let pruning = archive.list_backup_ids(PRUNING_FOLDER).await?;
     if pruning.is_empty() && before.iter().all(|backup| listed.binary_search(backup).is_ok()) {
         return Ok(true);
     }
@@ -137,7 +137,7 @@ pub(crate) async fn is_safe_from_prune(
         at_risk.insert(name);
     });
     for (id, cluster) in listed.iter().filter(|(id, _)| *id != manifest.id) {
-        if let Ok(other) = archive.read_manifest(MANIFESTS, cluster, id).await {
+        if let Ok(other) = archive.read_manifest(MANIFESTS_FOLDER, cluster, id).await {
             visit_parts(&other, &mut |name, _| {
                 at_risk.remove(&name);
             });
@@ -145,7 +145,7 @@ pub(crate) async fn is_safe_from_prune(
     }
     let mut will_be_deleted = false;
     for (id, cluster) in &pruning {
-        match archive.read_manifest(PRUNING, cluster, id).await {
+        match archive.read_manifest(PRUNING_FOLDER, cluster, id).await {
             Ok(other) => visit_parts(&other, &mut |name, _| will_be_deleted |= at_risk.contains(&name)),
             // The manifest is gone, so that prune has finished, and the listing below shows which parts it deleted.
             Err(Error::Damaged(_)) => {}
@@ -164,7 +164,7 @@ pub(crate) async fn is_safe_from_prune(
 
 /// Returns the backup id and the cluster id of all backups, including those that are being pruned.
 pub(crate) async fn known_backups(archive: &Archive) -> Result<Vec<(String, String)>> {
-    Ok([archive.list_ids(MANIFESTS).await?, archive.list_ids(PRUNING).await?].concat())
+    Ok([archive.list_backup_ids(MANIFESTS_FOLDER).await?, archive.list_backup_ids(PRUNING_FOLDER).await?].concat())
 }
 
 #[test]

@@ -19,7 +19,7 @@ use klamm_env::Env;
 use self::log::TargetTopic;
 use crate::{
     Archive, Error, Progress, Result, Summary,
-    cluster::Cluster,
+    cluster::ClusterClient,
     concurrently,
     manifest::{Manifest, SqlCatalogEntry, TableFile, registry_folder, table_folder, topic_names},
     verify::check_parts,
@@ -43,7 +43,7 @@ pub struct RestoreOptions {
 
 /// The context that all steps of one restore share.
 struct RestoreRun<'a> {
-    cluster: &'a Cluster,
+    cluster: &'a ClusterClient,
     archive: &'a Archive,
     manifest: &'a Manifest,
     progress: &'a Progress,
@@ -64,7 +64,7 @@ pub async fn restore(
 ) -> Result<Summary> {
     let mut manifest = archive.manifest(restore_options.backup.as_deref()).await?;
     let notes = apply_options(&mut manifest, restore_options, env.clock.wall_ms());
-    let cluster = Cluster::connect(env, options, token).await?;
+    let cluster = ClusterClient::connect(env, options, token).await?;
     let mut begin = BeginRestore {
         backup: manifest.id.clone(),
         catalog: manifest.catalog.clone(),
@@ -82,7 +82,7 @@ pub async fn restore(
         has_registry: manifest.registry.is_some(),
     };
     let status = cluster.retry(async || cluster.status().await).await?;
-    if manifest.needs_groups_version() && !status.knows_share_groups {
+    if manifest.has_share_groups_or_group_configs() && !status.knows_share_groups {
         return Err(Error::BrokerTooOld("share groups or configurations of groups"));
     }
     if begin.has_registry && !status.knows_registry {
@@ -104,10 +104,10 @@ pub async fn restore(
     progress.start_phase("restoring", Some(summary.bytes));
     begin.validate_only = false;
     progress.note(cluster.call_controller(&begin, Bytes::new()).await?.0.notes);
-    Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import()).await?;
+    Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import_backup()).await?;
     let finish = FinishRestore { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
     progress.note(cluster.call_controller(&finish, Bytes::new()).await?.0.notes);
-    progress.note([manifest.omissions()]);
+    progress.note([manifest.omitted_state_note()]);
     Ok(summary)
 }
 
@@ -140,7 +140,7 @@ fn apply_options(manifest: &mut Manifest, restore_options: &RestoreOptions, now_
 }
 
 impl RestoreRun<'_> {
-    async fn import(&self) -> Result<()> {
+    async fn import_backup(&self) -> Result<()> {
         let manifest = self.manifest;
         self.import_registry().await?;
         let mut ends = BTreeMap::<&[u8], Vec<i64>>::new();
@@ -148,7 +148,7 @@ impl RestoreRun<'_> {
         for partition in &manifest.logs {
             ends.entry(partition.offsets.partition.topic_id.as_slice())
                 .or_default()
-                .push(log::restored_end(&partition.offsets));
+                .push(log::restored_end_offset(&partition.offsets));
         }
         let topics = manifest.catalog.topics.iter();
         let topics = topics.map(|topic| {

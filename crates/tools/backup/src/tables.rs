@@ -7,14 +7,14 @@ use bytes::Bytes;
 use klamm_backup_api::{File, ListFiles, PAYLOAD_BYTES_MAX, ReadFile};
 use serde_json::Value;
 
-use crate::{Error, Result, cluster::Cluster, concurrently, manifest::SqlCatalogEntry};
+use crate::{Error, Result, cluster::ClusterClient, concurrently, manifest::SqlCatalogEntry};
 
 const CATALOG_FOLDER: &str = "_catalog";
-const LOG_FOLDER: &str = "_delta_log";
+const DELTA_LOG_FOLDER: &str = "_delta_log";
 
 /// A Delta table.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Table {
+pub(crate) struct DeltaTable {
     pub(crate) folder: String,
     /// True if the table holds the results of a materialized view.
     pub(crate) is_view: bool,
@@ -22,12 +22,12 @@ pub(crate) struct Table {
     pub(crate) version: Option<u64>,
 }
 
-async fn list(cluster: &Cluster, folder: &str) -> Result<Vec<File>> {
+async fn list_files(cluster: &ClusterClient, folder: &str) -> Result<Vec<File>> {
     Ok(cluster.call_controller(&ListFiles { folder: folder.to_owned() }, Bytes::new()).await?.0.files)
 }
 
 /// Reads a chunk of `file` starting at `position`, as large as one call can carry.
-pub(crate) async fn read(cluster: &Cluster, file: &File, position: u64) -> Result<Bytes> {
+pub(crate) async fn read(cluster: &ClusterClient, file: &File, position: u64) -> Result<Bytes> {
     let bytes = (file.bytes - position).min(PAYLOAD_BYTES_MAX as u64);
     if bytes == 0 {
         return Ok(Bytes::new());
@@ -41,15 +41,15 @@ pub(crate) async fn read(cluster: &Cluster, file: &File, position: u64) -> Resul
 }
 
 /// Reads the entries of the SQL catalog, sorted by path.
-pub(crate) async fn entries(cluster: &Cluster) -> Result<Vec<SqlCatalogEntry>> {
-    let files = list(cluster, CATALOG_FOLDER).await?;
+pub(crate) async fn read_catalog_entries(cluster: &ClusterClient) -> Result<Vec<SqlCatalogEntry>> {
+    let files = list_files(cluster, CATALOG_FOLDER).await?;
     let files = files.iter().filter(|file| file.path.ends_with(".json"));
-    let mut entries = concurrently(files.map(|file| entry(cluster, file))).await?;
-    entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-    Ok(entries)
+    let mut read_catalog_entries = concurrently(files.map(|file| read_catalog_entry(cluster, file))).await?;
+    read_catalog_entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+    Ok(read_catalog_entries)
 }
 
-async fn entry(cluster: &Cluster, file: &File) -> Result<SqlCatalogEntry> {
+async fn read_catalog_entry(cluster: &ClusterClient, file: &File) -> Result<SqlCatalogEntry> {
     if file.bytes > PAYLOAD_BYTES_MAX as u64 {
         return Err(Error::Malformed(format!("{} is too large for an entry of SQL's catalog", file.path)));
     }
@@ -57,26 +57,26 @@ async fn entry(cluster: &Cluster, file: &File) -> Result<SqlCatalogEntry> {
 }
 
 /// Returns the Delta tables that the catalog entries refer to.
-pub(crate) fn from_entries(entries: &[SqlCatalogEntry]) -> Vec<Table> {
-    let table = |entry: &SqlCatalogEntry| {
-        let json: Value = serde_json::from_slice(&entry.json).ok()?;
+pub(crate) fn tables_in_catalog(read_catalog_entries: &[SqlCatalogEntry]) -> Vec<DeltaTable> {
+    let table = |read_catalog_entry: &SqlCatalogEntry| {
+        let json: Value = serde_json::from_slice(&read_catalog_entry.json).ok()?;
         let folder = json["id"].as_str()?.to_owned();
-        Some(Table { folder, is_view: json["kind"] == "materialized", version: None })
+        Some(DeltaTable { folder, is_view: json["kind"] == "materialized", version: None })
     };
-    entries.iter().filter_map(table).collect()
+    read_catalog_entries.iter().filter_map(table).collect()
 }
 
 /// Splits the name of a file in the table's transaction log into its version and its suffix, such as `.json`. Returns None for a file
 /// outside the log.
 fn parse_log_file_name<'a>(folder: &str, file: &'a File) -> Option<(Option<u64>, &'a str)> {
     let name =
-        file.path.strip_prefix(folder)?.strip_prefix('/')?.strip_prefix(LOG_FOLDER)?.strip_prefix('/')?;
+        file.path.strip_prefix(folder)?.strip_prefix('/')?.strip_prefix(DELTA_LOG_FOLDER)?.strip_prefix('/')?;
     Some(name.split_at_checked(20).map_or((None, name), |(number, suffix)| (number.parse().ok(), suffix)))
 }
 
 /// Returns a table's newest version.
-pub(crate) async fn version(cluster: &Cluster, folder: &str) -> Result<u64> {
-    let files = list(cluster, &format!("{folder}/{LOG_FOLDER}")).await?;
+pub(crate) async fn version(cluster: &ClusterClient, folder: &str) -> Result<u64> {
+    let files = list_files(cluster, &format!("{folder}/{DELTA_LOG_FOLDER}")).await?;
     let commits = files
         .iter()
         .filter_map(|file| parse_log_file_name(folder, file))
@@ -86,13 +86,13 @@ pub(crate) async fn version(cluster: &Cluster, folder: &str) -> Result<u64> {
 }
 
 /// Lists the files of a table at its pinned version, or else at its newest version.
-pub(crate) async fn files(cluster: &Cluster, table: &Table) -> Result<Vec<File>> {
+pub(crate) async fn files(cluster: &ClusterClient, table: &DeltaTable) -> Result<Vec<File>> {
     let folder = &table.folder;
     let version = match table.version {
         Some(version) => version,
         None => version(cluster, folder).await?,
     };
-    files_at_version(list(cluster, folder).await?, folder, version).ok_or_else(|| {
+    files_at_version(list_files(cluster, folder).await?, folder, version).ok_or_else(|| {
         Error::Changed(format!("the log of the SQL table in {folder} lacks version {version}"))
     })
 }

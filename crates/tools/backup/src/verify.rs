@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// The maximum number of damaged parts that an error lists.
-const REPORTED_FAULTS_MAX: usize = 100;
+const REPORTED_DAMAGED_PARTS_MAX: usize = 100;
 
 /// Verifies the backup `id`, or the newest backup if `id` is None.
 ///
@@ -37,8 +37,8 @@ pub(crate) async fn check_parts(archive: &Archive, manifest: &Manifest, progress
     });
     let mut faults = concurrently(checks).await?.concat();
     faults.sort_unstable();
-    if faults.len() > REPORTED_FAULTS_MAX {
-        let more = faults.split_off(REPORTED_FAULTS_MAX).len();
+    if faults.len() > REPORTED_DAMAGED_PARTS_MAX {
+        let more = faults.split_off(REPORTED_DAMAGED_PARTS_MAX).len();
         faults.push(format!("and {more} more"));
     }
     if faults.is_empty() { Ok(()) } else { Err(Error::Damaged(faults)) }

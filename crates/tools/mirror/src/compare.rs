@@ -11,9 +11,9 @@ use klamm_records::{BatchError, DecompressCap, RecordIter, ValidBatch, decompres
 use crate::fetch::FetchedBatch;
 
 /// The maximum number of keys per partition whose latest values are compared. Each key takes about 50 bytes of memory.
-pub(crate) const KEYS_MAX: usize = 2_000_000;
+pub(crate) const COMPARED_KEYS_MAX: usize = 2_000_000;
 /// The sentinel offset of a key that has no value: it is absent, or its last record is a tombstone.
-const DELETED: Offset = -1;
+const NO_VALUE_OFFSET: Offset = -1;
 
 /// The first difference between the two logs of a partition.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +61,7 @@ fn digests(batch: &ValidBatch, hasher: &RandomState) -> Result<Vec<RecordDigest>
 
 /// Returns true if a batch only stands in for offsets that were compacted away: it has no records, or it is the control batch without a
 /// producer that Klamm's Fetch sends for them.
-fn is_placeholder(batch: &ValidBatch) -> bool {
+fn is_compaction_placeholder(batch: &ValidBatch) -> bool {
     let header = batch.header();
     header.record_count == 0 || (header.attributes.is_control() && !header.has_producer_id())
 }
@@ -73,7 +73,7 @@ fn is_identical(left: &ValidBatch, right: &ValidBatch) -> bool {
 
 /// Returns true if two batches with overlapping offsets could both be the result of compacting the same original batch.
 pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -> bool {
-    if is_identical(left, right) || is_placeholder(left) || is_placeholder(right) {
+    if is_identical(left, right) || is_compaction_placeholder(left) || is_compaction_placeholder(right) {
         return true;
     }
     let frame = |batch: &ValidBatch| {
@@ -92,15 +92,15 @@ pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -
 }
 
 /// The running comparison of one partition. The caller adds the batches of both sides in offset order.
-pub(crate) struct Comparison {
+pub(crate) struct PartitionComparison {
     /// For each key's hash, the offset of its latest value at the source and in this cluster. None if the topic is not compacted.
     keys: Option<HashMap<u64, [Offset; 2]>>,
     hasher: RandomState,
-    /// True if some keys were not compared, because the partition has more than `KEYS_MAX`.
+    /// True if some keys were not compared, because the partition has more than `COMPARED_KEYS_MAX`.
     pub(crate) is_partial: bool,
 }
 
-impl Comparison {
+impl PartitionComparison {
     pub(crate) fn new(is_compacted: bool) -> Self {
         Self { keys: is_compacted.then(HashMap::new), hasher: RandomState::new(), is_partial: false }
     }
@@ -115,7 +115,7 @@ impl Comparison {
         let offset = first.batch.header().base_offset;
         let is_compacted = self.keys.is_some();
         match (source, here) {
-            (Some(source), Some(here)) if is_placeholder(&source.batch) && is_placeholder(&here.batch) => {}
+            (Some(source), Some(here)) if is_compaction_placeholder(&source.batch) && is_compaction_placeholder(&here.batch) => {}
             (
                 Some(FetchedBatch { batch: source_batch, .. }),
                 Some(FetchedBatch { batch: local_batch, .. }),
@@ -126,13 +126,13 @@ impl Comparison {
             }
             (Some(source), Some(here)) => {
                 if source.is_aborted != here.is_aborted
-                    && !is_placeholder(&source.batch)
-                    && !is_placeholder(&here.batch)
+                    && !is_compaction_placeholder(&source.batch)
+                    && !is_compaction_placeholder(&here.batch)
                 {
                     return Err(Mismatch::AbortedOnOneSide { offset });
                 }
             }
-            _ if is_compacted || is_placeholder(&first.batch) => {}
+            _ if is_compacted || is_compaction_placeholder(&first.batch) => {}
             (Some(_), None) => return Err(Mismatch::MissingHere { offset }),
             (None, _) => return Err(Mismatch::MissingAtSource { offset }),
         }
@@ -145,12 +145,12 @@ impl Comparison {
             let unreadable = |error| Mismatch::Unreadable { offset, error };
             for record in digests(batch, &self.hasher).map_err(unreadable)? {
                 let Some(key) = record.key else { continue };
-                if keys.len() >= KEYS_MAX && !keys.contains_key(&key) {
+                if keys.len() >= COMPARED_KEYS_MAX && !keys.contains_key(&key) {
                     self.is_partial = true;
                     continue;
                 }
-                keys.entry(key).or_insert([DELETED; 2])[side] =
-                    if record.is_tombstone { DELETED } else { record.offset };
+                keys.entry(key).or_insert([NO_VALUE_OFFSET; 2])[side] =
+                    if record.is_tombstone { NO_VALUE_OFFSET } else { record.offset };
             }
         }
         Ok(())
@@ -173,7 +173,7 @@ mod tests {
     use crate::fixtures::{batch, fetched_batch, single_record};
 
     fn compare(is_compacted: bool, pairs: &[(Option<Bytes>, Option<Bytes>)]) -> Option<String> {
-        let mut comparison = Comparison::new(is_compacted);
+        let mut comparison = PartitionComparison::new(is_compacted);
         for (source, here) in pairs.iter().cloned() {
             if let Err(difference) =
                 comparison.add(source.map(fetched_batch).as_ref(), here.map(fetched_batch).as_ref())
@@ -197,7 +197,7 @@ mod tests {
             (fetched_batch(single_record(0, "k", "a")), fetched_batch(single_record(0, "k", "a")));
         aborted.is_aborted = true;
         assert!(
-            Comparison::new(false)
+            PartitionComparison::new(false)
                 .add(Some(&aborted), Some(&committed))
                 .unwrap_err()
                 .to_string()

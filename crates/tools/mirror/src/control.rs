@@ -1,6 +1,6 @@
 //! The controller's role in a mirror: starts and stops the mirror, and runs the rounds of `sync` periodically.
 //!
-//! Invariant: changes to a mirror are serialized by `MirrorControl::sync_state`. An API call that needs this lock cancels the periodic
+//! Invariant: changes to a mirror are serialized by `MirrorController::sync_state`. An API call that needs this lock cancels the periodic
 //! round that holds it.
 //!
 //! Code map: `status` polls the brokers, `promote` ends the mirroring and makes topics writable, and `verify` compares the two clusters.
@@ -46,7 +46,7 @@ const NEVER_COPIED_WARNING: &str = "transactional ids, delegation tokens, and th
                             clients must be restarted when they move";
 
 /// The controller's state for one mirror. It is also created for a mirror that is not started yet.
-pub(crate) struct MirrorControl {
+pub(crate) struct MirrorController {
     name: String,
     host: Host,
     env: Env,
@@ -68,7 +68,7 @@ fn unavailable(reason: impl ToString) -> Failure {
     FailureKind::Unavailable.because(reason)
 }
 
-impl MirrorControl {
+impl MirrorController {
     pub(crate) fn new(name: &str, host: Host, env: Env, target: &Client) -> Self {
         Self {
             name: name.to_owned(),
@@ -91,7 +91,7 @@ impl MirrorControl {
     }
 
     /// Locks `sync_state` for an API call, cancelling any periodic round that holds the lock.
-    async fn lock_for_call(&self) -> MutexGuard<'_, SyncState> {
+    async fn cancel_round_and_lock(&self) -> MutexGuard<'_, SyncState> {
         let _waiting = self.callers.subscribe();
         self.cancel.notify_waiters();
         self.sync_state.lock().await
@@ -106,7 +106,7 @@ impl MirrorControl {
         SyncRound { name: &self.name, stored, host: &self.host, source, target: &self.target, purpose }
     }
 
-    fn source(&self, stored: &StoredMirror) -> Result<Client, Failure> {
+    fn source_client(&self, stored: &StoredMirror) -> Result<Client, Failure> {
         source::client(&self.env, &stored.settings.source)
             .map_err(|reason| FailureKind::Invalid.because(reason))
     }
@@ -157,7 +157,7 @@ impl MirrorControl {
             }
             Err(error) => Err(SyncError::InvalidSource(error)),
         };
-        match self.record_round(started_ms, &result) {
+        match self.record_round_outcome(started_ms, &result) {
             true if result.is_ok_and(|outcome| outcome.has_clamped_offsets) => {
                 let elapsed =
                     Duration::from_millis((self.env.clock.wall_ms() - started_ms).max(0).unsigned_abs());
@@ -169,7 +169,7 @@ impl MirrorControl {
     }
 
     /// Records a round's warnings and error for the mirror's status. Returns true if the round had no errors.
-    fn record_round(&self, started_ms: i64, result: &Result<RoundOutcome, SyncError>) -> bool {
+    fn record_round_outcome(&self, started_ms: i64, result: &Result<RoundOutcome, SyncError>) -> bool {
         let mut observed = self.observed.lock();
         let error = match result {
             Ok(outcome) => {
@@ -197,7 +197,7 @@ impl MirrorControl {
             klamm_registry_client::check_url(&registry.url.0)
                 .map_err(|reason| FailureKind::Invalid.because(reason))?;
         }
-        let (source, image) = (self.source(&stored)?, self.host.image());
+        let (source, image) = (self.source_client(&stored)?, self.host.image());
         image
             .format_level()
             .require(FormatLevel::MIRRORS, "a mirror")
@@ -217,7 +217,7 @@ impl MirrorControl {
             planned.map_err(|reason| FailureKind::Source.because(reason))?;
         plan.warnings.extend(errors);
 
-        let guard = if dry_run { None } else { Some(self.lock_for_call().await) };
+        let guard = if dry_run { None } else { Some(self.cancel_round_and_lock().await) };
         let (image, mut changes) = (self.host.image(), vec![stored.change()]);
         if let Ok((mirror, old)) = StoredMirror::find(&image, &self.name) {
             if old.cluster_id != stored.cluster_id {
@@ -252,7 +252,7 @@ impl MirrorControl {
 
     /// Stops the mirror, and removes it if it has no unpromoted topics. Returns the unpromoted topics, which stay read-only.
     pub(crate) async fn stop(&self) -> Result<Vec<String>, Failure> {
-        let mut sync_state = self.lock_for_call().await;
+        let mut sync_state = self.cancel_round_and_lock().await;
         self.finish_promotion(&mut sync_state).await.map_err(unavailable)?;
         let image = self.host.image();
         let (mirror, stored) = StoredMirror::find(&image, &self.name)?;
@@ -286,7 +286,7 @@ impl MirrorControl {
                     .because(format!("no topic of mirror {} matches {pattern}", self.name)));
             }
         }
-        let chosen = all().filter(|(name, _)| crate::patterns::includes(patterns, name));
+        let chosen = all().filter(|(name, _)| crate::patterns::matches_any_or_empty(patterns, name));
         Ok(chosen.map(|(name, topic)| (name.clone(), topic.clone())).collect())
     }
 }

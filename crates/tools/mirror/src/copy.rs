@@ -19,14 +19,14 @@ use tokio::{
 
 use self::{
     progress::{Progress, Throttle},
-    worker::{Assignment, Worker},
+    worker::{Assignment, FetchWorker},
 };
 use crate::{fetch::PartitionRequest, source, stored::StoredMirror, task::ScopedTask};
 
 /// The interval at which the set of partitions is checked when no change is notified.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const PARTITION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two checks of the set of partitions.
-const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
+const PARTITION_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// The maximum size of one fetch response, and (below) of the responses from all source leaders together. A worker holds two responses at a
 /// time.
 const RESPONSE_BYTES_MAX: usize = 8 << 20;
@@ -84,17 +84,17 @@ impl Copier {
                 for (leader, assignment) in assignments {
                     let (sender, _) = workers.entry(leader).or_insert_with(|| {
                         let (sender, receiver) = watch::channel(Assignment::default());
-                        (sender, ScopedTask::spawn(Worker::new(Arc::clone(&self), leader).run(receiver)))
+                        (sender, ScopedTask::spawn(FetchWorker::new(Arc::clone(&self), leader).run(receiver)))
                     });
                     sender.send_replace(assignment);
                 }
                 (assigned, is_stale) = (led, !is_complete);
             }
-            sleep(POLL_INTERVAL_MIN).await;
+            sleep(PARTITION_CHECK_INTERVAL_MIN).await;
             tokio::select! { biased;
                 () = self.stale.notified() => is_stale = true,
                 Ok(()) = changes.changed(), if !is_stale => {}
-                () = sleep(POLL_INTERVAL) => {}
+                () = sleep(PARTITION_CHECK_INTERVAL) => {}
             }
         }
     }
@@ -124,7 +124,7 @@ impl Copier {
         let metadata = self.source.known();
         let (mut assignments, mut is_complete) = (BTreeMap::<i32, Assignment>::new(), refreshed.is_ok());
         if !metadata.brokers.is_empty()
-            && let Err(reason) = source::check_cluster(&metadata, &self.cluster_id)
+            && let Err(reason) = source::check_cluster_id(&metadata, &self.cluster_id)
         {
             led.keys().for_each(|id| {
                 self.progress.update(*id, |progress| progress.error = Some(reason.to_string()))
@@ -132,11 +132,11 @@ impl Copier {
             return (assignments, false);
         }
         for (id, (name, source_id)) in led {
-            if metadata.topics.get(name).is_some_and(|topic| source::is_recreated(*source_id, topic.id.0)) {
-                self.progress.update(*id, |progress| progress.failure = Some(source::RECREATED.to_owned()));
+            if metadata.topics.get(name).is_some_and(|topic| source::is_topic_recreated(*source_id, topic.id.0)) {
+                self.progress.update(*id, |progress| progress.failure = Some(source::TOPIC_RECREATED_MESSAGE.to_owned()));
                 continue;
             }
-            match find_leader(&metadata, name, id.index) {
+            match find_source_leader(&metadata, name, id.index) {
                 Ok((leader, request)) => {
                     drop(assignments.entry(leader).or_default().partitions.insert(*id, request))
                 }
@@ -155,7 +155,7 @@ impl Copier {
 
 /// Why the source's metadata names no leader for a partition.
 #[derive(Debug, thiserror::Error)]
-enum LeaderError {
+enum SourceLeaderError {
     #[error("the source no longer has this topic")]
     TopicDeleted,
     #[error("the source refuses this topic: {0}")]
@@ -167,17 +167,17 @@ enum LeaderError {
 }
 
 /// Returns a partition's leader at the source, and the parameters to fetch the partition from it.
-fn find_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, PartitionRequest), LeaderError> {
+fn find_source_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, PartitionRequest), SourceLeaderError> {
     let topic =
         metadata.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-    let topic = topic.ok_or(LeaderError::TopicDeleted)?;
+    let topic = topic.ok_or(SourceLeaderError::TopicDeleted)?;
     if topic.error.is_err() {
-        return Err(LeaderError::Refused(topic.error));
+        return Err(SourceLeaderError::Refused(topic.error));
     }
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
-    let partition = partition.filter(|one| one.index == index).ok_or(LeaderError::PartitionDeleted)?;
+    let partition = partition.filter(|one| one.index == index).ok_or(SourceLeaderError::PartitionDeleted)?;
     if partition.leader < 0 {
-        return Err(LeaderError::Offline);
+        return Err(SourceLeaderError::Offline);
     }
     let (topic_id, leader_epoch) = (topic.id, partition.leader_epoch);
     Ok((

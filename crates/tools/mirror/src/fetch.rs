@@ -12,11 +12,11 @@ use klamm_protocol::{
 use klamm_records::{BatchError, EndTxnMarker, Limits, RecordIter, ValidBatch, batches_lenient, validate};
 
 /// The last version of Fetch that identifies topics by name rather than by id.
-const LAST_VERSION_WITH_NAMES: i16 = 12;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 12;
 const READ_COMMITTED: i8 = 1;
 /// The minimum for each partition's size limit in a fetch. Brokers truncate each partition's last batch, which is then fetched again, so
 /// small limits waste bandwidth.
-const PARTITION_BYTES_MIN: usize = 2 << 20;
+const PARTITION_FETCH_BYTES_MIN: usize = 2 << 20;
 
 /// One partition of a fetch request.
 #[derive(Debug, Clone)]
@@ -62,7 +62,7 @@ pub(crate) async fn fetch(
 ) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
     let to_i32 = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
     let partition_max_bytes =
-        to_i32((bytes_max / requests.len().max(1)).max(PARTITION_BYTES_MIN).min(bytes_max));
+        to_i32((bytes_max / requests.len().max(1)).max(PARTITION_FETCH_BYTES_MIN).min(bytes_max));
     let partition = |item: &PartitionRequest| FetchPartition {
         partition: item.index,
         current_leader_epoch: item.leader_epoch,
@@ -84,7 +84,7 @@ pub(crate) async fn fetch(
         ..Default::default()
     };
     let version_max = if requests.iter().any(|item| item.topic_id == Uuid::ZERO) {
-        LAST_VERSION_WITH_NAMES
+        LAST_VERSION_WITH_TOPIC_NAMES
     } else {
         i16::MAX
     };

@@ -15,13 +15,13 @@ pub(crate) fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// Returns true if `name` matches one of the patterns, or there are no patterns.
-pub(crate) fn includes(patterns: &[String], name: &str) -> bool {
+pub(crate) fn matches_any_or_empty(patterns: &[String], name: &str) -> bool {
     patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, name))
 }
 
 /// Returns true if the mirror's include and exclude patterns select the topic `name`.
-pub(crate) fn selects(settings: &Settings, name: &str) -> bool {
-    includes(&settings.topics, name) && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
+pub(crate) fn is_topic_selected(settings: &Settings, name: &str) -> bool {
+    matches_any_or_empty(&settings.topics, name) && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
 }
 
 /// A pattern that can't match any topic's name.

@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    control::MirrorControl,
+    control::MirrorController,
     copy::Copier,
     peer::{EndOffsets, PeerCall},
     source,
@@ -32,7 +32,7 @@ use crate::{
 /// controller only some time after the metadata changes.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of a request to this cluster.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const TARGET_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The handle of a broker's mirror service. Dropping it stops all mirror tasks.
 pub struct Mirroring {
@@ -46,7 +46,7 @@ impl Mirroring {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: klamm_mirror_api::CLIENT_ID.to_owned(),
-            timeout: TIMEOUT,
+            timeout: TARGET_REQUEST_TIMEOUT,
             ..Options::default()
         };
         let target =
@@ -73,7 +73,7 @@ impl Drop for Mirroring {
 /// A mirror's settings, and this broker's copy task for them. The task is None unless the mirror is running.
 type CopierEntry = (MirrorSettings, Option<(Arc<Copier>, ScopedTask)>);
 /// The controller's state for a mirror, and its background task if the mirror exists.
-type ControlEntry = (Arc<MirrorControl>, Option<ScopedTask>);
+type ControllerEntry = (Arc<MirrorController>, Option<ScopedTask>);
 
 struct Service {
     host: Host,
@@ -82,7 +82,7 @@ struct Service {
     target: Client,
     copiers: Mutex<BTreeMap<String, CopierEntry>>,
     /// Empty unless this broker is the controller.
-    controls: Mutex<BTreeMap<String, ControlEntry>>,
+    controls: Mutex<BTreeMap<String, ControllerEntry>>,
 }
 
 fn json(value: impl Serialize) -> Value {
@@ -111,7 +111,7 @@ impl Service {
         });
         for (name, mirror) in mirrors {
             if !copiers.contains_key(name) {
-                let copier = self.copier(name).unwrap_or_else(|failure| {
+                let copier = self.start_copier_if_running(name).unwrap_or_else(|failure| {
                     tracing::error!(
                         mirror = name,
                         error = failure.message,
@@ -137,7 +137,7 @@ impl Service {
         !mirrors.is_empty()
     }
 
-    fn copier(&self, name: &str) -> Result<Option<(Arc<Copier>, ScopedTask)>, Failure> {
+    fn start_copier_if_running(&self, name: &str) -> Result<Option<(Arc<Copier>, ScopedTask)>, Failure> {
         let (_, stored) = StoredMirror::find(&self.host.image(), name)?;
         if stored.state != MirrorState::Running {
             return Ok(None);
@@ -147,9 +147,9 @@ impl Service {
         Ok(Some(Copier::start(name, self.host.clone(), source, &stored)))
     }
 
-    fn get_or_create_control(&self, name: &str) -> Arc<MirrorControl> {
+    fn get_or_create_control(&self, name: &str) -> Arc<MirrorController> {
         let new =
-            || (Arc::new(MirrorControl::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
+            || (Arc::new(MirrorController::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
         let mut controls = self.controls.lock();
         // Evict the entries left by finished calls that named a mirror that does not exist.
         controls.retain(|_, (control, task)| task.is_some() || Arc::strong_count(control) > 1);
@@ -163,7 +163,7 @@ impl Service {
             .ok_or_else(|| FailureKind::Unavailable.because("the controller is changing"))
     }
 
-    fn control(&self, name: &str) -> Result<Arc<MirrorControl>, Failure> {
+    fn control(&self, name: &str) -> Result<Arc<MirrorController>, Failure> {
         check_name(name).map_err(|reason| FailureKind::Invalid.because(reason))?;
         self.require_controller().map(|()| self.get_or_create_control(name))
     }
@@ -232,7 +232,7 @@ impl Service {
                 json(copier.map(|copier| copier.progress.report(&self.host)).unwrap_or_default())
             }
             PeerCall::SourceEnds { mirror } => json(
-                copier(&mirror).map(|copier| copier.progress.source_ends(&self.host)).unwrap_or_default(),
+                copier(&mirror).map(|copier| copier.progress.source_end_offsets(&self.host)).unwrap_or_default(),
             ),
             PeerCall::Seal { mirror } => json(self.seal(&mirror).await),
         }

@@ -12,7 +12,7 @@ use klamm_security::Mechanism;
 /// The `client.id` that the source sees, for its quotas and logs.
 const CLIENT_ID: &str = "klamm-mirror";
 /// The timeout of a request to the source.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const SOURCE_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An invalid setting for the connection to the source.
 #[derive(Debug, thiserror::Error)]
@@ -57,8 +57,8 @@ pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource
     let mut options = Options {
         bootstrap: source.bootstrap.clone(),
         client_id: CLIENT_ID.to_owned(),
-        timeout: TIMEOUT,
-        tls: source.tls.as_ref().map(connector).transpose()?,
+        timeout: SOURCE_REQUEST_TIMEOUT,
+        tls: source.tls.as_ref().map(tls_connector).transpose()?,
         login: None,
     };
     let Some(Sasl { mechanism, user, password }) = &source.sasl else {
@@ -78,7 +78,7 @@ pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource
     Ok(Client::new(env.clone(), options))
 }
 
-fn connector(tls: &Tls) -> Result<Connector, InvalidSource> {
+fn tls_connector(tls: &Tls) -> Result<Connector, InvalidSource> {
     let identity = match (&tls.certificate, &tls.key) {
         (Some(certificate), Some(key)) => {
             Some(Identity { certificates: certificate.as_bytes(), key: key.0.as_bytes() })
@@ -110,7 +110,7 @@ pub(crate) fn describe(error: &Error) -> String {
 }
 
 /// Fails if the source's cluster id differs from the one that the mirror started with.
-pub(crate) fn check_cluster(metadata: &Metadata, expected: &str) -> Result<(), WrongCluster> {
+pub(crate) fn check_cluster_id(metadata: &Metadata, expected: &str) -> Result<(), WrongCluster> {
     match metadata.cluster_id.as_deref().unwrap_or_default() {
         id if id == expected => Ok(()),
         id => Err(WrongCluster { found: id.to_owned(), expected: expected.to_owned() }),
@@ -118,9 +118,9 @@ pub(crate) fn check_cluster(metadata: &Metadata, expected: &str) -> Result<(), W
 }
 
 /// The failure message for a topic whose id at the source has changed.
-pub(crate) const RECREATED: &str = "the source's topic was deleted and created anew";
+pub(crate) const TOPIC_RECREATED_MESSAGE: &str = "the source's topic was deleted and created anew";
 
 /// Returns true if the source's topic id differs from the mirrored one. An id of zero is unknown, as Kafka before 2.8 has no topic ids.
-pub(crate) fn is_recreated(mirrored_id: [u8; 16], current_id: [u8; 16]) -> bool {
+pub(crate) fn is_topic_recreated(mirrored_id: [u8; 16], current_id: [u8; 16]) -> bool {
     mirrored_id != current_id && mirrored_id != [0; 16] && current_id != [0; 16]
 }

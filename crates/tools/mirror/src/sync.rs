@@ -74,7 +74,7 @@ impl SyncRound<'_> {
     /// Runs the round. Fails only if the source can't be used at all; the errors of single steps are in the outcome.
     pub(crate) async fn run(&self, sync_state: &mut SyncState) -> Result<RoundOutcome, SyncError> {
         let metadata = self.source.refresh(None, false).await.map_err(SyncError::Source)?;
-        source::check_cluster(&metadata, &self.stored.cluster_id)?;
+        source::check_cluster_id(&metadata, &self.stored.cluster_id)?;
         let mut outcome = RoundOutcome::default();
         outcome.plan.source_cluster_id.clone_from(&self.stored.cluster_id);
         // Copy schemas before the records that need them, and ACLs and quotas before the topics that they protect.
@@ -108,8 +108,8 @@ pub(crate) fn truncate_messages(messages: &mut Vec<String>) {
 
 /// Joins the first few names with commas, and appends the number of the remaining ones.
 pub(crate) fn summarize_names<T: AsRef<str>>(names: &[T]) -> String {
-    const NAMED_MAX: usize = 5;
-    let named: Vec<&str> = names.iter().take(NAMED_MAX).map(AsRef::as_ref).collect();
+    const LISTED_NAMES_MAX: usize = 5;
+    let named: Vec<&str> = names.iter().take(LISTED_NAMES_MAX).map(AsRef::as_ref).collect();
     match names.len() - named.len() {
         0 => named.join(", "),
         more => format!("{} and {more} more", named.join(", ")),

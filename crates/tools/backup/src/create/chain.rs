@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::part::Part;
 
 /// The maximum number of candidate chains that are compared with the cluster's log.
-const CHAINS_MAX: usize = 8;
+const CANDIDATE_CHAINS_MAX: usize = 8;
 
 /// Returns the gapless chains that start at or before offset `start` and end at or before offset `stable`. The chain that reaches furthest
 /// comes first.
-pub(super) fn chains(mut parts: Vec<Part>, start: i64, stable: i64) -> Vec<Vec<Part>> {
+pub(super) fn gapless_part_chains(mut parts: Vec<Part>, start: i64, stable: i64) -> Vec<Vec<Part>> {
     parts.retain(|part| !part.is_provisional && part.end > part.from.max(start) && part.end <= stable);
     parts.sort_unstable_by_key(|part| part.from);
     let (mut reached, mut leaves) = (BTreeMap::<u64, Part>::new(), BTreeSet::<(i64, u64)>::new());
@@ -32,7 +32,7 @@ pub(super) fn chains(mut parts: Vec<Part>, start: i64, stable: i64) -> Vec<Vec<P
         chain.reverse();
         chain
     };
-    leaves.iter().rev().take(CHAINS_MAX).map(chain).collect()
+    leaves.iter().rev().take(CANDIDATE_CHAINS_MAX).map(chain).collect()
 }
 
 fn parent_of(parts: &BTreeMap<u64, Part>, part: &Part) -> Option<Part> {
@@ -53,7 +53,7 @@ mod tests {
             is_provisional: checksum >= 100,
             ..Part::default()
         });
-        let found: Vec<Vec<u64>> = chains(parts.collect(), start, stable)
+        let found: Vec<Vec<u64>> = gapless_part_chains(parts.collect(), start, stable)
             .iter()
             .map(|chain| chain.iter().map(|part| part.checksum).collect())
             .collect();

@@ -17,15 +17,15 @@ use klamm_backup_api::{
 use super::share_groups;
 use crate::{
     Error, Result,
-    cluster::Cluster,
+    cluster::ClusterClient,
     concurrently,
     manifest::SqlCatalogEntry,
-    tables::{self, Table},
+    tables::{self, DeltaTable},
 };
 
 /// A consistent description of the cluster at one moment, which a backup copies up to.
 #[derive(Default)]
-pub(super) struct Cut {
+pub(super) struct ConsistentCut {
     /// The wall-clock time of the cut.
     pub(super) created_ms: i64,
     pub(super) held_ms: u64,
@@ -34,16 +34,16 @@ pub(super) struct Cut {
     /// The offsets of each partition in `catalog`, and of no others.
     pub(super) ends: BTreeMap<PartitionKey, LogBounds>,
     pub(super) entries: Vec<SqlCatalogEntry>,
-    pub(super) tables: Vec<Table>,
+    pub(super) tables: Vec<DeltaTable>,
     pub(super) notes: Vec<String>,
 }
 
 /// Makes one attempt at a cut. Fails with `Error::Changed` if the cluster changed in a way that invalidates the cut.
-pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
+pub(super) async fn take_consistent_cut(cluster: &ClusterClient) -> Result<ConsistentCut> {
     let (env, status) = (cluster.env(), cluster.status().await?);
-    let entries = if status.has_table_store { tables::entries(cluster).await? } else { Vec::new() };
+    let read_catalog_entries = if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
     let (lease, started_at) = (env.entropy.u64(), env.clock.monotonic());
-    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::from_entries(&entries))).await;
+    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::tables_in_catalog(&read_catalog_entries))).await;
     let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;
     let held_ms = (env.clock.monotonic() - started_at).as_millis() as u64;
     let (held, mut cut) = read?;
@@ -52,34 +52,34 @@ pub(super) async fn take(cluster: &Cluster) -> Result<Cut> {
     }
     if !status.has_table_store {
         cut.catalog.omitted.push("SQL tables, as the cluster has no store for them".to_owned());
-    } else if tables::entries(cluster).await? != entries {
+    } else if tables::read_catalog_entries(cluster).await? != read_catalog_entries {
         return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
     }
     cut.notes = share_groups::clamp_to_cut(&mut cut.groups, &cut.catalog.topics, &cut.ends);
-    cut.notes.extend(clamp_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
-    Ok(Cut { entries, held_ms, ..cut })
+    cut.notes.extend(clamp_committed_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
+    Ok(ConsistentCut { read_catalog_entries, held_ms, ..cut })
 }
 
 async fn hold_and_read(
-    cluster: &Cluster,
+    cluster: &ClusterClient,
     status: &Status,
     lease: u64,
-    tables: Vec<Table>,
-) -> Result<(Vec<Coordinators>, Cut)> {
+    tables: Vec<DeltaTable>,
+) -> Result<(Vec<Coordinators>, ConsistentCut)> {
     let held = cluster.call_each(&status.brokers, &HoldCommits { lease }).await?;
     let mut shards: Vec<u32> = held.iter().flat_map(|broker| broker.epochs.keys().copied()).collect();
     shards.sort_unstable();
     if shards != status.group_shards {
         return Err(Error::Changed("a shard of groups and transactions has no coordinator".to_owned()));
     }
-    let pinning = concurrently(tables.into_iter().map(|table| pin_view(cluster, table)));
+    let pinning = concurrently(tables.into_iter().map(|table| pin_materialized_view(cluster, table)));
     let (cut, tables) = try_join(read_cut(cluster, &status.brokers), pinning).await?;
-    Ok((held, Cut { tables, ..cut }))
+    Ok((held, ConsistentCut { tables, ..cut }))
 }
 
 /// Pins the current version of a materialized view's table. Other tables take part in no transaction, so their versions need not be read
 /// while commits are held back.
-async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
+async fn pin_materialized_view(cluster: &ClusterClient, mut table: DeltaTable) -> Result<DeltaTable> {
     if table.is_view {
         table.version = Some(tables::version(cluster, &table.folder).await?);
     }
@@ -88,7 +88,7 @@ async fn pin_view(cluster: &Cluster, mut table: Table) -> Result<Table> {
 
 /// Reads the groups, then the catalog, then the log ends. This order ensures that each committed offset refers to a topic in the catalog,
 /// and does not exceed the end of its log.
-async fn read_cut(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
+async fn read_cut(cluster: &ClusterClient, brokers: &[i32]) -> Result<ConsistentCut> {
     let created_ms = cluster.env().clock.wall_ms();
     let request = ReadGroups { knows_share_groups: true };
     let groups = cluster.call_each(brokers, &request).await?.into_iter().flat_map(|broker| broker.groups);
@@ -106,11 +106,11 @@ async fn read_cut(cluster: &Cluster, brokers: &[i32]) -> Result<Cut> {
             ends.insert(key, log);
         }
     }
-    Ok(Cut { created_ms, groups: groups.collect(), catalog, ends, ..Cut::default() })
+    Ok(ConsistentCut { created_ms, groups: groups.collect(), catalog, ends, ..ConsistentCut::default() })
 }
 
 /// Drops committed offsets of deleted topics, and lowers offsets that exceed the end of their log. Returns a note for each lowered offset.
-fn clamp_offsets(
+fn clamp_committed_offsets(
     groups: &mut Vec<Group>,
     topics: &[Topic],
     ends: &BTreeMap<PartitionKey, LogBounds>,
@@ -160,7 +160,7 @@ mod tests {
         };
         let mut groups =
             vec![group("beyond", 1, 11), group("no id", 0, 10), group("of a deleted topic", 2, 5)];
-        let notes = clamp_offsets(&mut groups, &topics, &ends);
+        let notes = clamp_committed_offsets(&mut groups, &topics, &ends);
         assert_eq!(groups, [group("beyond", 1, 10), group("no id", 0, 10)]);
         assert_eq!(notes, ["group beyond has committed 11, beyond the end of t[0]; the backup has 10"]);
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a chain never holds a record without the tombstone or the transaction marker that followed it. Compaction eventually removes
 //! tombstones and markers. Compacted batches therefore continue a chain only if none of those can have been removed since the chain started
-//! (`ChainOrigin`).
+//! (`CompactionStateAtStart`).
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use futures_util::future::try_join;
 use klamm_backup_api::{Batches, LogBounds, PAYLOAD_BYTES_MAX, ReadBatches};
 use klamm_records::{HEAD_BYTES, Limits, batches, validate};
 
-use super::{BackupRun, chain::chains};
+use super::{BackupRun, chain::gapless_part_chains};
 use crate::{
     Error, Result,
     manifest::log_folder,
@@ -19,37 +19,37 @@ use crate::{
 };
 
 /// The number of times that a partition's copy may restart from the log start before the backup fails.
-const RESTARTS_MAX: usize = 5;
+const COPY_RESTARTS_MAX: usize = 5;
 /// The value of `until` that makes a read stop at the last stable offset.
-const UNTIL_STABLE: i64 = -1;
+const UNTIL_LAST_STABLE_OFFSET: i64 = -1;
 
 /// The state of one partition's copy: the chain of its parts in the archive.
 #[derive(Default)]
-pub(super) struct LogCopy {
+pub(super) struct PartitionCopyState {
     parts: Vec<Part>,
     /// None if the chain was started by an earlier run.
-    origin: Option<ChainOrigin>,
+    origin: Option<CompactionStateAtStart>,
     has_searched_archive: bool,
 }
 
 /// The partition's compaction state at the time when this run started the chain.
 #[derive(Debug, Clone, Copy)]
-struct ChainOrigin {
+struct CompactionStateAtStart {
     compacted: i64,
     leader_epoch: u32,
     /// The time of the chain's first read, on the monotonic clock.
     started_at: Duration,
 }
 
-impl ChainOrigin {
-    /// Returns whether every tombstone and marker that the chain needs still existed at the time of `read`. They are retained for
+impl CompactionStateAtStart {
+    /// Returns whether every tombstone and marker that the chain needs still existed at the time of `read_batches`. They are retained for
     /// `delete.retention.ms` from the start of the compaction that removed the records before them. Half of that time is reserved for the
     /// duration of that compaction.
-    fn tombstones_retained(&self, read: &Batches, now: Duration) -> bool {
-        let is_unchanged = (self.compacted, self.leader_epoch) == (read.compacted, read.leader_epoch);
+    fn tombstones_retained(&self, read_batches: &Batches, now: Duration) -> bool {
+        let is_unchanged = (self.compacted, self.leader_epoch) == (read_batches.compacted, read_batches.leader_epoch);
         is_unchanged
             || now - self.started_at
-                < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
+                < Duration::from_millis(read_batches.delete_retention_ms.max(0).cast_unsigned() / 2)
     }
 }
 
@@ -66,7 +66,7 @@ enum CopyOutcome {
 
 /// A summary of the batches that one read returned.
 #[derive(Debug, PartialEq, Eq)]
-struct BatchScan {
+struct BatchSummary {
     end: i64,
     last_batch: u64,
     /// True if every offset in the range has a record, so compaction has removed nothing.
@@ -74,7 +74,7 @@ struct BatchScan {
 }
 
 /// Validates and summarizes the batches that were read starting at offset `from`. Returns None if there are no batches.
-fn scan(body: &Bytes, from: i64) -> Result<Option<BatchScan>> {
+fn summarize_batches(body: &Bytes, from: i64) -> Result<Option<BatchSummary>> {
     let (mut end, mut is_dense, mut last) = (from, true, None);
     for batch in batches(body) {
         let batch = batch.and_then(|batch| validate(batch, &Limits::broker()));
@@ -89,10 +89,10 @@ fn scan(body: &Bytes, from: i64) -> Result<Option<BatchScan>> {
         is_dense &= header.base_offset <= end && header.record_count - 1 == header.last_offset_delta;
         (end, last) = (header.next_offset(), Some(batch));
     }
-    Ok(last.map(|last| BatchScan { end, last_batch: hash(&last.bytes()[..HEAD_BYTES]), is_dense }))
+    Ok(last.map(|last| BatchSummary { end, last_batch: hash(&last.bytes()[..HEAD_BYTES]), is_dense }))
 }
 
-impl LogCopy {
+impl PartitionCopyState {
     pub(super) fn parts(&self) -> &[Part] {
         &self.parts
     }
@@ -106,11 +106,11 @@ impl LogCopy {
     ) -> Result<()> {
         self.trim(offsets);
         if !self.has_searched_archive && self.parts.is_empty() && offsets.start < offsets.stable {
-            (self.parts, self.origin) = (stored_chain(run, topic, offsets).await?, None);
+            (self.parts, self.origin) = (find_reusable_chain(run, topic, offsets).await?, None);
             self.has_searched_archive = true;
         }
-        for _ in 0..RESTARTS_MAX {
-            if self.extend(run, topic, offsets, UNTIL_STABLE).await? != CopyOutcome::Restart {
+        for _ in 0..COPY_RESTARTS_MAX {
+            if self.extend(run, topic, offsets, UNTIL_LAST_STABLE_OFFSET).await? != CopyOutcome::Restart {
                 return Ok(());
             }
         }
@@ -160,33 +160,33 @@ impl LogCopy {
         until: i64,
     ) -> Result<CopyOutcome> {
         let (folder, clock) = (log_folder(&run.cluster_id, &offsets.partition), &run.cluster.env().clock);
-        let target = if until == UNTIL_STABLE { offsets.stable } else { until };
+        let target = if until == UNTIL_LAST_STABLE_OFFSET { offsets.stable } else { until };
         let (mut outcome, mut unwritten) = (CopyOutcome::Complete, None);
         loop {
             let (next, started_at) =
                 (self.parts.last().map_or(offsets.start, |last| last.end), clock.monotonic());
-            let writing = write(run, &folder, unwritten.take());
+            let writing = write_pending_part(run, &folder, unwritten.take());
             if next >= target {
                 return writing.await.map(|()| outcome);
             }
-            let reading = read(run, topic, offsets, next, until, PAYLOAD_BYTES_MAX);
-            let ((), (read, body)) = try_join(writing, reading).await?;
-            let from = next.max(read.log_start);
-            if read.is_deleted || from > next {
+            let reading = read_batches(run, topic, offsets, next, until, PAYLOAD_BYTES_MAX);
+            let ((), (read_batches, body)) = try_join(writing, reading).await?;
+            let from = next.max(read_batches.log_start);
+            if read_batches.is_deleted || from > next {
                 self.parts.clear();
                 outcome = CopyOutcome::RecordsMissing;
             }
-            let Some(BatchScan { end, last_batch, is_dense }) = scan(&body, from)? else {
+            let Some(BatchSummary { end, last_batch, is_dense }) = summarize_batches(&body, from)? else {
                 return Ok(CopyOutcome::RecordsMissing);
             };
             if self.parts.is_empty() {
-                self.origin = Some(ChainOrigin {
-                    compacted: read.compacted,
-                    leader_epoch: read.leader_epoch,
+                self.origin = Some(CompactionStateAtStart {
+                    compacted: read_batches.compacted,
+                    leader_epoch: read_batches.leader_epoch,
                     started_at,
                 });
             } else if !is_dense
-                && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read, clock.monotonic()))
+                && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read_batches, clock.monotonic()))
             {
                 self.parts.clear();
                 return Ok(CopyOutcome::Restart);
@@ -197,15 +197,15 @@ impl LogCopy {
             let parent = self.parts.last().map_or(0, |last| last.checksum);
             let last_batch = blind(run.archive.key(), last_batch);
             let part =
-                Part { from, end, parent, last_batch, is_provisional: end > read.stable, ..Part::default() };
-            let (part, contents) = part.seal(body, read.aborted, run.archive.key());
+                Part { from, end, parent, last_batch, is_provisional: end > read_batches.stable, ..Part::default() };
+            let (part, contents) = part.seal(body, read_batches.aborted, run.archive.key());
             self.parts.push(part);
             unwritten = Some((part, contents));
         }
     }
 }
 
-async fn write(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)>) -> Result<()> {
+async fn write_pending_part(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)>) -> Result<()> {
     if let Some((part, contents)) = unwritten {
         run.archive.put_part(folder, &part, contents).await?;
         run.progress.add(part.bytes);
@@ -213,7 +213,7 @@ async fn write(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<B
     Ok(())
 }
 
-async fn read(
+async fn read_batches(
     run: &BackupRun<'_>,
     topic: &str,
     offsets: &LogBounds,
@@ -228,12 +228,12 @@ async fn read(
 
 /// Returns the longest chain in the archive whose last batch matches the cluster's batch at that offset. The batch differs if the cluster
 /// lost its newest records and reused their offsets.
-async fn stored_chain(run: &BackupRun<'_>, topic: &str, offsets: &LogBounds) -> Result<Vec<Part>> {
+async fn find_reusable_chain(run: &BackupRun<'_>, topic: &str, offsets: &LogBounds) -> Result<Vec<Part>> {
     let stored = run.archive.list_parts(&log_folder(&run.cluster_id, &offsets.partition)).await?;
-    for chain in chains(stored, offsets.start, offsets.stable) {
+    for chain in gapless_part_chains(stored, offsets.start, offsets.stable) {
         let Some(&last) = chain.last() else { continue };
-        let (_, body) = read(run, topic, offsets, last.end - 1, UNTIL_STABLE, 1).await?;
-        if scan(&body, last.end - 1)?
+        let (_, body) = read_batches(run, topic, offsets, last.end - 1, UNTIL_LAST_STABLE_OFFSET, 1).await?;
+        if summarize_batches(&body, last.end - 1)?
             .is_some_and(|found| blind(run.archive.key(), found.last_batch) == last.last_batch)
         {
             return Ok(chain);
@@ -257,7 +257,7 @@ mod tests {
             (0..records).for_each(|_| batch.push(0, None, Some(b"v"), &[]));
             body.extend_from_slice(&batch.build().unwrap());
         }
-        scan(&Bytes::from(body), from).unwrap().unwrap().is_dense
+        summarize_batches(&Bytes::from(body), from).unwrap().unwrap().is_dense
     }
 
     #[test]
@@ -270,15 +270,15 @@ mod tests {
 
     #[test]
     fn a_chain_survives_compaction_only_while_tombstones_are_retained() {
-        let origin = ChainOrigin { compacted: 10, leader_epoch: 1, started_at: Duration::ZERO };
-        let read = |compacted| Batches {
+        let origin = CompactionStateAtStart { compacted: 10, leader_epoch: 1, started_at: Duration::ZERO };
+        let read_batches = |compacted| Batches {
             compacted,
             leader_epoch: 1,
             delete_retention_ms: 4000,
             ..Batches::default()
         };
-        assert!(origin.tombstones_retained(&read(10), Duration::from_secs(9)));
-        assert!(origin.tombstones_retained(&read(20), Duration::from_secs(1)));
-        assert!(!origin.tombstones_retained(&read(20), Duration::from_secs(2)));
+        assert!(origin.tombstones_retained(&read_batches(10), Duration::from_secs(9)));
+        assert!(origin.tombstones_retained(&read_batches(20), Duration::from_secs(1)));
+        assert!(!origin.tombstones_retained(&read_batches(20), Duration::from_secs(2)));
     }
 }

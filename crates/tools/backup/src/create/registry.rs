@@ -32,10 +32,10 @@ pub(super) async fn copy(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> 
         if exported.count == 0 {
             return Ok(None);
         }
-        let pieces = split(payload, &exported.lengths).ok_or_else(|| {
+        let pieces = split_by_lengths(payload, &exported.lengths).ok_or_else(|| {
             Error::Malformed("the lengths of the registry's pieces do not match the payload".to_owned())
         })?;
-        parts.extend(store(run, &folder, pieces).await?);
+        parts.extend(store_as_parts(run, &folder, pieces).await?);
         if parts.len() as u64 >= exported.count {
             return Ok(Some(RegistryBackup { schemas: exported.schemas, parts }));
         }
@@ -44,7 +44,7 @@ pub(super) async fn copy(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> 
 
 /// Splits `payload` into pieces of the given lengths. Returns None if there are no pieces, or the lengths do not add up to the payload's
 /// size.
-fn split(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
+fn split_by_lengths(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
     let mut pieces = Vec::new();
     for length in lengths {
         let length = usize::try_from(*length).ok().filter(|length| *length <= payload.len())?;
@@ -53,7 +53,7 @@ fn split(mut payload: Bytes, lengths: &[u64]) -> Option<Vec<Bytes>> {
     (payload.is_empty() && !pieces.is_empty()).then_some(pieces)
 }
 
-async fn store(run: &BackupRun<'_>, folder: &str, pieces: Vec<Bytes>) -> Result<Vec<Part>> {
+async fn store_as_parts(run: &BackupRun<'_>, folder: &str, pieces: Vec<Bytes>) -> Result<Vec<Part>> {
     let seal = |piece: Bytes| {
         Part { end: piece.len() as i64, ..Part::default() }.seal(piece, Vec::new(), run.archive.key())
     };
@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn piece_lengths_must_add_up_to_the_payload() {
-        let check = |lengths: &[u64]| split(Bytes::from_static(b"abc"), lengths);
+        let check = |lengths: &[u64]| split_by_lengths(Bytes::from_static(b"abc"), lengths);
         assert_eq!(check(&[2, 1]), Some(vec![Bytes::from_static(b"ab"), Bytes::from_static(b"c")]));
         assert_eq!([check(&[]), check(&[2]), check(&[2, 2])], [None, None, None]);
     }

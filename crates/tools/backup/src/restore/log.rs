@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Returns the end offset of the restored log: the end at the cut, plus one abort marker for each open transaction.
-pub(super) fn restored_end(offsets: &LogBounds) -> i64 {
+pub(super) fn restored_end_offset(offsets: &LogBounds) -> i64 {
     offsets.end + offsets.open.len() as i64
 }
 
@@ -26,7 +26,7 @@ pub(super) struct TargetTopic<'a> {
     pub(super) id: &'a [u8],
 }
 
-struct Importer<'a> {
+struct PartitionImporter<'a> {
     run: &'a RestoreRun<'a>,
     target: TargetTopic<'a>,
     offsets: &'a LogBounds,
@@ -35,7 +35,7 @@ struct Importer<'a> {
     label: String,
 }
 
-pub(super) async fn import(
+pub(super) async fn import_backup(
     run: &RestoreRun<'_>,
     log: &PartitionBackup,
     target: TargetTopic<'_>,
@@ -43,7 +43,7 @@ pub(super) async fn import(
     let (offsets, key, topic) = (&log.offsets, &log.offsets.partition, target.topic);
     let (folder, label) =
         (log_folder(&run.manifest.catalog.cluster_id, key), format!("{topic}[{}]", key.index));
-    let importer = Importer { run, target, offsets, folder, label };
+    let importer = PartitionImporter { run, target, offsets, folder, label };
     let position = importer.send(0, Bytes::new(), None).await?;
     if position.is_sealed {
         run.progress.add(log.parts.iter().map(|part| part.bytes).sum());
@@ -70,12 +70,12 @@ pub(super) async fn import(
 
     let markers = abort_open_transactions(offsets, run.manifest.created_ms, &mut aborted)?;
     let next_producer_id = run.manifest.catalog.next_producer_id;
-    let seal = Seal { start: offsets.start, end: restored_end(offsets), aborted, next_producer_id };
+    let seal = Seal { start: offsets.start, end: restored_end_offset(offsets), aborted, next_producer_id };
     let position = importer.send(offsets.end, markers, Some(seal)).await?;
     if position.is_sealed { Ok(()) } else { Err(importer.records_lost_error()) }
 }
 
-impl Importer<'_> {
+impl PartitionImporter<'_> {
     async fn read(&self, part: Option<&Part>) -> Result<Option<(Part, Bytes, Vec<AbortedTransaction>)>> {
         let Some(part) = part else { return Ok(None) };
         let (body, aborted) = self.run.archive.read_part(&self.folder, part, &self.label).await?;

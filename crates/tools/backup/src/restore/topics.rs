@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     Archive, Error, Progress, Result, Summary,
-    archive::MANIFESTS,
-    cluster::Cluster,
+    archive::MANIFESTS_FOLDER,
+    cluster::ClusterClient,
     concurrently,
     create::new_backup_id,
     manifest::{Manifest, PartitionBackup, log_folder, topic_names},
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The maximum number of topics in one run. Marking a topic as being restored rewrites the marks of all the other topics.
-const TOPICS_MAX: usize = 200;
+const SELECTED_TOPICS_MAX: usize = 200;
 
 /// A topic to restore.
 #[derive(Debug, Clone)]
@@ -69,7 +69,7 @@ pub async fn restore_topics(
         topic_options.until_ms.map_or(0, |until_ms| manifest.created_ms.saturating_sub(until_ms).max(0));
     let notes =
         apply_options(&mut manifest, &topic_options.common, env.clock.wall_ms().saturating_add(extra_age_ms));
-    let cluster = Cluster::connect(env, options, token).await?;
+    let cluster = ClusterClient::connect(env, options, token).await?;
     let status = cluster.retry(async || cluster.status().await).await?;
     if !status.knows_closed_topics {
         return Err(Error::TopicRestoreUnsupported);
@@ -103,8 +103,8 @@ pub async fn restore_topics(
 }
 
 fn validate_selection(topics: &[TopicChoice]) -> Result<()> {
-    if topics.len() > TOPICS_MAX {
-        return Err(Error::InvalidSelection(format!("one run restores at most {TOPICS_MAX} topics")));
+    if topics.len() > SELECTED_TOPICS_MAX {
+        return Err(Error::InvalidSelection(format!("one run restores at most {SELECTED_TOPICS_MAX} topics")));
     }
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
     for TopicChoice { source, target } in topics {
@@ -120,13 +120,13 @@ fn validate_selection(topics: &[TopicChoice]) -> Result<()> {
 /// Returns the newest backup that has all the selected topics. With `until_ms`, it prefers the first backup after that time, from which
 /// retention and compaction have removed the least.
 async fn choose_backup(archive: &Archive, topic_options: &TopicRestoreOptions) -> Result<Manifest> {
-    let ids = archive.candidate_ids(topic_options.common.backup.as_deref()).await?;
+    let ids = archive.matching_backup_ids(topic_options.common.backup.as_deref()).await?;
     let first_id = topic_options.until_ms.map(|until_ms| new_backup_id(until_ms, 0));
     let (earlier, later) =
         ids.split_at(ids.partition_point(|(id, _)| first_id.as_ref().is_none_or(|first| id < first)));
     let mut first_missing = None;
     for (id, cluster) in later.iter().chain(earlier.iter().rev()) {
-        let manifest = archive.read_manifest(MANIFESTS, cluster, id).await?;
+        let manifest = archive.read_manifest(MANIFESTS_FOLDER, cluster, id).await?;
         let has = |name: &str| manifest.catalog.topics.iter().any(|topic| topic.name == name);
         let Some(missing) = topic_options.topics.iter().find(|choice| !has(&choice.source)) else {
             return Ok(manifest);
@@ -159,7 +159,7 @@ fn create_topic_requests(manifest: &Manifest, topic_options: &TopicRestoreOption
     let request = |(topic, choice): (&Topic, &TopicChoice)| CreateClosedTopic {
         restore: format!("{} of backup {}{until}{retention}", topic.name, manifest.id),
         topic: Topic { name: choice.target.clone(), ..topic.clone() },
-        ends: logs_of(manifest, topic).map(|partition| log::restored_end(&partition.offsets)).collect(),
+        ends: logs_of(manifest, topic).map(|partition| log::restored_end_offset(&partition.offsets)).collect(),
         part_bytes_max: logs_of(manifest, topic)
             .flat_map(|log| &log.parts)
             .map(|part| part.bytes)
@@ -227,7 +227,7 @@ fn point_in_time_notes(manifest: &Manifest, topic: &Topic) -> Vec<String> {
     notes
 }
 
-async fn import(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
+async fn import_backup(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
     let (cluster, manifest, mut created) = (run.cluster, run.manifest, BTreeMap::new());
     for request in create_topic_requests(manifest, topic_options) {
         let (closed, _) = cluster.call_controller(&request, Bytes::new()).await?;

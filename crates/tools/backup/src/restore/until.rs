@@ -13,7 +13,7 @@ use crate::{Error, Result};
 /// A generous decompression limit, because the brokers that accepted these batches may have had a higher limit than the default.
 const DECOMPRESS_CAP: DecompressCap = DecompressCap { bytes_max: 1 << 30, ratio_max: usize::MAX };
 
-fn damaged(error: BatchError) -> Error {
+fn damaged_batch_error(error: BatchError) -> Error {
     Error::Damaged(vec![format!("a record batch can't be read: {error}")])
 }
 
@@ -35,7 +35,7 @@ impl<'a> TimestampSearch<'a> {
     /// Scans the batches of the next part. Returns the offsets of the truncated log once it finds a record at or after `time_ms`.
     pub(super) fn scan_part(&mut self, body: &Bytes) -> Result<Option<LogBounds>> {
         for batch in batches(body) {
-            let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged)?;
+            let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
             let header = batch.header();
             if header.next_offset() <= self.end {
                 continue;
@@ -48,7 +48,7 @@ impl<'a> TimestampSearch<'a> {
             if header.max_timestamp >= self.time_ms
                 && let Some(late) =
                     first_at_or_after(header, &batch.payload(), self.end, self.time_ms, DECOMPRESS_CAP)
-                        .map_err(damaged)?
+                        .map_err(damaged_batch_error)?
             {
                 // Keep the batch's earlier records, unless the batch is transactional: then they would be aborted anyway.
                 if !is_transactional && late.offset > header.base_offset {
@@ -77,13 +77,13 @@ impl<'a> TimestampSearch<'a> {
 pub(super) fn truncate_batches(body: Bytes, end: i64) -> Result<Bytes> {
     let mut kept = Vec::new();
     for batch in batches(&body) {
-        let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged)?;
+        let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
         let header = batch.header();
         if header.next_offset() <= end {
             kept.extend_from_slice(batch.bytes());
         } else if header.base_offset < end {
             let (head, rest) = PatchedHead::assign_offset(
-                &before(&batch, end, DECOMPRESS_CAP).map_err(damaged)?,
+                &before(&batch, end, DECOMPRESS_CAP).map_err(damaged_batch_error)?,
                 header.base_offset,
                 0,
             );

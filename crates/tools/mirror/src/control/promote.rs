@@ -17,7 +17,7 @@ use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
 use klamm_model::Offset;
 use tokio::time::{sleep, timeout};
 
-use super::{MirrorControl, status::POLL_TIMEOUT, unavailable};
+use super::{MirrorController, status::POLL_TIMEOUT, unavailable};
 use crate::{
     error::SyncError,
     peer::{EndOffsets, PeerCall},
@@ -77,9 +77,9 @@ fn flatten(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = (TopicPartit
     ends.into_values().flatten().flat_map(of_topic)
 }
 
-impl MirrorControl {
+impl MirrorController {
     pub(crate) async fn promote(&self, patterns: &[String], force: bool) -> Result<Promotion, Failure> {
-        let mut sync_state = self.lock_for_call().await;
+        let mut sync_state = self.cancel_round_and_lock().await;
         // Finish an interrupted promotion first, so that a retried call sees its topics as promoted.
         self.finish_promotion(&mut sync_state).await.map_err(unavailable)?;
         let (_, stored) = StoredMirror::find(&self.host.image(), &self.name)?;
@@ -88,9 +88,9 @@ impl MirrorControl {
         let mut promotion = Promotion::default();
         if !is_done {
             if force {
-                self.sync_best_effort(&stored, &mut sync_state, &mut promotion).await;
+                self.sync_before_forced_promotion(&stored, &mut sync_state, &mut promotion).await;
             } else if let Err(reason) =
-                Box::pin(self.find_obstacles(patterns, &stored, &mut sync_state, &mut promotion)).await
+                Box::pin(self.find_promotion_obstacles(patterns, &stored, &mut sync_state, &mut promotion)).await
             {
                 promotion.obstacles.push(reason.to_string());
             }
@@ -149,7 +149,7 @@ impl MirrorControl {
 
     /// Checks that the topics can be promoted without loss, and adds each problem to `promotion.obstacles`. The caller treats an error as
     /// an obstacle too.
-    async fn find_obstacles(
+    async fn find_promotion_obstacles(
         &self,
         patterns: &[String],
         stored: &StoredMirror,
@@ -159,7 +159,7 @@ impl MirrorControl {
         if stored.state == MirrorState::Stopped {
             return Err(PromoteError::Stopped);
         }
-        let source = self.source(stored)?;
+        let source = self.source_client(stored)?;
         let source_unavailable = PromoteError::SourceUnavailable;
         // Run a round first, to pick up topics and partitions that are new at the source.
         self.round(stored, &source, RoundPurpose::Follow { with_schemas: false })
@@ -199,7 +199,7 @@ impl MirrorControl {
         // source's final end offsets are read, so that no committed offset exceeds them.
         let started_ms = self.env.clock.wall_ms();
         let last = self.round(stored, &source, RoundPurpose::BeforePromotion).run(sync_state).await;
-        self.record_round(started_ms, &last);
+        self.record_round_outcome(started_ms, &last);
         let (last, after) = (last.map_err(source_unavailable)?, source_ends(false).await?);
 
         if let Some(listed) = differing_partitions(&before, &after, |before, after| before != after) {
@@ -213,7 +213,7 @@ impl MirrorControl {
             obstacles.push("the source has got new topics or partitions just now; try again".to_owned());
         }
         // Equal end offsets are not enough: the source's log may have been replaced by another of the same length.
-        obstacles.extend(self.unconfirmed_topics(&topics).await);
+        obstacles.extend(self.stalled_or_unchecked_topics(&topics).await);
         let names: BTreeSet<&String> = topics.iter().map(|(name, _)| name).collect();
         let active =
             last.active_groups.iter().filter(|(_, topics)| topics.iter().any(|topic| names.contains(topic)));
@@ -232,7 +232,7 @@ impl MirrorControl {
 
     /// Prepares a forced promotion: runs a last sync round if the source is still reachable, and adds warnings about data that could not be
     /// copied.
-    async fn sync_best_effort(
+    async fn sync_before_forced_promotion(
         &self,
         stored: &StoredMirror,
         sync_state: &mut SyncState,
@@ -247,7 +247,7 @@ impl MirrorControl {
                 .and_modify(|known| *known = end.max(*known))
                 .or_insert(end);
         }
-        let result = match (stored.state, self.source(stored)) {
+        let result = match (stored.state, self.source_client(stored)) {
             (MirrorState::Running, Ok(source)) => {
                 let round = self.round(stored, &source, RoundPurpose::Follow { with_schemas: true });
                 let timed_out = |_| Err(SyncError::TimedOut);

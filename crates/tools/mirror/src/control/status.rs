@@ -9,7 +9,7 @@ use klamm_cluster::{Cluster, Mirror, MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_mirror_api::{Failure, MirrorState, MirrorStatus, Plan, TopicState, TopicStatus};
 use tokio::time::sleep;
 
-use super::MirrorControl;
+use super::MirrorController;
 use crate::{
     peer::{BrokerReport, PeerCall, TopicReport},
     stored::StoredMirror,
@@ -22,7 +22,7 @@ pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time window over which rates are averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// The advice that is appended to the error of a failed topic.
-const REMEDY: &str = "delete the topic here to copy it again, or promote it by force to keep what it has";
+const FAILED_TOPIC_ADVICE: &str = "delete the topic here to copy it again, or promote it by force to keep what it has";
 
 /// The controller's in-memory status of a mirror: the result of the last sync round, and the copy rate.
 #[derive(Default)]
@@ -68,7 +68,7 @@ impl RateMeter {
         }
     }
 
-    fn seconds_left(&self, lag: u64) -> Option<u64> {
+    fn seconds_to_catch_up(&self, lag: u64) -> Option<u64> {
         if lag == 0 {
             return Some(0);
         }
@@ -79,10 +79,10 @@ impl RateMeter {
     }
 }
 
-type Reports = BTreeMap<i32, BrokerReport>;
+type ReportsByBroker = BTreeMap<i32, BrokerReport>;
 
 fn reports_of<'a>(
-    reports: &'a Reports,
+    reports: &'a ReportsByBroker,
     name: &'a str,
     topic: &'a MirroredTopic,
 ) -> impl Iterator<Item = (i32, &'a TopicReport)> {
@@ -90,7 +90,7 @@ fn reports_of<'a>(
     found.filter(|(_, report)| report.id == topic.id.0)
 }
 
-fn topics(image: &Cluster, mirror: &Mirror, reports: &Reports) -> Vec<TopicStatus> {
+fn topics(image: &Cluster, mirror: &Mirror, reports: &ReportsByBroker) -> Vec<TopicStatus> {
     let status = |(name, topic): (&String, &MirroredTopic)| {
         let partitions = image.topic(topic.id)?.partitions.len();
         let mut status = TopicStatus {
@@ -112,7 +112,7 @@ fn topics(image: &Cluster, mirror: &Mirror, reports: &Reports) -> Vec<TopicStatu
                 status.error = all().find_map(|report| report.failure.clone().or(report.error.clone()));
             }
             MirrorPhase::Failed(reason) => {
-                (status.state, status.error) = (TopicState::Failed, Some(format!("{reason}; {REMEDY}")))
+                (status.state, status.error) = (TopicState::Failed, Some(format!("{reason}; {FAILED_TOPIC_ADVICE}")))
             }
             MirrorPhase::Promoting => status.state = TopicState::Promoting,
             MirrorPhase::Promoted => status.state = TopicState::Promoted,
@@ -126,8 +126,8 @@ fn lag(topics: &[TopicStatus]) -> Option<u64> {
     topics.iter().filter(|topic| topic.state == TopicState::Mirroring).map(|topic| topic.lag).sum()
 }
 
-impl MirrorControl {
-    async fn poll(&self, share: Option<u64>) -> Reports {
+impl MirrorController {
+    async fn poll(&self, share: Option<u64>) -> ReportsByBroker {
         self.peers.call_all(&PeerCall::Poll { mirror: self.name.clone(), share }, POLL_TIMEOUT).await
     }
 
@@ -159,13 +159,13 @@ impl MirrorControl {
                 lag(&topics(&image, mirror, &reports)),
             );
             self.observed.lock().meter.add(self.env.clock.monotonic(), counts, lag);
-            self.record_failures(mirror, &reports).await;
+            self.mark_failed_topics(mirror, &reports).await;
         }
     }
 
     /// Marks each topic as failed for which a broker reports a failed partition. The cluster rejects this change if the topic's promotion
     /// has started.
-    async fn record_failures(&self, mirror: &Mirror, reports: &Reports) {
+    async fn mark_failed_topics(&self, mirror: &Mirror, reports: &ReportsByBroker) {
         for (name, topic) in mirror.topics.iter().filter(|(_, topic)| topic.phase == MirrorPhase::Mirroring) {
             let Some(reason) =
                 reports_of(reports, name, topic).find_map(|(_, report)| report.failure.clone())
@@ -185,7 +185,7 @@ impl MirrorControl {
     }
 
     /// Returns a message for each topic with a partition that is stalled, or has not been checked against the source's log yet.
-    pub(super) async fn unconfirmed_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
+    pub(super) async fn stalled_or_unchecked_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
         let (reports, image) = (self.poll(None).await, self.host.image());
         let problem = |(name, topic): &(String, MirroredTopic)| {
             let all = || reports_of(&reports, name, topic).map(|(_, report)| report);
@@ -203,7 +203,7 @@ impl MirrorControl {
         // Read the sync time before the topics, so that the topics include all that the round at that time created.
         let synced_at_ms = self.observed.lock().synced_at_ms;
         let is_running = StoredMirror::find(&self.host.image(), &self.name)?.1.state == MirrorState::Running;
-        let reports = if is_running { self.poll(None).await } else { Reports::new() };
+        let reports = if is_running { self.poll(None).await } else { ReportsByBroker::new() };
         let image = self.host.image();
         let (mirror, StoredMirror { state, cluster_id, security_protocol, settings }) =
             StoredMirror::find(&image, &self.name)?;
@@ -234,7 +234,7 @@ impl MirrorControl {
             throttle: settings.throttle,
             lag,
             bytes_per_second: observed.meter.bytes_per_second(),
-            seconds_left: lag.and_then(|lag| observed.meter.seconds_left(lag)),
+            seconds_left: lag.and_then(|lag| observed.meter.seconds_to_catch_up(lag)),
             synced_at_ms,
             error: observed.error.clone().filter(|_| is_running || is_promoting),
             warnings,
@@ -252,7 +252,7 @@ fn estimates_time_left_from_the_rate_at_which_lag_shrinks() {
     {
         meter.add(Duration::from_secs(second), [(1, count)].into_iter(), lag);
     }
-    assert_eq!((meter.bytes_per_second(), meter.seconds_left(600)), (1000, Some(6)));
+    assert_eq!((meter.bytes_per_second(), meter.seconds_to_catch_up(600)), (1000, Some(6)));
     meter.add(Duration::from_secs(5), [].into_iter(), Some(950));
-    assert_eq!((meter.seconds_left(950), meter.seconds_left(0)), (None, Some(0)));
+    assert_eq!((meter.seconds_to_catch_up(950), meter.seconds_to_catch_up(0)), (None, Some(0)));
 }

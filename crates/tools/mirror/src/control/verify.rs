@@ -11,9 +11,9 @@ use klamm_mirror_api::{Difference, Failure, FailureKind, MirrorState, Verificati
 use klamm_model::Offset;
 use parking_lot::Mutex;
 
-use super::MirrorControl;
+use super::MirrorController;
 use crate::{
-    compare::{Comparison, KEYS_MAX, Mismatch},
+    compare::{PartitionComparison, COMPARED_KEYS_MAX, Mismatch},
     fetch::{FetchedBatch, PartitionRequest, fetch},
     source,
     stored::StoredMirror,
@@ -21,7 +21,7 @@ use crate::{
     task::ScopedTask,
 };
 
-const RESPONSE_BYTES: usize = 4 << 20;
+const FETCH_RESPONSE_BYTES: usize = 4 << 20;
 /// The delay before a fetch is retried.
 const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
@@ -43,14 +43,14 @@ enum VerifyError {
 }
 
 /// A partition to verify.
-struct VerifyJob {
+struct PartitionToVerify {
     topic_partition: TopicPartition,
     is_compacted: bool,
     /// True if the topic is promoted, so this cluster may have records that the source lacks.
     is_promoted: bool,
 }
 
-impl MirrorControl {
+impl MirrorController {
     pub(crate) fn verify(&self, patterns: &[String]) -> Result<Verification, Failure> {
         let image = self.host.image();
         let (_, stored) = StoredMirror::find(&image, &self.name)?;
@@ -66,7 +66,7 @@ impl MirrorControl {
                 policy.is_some_and(|policy| policy.contains("compact")),
                 entry.phase == MirrorPhase::Promoted,
             );
-            let job = |index| VerifyJob {
+            let job = |index| PartitionToVerify {
                 topic_partition: TopicPartition::new(&name, index),
                 is_compacted,
                 is_promoted,
@@ -81,7 +81,7 @@ impl MirrorControl {
         };
         let result = Arc::new(Mutex::new(initial.clone()));
         let verifier = Verifier {
-            source: self.source(&stored)?,
+            source: self.source_client(&stored)?,
             target: self.target.apart(),
             result: Arc::clone(&result),
         };
@@ -104,7 +104,7 @@ struct Verifier {
 }
 
 impl Verifier {
-    async fn run(self, jobs: Vec<VerifyJob>) {
+    async fn run(self, jobs: Vec<PartitionToVerify>) {
         // Once the source is found to be unreachable, the remaining partitions fail at once instead of each waiting for a timeout.
         let mut unreachable = None;
         for job in jobs {
@@ -126,7 +126,7 @@ impl Verifier {
     }
 
     /// Compares one partition on both clusters. Fails with the first difference, or with the error that prevents reading it.
-    async fn compare(&self, job: &VerifyJob) -> Result<(), VerifyError> {
+    async fn compare(&self, job: &PartitionToVerify) -> Result<(), VerifyError> {
         let topic_partition = &job.topic_partition;
         // Read the local offsets first: the source can only advance in the meantime, so it must not appear to be behind.
         let mut here = LogReader::open(&self.target, topic_partition, VerifyError::Target).await?;
@@ -142,7 +142,7 @@ impl Verifier {
             ));
         }
         self.result.lock().lag += (source.end - until.max(source.next)).max(0).unsigned_abs();
-        let mut comparison = Comparison::new(job.is_compacted);
+        let mut comparison = PartitionComparison::new(job.is_compacted);
         for side in [&mut here, &mut source] {
             (side.next, side.log_start, side.stable) = (from, from, until);
         }
@@ -159,7 +159,7 @@ impl Verifier {
             self.result
                 .lock()
                 .warnings
-                .push(format!("of {topic_partition}, the last values of only {KEYS_MAX} keys were compared"));
+                .push(format!("of {topic_partition}, the last values of only {COMPARED_KEYS_MAX} keys were compared"));
         }
         let Some(difference) = comparison.latest_value_mismatch() else { return Ok(()) };
         // The keys' latest values may differ harmlessly if either side has newer records or a higher log start offset by now, so read the
@@ -181,14 +181,14 @@ impl Verifier {
 
 /// Compares the buffered batches of both sides in offset order. Returns the number of the source's records and bytes that were compared.
 fn compare_buffered(
-    comparison: &mut Comparison,
+    comparison: &mut PartitionComparison,
     source: &mut LogReader<'_>,
     here: &mut LogReader<'_>,
 ) -> Result<(u64, u64), Mismatch> {
     let (mut records, mut bytes, log_start) = (0, 0, source.log_start.max(here.log_start));
     let offsets =
         |fetched: &FetchedBatch| fetched.batch.header().base_offset..fetched.batch.header().next_offset();
-    while source.is_ready() && here.is_ready() {
+    while source.has_batch_or_finished() && here.has_batch_or_finished() {
         let (source_next, local_next) =
             (source.batches.front().map(offsets), here.batches.front().map(offsets));
         let source_next = source.batches.pop_front_if(|_| {
@@ -267,14 +267,14 @@ impl<'a> LogReader<'a> {
     }
 
     /// Returns true if the next batch is buffered, or there are no more batches to read.
-    fn is_ready(&self) -> bool {
+    fn has_batch_or_finished(&self) -> bool {
         !self.batches.is_empty() || self.next >= self.stable
     }
 
     async fn fill(&mut self) -> Result<(), VerifyError> {
         let clock = &self.client.env().clock;
         let deadline = clock.monotonic() + self.client.timeout();
-        while !self.is_ready() {
+        while !self.has_batch_or_finished() {
             let before = self.next;
             let last_error = match Box::pin(self.read()).await {
                 Ok(()) if self.next > before => continue,
@@ -306,7 +306,7 @@ impl<'a> LogReader<'a> {
             leader_epoch: -1,
             offset: self.next,
         };
-        let (mut responses, _) = fetch(self.client, partition.leader, &[request], 0, RESPONSE_BYTES).await?;
+        let (mut responses, _) = fetch(self.client, partition.leader, &[request], 0, FETCH_RESPONSE_BYTES).await?;
         let Some(response) = responses.pop().flatten() else { return Ok(()) };
         if response.error == ErrorCode::OFFSET_OUT_OF_RANGE {
             self.log_start =

@@ -87,12 +87,12 @@ impl Cursor {
     }
 
     /// Returns true once the source has shown that its log is the one that was copied.
-    pub(crate) fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_source_log_confirmed(&self) -> bool {
         self.unconfirmed.is_none()
     }
 
     /// Returns true if an aborted transaction still lacks its marker, although everything up to `source_end` was copied.
-    pub(crate) fn lacks_marker(&self, source_end: Offset) -> bool {
+    pub(crate) fn lacks_abort_marker(&self, source_end: Offset) -> bool {
         !self.aborting.is_empty() && self.end >= source_end
     }
 
@@ -144,14 +144,14 @@ impl Cursor {
                 }
                 continue;
             }
-            let is_aborted = self.track_aborted(&fetched)?;
+            let is_aborted = self.track_aborted_transaction(&fetched)?;
             write.bytes += fetched.batch.bytes().len();
             write.steps.push(MirrorStep::Append { after: self.end, batch: fetched.batch, is_aborted });
             self.end = header.next_offset();
         }
         // Follow the source's log start offset only once confirmed: until then, the source's log may be a different one.
         let to = source_start.min(self.end);
-        if to > self.start && self.is_confirmed() {
+        if to > self.start && self.is_source_log_confirmed() {
             write.steps.push(MirrorStep::Start { after: self.end, to });
             self.start = to;
         }
@@ -159,7 +159,7 @@ impl Cursor {
     }
 
     /// Returns whether a batch starts, continues or ends an aborted transaction, and tracks the producers that have one open.
-    fn track_aborted(
+    fn track_aborted_transaction(
         &mut self,
         FetchedBatch { batch, is_aborted, marker }: &FetchedBatch,
     ) -> Result<bool, CopyError> {

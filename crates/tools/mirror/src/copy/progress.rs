@@ -77,7 +77,7 @@ impl Progress {
         report
     }
 
-    pub(crate) fn source_ends(&self, host: &Host) -> EndOffsets {
+    pub(crate) fn source_end_offsets(&self, host: &Host) -> EndOffsets {
         let (image, mut ends) = (host.image(), EndOffsets::new());
         for (id, progress) in self.partitions.lock().iter() {
             if let Some((topic, end)) = image.topic(id.topic).zip(progress.source_end) {

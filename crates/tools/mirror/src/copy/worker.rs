@@ -28,9 +28,9 @@ const FETCH_WAIT_MS: i32 = 500;
 const PARTITION_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(300));
 /// Each new cursor holds its partition's last batch until it is compared with the source. No more cursors are opened while those batches
 /// exceed this size.
-const HELD_BYTES_MAX: usize = 16 << 20;
+const UNCONFIRMED_BATCH_BYTES_MAX: usize = 16 << 20;
 /// The number of cursors that are opened concurrently.
-const OPEN_CONCURRENCY: usize = 16;
+const CURSOR_OPEN_CONCURRENCY: usize = 16;
 
 /// The partitions that a worker copies, and its fetch size.
 #[derive(Debug, Clone, Default)]
@@ -50,7 +50,7 @@ struct PartitionState {
 /// The writes for one fetch response that are still to be applied, and the size of the response's frame.
 type PendingWrites = (Vec<(PartitionId, PartitionWrite)>, usize);
 
-pub(super) struct Worker {
+pub(super) struct FetchWorker {
     copier: Arc<Copier>,
     /// A client of the source with its own connection, so that no other request waits behind a long-polling fetch.
     source: Client,
@@ -62,7 +62,7 @@ pub(super) struct Worker {
     last_served: Option<PartitionId>,
 }
 
-impl Worker {
+impl FetchWorker {
     pub(super) fn new(copier: Arc<Copier>, leader: i32) -> Self {
         let source = copier.source.apart();
         Self { copier, source, leader, partition_states: BTreeMap::new(), bytes_max: 0, last_served: None }
@@ -129,8 +129,8 @@ impl Worker {
             .filter_map(|slot| slot.cursor.as_ref())
             .map(Cursor::held_bytes)
             .sum();
-        for ids in due.chunks(OPEN_CONCURRENCY) {
-            if held > HELD_BYTES_MAX {
+        for ids in due.chunks(CURSOR_OPEN_CONCURRENCY) {
+            if held > UNCONFIRMED_BATCH_BYTES_MAX {
                 break;
             }
             for (id, tail) in ids.iter().zip(join_all(ids.iter().map(|id| copier.host.tail(*id))).await) {
@@ -220,12 +220,12 @@ impl Worker {
             let advanced = cursor.advance(&response);
             self.copier
                 .progress
-                .update(id, |progress| progress.is_confirmed = advanced.is_ok() && cursor.is_confirmed());
+                .update(id, |progress| progress.is_confirmed = advanced.is_ok() && cursor.is_source_log_confirmed());
             match advanced {
                 Ok(write) if write.steps.is_empty() => {
                     // A missing marker is only a transient error here, because a new leader's high watermark may lag.
                     let error = cursor
-                        .lacks_marker(response.end)
+                        .lacks_abort_marker(response.end)
                         .then(|| CopyError::LostMarker(response.end).to_string());
                     self.copier.progress.update(id, |progress| progress.error = error);
                 }

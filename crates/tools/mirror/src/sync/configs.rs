@@ -40,7 +40,7 @@ fn is_cluster_specific(name: &str) -> bool {
 
 /// Why a configuration of the source's topic is not copied.
 #[derive(Debug, thiserror::Error)]
-enum NotCopied {
+enum ConfigSkipReason {
     #[error("it is about the source's brokers or stores")]
     Local,
     #[error("Klamm has no such key")]
@@ -50,16 +50,16 @@ enum NotCopied {
 }
 
 /// Returns the configuration to set on the local topic, and a message with the reason for each key that is not copied.
-pub(super) fn translate(entries: &[ConfigEntry], defaults: &Configs) -> (Configs, Vec<String>) {
+pub(super) fn configs_for_target(entries: &[ConfigEntry], defaults: &Configs) -> (Configs, Vec<String>) {
     let (mut configs, mut skipped) = (Configs::new(), Vec::new());
     for ConfigEntry { name, value, is_topic_override } in entries {
         if !is_topic_override && !ALWAYS_COPIED_KEYS.contains(&name.as_str()) {
             continue;
         }
         let canonical = match topic_config::find(name) {
-            Some(_) if is_cluster_specific(name) => Err(NotCopied::Local),
-            Some(config) => config.value_type.canonical(name, value).map_err(NotCopied::Invalid),
-            None => Err(NotCopied::UnknownKey),
+            Some(_) if is_cluster_specific(name) => Err(ConfigSkipReason::Local),
+            Some(config) => config.value_type.canonical(name, value).map_err(ConfigSkipReason::Invalid),
+            None => Err(ConfigSkipReason::UnknownKey),
         };
         match canonical {
             Ok(value) if *is_topic_override || defaults.get(name) != Some(&value) => {
@@ -105,7 +105,7 @@ mod tests {
             is_topic_override,
         });
         let (desired, skipped) =
-            translate(&entries, &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]));
+            configs_for_target(&entries, &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]));
         assert_eq!(desired, configs(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]));
         assert!(
             skipped[0].starts_with("remote.storage.enable")

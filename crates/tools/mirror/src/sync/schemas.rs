@@ -1,4 +1,4 @@
-//! Copies the source's schema registry with its ids, as `klamm schema import` does.
+//! Copies the source's schema registry with its ids, as `klamm schema import_schemas` does.
 
 use std::sync::atomic::AtomicBool;
 
@@ -20,7 +20,7 @@ impl SyncRound<'_> {
     ) {
         if sync_state.schemas.is_none() || self.purpose != (RoundPurpose::Follow { with_schemas: false }) {
             sync_state.schemas = None;
-            match self.import().await {
+            match self.import_schemas().await {
                 Ok(Report { copied, present, conflicts, failures, .. }) => {
                     let conflicts =
                         conflicts.into_iter().map(|conflict| format!("no schema is copied: {conflict}"));
@@ -50,7 +50,7 @@ impl SyncRound<'_> {
         }
     }
 
-    async fn import(&self) -> Result<Report, Error> {
+    async fn import_schemas(&self) -> Result<Report, Error> {
         let source = match &self.stored.settings.registry {
             Some(Registry { url, ca }) => {
                 RegistryClient::at_url_trusting(&url.0, ca.as_deref().map(str::as_bytes), self.source.env())?

@@ -20,8 +20,8 @@ use crate::{error::SyncError, patterns, source};
 const ACLS_PER_REQUEST: usize = 500;
 
 /// The prefix of the keys that mark ACLs as imported. Each key is a JSON array whose first item is the kind, `acl` or `quota`.
-const ACL_KEY_PREFIX: &str = r#"["acl""#;
-const QUOTA_KEY_PREFIX: &str = r#"["quota""#;
+const IMPORTED_ACL_KEY_PREFIX: &str = r#"["acl""#;
+const IMPORTED_QUOTA_KEY_PREFIX: &str = r#"["quota""#;
 
 fn acl_key(acl: &Acl) -> String {
     let codes = [acl.resource.code(), acl.pattern.code(), acl.operation.code(), acl.permission.code()];
@@ -105,7 +105,7 @@ impl SyncRound<'_> {
         }
     }
 
-    fn imported(&self, kind: &str) -> BTreeSet<String> {
+    fn imported_keys(&self, kind: &str) -> BTreeSet<String> {
         let image = self.host.image();
         let keys = image.mirrors().get(self.name).into_iter().flat_map(|mirror| &mirror.imported);
         keys.filter(|key| key.starts_with(kind)).cloned().collect()
@@ -132,7 +132,7 @@ impl SyncRound<'_> {
             let is_denial = acl.permission == Permission::Deny;
             is_denial
                 || !names_a_topic
-                || patterns::selects(&self.stored.settings, &acl.name)
+                || patterns::is_topic_selected(&self.stored.settings, &acl.name)
                 || is_mirrored(&acl.name)
         });
         let local: BTreeSet<_> = image.roles().iter().map(|membership| membership.role).collect();
@@ -160,7 +160,7 @@ impl SyncRound<'_> {
             return Ok(());
         }
         let (at_target, imported) =
-            (acls(self.target).await.map_err(SyncError::Target)?, self.imported(ACL_KEY_PREFIX));
+            (acls(self.target).await.map_err(SyncError::Target)?, self.imported_keys(IMPORTED_ACL_KEY_PREFIX));
         let new: Vec<_> = at_source.keys().filter(|key| !at_target.contains_key(*key)).collect();
         let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
         self.set_imported(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
@@ -181,7 +181,7 @@ impl SyncRound<'_> {
         outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
         let (at_target, imported) =
-            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported(QUOTA_KEY_PREFIX));
+            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported_keys(IMPORTED_QUOTA_KEY_PREFIX));
         let differing = at_source.keys().filter(|key| at_target.get(*key) != at_source.get(*key));
         let (kept, changed): (Vec<_>, Vec<_>) =
             differing.partition(|key| at_target.contains_key(*key) && !imported.contains(*key));

@@ -32,7 +32,7 @@ const TOPICS_PER_DESCRIBE: usize = 200;
 enum TopicSyncError {
     #[error("it exists here already; delete it to have it copied")]
     Exists,
-    #[error("{}", source::RECREATED)]
+    #[error("{}", source::TOPIC_RECREATED_MESSAGE)]
     Recreated,
     /// This cluster does not accept the topic's name, size or configuration.
     #[error(transparent)]
@@ -44,7 +44,7 @@ enum TopicSyncError {
 
 /// Why the source does not return a topic's configuration.
 #[derive(Debug, thiserror::Error)]
-enum DescribeError {
+enum DescribeConfigsError {
     #[error("the mirror needs the right DescribeConfigs on it")]
     Denied,
     #[error("{0}")]
@@ -74,9 +74,9 @@ impl SyncRound<'_> {
             for topic in chunk {
                 match described.get(&topic.name) {
                     Some(Ok(entries)) => {
-                        let (configs, keys) = configs::translate(entries, &defaults);
+                        let (configs, keys) = configs::configs_for_target(entries, &defaults);
                         keys.into_iter()
-                            .for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
+                            .for_each(|key| skipped_configs.mirrored_topic(key).or_default().push(&topic.name));
                         ready.push((*topic, configs));
                     }
                     // Skip a topic whose configuration is unknown: without its retention settings, this cluster might delete its records.
@@ -114,7 +114,7 @@ impl SyncRound<'_> {
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
     }
 
-    fn entry<'a>(&self, image: &'a Cluster, topic: &str) -> Option<&'a MirroredTopic> {
+    fn mirrored_topic<'a>(&self, image: &'a Cluster, topic: &str) -> Option<&'a MirroredTopic> {
         image.mirrors().get(self.name)?.topics.get(topic)
     }
 
@@ -135,9 +135,9 @@ impl SyncRound<'_> {
                 ));
             }
         }
-        let is_wanted = |topic: &&Topic| match self.entry(image, &topic.name) {
+        let is_wanted = |topic: &&Topic| match self.mirrored_topic(image, &topic.name) {
             Some(entry @ MirroredTopic { phase: MirrorPhase::Promoting | MirrorPhase::Promoted, .. }) => {
-                let is_missing = image.topic(entry.id).is_none() && patterns::selects(settings, &topic.name);
+                let is_missing = image.topic(entry.id).is_none() && patterns::is_topic_selected(settings, &topic.name);
                 if is_missing && !self.is_dry_run() {
                     warnings.push(format!(
                         "topic {} was promoted and deleted; `klamm mirror start` copies it again",
@@ -149,7 +149,7 @@ impl SyncRound<'_> {
             Some(entry) if image.topic(entry.id).is_some() => {
                 entry.phase == MirrorPhase::Mirroring || self.is_dry_run()
             }
-            _ => patterns::selects(settings, &topic.name),
+            _ => patterns::is_topic_selected(settings, &topic.name),
         };
         public().filter(is_wanted).filter(|topic| !topic.partitions.is_empty()).collect()
     }
@@ -157,7 +157,7 @@ impl SyncRound<'_> {
     async fn describe(
         &self,
         topics: &[&Topic],
-    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, DescribeError>>, SyncError> {
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, DescribeConfigsError>>, SyncError> {
         let resource = |topic: &&Topic| DescribeConfigsResource {
             resource_type: RESOURCE_TYPE_TOPIC,
             resource_name: topic.name.clone().into(),
@@ -178,8 +178,8 @@ impl SyncRound<'_> {
             });
             let entries = match result.error_code {
                 ErrorCode::NONE => Ok(entries.collect()),
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(DescribeError::Denied),
-                code => Err(DescribeError::Refused(code)),
+                ErrorCode::TOPIC_AUTHORIZATION_FAILED => Err(DescribeConfigsError::Denied),
+                code => Err(DescribeConfigsError::Refused(code)),
             };
             described.insert(result.resource_name.into_owned(), entries);
         }
@@ -194,7 +194,7 @@ impl SyncRound<'_> {
     ) -> Result<(), TopicSyncError> {
         let (name, count) = (topic.name.as_str(), i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX));
         let Some((entry, here)) =
-            self.entry(image, name).and_then(|entry| Some((entry, image.topic(entry.id)?)))
+            self.mirrored_topic(image, name).and_then(|entry| Some((entry, image.topic(entry.id)?)))
         else {
             if image.topic_named(name).is_some() {
                 return Err(TopicSyncError::Exists);
@@ -209,10 +209,10 @@ impl SyncRound<'_> {
                 .await
                 .map_err(TopicSyncError::Change);
         };
-        if source::is_recreated(entry.source_id, topic.id.0) {
+        if source::is_topic_recreated(entry.source_id, topic.id.0) {
             if !self.is_dry_run() {
                 let failed = MirroredTopic {
-                    phase: MirrorPhase::Failed(source::RECREATED.to_owned()),
+                    phase: MirrorPhase::Failed(source::TOPIC_RECREATED_MESSAGE.to_owned()),
                     ..entry.clone()
                 };
                 self.host
@@ -222,7 +222,7 @@ impl SyncRound<'_> {
                 tracing::error!(
                     mirror = self.name,
                     topic = name,
-                    why = source::RECREATED,
+                    why = source::TOPIC_RECREATED_MESSAGE,
                     "a mirrored topic has failed"
                 );
             }
@@ -276,7 +276,7 @@ impl SyncRound<'_> {
         let here = |(topic_partition, end): (&TopicPartition, &i64)| {
             Some((
                 PartitionId {
-                    topic: self.entry(&image, &topic_partition.topic)?.id,
+                    topic: self.mirrored_topic(&image, &topic_partition.topic)?.id,
                     index: topic_partition.partition,
                 },
                 *end,
@@ -303,7 +303,7 @@ impl SyncRound<'_> {
                 leader_epoch: -1,
                 offset,
             };
-            by_leader.entry(first.leader).or_default().push(request);
+            by_leader.mirrored_topic(first.leader).or_default().push(request);
         }
         for (leader, requests) in by_leader {
             let (responses, _) =

@@ -94,7 +94,7 @@ fn follows_the_aborted_transactions_that_the_source_reports() {
 
     let mut cursor = empty_cursor();
     steps(&mut cursor, &PartitionResponse { aborted: vec![(0, 1)], ..fetch_response(0, 9, &log[..1]) });
-    assert!(cursor.lacks_marker(1) && !cursor.lacks_marker(9));
+    assert!(cursor.lacks_abort_marker(1) && !cursor.lacks_abort_marker(9));
     assert_eq!(
         cursor.advance(&fetch_response(0, 9, &[transactional(1, 8)])).unwrap_err(),
         CopyError::LostMarker(8)

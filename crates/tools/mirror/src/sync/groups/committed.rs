@@ -11,10 +11,10 @@ use klamm_protocol::{
 };
 
 /// The last version of OffsetFetch and OffsetCommit that identifies topics by name rather than by id.
-const LAST_VERSION_WITH_NAMES: i16 = 9;
+const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 9;
 /// The first version of OffsetFetch with `require_stable`, and (below) the first that takes a list of groups.
-const FIRST_VERSION_WITH_STABLE: i16 = 7;
-const FIRST_VERSION_WITH_GROUPS: i16 = 8;
+const FIRST_VERSION_WITH_REQUIRE_STABLE: i16 = 7;
+const FIRST_VERSION_WITH_GROUP_LIST: i16 = 8;
 
 /// Committed offsets by partition, each with its metadata string.
 pub(super) type Offsets = BTreeMap<TopicPartition, (Offset, String)>;
@@ -55,18 +55,18 @@ fn parse_response(response: &OffsetFetchResponse<'_>) -> (Offsets, ErrorCode) {
     (offsets, codes.into_iter().find(|code| code.is_err()).unwrap_or_default())
 }
 
-fn check(code: ErrorCode, what: &str) -> Result<(), Error> {
+fn check_error_code(code: ErrorCode, what: &str) -> Result<(), Error> {
     if code.is_ok() { Ok(()) } else { Err(Error::Refused { what: what.to_owned(), code, message: None }) }
 }
 
 /// Fetches all committed offsets of a group. With `require_stable`, it fails while an open transaction has pending offsets of the group.
 pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
-    let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_NAMES).await?;
+    let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_TOPIC_NAMES).await?;
     let mut request = OffsetFetchRequest {
-        require_stable: require_stable && version >= FIRST_VERSION_WITH_STABLE,
+        require_stable: require_stable && version >= FIRST_VERSION_WITH_REQUIRE_STABLE,
         ..Default::default()
     };
-    if version >= FIRST_VERSION_WITH_GROUPS {
+    if version >= FIRST_VERSION_WITH_GROUP_LIST {
         request.groups =
             vec![OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() }];
     } else {
@@ -84,7 +84,7 @@ pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> 
     } else {
         "reading them"
     };
-    check(code, what).map(|()| offsets)
+    check_error_code(code, what).map(|()| offsets)
 }
 
 /// Commits offsets as an admin client does, without a generation. A group that has members rejects this.
@@ -113,8 +113,8 @@ pub(super) async fn write(client: &Client, group: &str, offsets: &Offsets) -> Re
         let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
         partitions.map(|partition| partition.error_code).find(|code| code.is_err()).unwrap_or_default()
     };
-    check(
-        code(&client.call_coordinator(group, &request, LAST_VERSION_WITH_NAMES, code).await?.get()?),
+    check_error_code(
+        code(&client.call_coordinator(group, &request, LAST_VERSION_WITH_TOPIC_NAMES, code).await?.get()?),
         "committing them here",
     )
 }
