@@ -444,7 +444,7 @@ impl Stores {
     /// Records the cluster's format level in this broker's data directories.
     pub(crate) async fn raise_format_level(&self, level: FormatLevel) -> Result<(), FolderError> {
         for folder in self.folders.values() {
-            folder.raise(&*self.env.disk, level).await?;
+            folder.raise_format(&*self.env.disk, level).await?;
         }
         if let Some(replicas) = &self.replicas {
             replicas.set_format_level(level);

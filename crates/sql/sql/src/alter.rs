@@ -25,7 +25,7 @@ use crate::{
     entry::{Entry, Format, Layout},
     lock::with_lock,
     scope::Scope,
-    syntax::{defaults_of, name_of},
+    syntax::{column_defaults, unqualified_table_name},
     topic::hidden,
 };
 
@@ -81,11 +81,11 @@ impl Scope {
             columns.push(column_def.clone());
             if_not_exists_flags.push(*if_not_exists);
         }
-        let defaults = defaults_of(&columns);
+        let defaults = column_defaults(&columns);
         let table = CreateTableBuilder::new(Ident::new("new table").into()).columns(columns).build();
         let fields = self.plan_columns(table).await?.input.schema().fields().clone();
         Ok(NewColumns {
-            table: name_of(&statement.name)?,
+            table: unqualified_table_name(&statement.name)?,
             if_exists: statement.if_exists,
             columns: fields.iter().cloned().zip(if_not_exists_flags).collect(),
             defaults,
@@ -98,7 +98,7 @@ impl Scope {
             Some(entry) => entry,
             None if self.has_topic(name).await? => return reject_undeclared_columns(name),
             None if new.if_exists => return Ok(()),
-            None => return Err(self.not_found(name).await),
+            None => return Err(self.table_not_found_error(name).await),
         };
         self.check(Access::Alter, name)?;
         match &entry {
@@ -107,7 +107,7 @@ impl Scope {
                     (self.shared.store()?.table(&definition.id), Arc::new(self.context.state()));
                 delta.write(&state, |table| self.add_to_table(table, &new).boxed()).await?;
             }
-            Entry::Topic { topic, .. } => Box::pin(self.add_to_topic(topic, new.clone())).await?,
+            Entry::Topic { topic, .. } => Box::bind_table(self.add_to_topic(topic, new.clone())).await?,
             other => return plan_err!("{name} is a {}: create it again with the new column", other.kind()),
         }
         self.shared.host.audit(&self.caller, "altered", entry.kind(), name);
@@ -143,7 +143,7 @@ impl Scope {
             values.push(value);
         }
         let rows = has_values.then(|| rows.select(values)).transpose()?;
-        Box::pin(delta::redefine(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
+        Box::bind_table(delta::redefine(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
     }
 
     /// Returns true if the default value evaluates to NULL. Evaluating it also rejects a default that does not fit its column, even if the
@@ -192,7 +192,7 @@ impl Scope {
             }
             store.replace(name, &Entry::Topic { topic, layout, debezium }).await
         };
-        with_lock(&self.shared, &name, Box::pin(change)).await
+        with_lock(&self.shared, &name, Box::bind_table(change)).await
     }
 }
 

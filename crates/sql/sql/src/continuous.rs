@@ -74,7 +74,7 @@ impl View {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
-        let pipeline = Box::pin(Pipeline::plan(scope, &query)).await?;
+        let pipeline = Box::bind_table(Pipeline::plan(scope, &query)).await?;
         let emit = match (options.text("emit").unwrap_or("changes"), &pipeline.grouped) {
             ("final" | "changes", None) => Emit::Final,
             ("changes", Some(grouped)) if grouped.per_group.joins_tables => {
@@ -90,7 +90,7 @@ impl View {
             (other, _) => return plan_err!("emit is '{other}'; expected 'final' or 'changes'"),
         };
         let view = Self {
-            id: scope.shared.new_id(name),
+            id: scope.shared.new_table_id(name),
             is_paused: false,
             query,
             has_double_floats: true,
@@ -110,7 +110,7 @@ impl View {
             return plan_err!("the source, the results and the dead letters of a view need a topic each");
         }
         view.check_permissions(scope)?;
-        if Box::pin(has_schemas(&scope.shared, &view.topic)).await? {
+        if Box::bind_table(has_schemas(&scope.shared, &view.topic)).await? {
             return plan_err!(
                 "a view writes plain JSON, and the records of {} have schemas in the registry; name another topic",
                 view.topic

@@ -44,8 +44,8 @@ use crate::{
     error::broker_error,
     options::Options,
     scope::Scope,
-    size::check_types,
-    topic::{TopicTable, in_microseconds},
+    size::check_type_sizes,
+    topic::{TopicTable, with_microsecond_timestamps},
 };
 
 /// The number of newest records that are sampled from each partition before a statement is planned.
@@ -102,7 +102,7 @@ pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options:
     let debezium = Debezium { columns, has_base64_decimals };
     let layout = Layout::declared(scope, &topic, "bytes", None, &Fields::empty()).await?;
     let table = ChangesTable::open(scope, name, &topic, layout.clone(), &debezium).await?;
-    check_types(table.schema.fields())?;
+    check_type_sizes(table.schema.fields())?;
     if debezium.columns.is_empty() && table.source.sample(scope).await?.has_inferred() {
         scope.progress.warnings.note(&format!(
             "the events of {topic} have no schema, so dates and times may show as numbers, and decimals as base64; declared columns convert them"
@@ -147,13 +147,13 @@ impl ChangesTable {
             debezium.columns.iter().map(|(name, data_type)| Ok(Field::new(name, data_type.parse()?, true)));
         let source = Arc::new(ChangeSource {
             name: name.to_owned(),
-            topic: TopicTable::pinned(scope, topic, layout).await?,
+            topic: TopicTable::open_with_fixed_layout(scope, topic, layout).await?,
             declared: declared.collect::<Result<_>>()?,
             has_base64_decimals: debezium.has_base64_decimals,
             shapes: scope.shared.caches.get(),
             progress: Arc::clone(&scope.progress),
         });
-        let mut fields: Fields = source.declared.iter().map(|field| in_microseconds(field)).collect();
+        let mut fields: Fields = source.declared.iter().map(|field| with_microsecond_timestamps(field)).collect();
         if fields.is_empty() {
             let mut shape = source.sample(scope).await?;
             if shape.fields(false).is_empty() {
@@ -223,7 +223,7 @@ impl ChangeSource {
             );
         }
         let fields = shape.fields(self.progress.guesses.keeps_times_as_text());
-        check_types(&fields).map(|()| fields)
+        check_type_sizes(&fields).map(|()| fields)
     }
 
     /// Checks that the columns found in all events are among the `assumed` ones. Otherwise it caches them, and fails with a request to

@@ -61,7 +61,7 @@ impl Scope {
             entry,
             staged,
         );
-        let replaced = with_lock(&self.shared, name, Box::pin(publish)).await?;
+        let replaced = with_lock(&self.shared, name, Box::bind_table(publish)).await?;
         self.discard(replaced).await
     }
 
@@ -69,16 +69,16 @@ impl Scope {
         Ok(match object {
             NewObject::Entry(entry) => (entry, None),
             NewObject::Table { plan, defaults } => {
-                let (table, staged) = Box::pin(table::create(self, name, plan, defaults)).await?;
+                let (table, staged) = Box::bind_table(table::create(self, name, plan, defaults)).await?;
                 (Entry::Table(table), Some(staged))
             }
             NewObject::Materialized { query, options } => {
-                Box::pin(self.reject_change_event_tables(&query)).await?;
-                let (view, staged) = Box::pin(View::create(self, name, query, &options)).await?;
+                Box::bind_table(self.reject_change_event_tables(&query)).await?;
+                let (view, staged) = Box::bind_table(View::create(self, name, query, &options)).await?;
                 (Entry::Materialized(Box::new(view)), Some(staged))
             }
             NewObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
-                (Box::pin(debezium::define(self, name, columns.schema().fields(), &options)).await?, None)
+                (Box::bind_table(debezium::define(self, name, columns.schema().fields(), &options)).await?, None)
             }
             NewObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
                 return plan_err!("only the format debezium has a decimal_handling_mode");
@@ -127,7 +127,7 @@ impl Scope {
                         "{name} is a topic: `klamm topic delete {name}` deletes it with its records"
                     );
                 }
-                None => return Err(self.not_found(name).await),
+                None => return Err(self.table_not_found_error(name).await),
             }
         }
         for name in found {

@@ -81,7 +81,7 @@ impl Delta {
     /// Loads the latest version of the table.
     pub(crate) async fn load(&self) -> Result<DeltaTable> {
         let mut table = self.cached.lock().clone();
-        Box::pin(table.update_state()).await?;
+        Box::bind_table(table.update_state()).await?;
         self.cached.lock().clone_from(&table);
         Ok(table)
     }
@@ -119,7 +119,7 @@ impl Delta {
             let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
             let properties = Properties::of(&table)?;
             if !properties.indexes.is_empty() {
-                return Box::pin(rewrite::merge_sorted(&table, &properties, state)).await;
+                return Box::bind_table(rewrite::merge_sorted(&table, &properties, state)).await;
             }
             table.optimize().with_target_size(MERGED_FILE_BYTES).with_session_state(state).await?;
             Ok(())

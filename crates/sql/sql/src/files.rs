@@ -1,6 +1,6 @@
 //! Reads Parquet, Avro, CSV and JSON files from local directories and object stores.
 //!
-//! Invariant: every location that a statement names passes [`Shared::admit_file`](crate::shared::Shared::admit_file), and only files below
+//! Invariant: every location that a statement names passes [`Shared::authorize_file_access`](crate::shared::Shared::authorize_file_access), and only files below
 //! that location are read.
 //!
 //! Code map: `listing` finds each `file`, and `format` detects the format. `hive` derives columns from directory names, and `union` merges
@@ -57,10 +57,10 @@ impl Scope {
         if Format::of_name(name).is_some() || name.contains(['/', '*']) {
             return self.requested_table(request).await.map(Some);
         }
-        if !name.contains('.') || self.shared.admit_file(&self.caller, Access::Read, name).is_err() {
+        if !name.contains('.') || self.shared.authorize_file_access(&self.caller, Access::Read, name).is_err() {
             return Ok(None);
         }
-        Box::pin(FileTable::open(self, request)).await
+        Box::bind_table(FileTable::open(self, request)).await
     }
 
     /// Opens the table that a `CREATE EXTERNAL TABLE` defines.
@@ -72,11 +72,11 @@ impl Scope {
             return plan_err!("an external table can't be UNBOUNDED: use a topic");
         }
         for location in &table.locations {
-            self.shared.admit_file(&self.caller, Access::Read, location)?;
+            self.shared.authorize_file_access(&self.caller, Access::Read, location)?;
         }
         let (mut table, request) = (CreateExternalTable::clone(table), external_table_request(table)?);
         if let Some(request) = request {
-            if let Some(found) = Box::pin(FileTable::open(self, request)).await? {
+            if let Some(found) = Box::bind_table(FileTable::open(self, request)).await? {
                 return Ok(found);
             }
             // There are no files yet, so fall back to DataFusion's listing table, without the options for Klamm's readers.
@@ -95,7 +95,7 @@ impl Scope {
 
     async fn requested_table(&self, request: FileRequest) -> Result<Arc<dyn TableProvider>> {
         let missing = format!("there is no file {}", request.locations.join(", "));
-        Box::pin(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.because(missing))
+        Box::bind_table(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.because(missing))
     }
 }
 

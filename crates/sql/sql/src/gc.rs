@@ -73,7 +73,7 @@ impl EntryData {
     /// Deletes the table's files, and a view's state topic and group. It is safe to repeat.
     pub(crate) async fn delete(&self, shared: &Shared) -> Result<()> {
         if self.is_view {
-            Box::pin(delete_view_state(shared, &self.id)).await?;
+            Box::bind_table(delete_view_state(shared, &self.id)).await?;
         }
         remove_interrupted_puts(shared, &self.id).await?;
         shared.store()?.remove_table(&self.id).await

@@ -26,7 +26,7 @@ use crate::{
     delta::{self, Index, Properties},
     entry::Entry,
     scope::Scope,
-    syntax::name_of,
+    syntax::unqualified_table_name,
     table::StoredTable,
 };
 
@@ -66,8 +66,8 @@ impl NewIndex {
             ),
         };
         Ok(Self {
-            table: name_of(&statement.table_name)?,
-            name: statement.name.as_ref().map(name_of).transpose()?,
+            table: unqualified_table_name(&statement.table_name)?,
+            name: statement.name.as_ref().map(unqualified_table_name).transpose()?,
             columns: statement.columns.iter().map(column).collect::<Result<_>>()?,
             if_not_exists: statement.if_not_exists,
         })
@@ -123,7 +123,7 @@ impl Scope {
         let table = &new.table;
         let id = match self.entry(table).await? {
             Some(Entry::Table(definition)) => definition.id,
-            None if !self.has_topic(table).await? => return Err(self.not_found(table).await),
+            None if !self.has_topic(table).await? => return Err(self.table_not_found_error(table).await),
             None | Some(Entry::Topic { debezium: None, .. }) => {
                 return plan_err!(
                     "{table} is a topic, and has no indexes: a lookup by _key uses the broker's filter; for other columns, copy it with CREATE TABLE … AS SELECT"
@@ -199,7 +199,7 @@ impl Scope {
                 true => None,
                 false => Some(self.context.read_table(delta::provider(&table, state).await?)?),
             };
-            Box::pin(delta::redefine(&table, Arc::clone(&schema), &new, rows)).await?;
+            Box::bind_table(delta::redefine(&table, Arc::clone(&schema), &new, rows)).await?;
             for unused in new.indexes.iter().filter(|index| new.method(index, &schema).is_none()) {
                 self.progress.warnings.note(&format!(
                     "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
@@ -255,7 +255,7 @@ impl Scope {
         let columns = [StringArray::from(vec!["index"; uses.len()]), StringArray::from(uses)];
         let rows =
             RecordBatch::try_new(Arc::clone(&schema), columns.map(|column| Arc::new(column) as _).into());
-        Box::pin(RecordBatchStreamAdapter::new(schema, plans.chain(stream::iter([rows.map_err(Into::into)]))))
+        Box::bind_table(RecordBatchStreamAdapter::new(schema, plans.chain(stream::iter([rows.map_err(Into::into)]))))
     }
 }
 

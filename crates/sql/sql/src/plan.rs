@@ -25,7 +25,7 @@ use crate::{
     options::Options,
     scope::Scope,
     show::Show,
-    syntax::{defaults_of, name_of},
+    syntax::{column_defaults, unqualified_table_name},
     topic::TopicTable,
 };
 
@@ -108,16 +108,16 @@ impl Scope {
                 );
             }
             Parsed::Statement(ansi) => match &**ansi {
-                Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
-                Ansi::CreateView(view) => return Box::pin(self.plan_view(view)).await,
+                Ansi::CreateTable(table) => return Box::bind_table(self.plan_table(table)).await,
+                Ansi::CreateView(view) => return Box::bind_table(self.plan_view(view)).await,
                 Ansi::AlterTable(table) => {
-                    return Box::pin(self.plan_alter(table)).await.map(Action::AddColumns);
+                    return Box::bind_table(self.plan_alter(table)).await.map(Action::AddColumns);
                 }
                 Ansi::CreateIndex(index) => return NewIndex::of(index).map(Action::CreateIndex),
                 Ansi::Drop { object_type: ObjectType::Index, names, table, if_exists, .. } => {
                     return Ok(Action::DropIndexes {
-                        names: names.iter().map(name_of).collect::<Result<_>>()?,
-                        table: table.as_ref().map(name_of).transpose()?,
+                        names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
+                        table: table.as_ref().map(unqualified_table_name).transpose()?,
                         if_exists: *if_exists,
                     });
                 }
@@ -128,7 +128,7 @@ impl Scope {
                     ..
                 } => {
                     return Ok(Action::Drop {
-                        names: names.iter().map(name_of).collect::<Result<_>>()?,
+                        names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
                         if_exists: *if_exists,
                     });
                 }
@@ -147,7 +147,7 @@ impl Scope {
         )?;
         // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
-        let (plan, defaults) = (self.plan_columns(plain).await?, defaults_of(&table.columns));
+        let (plan, defaults) = (self.plan_columns(plain).await?, column_defaults(&table.columns));
         let object = if options.is_empty() {
             NewObject::Table { plan, defaults }
         } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
@@ -161,7 +161,7 @@ impl Scope {
     /// Plans a `CREATE TABLE` without options.
     pub(crate) async fn plan_columns(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
         let parsed = Parsed::Statement(Box::new(Ansi::CreateTable(table)));
-        match Box::pin(self.plan_parsed(parsed, Assigner::Query)).await?.0 {
+        match Box::bind_table(self.plan_parsed(parsed, Assigner::Query)).await?.0 {
             LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) => Ok(plan),
             _ => plan_err!("this form of CREATE TABLE is not supported"),
         }
@@ -190,7 +190,7 @@ impl Scope {
     /// Plans an `INSERT` of JSON objects. A column that appears in none of the objects gets its default.
     pub(crate) async fn plan_insert(&self, name: &str, rows: &[Value]) -> Result<Action> {
         let Some(table) = self.resolve_insert_target(name).await? else {
-            return Err(self.not_found(name).await);
+            return Err(self.table_not_found_error(name).await);
         };
         let schema = table.schema();
         let is_given = |name: &str| {
@@ -207,7 +207,7 @@ impl Scope {
             return plan_err!("there is no batch");
         };
         let columns: Vec<_> = schema.fields().iter().map(|field| quoted(field.name())).collect();
-        self.pin("new rows", Arc::new(MemTable::try_new(schema, vec![rows])?));
+        self.bind_table("new rows", Arc::new(MemTable::try_new(schema, vec![rows])?));
         let insert =
             format!("INSERT INTO {} ({}) SELECT * FROM \"new rows\"", quoted(name), columns.join(", "));
         Ok(Action::Run(Box::new(self.plan_text(&insert).await?)))
@@ -226,7 +226,7 @@ fn create_action(
         (true, false) => IfExists::Replace,
         (true, true) => return plan_err!("OR REPLACE and IF NOT EXISTS exclude each other"),
     };
-    Ok(Action::Create { name: name_of(name)?, if_exists, object })
+    Ok(Action::Create { name: unqualified_table_name(name)?, if_exists, object })
 }
 
 pub(crate) fn is_query(plan: &LogicalPlan) -> bool {

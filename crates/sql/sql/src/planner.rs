@@ -28,24 +28,24 @@ use klamm_sql_core::{
 use crate::{
     Statement,
     scope::{Scope, unqualified_name},
-    size::{check_plan, check_statement},
+    size::{check_plan_size, check_cte_expansion},
     topic::{TopicTable, hidden, natural},
     usage,
 };
 
 impl Scope {
     pub(crate) async fn plan_text(&self, text: &str) -> Result<LogicalPlan> {
-        Ok(Box::pin(self.plan_parsed(Statement::one(text)?.parse()?, Assigner::Query)).await?.0)
+        Ok(Box::bind_table(self.plan_parsed(Statement::one(text)?.parse()?, Assigner::Query)).await?.0)
     }
 
     /// Resolves the target of an `INSERT`. A topic's inferred timestamp columns become text, so that strings are written exactly as given.
     pub(crate) async fn resolve_insert_target(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let table = self.find(name).await?;
         let topic = table.as_ref().and_then(|table| table.downcast_ref::<TopicTable>());
-        let Some(as_text) = topic.map(TopicTable::with_times_as_text).transpose()?.flatten() else {
+        let Some(as_text) = topic.map(TopicTable::with_timestamps_as_text).transpose()?.flatten() else {
             return Ok(table);
         };
-        self.pin(name, Arc::new(as_text));
+        self.bind_table(name, Arc::new(as_text));
         Ok(self.resolved_table(name))
     }
 
@@ -59,7 +59,7 @@ impl Scope {
             && source.visit(&mut ValuesFinder).is_break()
         {
             let query = Parsed::Statement(Box::new(Ansi::Query(source.clone())));
-            let (plan, _) = Box::pin(self.plan_parsed(query, Assigner::Query)).await?;
+            let (plan, _) = Box::bind_table(self.plan_parsed(query, Assigner::Query)).await?;
             // The source becomes a temporary view, whose columns need distinct names.
             let columns = plan
                 .schema()
@@ -68,7 +68,7 @@ impl Scope {
                 .enumerate()
                 .map(|(at, column)| col(column).alias(format!("column{at}")));
             let plan = LogicalPlanBuilder::from(plan.clone()).project(columns)?.build()?;
-            self.pin(NAME, Arc::new(ViewTable::new(plan, None)));
+            self.bind_table(NAME, Arc::new(ViewTable::new(plan, None)));
             *source = Parser::new(&GenericDialect {})
                 .try_with_sql(&format!("SELECT * FROM \"{NAME}\""))?
                 .parse_query()?;
@@ -79,7 +79,7 @@ impl Scope {
     /// Records how the plan uses inferred columns. Fails if the statement has to be planned again with timestamps as text.
     fn check_guesses(&self, state: &SessionState, plan: &LogicalPlan) -> Result<()> {
         let guesses = &self.progress.guesses;
-        if usage::uses_entire_objects(plan)? {
+        if usage::uses_whole_structs_or_lists(plan)? {
             guesses.note_takes_all_fields();
         }
         // An analyzer error is ignored here, because it occurs again when the statement runs.
@@ -98,9 +98,9 @@ impl Scope {
         mut parsed: Parsed,
         assigner: Assigner,
     ) -> Result<(LogicalPlan, Vec<Window>)> {
-        check_statement(&mut parsed)?;
-        Box::pin(self.plan_insert_source(&mut parsed)).await?;
-        Box::pin(self.resolve_file_calls(&mut parsed)).await?;
+        check_cte_expansion(&mut parsed)?;
+        Box::bind_table(self.plan_insert_source(&mut parsed)).await?;
+        Box::bind_table(self.resolve_file_calls(&mut parsed)).await?;
         exact::rewrite(&mut parsed)?;
         let state = Box::new(self.context.state());
         let mut missing = Vec::new();
@@ -133,19 +133,19 @@ impl Scope {
             let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
             Some((fields.iter().map(|field| field.name().clone()).collect(), topic.is_some()))
         });
-        hidden::hide(&mut parsed, |name| {
+        hidden::exclude_from_wildcards(&mut parsed, |name| {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
         });
         let windows = windows::expand(&mut parsed, assigner)?;
-        match Box::pin(names::plan(&state, parsed)).await {
+        match Box::bind_table(names::plan(&state, parsed)).await {
             Ok(plan) => {
-                check_plan(&plan)?;
+                check_plan_size(&plan)?;
                 self.check_guesses(&state, &plan).map(|()| (plan, windows))
             }
             // Report a missing name only if planning failed on it: it may also be a table function, or the object that the statement
             // creates.
             Err(error) => match missing.iter().find(|name| is_table_not_found(&error, name)) {
-                Some(name) => Err(self.not_found(name).await),
+                Some(name) => Err(self.table_not_found_error(name).await),
                 None => Err(error),
             },
         }

@@ -53,7 +53,7 @@ impl Scope {
         Ok(Some(match entry {
             Some(Entry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
             Some(Entry::Topic { topic, layout, debezium: Some(debezium) }) => {
-                Arc::new(Box::pin(ChangesTable::open(self, name, &topic, layout, &debezium)).await?)
+                Arc::new(Box::bind_table(ChangesTable::open(self, name, &topic, layout, &debezium)).await?)
             }
             Some(Entry::Topic { topic, layout, .. }) => {
                 Arc::new(TopicTable::declared(self, name, &topic, layout).await?)
@@ -65,7 +65,7 @@ impl Scope {
                 self.external_table(&self.plan_text(&statement).await?).await?
             }
             Some(Entry::Materialized(view)) => view.table(self).await?,
-            None if self.has_topic(name).await? => Arc::new(TopicTable::undeclared(self, name).await?),
+            None if self.has_topic(name).await? => Arc::new(TopicTable::open_undeclared(self, name).await?),
             None => return self.file_table(name).await,
         }))
     }

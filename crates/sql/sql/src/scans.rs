@@ -47,11 +47,11 @@ impl ScanRule {
             (Self::Statistics, None) => None,
             (Self::Readers(warnings), Some(source)) => {
                 let mut scan = scan.clone();
-                let source = nan::with_safe_predicate(source, options)?;
+                let source = nan::with_nan_safe_predicate(source, options)?;
                 scan.file_source = Arc::new(int96::with_warnings(source, warnings));
                 Some(scan)
             }
-            (Self::Readers(_), None) => frames::with_all_frames(scan),
+            (Self::Readers(_), None) => frames::with_multiframe_decompression(scan),
         })
     }
 }

@@ -73,7 +73,7 @@ impl Scope {
             ["arrow_cast", "arrow_try_cast"].into_iter().for_each(|name| context.deregister_udf(name));
         }
         #[cfg(feature = "onnx")]
-        context.register_udf(onnx_predictor(Arc::clone(shared), caller.clone()));
+        context.register_udf(onnx_predict_udf(Arc::clone(shared), caller.clone()));
         let resolved = Arc::default();
         let catalog = context.catalog(CATALOG).expect("it was just made");
         catalog.register_schema(SCHEMA, Arc::new(ResolvedSchema(Arc::downgrade(&resolved))))?;
@@ -179,12 +179,12 @@ impl Scope {
     }
 
     /// Binds `name` to `table` for the current statement, overriding name resolution.
-    pub(crate) fn pin(&self, name: &str, table: Arc<dyn TableProvider>) {
+    pub(crate) fn bind_table(&self, name: &str, table: Arc<dyn TableProvider>) {
         self.resolved.lock().tables.insert(name.to_owned(), table);
     }
 
     /// Builds the error for a name that is neither a table nor a topic, and suggests a similar name if there is one.
-    pub(crate) async fn not_found(&self, name: &str) -> DataFusionError {
+    pub(crate) async fn table_not_found_error(&self, name: &str) -> DataFusionError {
         if let Some(client) = &self.client
             && let Err(error) = client.refresh(Some(&[]), false).await
         {
@@ -220,10 +220,10 @@ pub(crate) fn unqualified_name(name: &TableReference) -> Result<&str> {
 
 /// Creates the function `onnx_predict`, which reads model files with the same access checks as any other file.
 #[cfg(feature = "onnx")]
-fn onnx_predictor(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
+fn onnx_predict_udf(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
     use datafusion::object_store::ObjectStoreExt as _;
     klamm_sql_core::functions::onnx::predictor(move |file| {
-        let url = shared.admit_file(&caller, Access::Read, file)?;
+        let url = shared.authorize_file_access(&caller, Access::Read, file)?;
         let store = shared.files.runtime.object_store(&url)?;
         let read = async { store.get(url.prefix()).await?.bytes().await };
         Ok(klamm_env::busy(|| shared.threads.block_on(read))?.into())

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// If the caller reads no rows for this long, its statement releases its run permit so that another statement can run.
-const STALL_TIMEOUT: Duration = Duration::from_millis(200);
+const STALLED_READER_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs the statements of one caller, one at a time.
 // The methods return boxed futures. Otherwise each crate that awaits one would compile the entire SQL engine again.
@@ -96,7 +96,7 @@ impl Session {
     }
 
     /// Sets the time limit of later statements, capped at the database's limit. `None` restores the database's limit.
-    pub fn limit_time(&mut self, time_max: Option<Duration>) {
+    pub fn set_time_limit(&mut self, time_max: Option<Duration>) {
         self.time_max = time_max.unwrap_or(Duration::MAX).min(self.inner.shared.limits.time);
     }
 
@@ -164,7 +164,7 @@ impl Session {
             let (is_query, mut batches) = scope.run_with_retries(|| scope.start(&request).boxed()).await?;
             let _ = started.send((batches.schema(), is_query));
             while let Some(batch) = batches.next().await {
-                if timeout(STALL_TIMEOUT, sender.reserve()).await.is_err()
+                if timeout(STALLED_READER_TIMEOUT, sender.reserve()).await.is_err()
                     && let Ok(_stall_permit) = scope.shared.stalled.try_acquire()
                 {
                     drop(permit);
@@ -260,7 +260,7 @@ impl Answer {
     ///
     /// # Errors
     /// If the work panics, or the database stops.
-    pub async fn aside<T: Send + 'static>(
+    pub async fn run_cpu_bound<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The topic whose ACLs govern access to files, since Kafka has no resource type for files. The topic need not exist.
-const FILES_TOPIC: &str = "__sql-files";
+const FILE_ACL_TOPIC: &str = "__sql-files";
 
 /// The limits on the memory, concurrency, duration and CPU priority of statements.
 #[derive(Debug, Clone, Copy)]
@@ -79,21 +79,21 @@ impl Shared {
     }
 
     /// Generates a unique id for a table or view: its name followed by 48 random bits.
-    pub(crate) fn new_id(&self, name: &str) -> String {
+    pub(crate) fn new_table_id(&self, name: &str) -> String {
         format!("{name}-{:012x}", self.env.entropy.u64() >> 16)
     }
 
     /// Checks that the caller has this access to files, and that the location is on the allowlist.
-    pub(crate) fn admit_file(
+    pub(crate) fn authorize_file_access(
         &self,
         caller: &Caller,
         access: Access,
         location: &str,
     ) -> Result<ListingTableUrl> {
-        if !self.host.allows(caller, access, FILES_TOPIC) {
+        if !self.host.allows(caller, access, FILE_ACL_TOPIC) {
             let principal = caller.name();
             let message =
-                format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILES_TOPIC}");
+                format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}");
             return Err(ErrorKind::Denied.because(message));
         }
         self.files.admit(location)

@@ -58,9 +58,9 @@ impl Show {
         let rows = match self {
             Self::Topics => topics(scope).await,
             Self::Groups => groups(scope).await,
-            Self::Tables => tables(scope).await,
+            Self::Tables => table_rows(scope).await,
             Self::Indexes => scope.indexes().await,
-            Self::Queries => queries(scope).await,
+            Self::Queries => query_rows(scope).await,
         };
         klamm_sql_core::json::rows(&self.schema(), &rows?)
     }
@@ -89,7 +89,7 @@ async fn groups(scope: &Scope) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
-async fn tables(scope: &Scope) -> Result<Vec<Value>> {
+async fn table_rows(scope: &Scope) -> Result<Vec<Value>> {
     let mut all: BTreeMap<_, _> =
         scope.topics().await?.into_iter().map(|name| (name, ("topic", None))).collect();
     for (name, entry) in scope.entries().await? {
@@ -107,7 +107,7 @@ async fn tables(scope: &Scope) -> Result<Vec<Value>> {
         .collect())
 }
 
-async fn queries(scope: &Scope) -> Result<Vec<Value>> {
+async fn query_rows(scope: &Scope) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     for (name, entry) in scope.entries().await? {
         if let Entry::Materialized(view) = entry {

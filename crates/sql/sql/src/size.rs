@@ -14,16 +14,16 @@ use datafusion::{
 };
 use klamm_sql_core::{normalized_name, visit};
 
-const NODES_MAX: usize = 5000;
+const PLAN_NODES_MAX: usize = 5000;
 /// The maximum nesting depth of a type. Results are encoded recursively, on threads with small stacks.
-const NESTING_MAX: usize = 32;
+const TYPE_NESTING_MAX: usize = 32;
 /// The maximum size of a `FixedSizeBinary` type. Even a NULL of such a type occupies that many bytes.
-const FIXED_BYTES_MAX: i32 = 256;
+const FIXED_SIZE_BINARY_BYTES_MAX: i32 = 256;
 
 /// Rejects a statement whose `WITH` queries expand to too many scans. A chain of them can double in size with each query, so that planning
 /// would never finish.
-pub(crate) fn check_statement(statement: &mut Statement) -> Result<()> {
-    if visit(statement, &mut CteScanCounter::default()).is_break() { too_large() } else { Ok(()) }
+pub(crate) fn check_cte_expansion(statement: &mut Statement) -> Result<()> {
+    if visit(statement, &mut CteScanCounter::default()).is_break() { plan_too_large_error() } else { Ok(()) }
 }
 
 /// A visitor that counts the scans that each `WITH` query expands to, by query name.
@@ -42,7 +42,7 @@ impl VisitorMut for CteScanCounter {
                     .last()
                     .and_then(|name| self.0.get(&normalized_name(name.as_ident()?)))
                     .unwrap_or(&1);
-                if scans > NODES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+                if scans > PLAN_NODES_MAX { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             })?;
             self.0.insert(normalized_name(&named.alias.name), scans);
         }
@@ -50,33 +50,33 @@ impl VisitorMut for CteScanCounter {
     }
 }
 
-fn too_large<T>() -> Result<T> {
-    plan_err!("the statement has more than {NODES_MAX} steps once its views and WITH queries are written out")
+fn plan_too_large_error<T>() -> Result<T> {
+    plan_err!("the statement has more than {PLAN_NODES_MAX} steps once its views and WITH queries are written out")
 }
 
 /// Rejects a plan with too many nodes or an oversized result type. Each use of a view counts with all of the view's nodes.
-pub(crate) fn check_plan(plan: &LogicalPlan) -> Result<()> {
-    let mut nodes = 0..NODES_MAX;
-    plan.apply_with_subqueries(|_| nodes.next().map_or_else(too_large, |_| Ok(TreeNodeRecursion::Continue)))?;
-    check_types(plan.schema().fields())
+pub(crate) fn check_plan_size(plan: &LogicalPlan) -> Result<()> {
+    let mut nodes = 0..PLAN_NODES_MAX;
+    plan.apply_with_subqueries(|_| nodes.next().map_or_else(plan_too_large_error, |_| Ok(TreeNodeRecursion::Continue)))?;
+    check_type_sizes(plan.schema().fields())
 }
 
-pub(crate) fn check_types(fields: &Fields) -> Result<()> {
-    fields.iter().try_for_each(|field| check_type(field, 0))
+pub(crate) fn check_type_sizes(fields: &Fields) -> Result<()> {
+    fields.iter().try_for_each(|field| check_type_size(field, 0))
 }
 
-fn check_type(field: &Field, depth: usize) -> Result<()> {
+fn check_type_size(field: &Field, depth: usize) -> Result<()> {
     match field.data_type() {
-        _ if depth > NESTING_MAX => plan_err!("a type is nested more than {NESTING_MAX} levels deep"),
-        DataType::FixedSizeBinary(bytes) if *bytes > FIXED_BYTES_MAX => {
-            plan_err!("{} has a fixed size above {FIXED_BYTES_MAX} bytes", field.name())
+        _ if depth > TYPE_NESTING_MAX => plan_err!("a type is nested more than {TYPE_NESTING_MAX} levels deep"),
+        DataType::FixedSizeBinary(bytes) if *bytes > FIXED_SIZE_BINARY_BYTES_MAX => {
+            plan_err!("{} has a fixed size above {FIXED_SIZE_BINARY_BYTES_MAX} bytes", field.name())
         }
         DataType::List(item)
         | DataType::LargeList(item)
         | DataType::FixedSizeList(item, _)
-        | DataType::Map(item, _) => check_type(item, depth + 1),
-        DataType::Struct(fields) => fields.iter().try_for_each(|field| check_type(field, depth + 1)),
-        DataType::Union(fields, _) => fields.iter().try_for_each(|(_, field)| check_type(field, depth + 1)),
+        | DataType::Map(item, _) => check_type_size(item, depth + 1),
+        DataType::Struct(fields) => fields.iter().try_for_each(|field| check_type_size(field, depth + 1)),
+        DataType::Union(fields, _) => fields.iter().try_for_each(|(_, field)| check_type_size(field, depth + 1)),
         _ => Ok(()),
     }
 }

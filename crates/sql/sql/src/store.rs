@@ -43,8 +43,8 @@ pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>,
 type OpenError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The URL under which DataFusion and delta-rs address the store. Delta logs contain only relative paths.
-const ROOT: &str = "klamm://tables/";
-const CATALOG: &str = "_catalog";
+const STORE_ROOT_URL: &str = "klamm://tables/";
+const CATALOG_FOLDER: &str = "_catalog";
 
 /// Returns true if `name` is a valid Kafka topic name. Table names follow the same rules, because the same ACLs apply to them.
 pub(crate) fn is_valid_name(name: &str) -> bool {
@@ -91,7 +91,7 @@ impl Store {
             ),
         };
         let objects: Arc<dyn ObjectStore> = Arc::new(CompatStore(Arc::new(PrefixStore::new(bucket, prefix))));
-        runtime.register_object_store(&Url::parse(ROOT).expect("it is a URL"), Arc::clone(&objects));
+        runtime.register_object_store(&Url::parse(STORE_ROOT_URL).expect("it is a URL"), Arc::clone(&objects));
         Ok(Self {
             objects,
             is_folder: folder.is_some() && root_location.is_some(),
@@ -105,7 +105,7 @@ impl Store {
     }
 
     pub(crate) async fn names(&self) -> Result<Vec<String>> {
-        let all = self.list(CATALOG).await?;
+        let all = self.list(CATALOG_FOLDER).await?;
         Ok(all
             .iter()
             .filter_map(|object| object.location.filename()?.strip_suffix(".json"))
@@ -114,14 +114,14 @@ impl Store {
     }
 
     pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
-        let bytes = match self.objects.get(&path(name)).await {
+        let bytes = match self.objects.get(&catalog_entry_path(name)).await {
             Err(Error::NotFound { .. }) => return Ok(None),
             got => got?.bytes().await?,
         };
         let unreadable = |error: serde_json::Error| {
             let message = match is_unknown_variant(&error) {
-                true => format!("{} was written by a newer Klamm: {error}; use a newer release", path(name)),
-                false => format!("{} is damaged, or a newer Klamm wrote it: {error}", path(name)),
+                true => format!("{} was written by a newer Klamm: {error}; use a newer release", catalog_entry_path(name)),
+                false => format!("{} is damaged, or a newer Klamm wrote it: {error}", catalog_entry_path(name)),
             };
             ErrorKind::Internal.because(message)
         };
@@ -130,18 +130,18 @@ impl Store {
 
     /// Creates a catalog entry. Returns false if the name is already in use.
     pub(crate) async fn add(&self, name: &str, entry: &Entry) -> Result<bool> {
-        match self.objects.put_opts(&path(name), entry.bytes(), PutMode::Create.into()).await {
+        match self.objects.put_opts(&catalog_entry_path(name), entry.bytes(), PutMode::Create.into()).await {
             Err(Error::AlreadyExists { .. }) => Ok(false),
             put => Ok(put.map(|_| true)?),
         }
     }
 
     pub(crate) async fn replace(&self, name: &str, entry: &Entry) -> Result<()> {
-        Ok(self.objects.put(&path(name), entry.bytes()).await.map(drop)?)
+        Ok(self.objects.put(&catalog_entry_path(name), entry.bytes()).await.map(drop)?)
     }
 
     pub(crate) async fn remove(&self, name: &str) -> Result<()> {
-        self.delete(&path(name)).await
+        self.delete(&catalog_entry_path(name)).await
     }
 
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<ObjectMeta>> {
@@ -165,7 +165,7 @@ impl Store {
     /// Returns the shared handle of the Delta table with this id. The table need not exist yet.
     pub(crate) fn table(&self, id: &str) -> Arc<Delta> {
         let new = || {
-            let url = Url::parse(&format!("{ROOT}{id}/")).expect("a URL takes any path");
+            let url = Url::parse(&format!("{STORE_ROOT_URL}{id}/")).expect("a URL takes any path");
             let table_store = Arc::new(PrefixStore::new(Arc::clone(&self.objects), id));
             Arc::new(Delta::new(DeltaTable::new(default_logstore(
                 table_store,
@@ -214,8 +214,8 @@ fn was_found<T>(outcome: Result<T, Error>) -> Result<bool> {
     }
 }
 
-fn path(name: &str) -> Path {
-    format!("{CATALOG}/{name}.json").into()
+fn catalog_entry_path(name: &str) -> Path {
+    format!("{CATALOG_FOLDER}/{name}.json").into()
 }
 
 /// Resolves `..` components lexically, because object paths can't contain them.

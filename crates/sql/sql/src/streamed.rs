@@ -16,12 +16,12 @@ use datafusion::{
 use futures_util::{Stream, TryStreamExt as _, stream};
 
 /// A source of rows that calls `open` to create a new stream for each execution.
-pub(crate) struct StreamSource<F> {
+pub(crate) struct BatchStreamFactory<F> {
     schema: SchemaRef,
     open: F,
 }
 
-impl<F, S> StreamSource<F>
+impl<F, S> BatchStreamFactory<F>
 where
     F: Fn(Arc<TaskContext>) -> Result<S> + Send + Sync + 'static,
     S: Stream<Item = Result<RecordBatch>> + Send + 'static,
@@ -40,13 +40,13 @@ where
     }
 }
 
-impl<F> fmt::Debug for StreamSource<F> {
+impl<F> fmt::Debug for BatchStreamFactory<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("StreamSource")
     }
 }
 
-impl<F, S> PartitionStream for StreamSource<F>
+impl<F, S> PartitionStream for BatchStreamFactory<F>
 where
     F: Fn(Arc<TaskContext>) -> Result<S> + Send + Sync + 'static,
     S: Stream<Item = Result<RecordBatch>> + Send + 'static,
@@ -57,6 +57,6 @@ where
 
     fn execute(&self, context: Arc<TaskContext>) -> SendableRecordBatchStream {
         let rows = stream::iter([(self.open)(context)]).try_flatten();
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
+        Box::bind_table(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), rows))
     }
 }

@@ -13,12 +13,12 @@ use klamm_sql_core::normalized_name;
 
 use crate::scope::unqualified_name;
 
-pub(crate) fn name_of(name: &ObjectName) -> Result<String> {
+pub(crate) fn unqualified_table_name(name: &ObjectName) -> Result<String> {
     unqualified_name(&object_name_to_table_reference(name.clone(), true)?).map(str::to_owned)
 }
 
 /// Returns the SQL text of each `DEFAULT`, by column name.
-pub(crate) fn defaults_of(columns: &[ColumnDef]) -> BTreeMap<String, String> {
+pub(crate) fn column_defaults(columns: &[ColumnDef]) -> BTreeMap<String, String> {
     let default = |column: &ColumnDef| {
         column.options.iter().find_map(|one| match &one.option {
             ColumnOption::Default(value) => Some((normalized_name(&column.name), value.to_string())),

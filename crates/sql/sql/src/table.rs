@@ -69,13 +69,13 @@ pub(crate) async fn create(
         Field::new(field.name(), field.data_type().clone(), is_nullable)
     };
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
-    let id = scope.shared.new_id(name);
+    let id = scope.shared.new_table_id(name);
     let table = scope.shared.store()?.table(&id);
     let staged = StagedData::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::fail_on_conflict()).await?;
-        write::check_unique(
+        write::check_key_is_unique(
             scope.context.read_table(delta::provider(&written, &state).await?)?,
             &primary_key,
         )

@@ -37,18 +37,18 @@ use klamm_sql_core::infer::Inference;
 use tokio::sync::OnceCell;
 
 use self::{
-    bounds::Bounds,
+    bounds::ScanBounds,
     decode::hidden_fields,
     insert::TopicSink,
-    learnt::Learner,
+    learnt::LayoutLearner,
     scan::{PartitionRange, Scan},
     unseen::UnseenColumns,
 };
 pub(crate) use self::{
     decode::{DecodedRecords, Decoder, record_location},
-    format::{bytes_of, to_text_array},
-    insert::{FirstError, producer},
-    layout::in_microseconds,
+    format::{column_as_bytes, to_text_array},
+    insert::{FirstDeliveryError, producer},
+    layout::with_microsecond_timestamps,
     registry::has_schemas,
 };
 use crate::{
@@ -66,14 +66,14 @@ const READERS_PER_CORE: usize = 2;
 const READER_RECORDS_MIN: i64 = 50_000;
 
 /// The maximum number of records against which the inferred columns are checked before a materialized view is created.
-const VERIFIED_RECORDS_MAX: i64 = 20_000_000;
+const INFERENCE_CHECK_RECORDS_MAX: i64 = 20_000_000;
 
 /// A topic, opened as a table for one caller. The broker checks the caller's permissions.
 pub(crate) struct TopicTable {
     pub(crate) name: String,
     pub(crate) layout: Layout,
     /// Widens the inferred columns when a scan finds misfits. `None` if the columns are declared, or a view has pinned them.
-    learner: Option<Learner>,
+    learner: Option<LayoutLearner>,
     client: Client,
     registry: RegistryClient,
     shared: Arc<Shared>,
@@ -90,8 +90,8 @@ impl fmt::Debug for TopicTable {
 
 impl TopicTable {
     /// Opens a topic that has no catalog entry.
-    pub(crate) async fn undeclared(scope: &Scope, topic: &str) -> Result<Self> {
-        let learner = Learner::new(scope, topic, topic).await?;
+    pub(crate) async fn open_undeclared(scope: &Scope, topic: &str) -> Result<Self> {
+        let learner = LayoutLearner::new(scope, topic, topic).await?;
         let layout = Layout::of_topic(scope, topic, learner.known()).await?;
         Self::with_learner(scope, topic, layout, learner).await
     }
@@ -100,8 +100,8 @@ impl TopicTable {
     /// registry.
     pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: Layout) -> Result<Self> {
         if layout.has_reader_schemas() && scope.is_allowed(Access::Read, topic) {
-            let now = Box::pin(Layout::of_registry(scope, topic)).await?;
-            return Self::pinned(scope, topic, now.unwrap_or(layout)).await;
+            let now = Box::bind_table(Layout::of_registry(scope, topic)).await?;
+            return Self::open_with_fixed_layout(scope, topic, now.unwrap_or(layout)).await;
         }
         // Use the stored columns if the caller may not read the topic, because the cached ones would reveal field names from its records.
         // Do the same if the topic was deleted, so that the table can still be described.
@@ -109,15 +109,15 @@ impl TopicTable {
             || !scope.is_allowed(Access::Read, topic)
             || !scope.has_topic(topic).await?
         {
-            return Self::pinned(scope, topic, layout).await;
+            return Self::open_with_fixed_layout(scope, topic, layout).await;
         }
-        let learner = Learner::new(scope, table, topic).await?;
+        let learner = LayoutLearner::new(scope, table, topic).await?;
         let layout = learner.known().filter(|known| known.format == layout.format).unwrap_or(layout);
         Self::with_learner(scope, topic, layout, learner).await
     }
 
-    async fn with_learner(scope: &Scope, topic: &str, layout: Layout, learner: Learner) -> Result<Self> {
-        let Some(inference) = &layout.inference else { return Self::pinned(scope, topic, layout).await };
+    async fn with_learner(scope: &Scope, topic: &str, layout: Layout, learner: LayoutLearner) -> Result<Self> {
+        let Some(inference) = &layout.inference else { return Self::open_with_fixed_layout(scope, topic, layout).await };
         let (guesses, mut inference) = (&scope.progress.guesses, Inference::clone(inference));
         guesses.note_inferred(inference.has_times());
         // Give the learner the layout before its timestamps become text, so that the cached layout keeps them for other statements.
@@ -127,13 +127,13 @@ impl TopicTable {
         }
         Ok(Self {
             learner: Some(learner),
-            ..Self::pinned(scope, topic, layout.inferred_as(inference)).await?
+            ..Self::open_with_fixed_layout(scope, topic, layout.with_inferred_columns(inference)).await?
         })
     }
 
     /// Opens a topic with exactly the columns of `layout`, which are never widened. Code that decodes with them has to handle misfits
     /// itself.
-    pub(crate) async fn pinned(scope: &Scope, name: &str, layout: Layout) -> Result<Self> {
+    pub(crate) async fn open_with_fixed_layout(scope: &Scope, name: &str, layout: Layout) -> Result<Self> {
         let layout = layout.with_schema_id(scope, name).await?;
         let schema = schema_of(&layout)?;
         let (client, progress) = (scope.client()?.clone(), Arc::clone(&scope.progress));
@@ -151,13 +151,13 @@ impl TopicTable {
     }
 
     /// Returns a copy of the table whose inferred timestamps are text, or `None` if it has no inferred timestamps.
-    pub(crate) fn with_times_as_text(&self) -> Result<Option<Self>> {
+    pub(crate) fn with_timestamps_as_text(&self) -> Result<Option<Self>> {
         let Some(mut inference) = self.layout.inference.as_deref().filter(|known| known.has_times()).cloned()
         else {
             return Ok(None);
         };
         inference.keep_times_as_text();
-        let layout = self.layout.inferred_as(inference);
+        let layout = self.layout.with_inferred_columns(inference);
         Ok(Some(Self {
             name: self.name.clone(),
             schema: schema_of(&layout)?,
@@ -200,19 +200,19 @@ impl TopicTable {
         Ok(decoder.with_registry(&self.registry, &self.name, self.progress.guesses.takes_all_fields()))
     }
 
-    /// Checks the inferred columns against the newest [`VERIFIED_RECORDS_MAX`] records of the topic. On a mismatch it fails, and the statement
+    /// Checks the inferred columns against the newest [`INFERENCE_CHECK_RECORDS_MAX`] records of the topic. On a mismatch it fails, and the statement
     /// is retried with wider columns.
     pub(crate) async fn verify(&self, projection: Option<&Vec<usize>>, cores: usize) -> Result<()> {
         if self.learner.is_none() {
             return Ok(());
         }
-        let mut ranges = self.ranges(&Bounds::default()).await.map_err(broker_error)?;
-        let records_per_partition = VERIFIED_RECORDS_MAX / ranges.len().max(1) as i64;
+        let mut ranges = self.ranges(&ScanBounds::default()).await.map_err(broker_error)?;
+        let records_per_partition = INFERENCE_CHECK_RECORDS_MAX / ranges.len().max(1) as i64;
         ranges.iter_mut().for_each(|(_, from, to)| *from = (*to - records_per_partition).max(*from));
-        self.scan_of(projection, distribute_ranges(ranges, READERS_PER_CORE * cores))?.verify().await
+        self.scan_of_ranges(projection, distribute_ranges(ranges, READERS_PER_CORE * cores))?.verify().await
     }
 
-    fn scan_of(
+    fn scan_of_ranges(
         &self,
         projection: Option<&Vec<usize>>,
         reader_ranges: Vec<Vec<PartitionRange>>,
@@ -231,7 +231,7 @@ impl TopicTable {
     }
 
     /// Returns the half-open offset range to read from each partition, omitting empty ranges.
-    async fn ranges(&self, bounds: &Bounds) -> klamm_client::Result<Vec<PartitionRange>> {
+    async fn ranges(&self, bounds: &ScanBounds) -> klamm_client::Result<Vec<PartitionRange>> {
         let client = &self.client;
         let stable =
             || async { client.offsets(&client.partitions(&self.name, None).await?, At::Latest, true).await };
@@ -286,7 +286,7 @@ impl TableProvider for TopicTable {
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        Ok(filters.iter().map(|filter| Bounds::support(filter)).collect())
+        Ok(filters.iter().map(|filter| ScanBounds::pushdown_support(filter)).collect())
     }
 
     async fn scan(
@@ -296,7 +296,7 @@ impl TableProvider for TopicTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let bounds = Bounds::of(filters);
+        let bounds = ScanBounds::of(filters);
         let ranges = self.ranges(&bounds).await.map_err(broker_error)?;
         let readers = match state.config().target_partitions() {
             1 => 1,
@@ -305,7 +305,7 @@ impl TableProvider for TopicTable {
         let mut scan = Scan {
             filter: bounds.filter(),
             limit,
-            ..self.scan_of(projection, distribute_ranges(ranges, readers))?
+            ..self.scan_of_ranges(projection, distribute_ranges(ranges, readers))?
         };
         if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
             let unseen = UnseenColumns::new(

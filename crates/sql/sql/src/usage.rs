@@ -15,7 +15,7 @@ use crate::topic::hidden;
 
 /// Returns whether the plan returns, compares or counts entire structs or lists. If so, a nested field that was not inferred changes the
 /// result.
-pub(crate) fn uses_entire_objects(plan: &LogicalPlan) -> Result<bool> {
+pub(crate) fn uses_whole_structs_or_lists(plan: &LogicalPlan) -> Result<bool> {
     any_expr(plan, |expr, schema| {
         is_table_field(expr)
             .then(|| matches!(expr.get_type(schema), Ok(DataType::Struct(_) | DataType::List(_))))

@@ -29,7 +29,7 @@ const READ_AHEAD_BLOCKS: u64 = 8;
 /// The maximum number of blocks to read ahead when the store is slower than the reader.
 const READ_AHEAD_BLOCKS_MAX: u64 = 32;
 /// The number of blocks in a prefetch, and in each additional parallel read-ahead request.
-const REQUEST_BLOCKS: u64 = READ_AHEAD_BLOCKS / 2;
+const BLOCKS_PER_REQUEST: u64 = READ_AHEAD_BLOCKS / 2;
 
 /// A blob's name and the number of a block within it.
 type BlockKey = (Arc<str>, u64);
@@ -116,7 +116,7 @@ impl BlockCache {
         let (first, last) = (range.start / BLOCK_BYTES, range.end.saturating_sub(1) / BLOCK_BYTES);
         // The reader may be sequential if it starts at the beginning of its range, or if the previous block is cached.
         if range.start == within.start || first > 0 && self.is_cached(name, first - 1) {
-            let is_scan = range.start == within.start && self.follows_other_partitions(name, &within);
+            let is_scan = range.start == within.start && self.is_small_range_after_cached_blocks(name, &within);
             let end = if is_scan { total } else { within.end };
             self.read_ahead(blobs, name, last + 1..end.div_ceil(BLOCK_BYTES), total);
         }
@@ -137,11 +137,11 @@ impl BlockCache {
         total: u64,
     ) {
         let (first, end) = (range.start / BLOCK_BYTES, range.end.div_ceil(BLOCK_BYTES));
-        let mut blocks = first..end.min(first + REQUEST_BLOCKS);
+        let mut blocks = first..end.min(first + BLOCKS_PER_REQUEST);
         if let Some(missing) = blocks.find(|block| !self.is_cached(name, *block))
             && !self.is_in_flight(name, missing)
         {
-            self.spawn_read(blobs, name, missing..blocks.end, total);
+            self.spawn_background_load(blobs, name, missing..blocks.end, total);
         }
     }
 
@@ -158,9 +158,9 @@ impl BlockCache {
 
     /// Returns true if a partition's byte range is too small for its own read-ahead, and the preceding blocks are cached. That indicates a
     /// consumer that reads one partition after another, and will need the following ones too.
-    fn follows_other_partitions(&self, name: &Arc<str>, part: &Range<u64>) -> bool {
+    fn is_small_range_after_cached_blocks(&self, name: &Arc<str>, part: &Range<u64>) -> bool {
         let first = part.start / BLOCK_BYTES;
-        let is_small = part.end - part.start <= REQUEST_BLOCKS * BLOCK_BYTES;
+        let is_small = part.end - part.start <= BLOCKS_PER_REQUEST * BLOCK_BYTES;
         is_small && first >= 2 && self.is_cached(name, first - 1) && self.is_cached(name, first - 2)
     }
 
@@ -174,7 +174,7 @@ impl BlockCache {
             let is_unclaimed =
                 |block: &u64| !self.is_cached(name, *block) && !self.is_in_flight(name, *block);
             if let Some(first) = (first..limit).find(is_unclaimed) {
-                self.spawn_read(blobs, name, first..next.end.min(first + REQUEST_BLOCKS), total);
+                self.spawn_background_load(blobs, name, first..next.end.min(first + BLOCKS_PER_REQUEST), total);
             }
             return;
         }
@@ -188,11 +188,11 @@ impl BlockCache {
         if count < (end - first).min(READ_AHEAD_BLOCKS / 2) {
             return;
         }
-        self.spawn_read(blobs, name, first..first + count, total);
+        self.spawn_background_load(blobs, name, first..first + count, total);
     }
 
     /// Loads blocks in the background, if the read-ahead budget covers all of them.
-    fn spawn_read(
+    fn spawn_background_load(
         self: &Arc<Self>,
         blobs: &Arc<dyn Blobs>,
         name: &Arc<str>,
@@ -237,19 +237,19 @@ impl BlockCache {
             };
             match found {
                 Ok(block) => {
-                    load_claimed(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
+                    load_claimed_blocks(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
                     blocks.push(block);
                 }
                 Err(guard) => claimed.push((number, guard)),
             }
         }
-        load_claimed(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
+        load_claimed_blocks(blobs, name, total, &mut claimed, &mut blocks, &mut permits).await?;
         Ok(blocks)
     }
 }
 
 /// Loads adjacent claimed blocks with one request, and inserts them into the cache.
-async fn load_claimed(
+async fn load_claimed_blocks(
     blobs: &Arc<dyn Blobs>,
     name: &Arc<str>,
     total: u64,
@@ -332,8 +332,8 @@ mod tests {
     async fn read_sequentially(readers: usize) -> (u64, u64) {
         const TOTAL: u64 = 64 << 20;
         const STEP: u64 = 1_000_000;
-        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
-        let blobs: Arc<dyn Blobs> = Arc::clone(&store) as _;
+        let (build_shard_store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
+        let blobs: Arc<dyn Blobs> = Arc::clone(&build_shard_store) as _;
         let names: Vec<_> = (0..readers).map(|name| Arc::<str>::from(name.to_string())).collect();
         for at in (0..TOTAL).step_by(STEP as usize) {
             for name in &names {
@@ -345,7 +345,7 @@ mod tests {
             }
         }
         let all = readers as u64 * (TOTAL >> 20);
-        (all / store.gets.load(Relaxed), 100 * (store.bytes.load(Relaxed) >> 20) / all)
+        (all / build_shard_store.gets.load(Relaxed), 100 * (build_shard_store.bytes.load(Relaxed) >> 20) / all)
     }
 
     #[tokio::test]
@@ -362,8 +362,8 @@ mod tests {
     #[tokio::test]
     async fn hits_and_misses_count_the_blocks_that_readers_ask_for() {
         const TOTAL: u64 = 4 * BLOCK_BYTES;
-        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
-        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
+        let (build_shard_store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&build_shard_store) as _, "value".into());
         // The second block is read ahead, which does not count as a miss.
         for (at, expected) in [(0, (0, 1)), (100, (1, 1)), (BLOCK_BYTES, (2, 1))] {
             let request = ReadRequest { range: at..at + 100, within: 0..TOTAL, total: TOTAL };
@@ -378,9 +378,9 @@ mod tests {
     /// Reads these ranges of one blob from a slow store, block by block. Returns the MiB fetched, the number of gets, and the peak number
     /// of gets in flight.
     async fn read_parts(parts: impl Iterator<Item = Range<u64>>) -> (u64, u64, u64) {
-        let store =
+        let build_shard_store =
             Arc::new(CountingBlobs { latency: Some(Duration::from_millis(50)), ..CountingBlobs::default() });
-        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&build_shard_store) as _, "value".into());
         let cache = BlockCache::new(64 << 20);
         for part in parts {
             for at in part.clone().step_by(BLOCK_BYTES as usize) {
@@ -396,7 +396,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         }
-        (store.bytes.load(Relaxed) >> 20, store.gets.load(Relaxed), store.in_flight_max.load(Relaxed))
+        (build_shard_store.bytes.load(Relaxed) >> 20, build_shard_store.gets.load(Relaxed), build_shard_store.in_flight_max.load(Relaxed))
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,9 +18,9 @@ use crate::{
 };
 
 /// The number of input indexes that are read concurrently.
-const INDEX_READS_MAX: usize = 4;
+const CONCURRENT_INDEX_READS_MAX: usize = 4;
 /// The number of extents to decode or encode before yielding to the shard's other work.
-const YIELD_EXTENTS: usize = 32;
+const EXTENTS_PER_YIELD: usize = 32;
 
 /// Batches of a part, sorted by partition and offset.
 pub(crate) type PartBatches = Vec<(PartitionId, BatchAt)>;
@@ -49,7 +49,7 @@ impl SegmentBuilder {
                 index.push(BatchAt { place: Place::Segment { id: self.id, position }, ..*batch });
                 position += u64::from(batch.bytes);
             }
-            partitions.push(bytes_of(run));
+            partitions.push(total_batch_bytes(run));
         }
         self.parts.push(Part::new(blob_name, start, &partitions));
     }
@@ -59,13 +59,13 @@ impl SegmentBuilder {
     }
 
     /// Takes the copied batches and their bytes, sorted by partition and offset as a part requires.
-    fn take_copied(&mut self) -> (PartBatches, Vec<Value>) {
+    fn take_copied_batches(&mut self) -> (PartBatches, Vec<Value>) {
         self.copied.sort_by_key(|((partition, batch), _)| (*partition, batch.base_offset));
         std::mem::take(&mut self.copied).into_iter().unzip()
     }
 }
 
-fn bytes_of(batches: &[(PartitionId, BatchAt)]) -> u64 {
+fn total_batch_bytes(batches: &[(PartitionId, BatchAt)]) -> u64 {
     batches.iter().map(|(_, batch)| u64::from(batch.bytes)).sum()
 }
 
@@ -81,7 +81,7 @@ fn fills_part(part: &Part, batches: &[(PartitionId, BatchAt)]) -> bool {
 }
 
 /// Returns the base offsets of each partition's first and last batch.
-fn edge_offsets(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
+fn first_and_last_base_offsets(by_part: &[PartBatches]) -> BTreeMap<PartitionId, [Offset; 2]> {
     let mut ends = BTreeMap::new();
     for run in by_part.iter().flat_map(|batches| batches.chunk_by(|one, other| one.0 == other.0)) {
         let ((partition, first), (_, last)) = (run[0], run[run.len() - 1]);
@@ -109,11 +109,11 @@ impl RemoteShard {
             return Err(self.missing_blob_error(id, &name).await);
         };
         let at = |position: u64| position.min(index.len() as u64) as usize;
-        for chunk in extents.chunks(YIELD_EXTENTS) {
+        for chunk in extents.chunks(EXTENTS_PER_YIELD) {
             for extent in chunk {
                 let block = index.slice(at(extent.index_at)..at(extent.index_at + block_bytes(extent)));
                 check_block(extent, &block, stored.data_bytes)
-                    .map_err(|error| self.unreadable_index(id, &name, &error))?;
+                    .map_err(|error| self.unreadable_index_error(id, &name, &error))?;
                 let (partition, batches) = (extent.partition, decode_block(id, &block));
                 Merge::check_index(id, extent, &batches, None)?;
                 for batch in batches {
@@ -150,7 +150,7 @@ impl RemoteShard {
             Err(error) => Err(error),
         };
         if result.is_err() {
-            self.abandon(output.new_parts).await;
+            self.abandon_parts(output.new_parts).await;
         }
         result
     }
@@ -166,31 +166,31 @@ impl RemoteShard {
         let reads: Vec<_> = inputs.iter().map(|stored| self.kept_batches(stored, merge)).collect();
         // Finish all reads before the first put. A read that is not polled during a put would run into its deadline.
         let mut kept = Vec::with_capacity(inputs.len());
-        let mut reads = stream::iter(reads).buffered(INDEX_READS_MAX);
+        let mut reads = stream::iter(reads).buffered(CONCURRENT_INDEX_READS_MAX);
         while let Some(by_part) = reads.next().await {
             kept.push(by_part?);
             tokio::task::yield_now().await;
         }
         let mut last_offsets = BTreeMap::<PartitionId, Offset>::new();
         for (stored, by_part) in inputs.iter().zip(kept) {
-            let ends = edge_offsets(&by_part);
+            let ends = first_and_last_base_offsets(&by_part);
             for (part, batches) in stored.parts.iter().zip(by_part) {
-                check_order(stored.info.id, &batches, &mut last_offsets)?;
-                let changed = match self.changed_batches(merge, stored, part, &batches, &ends).await {
-                    Err(error) if error.is_damage(self) && self.heal_part(stored, Some(part)).await? => {
-                        self.changed_batches(merge, stored, part, &batches, &ends).await?
+                check_offset_order(stored.info.id, &batches, &mut last_offsets)?;
+                let changed = match self.replacement_batches(merge, stored, part, &batches, &ends).await {
+                    Err(error) if error.is_damage(self) && self.repair_index_and_part(stored, Some(part)).await? => {
+                        self.replacement_batches(merge, stored, part, &batches, &ends).await?
                     }
                     changed => changed?,
                 };
                 match changed {
                     Some(MergeBuffer { batches, values }) => {
-                        if output.copied_bytes() + bytes_of(&batches) > part_bytes_max {
-                            self.put_copied(output).await?;
+                        if output.copied_bytes() + total_batch_bytes(&batches) > part_bytes_max {
+                            self.put_copied_batches(output).await?;
                         }
                         output.copied.extend(batches.into_iter().zip(values));
                     }
                     None => {
-                        self.put_copied(output).await?;
+                        self.put_copied_batches(output).await?;
                         output.push(part.blob_name.clone(), &batches);
                     }
                 }
@@ -206,7 +206,7 @@ impl RemoteShard {
         merge: &Merge,
     ) -> Result<Vec<PartBatches>, SegmentError> {
         match self.batches_by_part(stored, Some(merge)).await {
-            Err(error) if error.is_damage(self) && self.heal_part(stored, None).await? => {
+            Err(error) if error.is_damage(self) && self.repair_index_and_part(stored, None).await? => {
                 self.batches_by_part(stored, Some(merge)).await
             }
             read => read,
@@ -215,7 +215,7 @@ impl RemoteShard {
 
     /// Returns the batches that replace a part, given its retained batches, or `None` if the part is unchanged. To find that out, it reads
     /// only the partitions that the merge rewrites.
-    async fn changed_batches(
+    async fn replacement_batches(
         &self,
         merge: &Merge,
         stored: &StoredSegment,
@@ -241,8 +241,8 @@ impl RemoteShard {
         Ok(Some(sink))
     }
 
-    async fn put_copied(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
-        let (batches, values) = output.take_copied();
+    async fn put_copied_batches(&self, output: &mut SegmentBuilder) -> Result<(), SegmentError> {
+        let (batches, values) = output.take_copied_batches();
         if batches.is_empty() {
             return Ok(());
         }
@@ -262,20 +262,20 @@ impl RemoteShard {
     ) -> Result<Option<SegmentInfo>, SegmentError> {
         let (id, slots) = (output.id, output.slots.clone());
         if output.parts.is_empty() {
-            let (batches, values) = output.take_copied();
+            let (batches, values) = output.take_copied_batches();
             if batches.is_empty() {
                 return Ok(None);
             }
             return self.write(id, slots, &batches, values, replaces).await.map(Some);
         }
-        self.put_copied(output).await?;
+        self.put_copied_batches(output).await?;
         let (mut index, mut extents) = (Vec::new(), Vec::with_capacity(output.index.len()));
         while let Some((partition, batches)) = output.index.pop_first() {
             let batches: PartBatches = batches.into_iter().map(|batch| (partition, batch)).collect();
             let (block, extent) = encode_blocks(index.len() as u64, &batches);
             index.extend(block);
             extents.extend(extent);
-            if extents.len().is_multiple_of(YIELD_EXTENTS) {
+            if extents.len().is_multiple_of(EXTENTS_PER_YIELD) {
                 tokio::task::yield_now().await;
             }
         }
@@ -289,7 +289,7 @@ impl RemoteShard {
 }
 
 /// Checks that each partition's batches in a part follow those in the earlier parts, and updates `last_offsets`.
-fn check_order(
+fn check_offset_order(
     id: SegmentId,
     batches: &[(PartitionId, BatchAt)],
     last_offsets: &mut BTreeMap<PartitionId, Offset>,

@@ -8,7 +8,7 @@ use klamm_store::{Key, Name, Value, value_bytes};
 use parking_lot::Mutex;
 
 /// The cache's capacity. Entries that do not fit are read from the store again.
-const BYTES_MAX: usize = 256 << 20;
+const CACHE_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Default)]
 struct CacheState {
@@ -23,7 +23,7 @@ pub(crate) struct EntryCache(Mutex<CacheState>);
 impl EntryCache {
     pub(crate) fn insert(&self, key: Key, value: &Value) {
         let (mut state, bytes) = (self.0.lock(), value_bytes(value));
-        if state.bytes + bytes <= BYTES_MAX && state.entries.insert(key, value.clone()).is_none() {
+        if state.bytes + bytes <= CACHE_BYTES_MAX && state.entries.insert(key, value.clone()).is_none() {
             state.bytes += bytes;
         }
     }

@@ -62,7 +62,7 @@ pub fn open_tiered(
 ) -> ShardStore {
     let tiers = Arc::new(Tiers::new(log, far));
     let remote = RemoteShard::new(shard, driver, Arc::clone(&tiers) as _, Arc::clone(&index), cache);
-    store(shard, RemoteShard { tiers: Some(tiers), ..remote }, index, pace)
+    build_shard_store(shard, RemoteShard { tiers: Some(tiers), ..remote }, index, pace)
 }
 
 /// Opens a shard's storage, with its journal in `driver`, its segments in `log`, and its indexes and snapshots in `index`.
@@ -74,10 +74,10 @@ pub fn open(
     cache: Arc<BlockCache>,
     pace: Pace,
 ) -> ShardStore {
-    store(shard, RemoteShard::new(shard, driver, log, Arc::clone(&index), cache), index, pace)
+    build_shard_store(shard, RemoteShard::new(shard, driver, log, Arc::clone(&index), cache), index, pace)
 }
 
-fn store(shard: ShardId, remote: RemoteShard, index: Arc<dyn Blobs>, pace: Pace) -> ShardStore {
+fn build_shard_store(shard: ShardId, remote: RemoteShard, index: Arc<dyn Blobs>, pace: Pace) -> ShardStore {
     let remote = Arc::new(remote);
     ShardStore {
         journal: Arc::new(Carrier::new(Arc::clone(&remote), shard)),

@@ -10,9 +10,9 @@ use klamm_model::{Epoch, FormatLevel, use_format_level};
 use klamm_store::index::IndexError;
 
 const MAGIC: [u8; 4] = *b"KLP1";
-const PART_BYTES: usize = 40;
+const ENCODED_PART_BYTES: usize = 40;
 /// The number of equal cells into which [`Part::boundaries`] divides a part.
-const CELLS: u64 = u64::BITS as u64;
+const BOUNDARY_CELLS_PER_PART: u64 = u64::BITS as u64;
 
 /// The name of an index or a part in the blob stores. Each write attempt uses a new name, so that a late put never changes a blob that is
 /// being read.
@@ -74,12 +74,12 @@ impl Part {
     }
 
     fn cell_bytes(&self) -> u64 {
-        self.bytes.div_ceil(CELLS).max(1)
+        self.bytes.div_ceil(BOUNDARY_CELLS_PER_PART).max(1)
     }
 
     /// Returns the cell that contains the byte before `end`.
     fn last_cell(&self, end: u64) -> u64 {
-        (end.saturating_sub(1) / self.cell_bytes()).min(CELLS - 1)
+        (end.saturating_sub(1) / self.cell_bytes()).min(BOUNDARY_CELLS_PER_PART - 1)
     }
 
     /// Extends a byte range of the part to approximately the end of its partition's batches.
@@ -94,7 +94,7 @@ impl Part {
 
 /// Returns the number of bytes that [`encode`] writes.
 pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
-    MAGIC.len() + 4 + parts.len() * PART_BYTES
+    MAGIC.len() + 4 + parts.len() * ENCODED_PART_BYTES
 }
 
 /// Encodes the parts of a multipart segment. In the segment's manifest entry, they precede the directory.
@@ -121,7 +121,7 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
     input.advance(MAGIC.len());
     let count = input.try_get_u32().ok().map(|count| count as usize);
     let count =
-        count.filter(|count| *count <= input.len() / PART_BYTES).ok_or(IndexError("they are cut short"))?;
+        count.filter(|count| *count <= input.len() / ENCODED_PART_BYTES).ok_or(IndexError("they are cut short"))?;
     let (mut parts, mut start) = (Vec::with_capacity(count), 0);
     for _ in 0..count {
         let (first, end) = (input.get_u64(), input.get_u64());

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The largest number of entries in flight that any `Pace` allows.
-const IN_FLIGHT_MAX: usize = Pace::LOCAL.in_flight_max;
+const ENTRIES_IN_FLIGHT_MAX: usize = Pace::LOCAL.in_flight_max;
 
 pub(crate) fn io(error: BlobError) -> SegmentError {
     SegmentError::Io(error.0)
@@ -48,15 +48,15 @@ impl RemoteShard {
     }
 
     /// Converts an error in the index `name` to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index(&self, id: SegmentId, name: &str, error: &IndexError) -> SegmentError {
+    pub(crate) fn unreadable_index_error(&self, id: SegmentId, name: &str, error: &IndexError) -> SegmentError {
         if error.is_newer() {
             self.newer.insert(id);
         }
         SegmentError::Damaged { id, what: format!("{name}: {error}") }
     }
 
-    /// Like [`Self::unreadable_index`], for a checkpoint's manifest. The error is reported for the first segment.
-    fn unreadable_manifest(&self, error: &ManifestEntryError) -> SegmentError {
+    /// Like [`Self::unreadable_index_error`], for a checkpoint's manifest. The error is reported for the first segment.
+    fn unreadable_manifest_error(&self, error: &ManifestEntryError) -> SegmentError {
         let id = SegmentId::sealed(Slot(0));
         if matches!(error, ManifestEntryError::Directory(_, error) if error.is_newer()) {
             self.newer.insert(id);
@@ -64,12 +64,12 @@ impl RemoteShard {
         SegmentError::Damaged { id, what: error.to_string() }
     }
 
-    fn begin_with(&self, epoch: Epoch, head: Slot, table: SegmentTable) {
+    fn start_epoch_with_table(&self, epoch: Epoch, head: Slot, table: SegmentTable) {
         *self.table.lock() = table;
-        self.begin_at(epoch, head);
+        self.start_epoch(epoch, head);
     }
 
-    fn begin_at(&self, epoch: Epoch, head: Slot) {
+    fn start_epoch(&self, epoch: Epoch, head: Slot) {
         self.tiers.iter().for_each(|tiers| tiers.invalidate());
         self.entries.evict_below(head);
         self.epoch.store(epoch.0, Ordering::Relaxed);
@@ -104,18 +104,18 @@ impl RemoteShard {
         })
     }
 
-    fn inputs_of(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, SegmentError> {
+    fn merge_inputs(&self, merge: &Merge) -> Result<Vec<Arc<StoredSegment>>, SegmentError> {
         let table = self.table.lock();
         merge.inputs.iter().map(|id| table.get(*id)).collect()
     }
 
     /// Deletes parts that will never belong to a segment. A failed deletion is retried before the next merge or segment deletion.
-    pub(crate) async fn abandon(&self, names: Vec<String>) {
+    pub(crate) async fn abandon_parts(&self, names: Vec<String>) {
         self.abandoned.lock().extend(names);
-        let _ = self.delete_abandoned().await;
+        let _ = self.delete_abandoned_parts().await;
     }
 
-    async fn delete_abandoned(&self) -> Result<(), SegmentError> {
+    async fn delete_abandoned_parts(&self) -> Result<(), SegmentError> {
         let names = self.abandoned.lock().clone();
         if !names.is_empty() {
             self.log.delete(&names).await.map_err(io)?;
@@ -162,7 +162,7 @@ impl RemoteShard {
                 let put = try_join(put, put_index).await;
                 if put.is_err() {
                     // A retry uses a new name, so this attempt's blob would be orphaned with its records.
-                    self.abandon(vec![self.segment_name(&blob_name).to_string()]).await;
+                    self.abandon_parts(vec![self.segment_name(&blob_name).to_string()]).await;
                 }
                 put.map_err(io)?;
             }
@@ -174,7 +174,7 @@ impl RemoteShard {
     }
 
     /// Reads the longest prefix of `batches` that is contiguous within one part. `position` is the position of the first batch.
-    async fn read_run(
+    async fn read_contiguous_batches(
         &self,
         id: SegmentId,
         position: u64,
@@ -190,7 +190,7 @@ impl RemoteShard {
         });
         let run = &batches[..run.count()];
         let range = position - part.start..end - part.start;
-        let request = ReadRequest { within: stored.partition_around(part, &range), range, total: part.bytes };
+        let request = ReadRequest { within: stored.partition_range_around(part, &range), range, total: part.bytes };
         let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.blob_name), request).await?;
         let mut at = 0;
         let values = run.iter().map(|batch| {
@@ -202,7 +202,7 @@ impl RemoteShard {
     }
 
     /// Replaces a segment's index, and optionally one of its parts, with other replicas. Returns true if either was replaced.
-    pub(crate) async fn heal_part(
+    pub(crate) async fn repair_index_and_part(
         &self,
         stored: &StoredSegment,
         part: Option<&Part>,
@@ -259,7 +259,7 @@ impl RemoteShard {
     async fn has_later_owner(&self) -> Result<bool, DriverError> {
         let own = Key { epoch: self.epoch(), slot: Slot(0) };
         let names = self.driver.list(Listing::EntriesFrom(own)).await?;
-        for name in names.into_iter().rev().take(IN_FLIGHT_MAX + 1) {
+        for name in names.into_iter().rev().take(ENTRIES_IN_FLIGHT_MAX + 1) {
             let Name::Entry(key) = name else { continue };
             let entry = self.get(name).await?.map(flatten);
             let header = entry.and_then(|entry| Header::decode(&entry).ok());
@@ -286,13 +286,13 @@ impl Segments for RemoteShard {
 
     async fn heal(&self, id: SegmentId) -> Result<bool, SegmentError> {
         let stored = self.table.lock().get(id)?;
-        self.heal_part(&stored, stored.parts.first().filter(|_| !stored.is_multipart())).await
+        self.repair_index_and_part(&stored, stored.parts.first().filter(|_| !stored.is_multipart())).await
     }
 
     async fn heal_batch(&self, id: SegmentId, batch: &BatchAt) -> Result<bool, SegmentError> {
         let Place::Segment { position, .. } = batch.place else { return self.heal(id).await };
         let stored = self.table.lock().get(id)?;
-        self.heal_part(&stored, Some(&stored.parts[stored.part_at(position)?])).await
+        self.repair_index_and_part(&stored, Some(&stored.parts[stored.part_at(position)?])).await
     }
 
     fn pressure(&self) -> Option<SpacePressure> {
@@ -318,8 +318,8 @@ impl Segments for RemoteShard {
         manifest: Vec<(Bytes, Bytes)>,
     ) -> Result<(), SegmentError> {
         let mut table = SegmentTable::default();
-        table.restore(manifest).map_err(|error| self.unreadable_manifest(&error))?;
-        self.begin_with(epoch, head, table);
+        table.restore(manifest).map_err(|error| self.unreadable_manifest_error(&error))?;
+        self.start_epoch_with_table(epoch, head, table);
         Ok(())
     }
 
@@ -331,9 +331,9 @@ impl Segments for RemoteShard {
     ) -> Result<(), SegmentError> {
         let mut table = SegmentTable::default();
         while let Some(pairs) = manifest.try_next().await? {
-            table.restore(pairs).map_err(|error| self.unreadable_manifest(&error))?;
+            table.restore(pairs).map_err(|error| self.unreadable_manifest_error(&error))?;
         }
-        self.begin_with(epoch, head, table);
+        self.start_epoch_with_table(epoch, head, table);
         Ok(())
     }
 
@@ -344,9 +344,9 @@ impl Segments for RemoteShard {
         added: Vec<(Bytes, Bytes)>,
     ) -> Result<bool, SegmentError> {
         let mut table = SegmentTable::default();
-        table.restore(added).map_err(|error| self.unreadable_manifest(&error))?;
+        table.restore(added).map_err(|error| self.unreadable_manifest_error(&error))?;
         self.table.lock().update(removed, table);
-        self.begin_at(self.epoch(), head);
+        self.start_epoch(self.epoch(), head);
         Ok(true)
     }
 
@@ -401,7 +401,7 @@ impl Segments for RemoteShard {
         let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)
-            .map_err(|error| self.unreadable_index(id, &name, &error))?;
+            .map_err(|error| self.unreadable_index_error(id, &name, &error))?;
         Ok(decode_block(id, &block))
     }
 
@@ -422,7 +422,7 @@ impl Segments for RemoteShard {
                 rest = &rest[1..];
                 continue;
             };
-            let run = self.read_run(id, position, rest).await?;
+            let run = self.read_contiguous_batches(id, position, rest).await?;
             rest = &rest[run.len()..];
             values.extend(run);
         }
@@ -449,13 +449,13 @@ impl Segments for RemoteShard {
     }
 
     async fn combine(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.delete_abandoned().await?;
-        self.merge_by_parts(merge, &self.inputs_of(merge)?).await
+        self.delete_abandoned_parts().await?;
+        self.merge_by_parts(merge, &self.merge_inputs(merge)?).await
     }
 
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.delete_abandoned().await?;
-        let inputs = self.inputs_of(merge)?;
+        self.delete_abandoned_parts().await?;
+        let inputs = self.merge_inputs(merge)?;
         if inputs.iter().any(|stored| stored.is_multipart()) {
             return self.merge_by_parts(merge, &inputs).await;
         }
@@ -481,7 +481,7 @@ impl Segments for RemoteShard {
     }
 
     async fn delete(&self, id: SegmentId) -> Result<(), SegmentError> {
-        self.delete_abandoned().await?;
+        self.delete_abandoned_parts().await?;
         let Ok(stored) = self.table.lock().get(id) else { return Ok(()) };
         if stored.info.slots.end > self.head() {
             let what = format!("segment {id} holds slots that the journal, from {} on, needs", self.head());

@@ -33,8 +33,8 @@ pub(crate) enum ManifestEntryError {
     Directory(SegmentId, IndexError),
 }
 
-const KEY_BYTES: usize = 12;
-const FIXED_BYTES: usize = 32;
+const MANIFEST_KEY_BYTES: usize = 12;
+const MANIFEST_VALUE_FIXED_BYTES: usize = 32;
 
 /// The metadata of a segment that is stored as blobs.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct StoredSegment {
     pub(crate) data_bytes: u64,
     pub(crate) index_bytes: u64,
     /// The segment's key in the manifest.
-    key: [u8; KEY_BYTES],
+    key: [u8; MANIFEST_KEY_BYTES],
     extent_count: usize,
 }
 
@@ -63,7 +63,7 @@ impl ManifestEntry for StoredSegment {
 
     fn value_bytes(&self) -> usize {
         let parts = if self.is_multipart() { parts::encoded_bytes(&self.parts) } else { 0 };
-        FIXED_BYTES + parts + directory_bytes(self.extent_count)
+        MANIFEST_VALUE_FIXED_BYTES + parts + directory_bytes(self.extent_count)
     }
 
     fn value(&self) -> Bytes {
@@ -94,7 +94,7 @@ impl StoredSegment {
         parts: Vec<Part>,
         index_bytes: u64,
     ) -> Self {
-        let mut key = [0; KEY_BYTES];
+        let mut key = [0; MANIFEST_KEY_BYTES];
         key[..8].copy_from_slice(&info.id.first.0.to_be_bytes());
         key[8..].copy_from_slice(&info.id.generation.to_be_bytes());
         let (extent_count, data_bytes) = (info.extents.len(), parts.last().map_or(0, Part::end));
@@ -124,7 +124,7 @@ impl StoredSegment {
     }
 
     /// Returns the range of `part` that a reader of `range` is likely to need: the batches of the same partition.
-    pub(crate) fn partition_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
+    pub(crate) fn partition_range_around(&self, part: &Part, range: &Range<u64>) -> Range<u64> {
         if self.is_multipart() {
             return part.extend_to_partition_end(range);
         }
@@ -133,7 +133,7 @@ impl StoredSegment {
     }
 
     fn decode((mut key, mut value): ManifestPair) -> Result<Self, ManifestEntryError> {
-        if key.len() != KEY_BYTES || value.len() < FIXED_BYTES {
+        if key.len() != MANIFEST_KEY_BYTES || value.len() < MANIFEST_VALUE_FIXED_BYTES {
             return Err(ManifestEntryError::Truncated);
         }
         let id = SegmentId { first: Slot(key.get_u64()), generation: key.get_u32() };

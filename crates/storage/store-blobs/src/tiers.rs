@@ -21,7 +21,7 @@ use crate::{RemoteShard, combining::PartBatches, segments::io, table::StoredSegm
 
 /// The name of the marker blob. In the far store, it holds the cluster's id. The near store gets a blob of the same name once the far
 /// store's marker exists.
-const MARKER_NAME: &str = "far-store";
+const MARKER_BLOB_NAME: &str = "far-store";
 
 /// A blob store with two tiers: a near store for recent segments, and a far store for all segments.
 pub(crate) struct Tiers {
@@ -58,7 +58,7 @@ impl Tiers {
     }
 
     /// Lists both stores, unless that was already done. `bytes` has the expected size of each blob; a copy of another size is ignored.
-    async fn list_once(
+    async fn ensure_listed(
         &self,
         cluster: [u8; 16],
         folder: &str,
@@ -67,7 +67,7 @@ impl Tiers {
         if self.contents.lock().is_listed {
             return Ok(());
         }
-        self.check_marker(cluster).await?;
+        self.check_far_store_marker(cluster).await?;
         let (near, far) = (self.near.list(folder).await?, self.far.list(folder).await?);
         let names = |infos: Vec<BlobInfo>| {
             let complete =
@@ -83,9 +83,9 @@ impl Tiers {
 
     /// Checks that the far store belongs to this cluster, and that it is the one that the other brokers use. Writes the markers on first
     /// use.
-    async fn check_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
+    async fn check_far_store_marker(&self, cluster: [u8; 16]) -> Result<(), BlobError> {
         let (found, is_marked) =
-            (self.far.get(MARKER_NAME).await?, self.near.get(MARKER_NAME).await?.is_some());
+            (self.far.get(MARKER_BLOB_NAME).await?, self.near.get(MARKER_BLOB_NAME).await?.is_some());
         match found {
             Some(found) if found[..] != cluster => {
                 return Err(BlobError(
@@ -99,16 +99,16 @@ impl Tiers {
                     "it is not the object store that this cluster has used; give all brokers the same one";
                 return Err(BlobError(reason.to_owned()));
             }
-            None => self.far.put(MARKER_NAME, vec![Bytes::copy_from_slice(&cluster)]).await?,
+            None => self.far.put(MARKER_BLOB_NAME, vec![Bytes::copy_from_slice(&cluster)]).await?,
         }
-        self.near.put(MARKER_NAME, vec![Bytes::from_static(b"marked")]).await
+        self.near.put(MARKER_BLOB_NAME, vec![Bytes::from_static(b"marked")]).await
     }
 
-    fn has_far(&self, name: &str) -> bool {
+    fn is_in_far_store(&self, name: &str) -> bool {
         self.contents.lock().far.contains(name)
     }
 
-    fn has_near(&self, name: &str) -> bool {
+    fn is_in_near_store(&self, name: &str) -> bool {
         self.contents.lock().near.contains(name)
     }
 
@@ -158,7 +158,7 @@ impl Blobs for Tiers {
     }
 
     async fn get_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>, BlobError> {
-        if self.has_near(name) || !self.has_far(name) {
+        if self.is_in_near_store(name) || !self.is_in_far_store(name) {
             match self.near.get_range(name, range.clone()).await {
                 Ok(Some(bytes)) => return Ok(Some(bytes)),
                 Ok(None) => {}
@@ -169,7 +169,7 @@ impl Blobs for Tiers {
     }
 
     fn is_local(&self, name: &str) -> bool {
-        (self.has_near(name) || !self.has_far(name)) && self.near.is_local(name)
+        (self.is_in_near_store(name) || !self.is_in_far_store(name)) && self.near.is_local(name)
     }
 
     async fn read_local(&self, name: &str, ranges: &[Range<u64>]) -> Option<Vec<Value>> {
@@ -177,10 +177,10 @@ impl Blobs for Tiers {
     }
 
     async fn heal(&self, name: &str) -> Result<bool, BlobError> {
-        if !self.has_far(name) {
+        if !self.is_in_far_store(name) {
             return self.near.heal(name).await;
         }
-        if self.has_near(name) {
+        if self.is_in_near_store(name) {
             self.evict_from_near(name).await?;
         }
         Ok(true)
@@ -223,12 +223,12 @@ impl RemoteShard {
         let names: Vec<_> = segments.iter().map(names_of).collect();
         let parts = segments.iter().flat_map(|stored| &stored.parts);
         let bytes = names.iter().flatten().zip(parts).map(|(name, part)| (&**name, part.bytes)).collect();
-        tiers.list_once(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
+        tiers.ensure_listed(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
         tiers.flush_pending_deletes().await.map_err(io)?;
         let mut result = Ok(());
         for (names, stored) in names.iter().zip(&segments) {
             let mut batches = None;
-            for (number, name) in names.iter().enumerate().filter(|(_, name)| !tiers.has_far(name)) {
+            for (number, name) in names.iter().enumerate().filter(|(_, name)| !tiers.is_in_far_store(name)) {
                 match self.read_verified_part(tiers, stored, number, &mut batches, tiering.check).await {
                     Ok(None) => continue,
                     Ok(Some(bytes)) => tiers.put_far(name, bytes).await.map_err(io)?,
@@ -250,11 +250,11 @@ impl RemoteShard {
             }
         }
         // Skip the oldest segments, which were already evicted from the near store.
-        let is_near = |names: &Vec<Arc<str>>| names.iter().any(|name| tiers.has_near(name));
+        let is_near = |names: &Vec<Arc<str>>| names.iter().any(|name| tiers.is_in_near_store(name));
         let first = names.iter().position(is_near).unwrap_or(names.len());
         for (names, can_evict) in names[first..].iter().zip(evictable(&segments[first..], tiering.keep)) {
             for name in names {
-                if can_evict && tiers.has_near(name) && tiers.has_far(name) {
+                if can_evict && tiers.is_in_near_store(name) && tiers.is_in_far_store(name) {
                     tiers.evict_from_near(name).await.map_err(io)?;
                 }
             }
@@ -289,7 +289,7 @@ impl RemoteShard {
             if is_intact {
                 return Ok(Some(bytes));
             }
-            if is_repaired || !self.heal_part(stored, Some(part)).await? {
+            if is_repaired || !self.repair_index_and_part(stored, Some(part)).await? {
                 break;
             }
         }
@@ -360,11 +360,11 @@ mod tests {
         // The shard reloads during the copy, so the part seems unused and the delete of its far copy is queued.
         tiers.contents.lock().pending_deletes.insert(name.to_owned());
         tiers.invalidate();
-        tiers.list_once([1; 16], "shard/segments", &BTreeMap::from([(name, 7)])).await.unwrap();
-        assert!(tiers.has_far(name));
+        tiers.ensure_listed([1; 16], "shard/segments", &BTreeMap::from([(name, 7)])).await.unwrap();
+        assert!(tiers.is_in_far_store(name));
         tiers.flush_pending_deletes().await.unwrap();
 
-        assert!(!tiers.has_far(name), "the near copy could be evicted");
+        assert!(!tiers.is_in_far_store(name), "the near copy could be evicted");
         assert_eq!(tiers.get(name).await.unwrap(), Some(data));
     }
 

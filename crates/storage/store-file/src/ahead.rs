@@ -29,7 +29,7 @@ impl PreallocationWindow {
     }
 
     /// Returns the length to allocate for a file whose entries end at `end`.
-    pub(crate) fn file_length(&self, end: u64) -> u64 {
+    pub(crate) fn length_to_allocate(&self, end: u64) -> u64 {
         // The journal rolls to the next file at the target length, so little space is needed beyond it.
         let length_max = self.bytes.max(self.file_bytes).max(end + self.bytes.min(self.overshoot_bytes()));
         (end + self.bytes).min(length_max).next_multiple_of(BLOCK_BYTES as u64)
@@ -50,18 +50,18 @@ impl PreallocationWindow {
         end + self.bytes >= self.file_bytes
     }
 
-    /// Returns true if a file has so much unused space that it is worth truncating it to [`PreallocationWindow::file_length`].
+    /// Returns true if a file has so much unused space that it is worth truncating it to [`PreallocationWindow::length_to_allocate`].
     pub(crate) fn is_oversized(&self, end: u64, allocated: u64) -> bool {
-        allocated > self.file_length(end) + self.bytes
+        allocated > self.length_to_allocate(end) + self.bytes
     }
 
     /// Returns true if the window is larger than its minimum size.
-    pub(crate) fn is_raised(&self) -> bool {
+    pub(crate) fn is_above_minimum(&self) -> bool {
         self.bytes > self.initial_bytes
     }
 
     /// Returns a window of twice the size, or of `requested` bytes if that is more. The result is capped at one file with its overshoot.
-    pub(crate) fn raised(&self, requested: u64) -> Self {
+    pub(crate) fn enlarged(&self, requested: u64) -> Self {
         let bytes_max = self.file_bytes + self.overshoot_bytes();
         Self { bytes: (2 * self.bytes).max(requested).min(bytes_max), ..self.clone() }
     }
@@ -88,12 +88,12 @@ mod tests {
 
     /// Returns the successive lengths of a file that is filled up to `end` in appends of `step` bytes.
     fn lengths(ahead: &mut PreallocationWindow, end: u64, step: u64) -> Vec<u64> {
-        let mut lengths = vec![ahead.file_length(0)];
+        let mut lengths = vec![ahead.length_to_allocate(0)];
         for end in (0..=end).step_by(step as usize) {
             let allocated = *lengths.last().unwrap();
             if ahead.needs_growth(allocated.saturating_sub(end + TRAILER_BYTES as u64)) {
-                *ahead = ahead.raised(0);
-                lengths.push(ahead.file_length(end));
+                *ahead = ahead.enlarged(0);
+                lengths.push(ahead.length_to_allocate(end));
             }
         }
         lengths
@@ -105,7 +105,7 @@ mod tests {
         let lengths: Vec<_> =
             lengths(&mut ahead, 64 << 20, 4096).into_iter().map(|bytes| bytes >> 10).collect();
         assert_eq!(lengths, [512, 1280, 2816, 5888, 12032, 24320, 48896, 65536, 82176]);
-        assert_eq!(ahead.file_length(32), (80 << 20) + (256 << 10), "the next one is long enough at once");
+        assert_eq!(ahead.length_to_allocate(32), (80 << 20) + (256 << 10), "the next one is long enough at once");
     }
 
     #[test]
@@ -114,24 +114,24 @@ mod tests {
             let mut ahead = ahead(file_bytes);
             for _ in 0..20 {
                 for end in (0..2 * file_bytes).step_by((file_bytes / 97) as usize) {
-                    let left = ahead.file_length(end) - end - TRAILER_BYTES as u64;
+                    let left = ahead.length_to_allocate(end) - end - TRAILER_BYTES as u64;
                     assert!(!ahead.needs_growth(left), "{ahead:?} at {end}: {left}");
                     assert!(left >= ahead.reserve_bytes);
                 }
-                ahead = ahead.raised(0);
+                ahead = ahead.enlarged(0);
             }
         }
     }
 
     #[test]
     fn window_shrinks_to_the_recently_written_bytes() {
-        let mut ahead = ahead(64 << 20).raised(100 << 20);
-        assert!(ahead.wants_next_file(0) && ahead.is_raised() && !ahead.is_oversized(0, 64 << 20));
+        let mut ahead = ahead(64 << 20).enlarged(100 << 20);
+        assert!(ahead.wants_next_file(0) && ahead.is_above_minimum() && !ahead.is_oversized(0, 64 << 20));
         ahead.shrink_to(5 << 20);
-        assert_eq!(ahead.file_length(0), 5 << 20);
+        assert_eq!(ahead.length_to_allocate(0), 5 << 20);
         assert!(!ahead.wants_next_file(32 << 20) && ahead.wants_next_file(60 << 20));
         ahead.shrink_to(0);
-        assert_eq!(ahead.file_length(0), 512 << 10);
-        assert!(!ahead.is_raised() && ahead.is_oversized(0, 64 << 20));
+        assert_eq!(ahead.length_to_allocate(0), 512 << 10);
+        assert!(!ahead.is_above_minimum() && ahead.is_oversized(0, 64 << 20));
     }
 }

@@ -1,6 +1,6 @@
 //! Plans the reads for a set of batches: one call per file, with neighboring batches coalesced into one range. Does no I/O.
 //!
-//! Invariant: a gap is read only if it is no larger than the batch after it, or than [`GAP_BYTES_MIN`]. A consumer of one partition among
+//! Invariant: a gap is read only if it is no larger than the batch after it, or than [`ALWAYS_READ_GAP_BYTES`]. A consumer of one partition among
 //! many therefore reads, and holds in memory, little more than it needs.
 
 use std::ops::Range;
@@ -8,9 +8,9 @@ use std::ops::Range;
 use klamm_store::SegmentId;
 
 /// A gap of up to this size is always read, because entry and record headers lie between neighboring batches.
-const GAP_BYTES_MIN: u64 = 512;
+const ALWAYS_READ_GAP_BYTES: u64 = 512;
 /// Copying a larger gap costs more than another system call.
-const GAP_BYTES_MAX: u64 = 4 << 10;
+const COALESCED_GAP_BYTES_MAX: u64 = 4 << 10;
 /// The most bytes that one call reads, unless a single batch is larger. It allows for a full fetch response plus the gaps.
 const READ_BYTES_MAX: u64 = 5 << 20;
 
@@ -24,7 +24,7 @@ pub(crate) struct BatchLocation {
 }
 
 /// One call of [`klamm_env::File::read_ranges`].
-pub(crate) struct FileRead {
+pub(crate) struct CoalescedRead {
     pub(crate) id: SegmentId,
     /// The byte ranges to read. They are sorted, and there is at least one.
     pub(crate) ranges: Vec<Range<u64>>,
@@ -34,11 +34,11 @@ pub(crate) struct FileRead {
     bytes: u64,
 }
 
-impl FileRead {
+impl CoalescedRead {
     /// Adds a batch that starts at or after all earlier ones. It may be a duplicate, because a forked topic shares batches with its source.
     fn push(&mut self, location: BatchLocation) {
         let (end, gap) =
-            (location.position + location.bytes, location.bytes.clamp(GAP_BYTES_MIN, GAP_BYTES_MAX));
+            (location.position + location.bytes, location.bytes.clamp(ALWAYS_READ_GAP_BYTES, COALESCED_GAP_BYTES_MAX));
         match self.ranges.last_mut() {
             Some(last) if location.position <= last.end + gap => {
                 self.bytes += end.saturating_sub(last.end);
@@ -54,15 +54,15 @@ impl FileRead {
 }
 
 /// Groups these batches into read calls.
-pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<FileRead> {
+pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<CoalescedRead> {
     locations.sort_unstable_by_key(|location| (location.id, location.position));
-    let mut reads: Vec<FileRead> = Vec::new();
+    let mut reads: Vec<CoalescedRead> = Vec::new();
     for location in locations {
         if reads
             .last()
             .is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX)
         {
-            reads.push(FileRead { id: location.id, ranges: Vec::new(), locations: Vec::new(), bytes: 0 });
+            reads.push(CoalescedRead { id: location.id, ranges: Vec::new(), locations: Vec::new(), bytes: 0 });
         }
         reads.last_mut().expect("there is one now").push(location);
     }

@@ -133,7 +133,7 @@ pub(crate) fn is_resource_exhausted(error: &io::Error) -> bool {
 }
 
 /// Returns advice for the operator on an error for which [`is_resource_exhausted`] is true.
-pub(crate) fn remedy(error: &io::Error) -> &'static str {
+pub(crate) fn exhaustion_advice(error: &io::Error) -> &'static str {
     if is_out_of_descriptors(error) {
         "raise the limit of open files (ulimit -n), or lower max.connections"
     } else {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The delay before a write that found no space is retried.
-const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
+const DISK_FULL_WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
 /// Runs the flush task until a fatal error, or until the task is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -95,7 +95,7 @@ async fn flush_with_retries(
                 path.display()
             );
         }
-        sleep(WRITE_BACKOFF.initial()).await;
+        sleep(DISK_FULL_WRITE_BACKOFF.initial()).await;
     }
 }
 

@@ -17,10 +17,10 @@ use crate::FolderError;
 
 /// The format of a new data directory. Format 2 allows merged segments, which a release with format 1 would overlook. A directory with an
 /// older format is upgraded when it is opened. Later formats follow the cluster's format level.
-const FORMAT: u32 = format_of(FormatLevel::FIRST);
+const INITIAL_FORMAT_VERSION: u32 = format_version_for(FormatLevel::FIRST);
 /// The newest format that this release reads.
-const FORMAT_MAX: u32 = format_of(FormatLevel::NEWEST);
-const FORMAT_PREFIX: &str = "klamm data format ";
+const READABLE_FORMAT_VERSION_MAX: u32 = format_version_for(FormatLevel::NEWEST);
+const FORMAT_FILE_PREFIX: &str = "klamm data format ";
 
 /// A data directory that this process has locked for its exclusive use.
 pub struct DataFolder {
@@ -42,14 +42,14 @@ impl DataFolder {
             _ => failed("lock the data folder")(error),
         })?;
         let names = disk.list(path).await.map_err(failed("list the data folder"))?;
-        let (format, mut current) = (path.join("format"), FORMAT);
+        let (format, mut current) = (path.join("format"), INITIAL_FORMAT_VERSION);
         if names.iter().any(|name| name == "format") {
             let bytes = disk.read(&format).await.map_err(failed("read the format of"))?;
             match decode_format(&bytes) {
-                Ok(found @ FORMAT..=FORMAT_MAX) => current = found,
-                Ok(1..FORMAT) => write_format(disk, &format).await.map_err(failed("raise the format of"))?,
+                Ok(found @ INITIAL_FORMAT_VERSION..=READABLE_FORMAT_VERSION_MAX) => current = found,
+                Ok(1..INITIAL_FORMAT_VERSION) => write_format(disk, &format).await.map_err(failed("raise the format of"))?,
                 Ok(found) => {
-                    return Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT_MAX });
+                    return Err(FolderError::Newer { path: path.to_owned(), found, known: READABLE_FORMAT_VERSION_MAX });
                 }
                 Err(error) => return Err(FolderError::Format { path: format, what: error.to_string() }),
             }
@@ -63,18 +63,18 @@ impl DataFolder {
     }
 
     /// Fails if the directory was written by a newer release, whose layout may differ. All other problems are left to [`Self::open`].
-    pub async fn refuse_newer(disk: &dyn Disk, path: &Path) -> Result<(), FolderError> {
+    pub async fn reject_newer_format(disk: &dyn Disk, path: &Path) -> Result<(), FolderError> {
         match disk.read(&path.join("format")).await.map(|bytes| decode_format(&bytes)) {
-            Ok(Ok(found)) if found > FORMAT_MAX => {
-                Err(FolderError::Newer { path: path.to_owned(), found, known: FORMAT_MAX })
+            Ok(Ok(found)) if found > READABLE_FORMAT_VERSION_MAX => {
+                Err(FolderError::Newer { path: path.to_owned(), found, known: READABLE_FORMAT_VERSION_MAX })
             }
             _ => Ok(()),
         }
     }
 
     /// Raises the directory's format to match the cluster's format level, so that older releases reject it before they touch a file.
-    pub async fn raise(&self, disk: &dyn Disk, level: FormatLevel) -> Result<(), FolderError> {
-        let format = format_of(level);
+    pub async fn raise_format(&self, disk: &dyn Disk, level: FormatLevel) -> Result<(), FolderError> {
+        let format = format_version_for(level);
         if format <= self.format.load(Ordering::Relaxed) {
             return Ok(());
         }
@@ -96,30 +96,30 @@ impl DataFolder {
 
     /// Returns a shard's directory, for [`crate::FileStore::open`].
     pub fn shard(&self, shard: ShardId) -> PathBuf {
-        Self::shard_in(&self.path, shard)
+        Self::shard_dir_in(&self.path, shard)
     }
 
     /// Returns a shard's directory within the data directory `data`, which need not be open.
-    pub fn shard_in(data: &Path, shard: ShardId) -> PathBuf {
+    pub fn shard_dir_in(data: &Path, shard: ShardId) -> PathBuf {
         data.join(format!("shard-{:04}", shard.0))
     }
 }
 
-const fn format_of(level: FormatLevel) -> u32 {
+const fn format_version_for(level: FormatLevel) -> u32 {
     level.0.unsigned_abs() as u32 + 1
 }
 
 async fn write_format(disk: &Arc<dyn Disk>, path: &Path) -> io::Result<()> {
-    disk.replace(path, encode_format(FORMAT).as_bytes()).await
+    disk.replace(path, encode_format(INITIAL_FORMAT_VERSION).as_bytes()).await
 }
 
 fn encode_format(version: u32) -> String {
-    format!("{FORMAT_PREFIX}{version}\n")
+    format!("{FORMAT_FILE_PREFIX}{version}\n")
 }
 
 /// The error for a format file that does not contain a valid version.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it says {start:?}, not \"{prefix}N\"", prefix = FORMAT_PREFIX)]
+#[error("it says {start:?}, not \"{prefix}N\"", prefix = FORMAT_FILE_PREFIX)]
 struct InvalidFormatFile {
     /// The first characters of the file.
     start: String,
@@ -127,7 +127,7 @@ struct InvalidFormatFile {
 
 fn decode_format(bytes: &[u8]) -> Result<u32, InvalidFormatFile> {
     let text = String::from_utf8_lossy(bytes);
-    let version = text.strip_prefix(FORMAT_PREFIX).and_then(|rest| rest.trim_end().parse().ok());
+    let version = text.strip_prefix(FORMAT_FILE_PREFIX).and_then(|rest| rest.trim_end().parse().ok());
     version
         .filter(|version| *version > 0)
         .ok_or_else(|| InvalidFormatFile { start: text.chars().take(40).collect() })
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn format_round_trip() {
-        assert_eq!(decode_format(encode_format(FORMAT).as_bytes()), Ok(FORMAT));
+        assert_eq!(decode_format(encode_format(INITIAL_FORMAT_VERSION).as_bytes()), Ok(INITIAL_FORMAT_VERSION));
         assert_eq!(decode_format(b"klamm data format 12"), Ok(12));
         for bad in [&b""[..], b"klamm data format ", b"klamm data format 0", b"klamm data format x", b"\xff"]
         {

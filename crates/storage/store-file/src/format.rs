@@ -33,7 +33,7 @@ impl FormatError {
 
 /// Validates a frame and returns its body, between the version and the checksum. Checks, in this order, the magic number at the start, the
 /// CRC32C in the last four bytes, and the version after the magic number.
-pub(crate) fn open_frame(bytes: &[u8], magic: u32, known: u8) -> Result<&[u8], FormatError> {
+pub(crate) fn validated_frame_body(bytes: &[u8], magic: u32, known: u8) -> Result<&[u8], FormatError> {
     let Some(body) = bytes.len().checked_sub(4).filter(|body| *body >= 5) else {
         return Err(FormatError::Damaged("it is cut short"));
     };
@@ -51,7 +51,7 @@ pub(crate) fn open_frame(bytes: &[u8], magic: u32, known: u8) -> Result<&[u8], F
 }
 
 /// Finishes a frame by appending the CRC32C of all its bytes.
-pub(crate) fn close_frame(out: &mut Vec<u8>) {
+pub(crate) fn append_frame_checksum(out: &mut Vec<u8>) {
     let crc = crc32c([&out[..]]);
     out.extend_from_slice(&crc.to_be_bytes());
 }

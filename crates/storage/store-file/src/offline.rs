@@ -124,7 +124,7 @@ pub async fn read_chunk(disk: &dyn Disk, folder: &Path, name: &str) -> Result<Op
     let Some(file) = read_optional_file(disk, &path).await? else { return Ok(None) };
     let bytes = chunk::decode(&file)
         .map_err(|error| OpenError::format(path, 0, "the snapshot", chunk::VERSION, error))?;
-    Ok(Some(file.slice(chunk::CHUNK_POSITION..chunk::CHUNK_POSITION + bytes)))
+    Ok(Some(file.slice(chunk::PAYLOAD_POSITION..chunk::PAYLOAD_POSITION + bytes)))
 }
 
 async fn list(disk: &dyn Disk, folder: &Path) -> Result<Vec<String>, OpenError> {

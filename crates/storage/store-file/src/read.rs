@@ -21,7 +21,7 @@ use quick_cache::{
 
 use crate::{
     FileStore, Options,
-    coalesce::{BatchLocation, FileRead, coalesce},
+    coalesce::{BatchLocation, CoalescedRead, coalesce},
     error::is_resource_exhausted,
 };
 
@@ -238,8 +238,8 @@ impl FileStore {
     }
 
     /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
-    async fn read_file(&self, read: FileRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
-        let FileRead { id, ranges, locations, .. } = read;
+    async fn read_file(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
+        let CoalescedRead { id, ranges, locations, .. } = read;
         let file = self.handle(id).await.map_err(|error| segment_error(id, error))?;
         let pieces = file.read_ranges(&ranges).await.map_err(|error| {
             let (path, from) = (self.shared.segment_path(id), ranges[0].start);

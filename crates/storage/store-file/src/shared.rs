@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::{
     FatalHandler, Options,
     catalog::Catalog,
-    error::{is_resource_exhausted, remedy},
+    error::{is_resource_exhausted, exhaustion_advice},
     format::{file_header::FILE_HEADER_BYTES, head::Heads, name::file_name},
     writer::{SyncResponse, SyncWaiter, Writer},
 };
@@ -184,7 +184,7 @@ impl Shared {
                 folder = %self.folder.display(),
                 room = self.room.load(Ordering::Relaxed),
                 "{context}: {error}; {}, it is tried again once a second",
-                remedy(error)
+                exhaustion_advice(error)
             );
         }
     }

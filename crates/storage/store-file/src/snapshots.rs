@@ -11,7 +11,7 @@ use crate::{
     error::is_resource_exhausted,
     format::{
         FormatError,
-        chunk::{self, CHUNK_POSITION, chunk_name, file_name},
+        chunk::{self, PAYLOAD_POSITION, chunk_name, file_name},
     },
 };
 
@@ -48,7 +48,7 @@ impl Snapshots for FileStore {
             }
             damaged(error.text(&path.display().to_string(), chunk::VERSION))
         })?;
-        Ok(file.slice(CHUNK_POSITION..CHUNK_POSITION + bytes))
+        Ok(file.slice(PAYLOAD_POSITION..PAYLOAD_POSITION + bytes))
     }
 
     fn is_newer(&self, name: &str) -> bool {

@@ -145,7 +145,7 @@ impl Writer {
 
     /// Returns true if more space is preallocated than an idle shard needs, or than the recent load needed.
     pub(crate) fn has_surplus(&self) -> bool {
-        self.ahead.is_raised() || self.is_too_long() || self.has_surplus_spare()
+        self.ahead.is_above_minimum() || self.is_too_long() || self.has_surplus_spare()
     }
 
     /// Returns true if the active file has much more preallocated space than it needs.

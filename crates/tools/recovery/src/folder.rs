@@ -49,7 +49,7 @@ pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
 
 /// Returns the name of a shard's subdirectory.
 pub(crate) fn shard_name(shard: ShardId) -> String {
-    DataFolder::shard_in(Path::new(""), shard).display().to_string()
+    DataFolder::shard_dir_in(Path::new(""), shard).display().to_string()
 }
 
 fn parse_shard_name(name: &str) -> Option<ShardId> {

@@ -138,7 +138,7 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
         check_not_foreign(folder, &names)?;
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         if has("format") {
-            DataFolder::refuse_newer(disk, folder).await?;
+            DataFolder::reject_newer_format(disk, folder).await?;
         }
         if has(REPLICAS_DIRECTORY) {
             check_replicas(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
@@ -148,7 +148,7 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
             .find(|name| *name == "sql" || shard_of(name).is_some_and(|id| id != ShardId::CLUSTER));
         if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
             let evidence = format!("{} exists", folder.join(later).display());
-            require_journal(disk, &DataFolder::shard_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY)
+            require_journal(disk, &DataFolder::shard_dir_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY)
                 .await?;
         }
         if Some(folder) == folder_of(&plan.meta)
@@ -226,7 +226,7 @@ pub(super) async fn find_shards(
         for name in list(disk, folder).await? {
             let Some(id) = shard_of(&name) else { continue };
             if let Some(other) = shards.insert(id, index).filter(|other| *other != index) {
-                let (first, second) = (DataFolder::shard_in(&folders[other], id), folder.join(name));
+                let (first, second) = (DataFolder::shard_dir_in(&folders[other], id), folder.join(name));
                 return Err(LayoutError::Duplicate { first, second }.into());
             }
         }
@@ -278,13 +278,13 @@ pub(super) async fn check_shards(
         };
         if let (true, Some(folder)) = (is_needed, folder) {
             let evidence = format!("the metadata says that it holds {holds}");
-            require_journal(disk, &DataFolder::shard_in(folder, *id), evidence, RESTORE_REMEDY).await?;
+            require_journal(disk, &DataFolder::shard_dir_in(folder, *id), evidence, RESTORE_REMEDY).await?;
         }
     }
     if shards.is_empty()
         && let Some((id, folder)) = found.iter().next()
     {
-        let shard = DataFolder::shard_in(folder, id);
+        let shard = DataFolder::shard_dir_in(folder, id);
         return Err(LayoutError::Orphan { shard, meta: plan.meta.to_string() }.into());
     }
     Ok(())

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     entry::Format,
-    topic::{bytes_of, hidden},
+    topic::{column_as_bytes, hidden},
 };
 
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl StepOutput {
             .schema_ref()
             .index_of(hidden::KEY)
             .ok()
-            .map(|index| bytes_of(&fields.remove_column(index)))
+            .map(|index| column_as_bytes(&fields.remove_column(index)))
             .transpose()?;
         let mut keys = keys.into_iter().flatten();
         self.records.extend(
@@ -80,7 +80,7 @@ impl StepOutput {
             let tombstone_positions = BTreeSet::from_iter(&positions);
             positioned.retain(|(position, _)| !tombstone_positions.contains(position));
             let records =
-                bytes_of(tombstones.column(0))?.into_iter().map(|key| Record { key, ..Record::default() });
+                column_as_bytes(tombstones.column(0))?.into_iter().map(|key| Record { key, ..Record::default() });
             positioned.extend(positions.into_iter().zip(records));
         }
         positioned.sort_by_key(|(position, _)| *position);

@@ -141,7 +141,7 @@ impl Pipeline {
         let (join, per_record, tombstones) = match (join, &topics[..]) {
             (Some(join), [left, right]) => {
                 let (join, above) =
-                    Box::pin(Join::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
+                    Box::bind_table(Join::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
                 (Some(join), above, None)
             }
             (None, [topic]) => {

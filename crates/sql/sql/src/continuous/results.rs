@@ -163,7 +163,7 @@ async fn write_to(
     let Some(last) = numbers.last() else { return Ok(()) };
     let commit = fail_on_conflict().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
     let rows = concat_widened(&batches)?;
-    let table = Box::pin(widen_table(scope, table, rows.schema_ref())).await?;
+    let table = Box::bind_table(widen_table(scope, table, rows.schema_ref())).await?;
     if emit == Emit::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }

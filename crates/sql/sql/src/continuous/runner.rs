@@ -31,7 +31,7 @@ use crate::{
     error::broker_error,
     scope::Scope,
     shared::Shared,
-    topic::{FirstError, TopicTable, producer},
+    topic::{FirstDeliveryError, TopicTable, producer},
 };
 
 /// The interval at which joined tables are reloaded and new partitions are discovered. The runner also checks for new partitions before the
@@ -53,7 +53,7 @@ pub(super) struct Runner {
     view: View,
     pipeline: Pipeline,
     checkpoint: Checkpoint,
-    producer: (Producer, FirstError),
+    producer: (Producer, FirstDeliveryError),
     memory: MemoryReservation,
     outbox: Outbox,
     backlog: Backlog,
@@ -103,7 +103,7 @@ impl Runner {
                 runner.align_partitions(&mut fetcher).await?;
                 let records = runner.fetch(&mut fetcher).await?;
                 runner.check_sources()?;
-                Box::pin(runner.step(records)).await?;
+                Box::bind_table(runner.step(records)).await?;
             }
             if runner.pipeline.joins_tables() {
                 runner.pipeline = plan_for_state(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
@@ -220,12 +220,12 @@ async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) ->
     scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
-        scope.pin(&source.table, Arc::new(TopicTable::pinned(scope, &source.topic, layout).await?));
+        scope.bind_table(&source.table, Arc::new(TopicTable::open_with_fixed_layout(scope, &source.topic, layout).await?));
     }
     let mut parsed = crate::Statement::one(&view.query)?.parse()?;
     let has_reals = !view.has_double_floats && klamm_sql_core::exact::floats_as_reals(&mut parsed);
     let query = if has_reals { parsed.to_string() } else { view.query.clone() };
-    Box::pin(Pipeline::plan(scope, &query)).await
+    Box::bind_table(Pipeline::plan(scope, &query)).await
 }
 
 /// Like `plan`, but fails if the plan is incompatible with the stored state.

@@ -28,7 +28,7 @@ use super::{
     event::{self, Cell, Change, Parser, Row},
     shape::Shape,
 };
-use crate::{ErrorKind, streamed::StreamSource, topic::hidden};
+use crate::{ErrorKind, streamed::BatchStreamFactory, topic::hidden};
 
 /// The columns of the topic that a scan reads.
 pub(super) const TOPIC_COLUMNS: [&str; 5] =
@@ -58,14 +58,14 @@ fn events_schema() -> SchemaRef {
 impl Scan {
     pub(super) fn plan(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         let (scan, schema) = (Arc::clone(&self), events_schema());
-        let events = StreamSource::new(Arc::clone(&schema), move |context| {
+        let events = BatchStreamFactory::new(Arc::clone(&schema), move |context| {
             Ok(Arc::clone(&scan).events(execute_stream(Arc::clone(&scan.records), context)?))
         });
         let by =
             |at: usize| PhysicalSortExpr::new_default(Arc::new(Column::new(schema.field(at).name(), at)));
         let sorted =
             SortExec::new(LexOrdering::new([0, 1, 2].map(by)).expect("it has columns"), events.plan()?);
-        let rows = StreamSource::new(Arc::clone(&self.wanted), move |context| {
+        let rows = BatchStreamFactory::new(Arc::clone(&self.wanted), move |context| {
             let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRows::default())));
             Ok(try_unfold(state, async |(scan, state)| {
                 let Some((mut events, mut current)) = state else { return Ok(None) };

@@ -14,7 +14,7 @@ use datafusion::{
 use deltalake_core::DeltaTable;
 
 use super::{Index, Properties};
-use crate::streamed::StreamSource;
+use crate::streamed::BatchStreamFactory;
 
 /// The maximum number of rows in a row group of an indexed table. This many distinct values fill a Bloom filter of 128 KiB.
 const ROW_GROUP_ROWS: usize = 100_000;
@@ -101,7 +101,7 @@ impl Properties {
         // Use one partition, so that a single sort gets all the memory and a single writer preserves its order.
         state.config_mut().options_mut().execution.target_partitions = 1;
         let plan = state.create_physical_plan(&plan).await?;
-        let rows = StreamSource::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
+        let rows = BatchStreamFactory::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
         SessionContext::new_with_state(state).read_table(rows.table()?)
     }
 }

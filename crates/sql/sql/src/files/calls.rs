@@ -28,7 +28,7 @@ impl Scope {
         }
         for (name, request) in calls.0 {
             if self.resolved_table(&name).is_none() {
-                self.pin(&name, self.requested_table(request).await?);
+                self.bind_table(&name, self.requested_table(request).await?);
             }
         }
         Ok(())

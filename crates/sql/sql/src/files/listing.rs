@@ -23,7 +23,7 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
         Some(at) => location.split_at(location[..at].rfind('/').map_or(0, |slash| slash + 1)),
         None => (location, ""),
     };
-    let url = scope.shared.admit_file(
+    let url = scope.shared.authorize_file_access(
         &scope.caller,
         Access::Read,
         if folder.is_empty() { "./" } else { folder },

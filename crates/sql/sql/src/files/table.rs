@@ -250,7 +250,7 @@ impl PartitionStream for FileRowSource {
             let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
             Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
         });
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+        Box::bind_table(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
     }
 }
 

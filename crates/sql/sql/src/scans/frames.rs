@@ -25,7 +25,7 @@ use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _, stream:
 use crate::unpack::decompress;
 
 /// Returns a scan that decompresses every frame, or `None` if the files are not compressed. The new scan accepts no further pushdown.
-pub(super) fn with_all_frames(scan: &FileScanConfig) -> Option<FileScanConfig> {
+pub(super) fn with_multiframe_decompression(scan: &FileScanConfig) -> Option<FileScanConfig> {
     scan.file_compression_type.is_compressed().then(|| {
         let mut scan = scan.clone();
         scan.file_source = Arc::new(DecompressingSource(scan.file_source));

@@ -34,7 +34,7 @@ pub(super) fn with_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> 
     let columns = projected.chain(source.filter()).flat_map(|expr| collect_columns(&expr));
     let columns = columns.map(|column| column.name().to_owned()).collect();
     let check = Arc::new(Int96Check { unit, columns, warnings: Arc::clone(warnings) });
-    source.with_parquet_file_reader_factory(Arc::new(CheckingReaderFactory { inner, check }))
+    source.with_parquet_file_reader_factory(Arc::new(Int96WarningReaderFactory { inner, check }))
 }
 
 #[derive(Debug)]
@@ -70,12 +70,12 @@ impl Int96Check {
 }
 
 #[derive(Debug)]
-struct CheckingReaderFactory {
+struct Int96WarningReaderFactory {
     inner: Arc<dyn ParquetFileReaderFactory>,
     check: Arc<Int96Check>,
 }
 
-impl ParquetFileReaderFactory for CheckingReaderFactory {
+impl ParquetFileReaderFactory for Int96WarningReaderFactory {
     fn create_reader(
         &self,
         partition: usize,
@@ -84,16 +84,16 @@ impl ParquetFileReaderFactory for CheckingReaderFactory {
         metrics: &ExecutionPlanMetricsSet,
     ) -> Result<Box<dyn AsyncFileReader + Send>> {
         let inner = self.inner.create_reader(partition, file, size_hint, metrics)?;
-        Ok(Box::new(CheckingReader { inner, check: Arc::clone(&self.check) }))
+        Ok(Box::new(Int96WarningReader { inner, check: Arc::clone(&self.check) }))
     }
 }
 
-struct CheckingReader {
+struct Int96WarningReader {
     inner: Box<dyn AsyncFileReader + Send>,
     check: Arc<Int96Check>,
 }
 
-impl AsyncFileReader for CheckingReader {
+impl AsyncFileReader for Int96WarningReader {
     fn get_bytes(&mut self, range: Range<u64>) -> BoxFuture<'_, ParquetResult<Bytes>> {
         self.inner.get_bytes(range)
     }

@@ -80,7 +80,7 @@ pub(super) fn without_float_bounds(scan: &FileScanConfig) -> Option<FileScanConf
 }
 
 /// Returns the source with a predicate that can't wrongly prune a row group or page that contains NaN.
-pub(super) fn with_safe_predicate(source: &ParquetSource, options: &ConfigOptions) -> Result<ParquetSource> {
+pub(super) fn with_nan_safe_predicate(source: &ParquetSource, options: &ConfigOptions) -> Result<ParquetSource> {
     let Some(predicate) = source.filter() else { return Ok(source.clone()) };
     let schema = source.table_schema().file_schema();
     let mut shared_options = None;
@@ -140,7 +140,7 @@ fn rejects_nan(condition: &Predicate, field: &Field) -> Option<[bool; 2]> {
 }
 
 /// Returns true if the expression is a column or a struct field with a floating-point type.
-fn is_stored_float(expr: &Expr, schema: &DFSchema) -> bool {
+fn is_float_column_or_field(expr: &Expr, schema: &DFSchema) -> bool {
     let is_stored = match expr {
         Expr::ScalarFunction(call) => call.name() == "get_field",
         other => matches!(other, Expr::Column(_)),
@@ -149,8 +149,8 @@ fn is_stored_float(expr: &Expr, schema: &DFSchema) -> bool {
 }
 
 /// Wraps each float column of the expression in `nanvl(x, x)`, so that delta-rs can't skip files by that column's statistics.
-pub(crate) fn hide_floats(expr: Expr, schema: &DFSchema) -> Result<Expr> {
-    let hidden = expr.transform_up(|expr| match is_stored_float(&expr, schema) {
+pub(crate) fn hide_floats_from_pruning(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let hidden = expr.transform_up(|expr| match is_float_column_or_field(&expr, schema) {
         true => Ok(Transformed::yes(expr_fn::nanvl(expr.clone(), expr))),
         false => Ok(Transformed::no(expr)),
     });
@@ -201,5 +201,5 @@ impl TableProvider for NanSafeTable {
 }
 
 fn has_floats(filter: &Expr, schema: &DFSchema) -> Result<bool> {
-    unnormalize_col(filter.clone()).exists(|expr| Ok(is_stored_float(expr, schema)))
+    unnormalize_col(filter.clone()).exists(|expr| Ok(is_float_column_or_field(expr, schema)))
 }

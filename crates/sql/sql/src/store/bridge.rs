@@ -40,7 +40,7 @@ impl old::ObjectStore for CompatStore {
             PutMode::Create => new::PutMode::Create,
             PutMode::Update(_) => return Err(unsupported_error("updating")),
         };
-        let (path, mut tries) = (new_path(location), 0);
+        let (path, mut tries) = (to_new_api_path(location), 0);
         let put = with_retries(|| {
             tries += 1;
             self.0.put_opts(&path, payload.iter().cloned().collect(), mode.clone().into())
@@ -53,7 +53,7 @@ impl old::ObjectStore for CompatStore {
         {
             return Ok(PutResult { e_tag: None, version: None });
         }
-        put.map(old_put)
+        put.map(to_old_api_put_result)
     }
 
     async fn put_multipart_opts(
@@ -61,8 +61,8 @@ impl old::ObjectStore for CompatStore {
         location: &Path,
         _: PutMultipartOptions,
     ) -> Result<Box<dyn MultipartUpload>> {
-        let path = new_path(location);
-        Ok(Box::new(Upload(with_retries(|| self.0.put_multipart(&path)).await?)))
+        let path = to_new_api_path(location);
+        Ok(Box::new(CompatUpload(with_retries(|| self.0.put_multipart(&path)).await?)))
     }
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
@@ -91,30 +91,30 @@ impl old::ObjectStore for CompatStore {
             head,
             extensions,
         };
-        let path = new_path(location);
+        let path = to_new_api_path(location);
         let got = with_retries(|| self.0.get_opts(&path, options.clone())).await?;
         let payload = match got.payload {
             new::GetResultPayload::File(file, path) => GetResultPayload::File(file, path),
             new::GetResultPayload::Stream(bytes) => {
-                GetResultPayload::Stream(bytes.map_err(old_error).boxed())
+                GetResultPayload::Stream(bytes.map_err(to_old_api_error).boxed())
             }
         };
-        let meta = ObjectMeta { location: location.clone(), ..old_meta(got.meta) };
+        let meta = ObjectMeta { location: location.clone(), ..to_old_api_meta(got.meta) };
         Ok(GetResult { payload, meta, range: got.range, attributes: old::Attributes::new() })
     }
 
     async fn get_ranges(&self, location: &Path, ranges: &[std::ops::Range<u64>]) -> Result<Vec<Bytes>> {
-        let path = new_path(location);
+        let path = to_new_api_path(location);
         with_retries(|| self.0.get_ranges(&path, ranges)).await
     }
 
     fn delete_stream(&self, locations: BoxStream<'static, Result<Path>>) -> BoxStream<'static, Result<Path>> {
-        let paths = locations.map_ok(|path| new_path(&path)).map_err(generic_error).boxed();
-        self.0.delete_stream(paths).map_ok(|path| old_path(&path)).map_err(old_error).boxed()
+        let paths = locations.map_ok(|path| to_new_api_path(&path)).map_err(generic_error).boxed();
+        self.0.delete_stream(paths).map_ok(|path| to_old_api_path(&path)).map_err(to_old_api_error).boxed()
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix) = (Arc::clone(&self.0), prefix.map(new_path));
+        let (store, prefix) = (Arc::clone(&self.0), prefix.map(to_new_api_path));
         sorted_listing(move || store.list(prefix.as_ref()))
     }
 
@@ -123,16 +123,16 @@ impl old::ObjectStore for CompatStore {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix, offset) = (Arc::clone(&self.0), prefix.map(new_path), new_path(offset));
+        let (store, prefix, offset) = (Arc::clone(&self.0), prefix.map(to_new_api_path), to_new_api_path(offset));
         sorted_listing(move || store.list_with_offset(prefix.as_ref(), &offset))
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Path>) -> Result<ListResult> {
-        let prefix = prefix.map(new_path);
+        let prefix = prefix.map(to_new_api_path);
         let listed = with_retries(|| self.0.list_with_delimiter(prefix.as_ref())).await?;
         Ok(ListResult {
-            common_prefixes: listed.common_prefixes.iter().map(old_path).collect(),
-            objects: listed.objects.into_iter().map(old_meta).collect(),
+            common_prefixes: listed.common_prefixes.iter().map(to_old_api_path).collect(),
+            objects: listed.objects.into_iter().map(to_old_api_meta).collect(),
         })
     }
 
@@ -142,20 +142,20 @@ impl old::ObjectStore for CompatStore {
 }
 
 #[derive(Debug)]
-struct Upload(Box<dyn new::MultipartUpload>);
+struct CompatUpload(Box<dyn new::MultipartUpload>);
 
 #[async_trait]
-impl MultipartUpload for Upload {
+impl MultipartUpload for CompatUpload {
     fn put_part(&mut self, data: PutPayload) -> UploadPart {
-        self.0.put_part(data.into_iter().collect()).map_err(old_error).boxed()
+        self.0.put_part(data.into_iter().collect()).map_err(to_old_api_error).boxed()
     }
 
     async fn complete(&mut self) -> Result<PutResult> {
-        self.0.complete().await.map(old_put).map_err(old_error)
+        self.0.complete().await.map(to_old_api_put_result).map_err(to_old_api_error)
     }
 
     async fn abort(&mut self) -> Result<()> {
-        self.0.abort().await.map_err(old_error)
+        self.0.abort().await.map_err(to_old_api_error)
     }
 }
 
@@ -168,7 +168,7 @@ async fn with_retries<T, F: Future<Output = new::Result<T>>>(mut call: impl FnMu
         ) {
             // Never retry on a local disk: after a failed fsync, a later success can't be trusted.
             (Err(new::Error::Generic { store, .. }), Some(delay)) if store != "LocalFileSystem" => delay,
-            (outcome, _) => return outcome.map_err(old_error),
+            (outcome, _) => return outcome.map_err(to_old_api_error),
         };
         tokio::time::sleep(delay).await;
     }
@@ -180,30 +180,30 @@ fn sorted_listing(
     let all = async move {
         let mut all: Vec<_> = with_retries(|| list().try_collect().boxed()).await?;
         all.sort_unstable_by(|a, b| a.location.cmp(&b.location));
-        Ok(stream::iter(all.into_iter().map(old_meta).map(Ok)))
+        Ok(stream::iter(all.into_iter().map(to_old_api_meta).map(Ok)))
     };
     all.try_flatten_stream().boxed()
 }
 
-fn new_path(path: &Path) -> new::path::Path {
+fn to_new_api_path(path: &Path) -> new::path::Path {
     new::path::Path::parse(path).expect("both releases have the same paths")
 }
 
-fn old_path(path: &new::path::Path) -> Path {
+fn to_old_api_path(path: &new::path::Path) -> Path {
     Path::parse(path).expect("both releases have the same paths")
 }
 
-fn old_meta(
+fn to_old_api_meta(
     new::ObjectMeta { location, last_modified, size, e_tag, version }: new::ObjectMeta,
 ) -> ObjectMeta {
-    ObjectMeta { location: old_path(&location), last_modified, size, e_tag, version }
+    ObjectMeta { location: to_old_api_path(&location), last_modified, size, e_tag, version }
 }
 
-fn old_put(put: new::PutResult) -> PutResult {
+fn to_old_api_put_result(put: new::PutResult) -> PutResult {
     PutResult { e_tag: put.e_tag, version: put.version }
 }
 
-fn old_error(error: new::Error) -> old::Error {
+fn to_old_api_error(error: new::Error) -> old::Error {
     match error {
         new::Error::NotFound { path, source } => old::Error::NotFound { path, source },
         new::Error::AlreadyExists { path, source } => old::Error::AlreadyExists { path, source },

@@ -49,7 +49,7 @@ impl StoreFiles {
         // If the file exists, an earlier attempt has already joined the chunks, and may have deleted them.
         if !exists(self.0.head(&file).await)? {
             let mut upload = self.0.put_multipart(&file).await?;
-            if let Err(error) = self.join(&mut upload, path, chunk, bytes).await {
+            if let Err(error) = self.upload_staged_chunks(&mut upload, path, chunk, bytes).await {
                 let _ = upload.abort().await;
                 return Err(error);
             }
@@ -61,7 +61,7 @@ impl StoreFiles {
         Ok(())
     }
 
-    async fn join(
+    async fn upload_staged_chunks(
         &self,
         upload: &mut Box<dyn MultipartUpload>,
         path: &str,

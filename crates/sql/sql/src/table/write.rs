@@ -30,7 +30,7 @@ use crate::{
         Properties, append, fail_on_conflict, provider, source_column, table_writer_properties,
         target_column, upsert,
     },
-    scans::nan::hide_floats,
+    scans::nan::hide_floats_from_pruning,
     scope::Scope,
 };
 
@@ -57,7 +57,7 @@ impl StoredTable {
                 if !context.key.is_empty() {
                     // Evaluate the query only once, into memory, so that the rows that are checked are exactly those that are written.
                     rows = scope.context.read_table(collect_in_memory(rows, &mut memory).await?)?;
-                    check_unique(rows.clone(), context.key).await?;
+                    check_key_is_unique(rows.clone(), context.key).await?;
                 }
                 return self
                     .delta
@@ -110,7 +110,7 @@ impl WriteContext<'_> {
             }
             (InsertOp::Replace, Some(same_key)) => {
                 let stored = table.snapshot()?.snapshot().arrow_schema();
-                let same_key = hide_floats(same_key, &DFSchema::try_from_qualified_schema("old", &stored)?)?;
+                let same_key = hide_floats_from_pruning(same_key, &DFSchema::try_from_qualified_schema("old", &stored)?)?;
                 let (_, counts) = upsert(table, rows, same_key, lit(false), fail_on_conflict())?.await?;
                 return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
             }
@@ -126,7 +126,7 @@ impl WriteContext<'_> {
         }
         let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
         let (rows, writer) =
-            (Box::pin(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
+            (Box::bind_table(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
         let table = append(table, rows, fail_on_conflict())
             .with_writer_properties(writer)
             .with_save_mode(mode)
@@ -144,7 +144,7 @@ impl WriteContext<'_> {
     async fn change(&self, table: DeltaTable, change: &Change) -> Result<u64> {
         let rows = self.rows(&table).await?;
         let count = change.matching_rows(rows.clone())?.count().await? as u64;
-        let condition = hide_floats(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
+        let condition = hide_floats_from_pruning(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
         let writer = table_writer_properties(&table)?;
         match &change.assignments {
             _ if count == 0 => {}
@@ -164,7 +164,7 @@ impl WriteContext<'_> {
                     if condition.is_volatile() || keys.iter().any(|(_, value)| value.is_volatile()) {
                         return plan_err!("a primary key can't be changed by a volatile expression");
                     }
-                    check_unique(change.apply_to(rows)?, self.key).await?;
+                    check_key_is_unique(change.apply_to(rows)?, self.key).await?;
                 }
                 let mut update = table.update().with_writer_properties(writer).with_predicate(condition);
                 for (column, value) in assignments {
@@ -193,7 +193,7 @@ pub(crate) async fn collect_in_memory(
     Ok(Arc::new(MemTable::try_new(batches.schema(), vec![all])?))
 }
 
-pub(super) async fn check_unique(rows: DataFrame, key: &[String]) -> Result<()> {
+pub(super) async fn check_key_is_unique(rows: DataFrame, key: &[String]) -> Result<()> {
     if key.is_empty() {
         return Ok(());
     }

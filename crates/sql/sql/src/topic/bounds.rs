@@ -17,7 +17,7 @@ use super::hidden;
 
 /// The part of a topic that a scan has to read. `None` in any field means unbounded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Bounds {
+pub(crate) struct ScanBounds {
     /// The lowest and highest partition, inclusive.
     pub(crate) partitions: (Option<i64>, Option<i64>),
     /// The lowest and highest offset, inclusive.
@@ -28,7 +28,7 @@ pub(crate) struct Bounds {
     pub(crate) keys: Option<Vec<String>>,
 }
 
-impl Bounds {
+impl ScanBounds {
     pub(crate) fn of<'a>(conditions: impl IntoIterator<Item = &'a Expr>) -> Self {
         let mut bounds = Self::default();
         conditions.into_iter().flat_map(split_conjunction).for_each(|one| bounds.narrow(one));
@@ -45,7 +45,7 @@ impl Bounds {
     }
 
     /// Returns whether the bounds enforce a condition exactly, partially or not at all.
-    pub(crate) fn support(condition: &Expr) -> TableProviderFilterPushDown {
+    pub(crate) fn pushdown_support(condition: &Expr) -> TableProviderFilterPushDown {
         let is_comparison =
             matches!(condition, Expr::BinaryExpr(BinaryExpr { op, .. }) if *op != Operator::And);
         match Self::of([condition]) {
@@ -102,7 +102,7 @@ impl Bounds {
                 }
             }
             (hidden::TIMESTAMP, Operator::Eq | Operator::Gt | Operator::GtEq) => {
-                if let Some(ms) = millis(value) {
+                if let Some(ms) = as_timestamp_ms(value) {
                     at_least(&mut self.since_ms, ms);
                 }
             }
@@ -140,7 +140,7 @@ fn as_integer(value: &ScalarValue) -> Option<i64> {
     }
 }
 
-fn millis(value: &ScalarValue) -> Option<i64> {
+fn as_timestamp_ms(value: &ScalarValue) -> Option<i64> {
     match value {
         ScalarValue::TimestampSecond(value, _) => value.map(|value| value.saturating_mul(1000)),
         ScalarValue::TimestampMillisecond(value, _) => *value,
@@ -156,17 +156,17 @@ fn conditions_narrow_the_bounds() {
     use datafusion::prelude::{col, lit};
     let offset = || col(hidden::OFFSET);
     let bounds =
-        Bounds::of([&offset().gt(lit(5_i64)).and(offset().lt(lit(9_i64))), &offset().gt_eq(lit(2_i64))]);
+        ScanBounds::of([&offset().gt(lit(5_i64)).and(offset().lt(lit(9_i64))), &offset().gt_eq(lit(2_i64))]);
     assert_eq!(bounds.offsets, (Some(6), Some(8)));
-    assert_eq!(Bounds::of([&lit(5_i64).eq(offset())]).offsets, (Some(5), Some(5)));
-    assert_eq!(Bounds::of([&offset().between(lit(1_i64), lit(2_i64))]).offsets, (Some(1), Some(2)));
-    assert_eq!(Bounds::of([&col(hidden::KEY).eq(lit("a"))]).keys.unwrap(), ["a"]);
+    assert_eq!(ScanBounds::of([&lit(5_i64).eq(offset())]).offsets, (Some(5), Some(5)));
+    assert_eq!(ScanBounds::of([&offset().between(lit(1_i64), lit(2_i64))]).offsets, (Some(1), Some(2)));
+    assert_eq!(ScanBounds::of([&col(hidden::KEY).eq(lit("a"))]).keys.unwrap(), ["a"]);
     let several = col(hidden::KEY).in_list(vec![lit("a"), lit("b")], false).or(lit("c").eq(col(hidden::KEY)));
-    assert_eq!(Bounds::of([&several]).keys.unwrap(), ["a", "b", "c"]);
-    assert_eq!(Bounds::of([&several.or(offset().eq(lit(1_i64)))]).keys, None);
+    assert_eq!(ScanBounds::of([&several]).keys.unwrap(), ["a", "b", "c"]);
+    assert_eq!(ScanBounds::of([&several.or(offset().eq(lit(1_i64)))]).keys, None);
     let since = lit(ScalarValue::TimestampNanosecond(Some(5_999_999), None));
-    assert_eq!(Bounds::of([&col(hidden::TIMESTAMP).gt_eq(since)]).since_ms, Some(5));
-    let support = |condition: Expr| format!("{:?}", Bounds::support(&condition));
+    assert_eq!(ScanBounds::of([&col(hidden::TIMESTAMP).gt_eq(since)]).since_ms, Some(5));
+    let support = |condition: Expr| format!("{:?}", ScanBounds::pushdown_support(&condition));
     assert_eq!(support(col(hidden::PARTITION).lt(lit(2))), "Exact");
     assert_eq!(support(offset().eq(lit(1_i64)).and(col("a").eq(lit(1)))), "Inexact");
     assert_eq!(support(offset().eq(lit(1_i64)).or(offset().eq(lit(2_i64)))), "Unsupported");

@@ -80,7 +80,7 @@ impl Format {
                 return internal_err!("framed records need a schema of the registry");
             }
             Self::Text | Self::Bytes => {
-                let pairs = bytes_of(rows.column(0))?.into_iter().zip(bytes_of(rows.column(1))?);
+                let pairs = column_as_bytes(rows.column(0))?.into_iter().zip(column_as_bytes(rows.column(1))?);
                 return Ok(pairs.map(|(key, value)| Record { key, value, ..Record::default() }).collect());
             }
         };
@@ -94,7 +94,7 @@ pub(crate) fn to_text_array<'a>(parts: impl Iterator<Item = Option<&'a [u8]>>) -
 }
 
 /// Returns the bytes of a column of keys or values. It is the inverse of [`strings`].
-pub(crate) fn bytes_of(column: &ArrayRef) -> Result<Vec<Option<Bytes>>> {
+pub(crate) fn column_as_bytes(column: &ArrayRef) -> Result<Vec<Option<Bytes>>> {
     if column.data_type().is_string() {
         let strings = cast(column, &DataType::Utf8)?;
         return Ok(strings

@@ -32,7 +32,7 @@ pub(crate) const ALL: [&str; 8] = [TOPIC, PARTITION, OFFSET, TIMESTAMP, KEY, VAL
 
 /// Rewrites a statement to omit the hidden columns. `visible_columns` returns a topic's other columns, or `None` for a table that is not a
 /// topic.
-pub(crate) fn hide(statement: &mut Statement, visible_columns: impl Fn(&str) -> Option<Fields>) {
+pub(crate) fn exclude_from_wildcards(statement: &mut Statement, visible_columns: impl Fn(&str) -> Option<Fields>) {
     if let Statement::CopyTo(copy) = statement
         && let CopyToSource::Relation(name) = &copy.source
         && let Ok(query) = Parser::new(&GenericDialect {})
@@ -70,41 +70,41 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let Some(tables) = self.tables(&select.from).filter(|all| all.iter().any(|one| one.is_topic)) else {
+        let Some(tables) = self.wildcard_tables(&select.from).filter(|all| all.iter().any(|one| one.is_topic)) else {
             return ControlFlow::Continue(());
         };
-        let mut items = Vec::new();
+        let mut parse_array_items = Vec::new();
         for item in std::mem::take(&mut select.projection) {
             match item {
                 SelectItem::Wildcard(options)
                     if tables.len() == 1 || options == WildcardAdditionalOptions::default() =>
                 {
-                    items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
+                    parse_array_items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                     let is_topic = tables
                         .iter()
                         .any(|table| table.is_topic && last_name_part(&table.name) == last_name_part(&name));
-                    items.push(FromTable { name, is_topic, using_columns: vec![] }.wildcard(options));
+                    parse_array_items.push(FromClauseTable { name, is_topic, using_columns: vec![] }.wildcard(options));
                 }
-                other => items.push(other),
+                other => parse_array_items.push(other),
             }
         }
-        select.projection = items;
+        select.projection = parse_array_items;
         ControlFlow::Continue(())
     }
 }
 
 /// A table in a `FROM` clause.
 #[derive(Clone)]
-struct FromTable {
+struct FromClauseTable {
     name: ObjectName,
     is_topic: bool,
     /// The `USING` columns that this table shares with earlier tables. `*` shows them only once.
     using_columns: Vec<ObjectName>,
 }
 
-impl FromTable {
+impl FromClauseTable {
     /// Builds this table's `name.*`, excluding its hidden columns and its `USING` columns.
     fn wildcard(self, mut options: WildcardAdditionalOptions) -> SelectItem {
         let mut left_out = match options.opt_exclude.take() {
@@ -129,7 +129,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
     }
 
     /// Returns the tables that a `*` expands to, or `None` if they can't be named individually.
-    fn tables(&self, from: &[TableWithJoins]) -> Option<Vec<FromTable>> {
+    fn wildcard_tables(&self, from: &[TableWithJoins]) -> Option<Vec<FromClauseTable>> {
         let mut tables = Vec::new();
         for one in from {
             tables.push(self.table(&one.relation, vec![])?);
@@ -161,7 +161,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
         Some(tables)
     }
 
-    fn table(&self, table: &TableFactor, using_columns: Vec<ObjectName>) -> Option<FromTable> {
+    fn table(&self, table: &TableFactor, using_columns: Vec<ObjectName>) -> Option<FromClauseTable> {
         let (alias, is_topic, own) = match table {
             TableFactor::Table { name, alias, args: None, .. } => {
                 (alias, self.visible_columns(name).is_some(), Some(name.clone()))
@@ -174,7 +174,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
             _ => return None,
         };
         let name = alias.as_ref().map(|alias| ObjectName::from(vec![alias.name.clone()])).or(own)?;
-        Some(FromTable { name, is_topic, using_columns })
+        Some(FromClauseTable { name, is_topic, using_columns })
     }
 }
 
@@ -189,7 +189,7 @@ mod tests {
 
     fn check(sql: &str, expected: &str) {
         let mut statement = crate::Statement::one(sql).unwrap().parse().unwrap();
-        hide(&mut statement, |name| name.starts_with("topic").then(Fields::empty));
+        exclude_from_wildcards(&mut statement, |name| name.starts_with("topic").then(Fields::empty));
         let columns = ALL.join(", ");
         assert_eq!(statement.to_string(), expected.replace('~', &format!("EXCLUDE ({columns})")));
     }

@@ -27,7 +27,7 @@ use klamm_schema::Side;
 use parking_lot::Mutex;
 
 use super::{
-    format::{bytes_of, to_text_array},
+    format::{column_as_bytes, to_text_array},
     hidden,
     registry::{Encoder, framed},
 };
@@ -52,8 +52,8 @@ impl fmt::Debug for TopicSink {
 }
 
 /// Starts a producer, and returns it with a handle that records its first delivery error.
-pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result<(Producer, FirstError)> {
-    let failed = FirstError::default();
+pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result<(Producer, FirstDeliveryError)> {
+    let failed = FirstDeliveryError::default();
     let first_error = Arc::clone(&failed.0);
     let on_delivery = move |delivery: Delivery<'_>| {
         if let Err(error) = delivery.outcome {
@@ -65,9 +65,9 @@ pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result
 }
 
 #[derive(Default)]
-pub(crate) struct FirstError(Arc<Mutex<Option<klamm_client::Error>>>);
+pub(crate) struct FirstDeliveryError(Arc<Mutex<Option<klamm_client::Error>>>);
 
-impl FirstError {
+impl FirstDeliveryError {
     pub(crate) fn check(&self) -> Result<()> {
         self.0.lock().take().map(broker_error).map_or(Ok(()), Err)
     }
@@ -130,7 +130,7 @@ impl TopicSink {
             return apply_hidden_columns(rows, &has_fields, self.layout.encode(&fields)?);
         };
         if encoder.is_none() && fields.num_rows() > 0 {
-            *encoder = Some(Box::pin(Encoder::new(registry, &self.topic, &self.layout)).await?);
+            *encoder = Some(Box::bind_table(Encoder::new(registry, &self.topic, &self.layout)).await?);
         }
         let encoded = encoder.as_mut().map(|encoder| encoder.encode(&fields)).transpose()?;
         let mut records = apply_hidden_columns(rows, &has_fields, encoded.unwrap_or_default())?;
@@ -159,8 +159,8 @@ fn apply_hidden_columns(
     let mut encoded = encoded.into_iter();
     let (times, headers) =
         (rows[hidden::TIMESTAMP].as_primitive::<TimestampNanosecondType>(), rows[hidden::HEADERS].as_map());
-    let (names, header_values) = (headers.keys().as_string::<i32>(), bytes_of(headers.values())?);
-    let given = bytes_of(&rows[hidden::KEY])?.into_iter().zip(bytes_of(&rows[hidden::VALUE])?);
+    let (names, header_values) = (headers.keys().as_string::<i32>(), column_as_bytes(headers.values())?);
+    let given = column_as_bytes(&rows[hidden::KEY])?.into_iter().zip(column_as_bytes(&rows[hidden::VALUE])?);
     let records = given.enumerate().map(|(row, (key, value))| {
         let record = has_fields.value(row).then(|| encoded.next()).flatten().unwrap_or_default();
         let entries = (headers.value_offsets()[row] as usize..headers.value_offsets()[row + 1] as usize)

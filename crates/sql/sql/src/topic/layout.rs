@@ -23,7 +23,7 @@ use crate::{
     entry::{Format, Layout},
     error::broker_error,
     scope::Scope,
-    size::check_types,
+    size::check_type_sizes,
 };
 
 /// Inference samples about this many of the newest records, and the same number of the oldest.
@@ -53,7 +53,7 @@ impl Layout {
     }
 
     /// Returns a layout with the same format, and with the columns that `inference` yields.
-    pub(super) fn inferred_as(&self, inference: Inference) -> Self {
+    pub(super) fn with_inferred_columns(&self, inference: Inference) -> Self {
         let fields = match self.format {
             Format::Csv => csv::fields(&inference),
             _ => inference.fields(COLUMNS_MAX),
@@ -77,7 +77,7 @@ impl Layout {
     pub(crate) fn widened<'a>(&self, values: impl Iterator<Item = &'a [u8]>) -> Self {
         let Some(mut inference) = self.inference.as_deref().cloned() else { return self.clone() };
         self.observe(&mut inference, values);
-        self.inferred_as(inference)
+        self.with_inferred_columns(inference)
     }
 
     /// Determines the layout from the topic's `klamm.sql.*` configuration, or else from a sample of its records.
@@ -119,7 +119,7 @@ impl Layout {
         if let Some(schema) = schema.filter(|_| !format.starts_with("avro")) {
             let create = Statement::one(&format!("CREATE TABLE t ({schema})"))?.parse()?;
             columns =
-                Box::pin(scope.context.state().statement_to_plan(create)).await?.schema().fields().clone();
+                Box::bind_table(scope.context.state().statement_to_plan(create)).await?.schema().fields().clone();
         }
         let format = match (format, schema, columns.is_empty()) {
             ("auto" | "json", _, false) => Format::Json,
@@ -162,7 +162,7 @@ impl Layout {
                 );
             }
         };
-        let mut layout = Self::new(format, &columns.iter().map(|field| in_microseconds(field)).collect());
+        let mut layout = Self::new(format, &columns.iter().map(|field| with_microsecond_timestamps(field)).collect());
         if layout.format == Format::Csv && scope.has_topic(topic).await? {
             // Sample with the internal client, because a caller that may only write also needs the detected delimiter.
             let sample = match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS)
@@ -175,7 +175,7 @@ impl Layout {
             layout.dialect = LineDialect::sniff(&values(&sample), Some(columns.len()));
         }
         let fields = layout.fields()?;
-        check_types(&fields)?;
+        check_type_sizes(&fields)?;
         layout.decode(&fields, &fields, &[])?;
         Ok(layout)
     }
@@ -210,7 +210,7 @@ impl Layout {
         match format {
             _ if fits && inference.field_count() > 0 => {
                 Ok(Self { dialect, ..plain(if is_csv { Format::Csv } else { Format::Json }) }
-                    .inferred_as(inference))
+                    .with_inferred_columns(inference))
             }
             "auto" if values.iter().filter(is_text).count() * 2 >= values.len() => Ok(plain(Format::Text)),
             "auto" => Ok(plain(Format::Bytes)),
@@ -262,14 +262,14 @@ impl Layout {
 
 /// Converts nanosecond timestamps in a field to microseconds, the unit of stored tables and of PostgreSQL. Nanoseconds would overflow in
 /// the year 2262.
-pub(crate) fn in_microseconds(field: &Field) -> Arc<Field> {
+pub(crate) fn with_microsecond_timestamps(field: &Field) -> Arc<Field> {
     let data_type = match field.data_type() {
         DataType::Timestamp(TimeUnit::Nanosecond, zone) => {
             DataType::Timestamp(TimeUnit::Microsecond, zone.clone())
         }
-        DataType::List(item) => DataType::List(in_microseconds(item)),
+        DataType::List(item) => DataType::List(with_microsecond_timestamps(item)),
         DataType::Struct(fields) => {
-            DataType::Struct(fields.iter().map(|field| in_microseconds(field)).collect())
+            DataType::Struct(fields.iter().map(|field| with_microsecond_timestamps(field)).collect())
         }
         other => other.clone(),
     };

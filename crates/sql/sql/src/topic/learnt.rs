@@ -23,14 +23,14 @@ const CACHED_TABLES_MAX: usize = 256;
 struct LayoutCache(Mutex<VecDeque<CachedLayout>>);
 
 struct CachedLayout {
-    key: CacheKey,
+    key: LayoutCacheKey,
     layout: Layout,
     /// For each column, a description of the last value that widened it, including that record's partition and offset.
     contradictions: BTreeMap<String, String>,
 }
 
 #[derive(Clone, PartialEq)]
-struct CacheKey {
+struct LayoutCacheKey {
     table: String,
     topic_id: Option<[u8; 16]>,
     start_offsets: BTreeMap<TopicPartition, i64>,
@@ -38,21 +38,21 @@ struct CacheKey {
 
 /// A handle that reads and widens one table's layout in the [`LayoutCache`].
 #[derive(Clone)]
-pub(crate) struct Learner {
+pub(crate) struct LayoutLearner {
     cache: Arc<LayoutCache>,
-    key: CacheKey,
+    key: LayoutCacheKey,
     /// The layout from which widening starts if the cache has no entry for the table.
     initial_layout: Option<Layout>,
 }
 
-impl Learner {
+impl LayoutLearner {
     pub(super) async fn new(scope: &Scope, table: &str, topic: &str) -> Result<Self> {
         let client = scope.client()?;
         let start_offsets = start_offsets(client, topic).await?;
         let topic_id = client.known().topics.get(topic).map(|known| known.id.0);
         Ok(Self {
             cache: scope.shared.caches.get(),
-            key: CacheKey { table: table.to_owned(), topic_id, start_offsets },
+            key: LayoutCacheKey { table: table.to_owned(), topic_id, start_offsets },
             initial_layout: None,
         })
     }

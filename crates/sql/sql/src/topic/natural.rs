@@ -48,13 +48,13 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> VisitorMut for NaturalJoinRewriter<F
             .projection
             .iter()
             .any(|item| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)));
-        select.from.iter_mut().for_each(|joined| self.joins(joined, has_star));
+        select.from.iter_mut().for_each(|joined| self.rewrite_joins(joined, has_star));
         ControlFlow::Continue(())
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<()> {
         if let TableFactor::NestedJoin { table_with_joins, .. } = table {
-            self.joins(table_with_joins, true);
+            self.rewrite_joins(table_with_joins, true);
         }
         ControlFlow::Continue(())
     }
@@ -65,7 +65,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
         (self.table)(&Some(normalized_name(name)).filter(|name| !self.cte_names.contains(name))?)
     }
 
-    fn visible(&self, table: &TableFactor) -> Option<VisibleColumns> {
+    fn visible_columns_of(&self, table: &TableFactor) -> Option<VisibleColumns> {
         match table {
             TableFactor::Table { name, alias, args: None, .. }
                 if alias.iter().all(|alias| alias.columns.is_empty()) =>
@@ -76,7 +76,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
         }
     }
 
-    fn joins(&self, joined: &mut TableWithJoins, has_star: bool) {
+    fn rewrite_joins(&self, joined: &mut TableWithJoins, has_star: bool) {
         let is_natural = |constraint: &&mut JoinConstraint| **constraint == JoinConstraint::Natural;
         if !joined
             .joins
@@ -86,8 +86,8 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
             return;
         }
         let tables = std::iter::once(&joined.relation).chain(joined.joins.iter().map(|join| &join.relation));
-        let Some(tables) = tables.clone().map(|table| self.visible(table)).collect::<Option<Vec<_>>>() else {
-            let may_have_hidden = |table: &&TableFactor| match (table, self.visible(table)) {
+        let Some(tables) = tables.clone().map(|table| self.visible_columns_of(table)).collect::<Option<Vec<_>>>() else {
+            let may_have_hidden = |table: &&TableFactor| match (table, self.visible_columns_of(table)) {
                 (_, Some((_, is_topic))) => is_topic,
                 (TableFactor::Derived { .. }, _) => {
                     hidden::ALL.iter().any(|name| table.to_string().to_lowercase().contains(name))

@@ -37,7 +37,7 @@ pub(super) async fn sample(client: &Client, topic: &str, target_count: usize) ->
                 .records;
             for record in records.into_iter().filter(|record| record.value.is_some()).take(per_partition) {
                 (count, bytes) = (count + 1, bytes + record.value.as_ref().map_or(0, Bytes::len));
-                sample.push(detached(record));
+                sample.push(detach_from_fetch_buffer(record));
             }
             if count >= target_count || bytes >= SAMPLE_BYTES_MAX {
                 break;
@@ -53,7 +53,7 @@ pub(super) fn values(sample: &[Record]) -> Vec<&[u8]> {
 }
 
 /// Copies the value and the schema header of a record, so that it does not pin the entire fetch response in memory.
-fn detached(record: Record) -> Record {
+fn detach_from_fetch_buffer(record: Record) -> Record {
     let copy = |bytes: Option<Bytes>| bytes.as_deref().map(Bytes::copy_from_slice);
     let headers = record.headers.into_iter().filter(|(name, _)| name == Side::Value.header());
     let headers = headers.map(|(name, value)| (name, copy(value))).collect();

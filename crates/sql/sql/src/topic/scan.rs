@@ -20,13 +20,13 @@ use datafusion::{
 use futures_util::stream::try_unfold;
 use klamm_client::{At, Client, Error, Fetched, Fetcher, Filter, Isolation, TopicPartition};
 
-use super::{Decoder, learnt::Learner, unseen::UnseenColumns};
+use super::{Decoder, learnt::LayoutLearner, unseen::UnseenColumns};
 use crate::{error::broker_error, progress::Progress};
 
 /// The size limit of a fetch response. A larger response would delay the broker's other clients for longer.
-const RESPONSE_BYTES: i32 = 1 << 20;
+const FETCH_RESPONSE_BYTES_MAX: i32 = 1 << 20;
 /// The number of uncompressed bytes that are decoded at a time.
-const FETCH_BYTES: usize = 4 << 20;
+const DECODE_CHUNK_BYTES: usize = 4 << 20;
 
 /// A partition and a half-open range of its offsets.
 pub(crate) type PartitionRange = (TopicPartition, i64, i64);
@@ -42,7 +42,7 @@ pub(crate) struct Scan {
     /// A filter that is pushed down to the broker, which may omit the records that don't match.
     pub(crate) filter: Option<Filter>,
     /// Widens the inferred columns when a value does not fit. `None` unless the columns are inferred.
-    pub(crate) learner: Option<Learner>,
+    pub(crate) learner: Option<LayoutLearner>,
     /// Whether one of the readers has already requested an inference pass over all ranges of the scan.
     pub(crate) is_pass_requested: Arc<AtomicBool>,
     /// The maximum number of rows that the query needs.
@@ -132,7 +132,7 @@ impl DataSource for Scan {
             }
             Ok(Some((rows, (reader, scan))))
         });
-        Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(self.decoder.schema()), batches)))
+        Ok(Box::bind_table(RecordBatchStreamAdapter::new(Arc::clone(self.decoder.schema()), batches)))
     }
 }
 
@@ -142,8 +142,8 @@ impl Reader {
         let start_offsets = ranges.iter().map(|(partition, from, _)| (partition.clone(), *from)).collect();
         let mut fetcher = Fetcher::new(scan.client.apart(), Isolation::ReadCommitted, start_offsets)
             .only(scan.filter.clone())
-            .in_responses_of(RESPONSE_BYTES);
-        fetcher.limit(FETCH_BYTES);
+            .in_responses_of(FETCH_RESPONSE_BYTES_MAX);
+        fetcher.limit(DECODE_CHUNK_BYTES);
         scan.progress.total.fetch_add(ranges.iter().map(|(_, from, to)| to - from).sum(), Relaxed);
         Self {
             fetcher,
@@ -177,7 +177,7 @@ impl Reader {
                     Ok(fetched) => self.fetched.extend(fetched),
                     // Retention has deleted the offset, so the query continues with the remaining records.
                     Err(Error::OutOfRange { of: partition, offset }) => {
-                        self.skip_deleted(partition, offset).await.map_err(broker_error)?
+                        self.skip_to_log_start(partition, offset).await.map_err(broker_error)?
                     }
                     Err(error) => return Err(broker_error(error)),
                 }
@@ -187,7 +187,7 @@ impl Reader {
     }
 
     /// Skips to the current log start offset of a partition, and counts the deleted offsets in a warning.
-    async fn skip_deleted(&mut self, partition: TopicPartition, offset: i64) -> klamm_client::Result<()> {
+    async fn skip_to_log_start(&mut self, partition: TopicPartition, offset: i64) -> klamm_client::Result<()> {
         let log_start = self.fetcher.client().offsets([&partition], At::Earliest, true).await?[&partition];
         if log_start <= offset {
             return Err(Error::OutOfRange { of: partition, offset });

@@ -18,10 +18,10 @@ use serde_json::value::RawValue;
 pub(crate) struct UnseenColumns {
     topic: String,
     declared: Fields,
-    state: Mutex<State>,
+    state: Mutex<UnseenColumnsState>,
 }
 
-struct State {
+struct UnseenColumnsState {
     columns: Vec<String>,
     /// An example of a record field that matches no declared column.
     undeclared: Option<String>,
@@ -34,7 +34,7 @@ impl UnseenColumns {
     pub(super) fn new(topic: &str, declared: Fields, projection: &Schema, readers: usize) -> Self {
         let names = declared.iter().map(|field| field.name());
         let columns = names.filter(|name| projection.column_with_name(name).is_some()).cloned().collect();
-        let state = Mutex::new(State { columns, undeclared: None, readers });
+        let state = Mutex::new(UnseenColumnsState { columns, undeclared: None, readers });
         Self { topic: topic.to_owned(), declared, state }
     }
 

@@ -1,13 +1,13 @@
 //! The file of a snapshot chunk, version 1: magic number, version, the chunk's bytes, CRC32C. This module also derives the file's name. It
 //! escapes bytes outside `[A-Za-z0-9_-]` as `%XX`, so no name can point outside the directory or look like a temporary file.
 
-use super::{FormatError, begin_frame, close_frame, open_frame};
+use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
 
 /// The version that this release writes.
 pub(crate) const VERSION: u8 = 1;
 const MAGIC: u32 = 0x4b4c_534e; // "KLSN"
 /// The position of the chunk's bytes in its file.
-pub(crate) const CHUNK_POSITION: usize = 5;
+pub(crate) const PAYLOAD_POSITION: usize = 5;
 /// The maximum length of a chunk's file name.
 const NAME_BYTES_MAX: usize = 200;
 
@@ -15,13 +15,13 @@ const NAME_BYTES_MAX: usize = 200;
 pub(crate) fn encode(chunk: &[u8]) -> Vec<u8> {
     let mut out = begin_frame(MAGIC, VERSION, chunk.len() + 9);
     out.extend_from_slice(chunk);
-    close_frame(&mut out);
+    append_frame_checksum(&mut out);
     out
 }
 
-/// Validates a file, and returns the length of the chunk in it. The chunk starts at [`CHUNK_POSITION`].
+/// Validates a file, and returns the length of the chunk in it. The chunk starts at [`PAYLOAD_POSITION`].
 pub(crate) fn decode(file: &[u8]) -> Result<usize, FormatError> {
-    open_frame(file, MAGIC, VERSION).map(<[u8]>::len)
+    validated_frame_body(file, MAGIC, VERSION).map(<[u8]>::len)
 }
 
 /// Returns the escaped file name for a chunk; None if it would be too long or empty.
@@ -62,7 +62,7 @@ mod tests {
     fn round_trip_and_flipped_bits() {
         let bytes = encode(b"chunk");
         assert_eq!(decode(&bytes), Ok(5));
-        assert_eq!(&bytes[CHUNK_POSITION..CHUNK_POSITION + 5], b"chunk");
+        assert_eq!(&bytes[PAYLOAD_POSITION..PAYLOAD_POSITION + 5], b"chunk");
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);

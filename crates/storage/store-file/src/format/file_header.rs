@@ -3,7 +3,7 @@
 use bytes::{Buf as _, BufMut as _};
 use klamm_model::{ShardId, Slot};
 
-use super::{FormatError, begin_frame, close_frame, open_frame};
+use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
 
 /// The size of a file's header.
 pub(crate) const FILE_HEADER_BYTES: usize = 32;
@@ -27,13 +27,13 @@ impl FileHeader {
         out.put_u32(self.shard.0);
         out.put_u64(self.first.0);
         out.put_bytes(0, 8);
-        close_frame(&mut out);
+        append_frame_checksum(&mut out);
         out.try_into().expect("the fields add up to the header's size")
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         let bytes = bytes.get(..FILE_HEADER_BYTES).ok_or(FormatError::Damaged("it is cut short"))?;
-        let mut body = open_frame(bytes, MAGIC, VERSION)?;
+        let mut body = validated_frame_body(bytes, MAGIC, VERSION)?;
         body.advance(3);
         Ok(Self { shard: ShardId(body.get_u32()), first: Slot(body.get_u64()) })
     }
@@ -55,7 +55,7 @@ mod tests {
         }
         let mut newer = bytes[..28].to_vec();
         newer[4] = 9;
-        close_frame(&mut newer);
+        append_frame_checksum(&mut newer);
         assert_eq!(FileHeader::decode(&newer), Err(FormatError::Newer(9)));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use klamm_model::Slot;
 
-use super::{FormatError, begin_frame, close_frame, open_frame};
+use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
 
 /// The version that this release writes.
 pub(crate) const VERSION: u8 = 1;
@@ -23,13 +23,13 @@ pub(crate) fn encode(heads: &Heads) -> Vec<u8> {
         out.put_u32(u32::try_from(value.len()).expect("head markers are small"));
         out.put_slice(value);
     }
-    close_frame(&mut out);
+    append_frame_checksum(&mut out);
     out
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Heads, FormatError> {
     const SHORT: FormatError = FormatError::Damaged("it is cut short");
-    let mut body = open_frame(bytes, MAGIC, VERSION)?;
+    let mut body = validated_frame_body(bytes, MAGIC, VERSION)?;
     let mut heads = Heads::new();
     for _ in 0..body.try_get_u32().map_err(|_| SHORT)? {
         let slot = Slot(body.try_get_u64().map_err(|_| SHORT)?);

@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 use klamm_model::{ShardId, Slot};
 
-use super::{FormatError, begin_frame, close_frame, open_frame};
+use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
 
 /// The size of a trailer.
 pub(crate) const TRAILER_BYTES: usize = 64;
@@ -58,13 +58,13 @@ impl Trailer {
         out.put_u64(self.directory_bytes);
         out.put_u32(self.generation);
         out.put_bytes(0, 4);
-        close_frame(&mut out);
+        append_frame_checksum(&mut out);
         out.try_into().expect("the fields add up to the trailer's size")
     }
 
     /// Decodes the last bytes of a file, and checks the positions in them against the file's size, `file_bytes`.
     pub(crate) fn decode(bytes: &[u8], file_bytes: u64) -> Result<Self, FormatError> {
-        let mut body = open_frame(bytes, MAGIC, VERSION)?;
+        let mut body = validated_frame_body(bytes, MAGIC, VERSION)?;
         body.advance(3);
         let trailer = Self {
             shard: ShardId(body.get_u32()),

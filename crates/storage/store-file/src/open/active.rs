@@ -37,7 +37,7 @@ pub(super) async fn resume_active_file(
     }
     let ahead = PreallocationWindow::new(options);
     if ahead.needs_growth(allocated.saturating_sub(scan.end + TRAILER_BYTES as u64)) {
-        let length = ahead.file_length(scan.end);
+        let length = ahead.length_to_allocate(scan.end);
         match handle.allocate(length).await {
             Ok(()) => allocated = length,
             Err(error) if is_disk_full(&error) => {}
@@ -61,7 +61,7 @@ pub(super) async fn create_active_file(
     catalog: &mut Catalog,
 ) -> Result<Writer, OpenError> {
     let ahead = PreallocationWindow::new(options);
-    let spare = create_spare(disk, journal, ahead.file_length(0)).await;
+    let spare = create_spare(disk, journal, ahead.length_to_allocate(0)).await;
     let spare = spare.map_err(OpenError::io("make the first file in", journal))?;
     let header = FileHeader { shard, first }.encode();
     let end = FILE_HEADER_BYTES as u64;

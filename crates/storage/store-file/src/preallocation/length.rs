@@ -28,7 +28,7 @@ pub(super) async fn grow(shared: &Shared, bytes_min: u64, bytes_total: u64) -> i
     }
     if grown.as_ref().is_err_and(is_disk_full) {
         // The disk may still have enough space for smaller puts.
-        let _ = extend_file(shared, |writer| writer.ahead.file_length(writer.end)).await;
+        let _ = extend_file(shared, |writer| writer.ahead.length_to_allocate(writer.end)).await;
     }
     grown
 }
@@ -66,7 +66,7 @@ pub(super) async fn release_surplus(shared: &Shared, put_bytes_before: u64) -> i
         let next_file = if writer.has_surplus_spare() { writer.spare.take() } else { None };
         // Truncate only when no write is in flight, because a write may put zeros ahead of its entries, up to the old length.
         let cut = (writer.is_quiescent() && writer.is_too_long()).then(|| {
-            writer.allocated = writer.ahead.file_length(writer.end);
+            writer.allocated = writer.ahead.length_to_allocate(writer.end);
             (start_resize(&mut writer), writer.allocated)
         });
         shared.publish_gauges(&writer);
@@ -98,11 +98,11 @@ async fn truncate_torn_tail(shared: &Shared) -> io::Result<()> {
 async fn grow_with_larger_window(shared: &Shared, bytes: u64) -> io::Result<()> {
     let headroom = shared.options.headroom_bytes();
     extend_file(shared, |writer| {
-        writer.ahead.raised(bytes).capped_at(headroom).file_length(writer.end + bytes)
+        writer.ahead.enlarged(bytes).capped_at(headroom).length_to_allocate(writer.end + bytes)
     })
     .await?;
     let mut writer = shared.writer.lock();
-    writer.ahead = writer.ahead.raised(bytes).capped_at(headroom);
+    writer.ahead = writer.ahead.enlarged(bytes).capped_at(headroom);
     shared.record_allocation_success(&writer);
     Ok(())
 }

@@ -39,8 +39,8 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
 
 /// Creates the writer's spare file, sized for the current load, or at the minimum size if the disk is short of space.
 pub(super) async fn create(shared: &Shared) -> io::Result<()> {
-    let bytes = shared.writer.lock().ahead.capped_at(shared.options.headroom_bytes()).file_length(0);
-    let bytes_min = PreallocationWindow::new(&shared.options).file_length(0);
+    let bytes = shared.writer.lock().ahead.capped_at(shared.options.headroom_bytes()).length_to_allocate(0);
+    let bytes_min = PreallocationWindow::new(&shared.options).length_to_allocate(0);
     let mut spare = create_spare(&shared.disk, &shared.journal_dir(), bytes).await;
     if bytes > bytes_min && spare.as_ref().is_err_and(is_disk_full) {
         spare = create_spare(&shared.disk, &shared.journal_dir(), bytes_min).await;

@@ -36,7 +36,7 @@ async fn the_format_follows_the_level_and_never_falls() {
     let temp = Temp::new();
     for (level, format) in [(1, 2), (2, 3), (1, 3), (3, 4), (2, 4)] {
         let folder = DataFolder::open(&disk(), temp.path()).await.unwrap();
-        folder.raise(&*disk(), klamm_model::FormatLevel(level)).await.unwrap();
+        folder.raise_format(&*disk(), klamm_model::FormatLevel(level)).await.unwrap();
         let written = std::fs::read_to_string(temp.path().join("format")).unwrap();
         assert_eq!(written, format!("klamm data format {format}\n"));
     }

@@ -33,7 +33,7 @@ pub(in crate::topic) fn fields(schema: &str) -> Result<Fields> {
         .map(|field| {
             Field::new(
                 field.name(),
-                symbols(field).map_or(field.data_type().clone(), |_| DataType::Utf8),
+                enum_symbols(field).map_or(field.data_type().clone(), |_| DataType::Utf8),
                 true,
             )
         })
@@ -53,7 +53,7 @@ pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) ->
     // An invalid value leaves the decoder unusable, so bisect a failed group of values until the invalid one is isolated.
     let mut parts = vec![&present[..]];
     while let Some(part) = parts.pop() {
-        match (read(decoder(schema, part.len())?, part), part) {
+        match (decode_values(decoder(schema, part.len())?, part), part) {
             (Ok(batch), _) => {
                 batches.extend(batch);
                 part.iter().for_each(|(row, _)| decoded_indexes[*row] = count.next());
@@ -71,7 +71,7 @@ pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) ->
     Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors, faults: Vec::new() })
 }
 
-fn read(mut decoder: Decoder, values: &[(usize, &[u8])]) -> Result<Option<RecordBatch>, ArrowError> {
+fn decode_values(mut decoder: Decoder, values: &[(usize, &[u8])]) -> Result<Option<RecordBatch>, ArrowError> {
     let invalid = |reason: &str| Err(ArrowError::AvroError(reason.to_owned()));
     for (_, body) in values {
         let capacity_before = decoder.capacity();
@@ -97,26 +97,26 @@ pub(super) fn encode(schema: &str, rows: &RecordBatch) -> Result<Vec<Bytes>, Arr
     Ok(encoder.flush().iter().collect())
 }
 
-fn symbols(field: &Field) -> Option<Vec<String>> {
+fn enum_symbols(field: &Field) -> Option<Vec<String>> {
     serde_json::from_str(field.metadata().get(AVRO_ENUM_SYMBOLS_METADATA_KEY)?).ok()
 }
 
 /// Converts the strings of an enum column to a dictionary of the enum's symbols. Returns any other column unchanged.
 fn encode_enum(field: &Field, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    let Some(symbols) = symbols(field) else { return Ok(Arc::clone(column)) };
+    let Some(enum_symbols) = enum_symbols(field) else { return Ok(Arc::clone(column)) };
     let number = |text: &str| {
-        let number = symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);
+        let number = enum_symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);
         number.ok_or_else(|| {
             ArrowError::AvroError(format!(
                 "{} is '{text}'; expected one of {}",
                 field.name(),
-                symbols.join(", ")
+                enum_symbols.join(", ")
             ))
         })
     };
     let numbers: Result<Int32Array, _> =
         column.as_string::<i32>().iter().map(|text| text.map(number).transpose()).collect();
-    Ok(Arc::new(DictionaryArray::try_new(numbers?, Arc::new(StringArray::from(symbols)))?))
+    Ok(Arc::new(DictionaryArray::try_new(numbers?, Arc::new(StringArray::from(enum_symbols)))?))
 }
 
 fn decoder(schema: &str, rows: usize) -> Result<Decoder, ArrowError> {

@@ -10,7 +10,7 @@ use klamm_schema::Shape;
 /// The name of the only column of a schema that has no fields, such as a primitive type.
 pub(super) const VALUE: &str = "value";
 /// The maximum nesting depth of a column's type. Deeper values remain JSON text.
-const DEPTH_MAX: usize = 12;
+const TYPE_DEPTH_MAX: usize = 12;
 /// The maximum total number of nested fields, each of which takes memory even for an empty record. Nested records beyond this limit remain
 /// JSON text.
 const NESTED_FIELDS_MAX: usize = 4096;
@@ -32,7 +32,7 @@ pub(super) fn field_named<'a>(shape: &'a Shape, column: &str) -> Option<&'a klam
 
 /// Returns the union of the fields of all `shapes`, as columns. If a name has several types, integers merge to `Int64` and other types to
 /// text.
-pub(super) fn of_shapes(shapes: &[Shape]) -> Fields {
+pub(super) fn union_of_shapes(shapes: &[Shape]) -> Fields {
     let (mut columns, mut indexes, mut field_budget) =
         (Vec::<Field>::new(), HashMap::new(), NESTED_FIELDS_MAX);
     for shape in shapes {
@@ -80,17 +80,17 @@ fn data_type(shape: &Shape, depth: usize, field_budget: &mut usize) -> DataType 
         Shape::Time(_) => DataType::Time64(TimeUnit::Microsecond),
         Shape::Timestamp(precision) => DataType::Timestamp(unit(precision), Some("+00:00".into())),
         Shape::LocalTimestamp(precision) => DataType::Timestamp(unit(precision), None),
-        Shape::List(item) if depth < DEPTH_MAX => {
+        Shape::List(item) if depth < TYPE_DEPTH_MAX => {
             DataType::new_list(data_type(item, depth + 1, field_budget), true)
         }
-        Shape::Map(value) if depth < DEPTH_MAX => {
+        Shape::Map(value) if depth < TYPE_DEPTH_MAX => {
             let entry = [
                 Field::new("keys", DataType::Utf8, false),
                 Field::new("values", data_type(value, depth + 1, field_budget), true),
             ];
             DataType::Map(Arc::new(Field::new_struct("entries", entry.to_vec(), false)), false)
         }
-        Shape::Record(fields) if depth < DEPTH_MAX && (1..=*field_budget).contains(&fields.len()) => {
+        Shape::Record(fields) if depth < TYPE_DEPTH_MAX && (1..=*field_budget).contains(&fields.len()) => {
             *field_budget -= fields.len();
             let fields = fields
                 .iter()
@@ -106,16 +106,16 @@ pub(super) fn describe_mismatch(reader: &Shape, writer: &Shape, wanted: &Fields)
     let (path, problem) = match fields_of(reader) {
         Some(fields) => {
             let mut read = fields.iter().filter(|field| wanted.find(&field.name).is_some());
-            read.find_map(|field| field_difference(field, writer))
+            read.find_map(|field| field_incompatibility(field, writer))
         }
-        None => difference(reader, writer).map(|(path, problem)| (format!("{VALUE}{path}"), problem)),
+        None => first_incompatibility(reader, writer).map(|(path, problem)| (format!("{VALUE}{path}"), problem)),
     }?;
     Some(format!("field {path:.200} {problem}"))
 }
 
-fn field_difference(field: &klamm_schema::Field, writer: &Shape) -> Option<(String, &'static str)> {
+fn field_incompatibility(field: &klamm_schema::Field, writer: &Shape) -> Option<(String, &'static str)> {
     match field_named(writer, &field.name) {
-        Some(written) => difference(&field.shape, &written.shape),
+        Some(written) => first_incompatibility(&field.shape, &written.shape),
         None => Some((String::new(), "is missing")),
     }
     .map(|(path, problem)| (format!("{}{path}", field.name), problem))
@@ -123,7 +123,7 @@ fn field_difference(field: &klamm_schema::Field, writer: &Shape) -> Option<(Stri
 
 /// Returns the path and a description of the first incompatibility. Numbers and timestamps that differ only in size are compatible, because
 /// their columns check each value.
-fn difference(reader: &Shape, writer: &Shape) -> Option<(String, &'static str)> {
+fn first_incompatibility(reader: &Shape, writer: &Shape) -> Option<(String, &'static str)> {
     use Shape::{
         Decimal, Float32, Float64, Int32, Int64, Json, List, Map, Null, Record, Timestamp, UInt32, UInt64,
     };
@@ -136,9 +136,9 @@ fn difference(reader: &Shape, writer: &Shape) -> Option<(String, &'static str)> 
         )
         | (Float64, Int32 | UInt32 | Float32)
         | (Timestamp(_), Timestamp(_)) => None,
-        (List(reader), List(writer)) | (Map(reader), Map(writer)) => difference(reader, writer),
+        (List(reader), List(writer)) | (Map(reader), Map(writer)) => first_incompatibility(reader, writer),
         (Record(fields), Record(_)) => {
-            let (path, problem) = fields.iter().find_map(|field| field_difference(field, writer))?;
+            let (path, problem) = fields.iter().find_map(|field| field_incompatibility(field, writer))?;
             Some((format!(".{path}"), problem))
         }
         _ => (reader != writer).then(|| (String::new(), "has another type")),

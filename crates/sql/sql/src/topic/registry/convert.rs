@@ -15,20 +15,20 @@ use serde_json::{Value, value::RawValue};
 use super::columns::field_named;
 
 /// A JSON value that fits neither a numeric nor a list column. It replaces a value that the reader must report as a misfit.
-const MISFIT: &str = "false";
+const TYPE_MISMATCH_JSON: &str = "false";
 
 /// Parses the members of a JSON object. Returns `None` for any other JSON.
-pub(super) fn members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
+pub(super) fn parse_object_members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }
 
 /// Parses the items of a JSON array. Returns `None` for any other JSON.
-pub(super) fn items(json: &str) -> Option<Vec<&RawValue>> {
+pub(super) fn parse_array_items(json: &str) -> Option<Vec<&RawValue>> {
     serde_json::from_str(json).ok()
 }
 
 /// Returns the type of a map's values, given the field of its entries.
-pub(super) fn value_type(entries: &FieldRef) -> &DataType {
+pub(super) fn map_value_type(entries: &FieldRef) -> &DataType {
     match entries.data_type() {
         DataType::Struct(entry) if entry.len() == 2 => entry[1].data_type(),
         other => other,
@@ -46,7 +46,7 @@ pub(super) fn needs_conversion(data_type: &DataType) -> bool {
 }
 
 /// Returns true if the JSON may have a number that [`object`] must convert: `f32::MAX`, or an integer with more digits than a double holds.
-pub(super) fn has_extreme_number(json: &str, is_json_schema: bool) -> bool {
+pub(super) fn may_have_imprecise_number(json: &str, is_json_schema: bool) -> bool {
     let is_long = |token: &[u8]| token.len() > 15 && token.iter().all(u8::is_ascii_digit);
     json.contains("4028235")
         || is_json_schema && json.as_bytes().split(|byte| b":,[]}-".contains(byte)).any(is_long)
@@ -55,11 +55,11 @@ pub(super) fn has_extreme_number(json: &str, is_json_schema: bool) -> bool {
 /// Converts a JSON object of the given shape, keeping only the members that have a column in `fields`. Returns `None` if the JSON is not an
 /// object.
 pub(super) fn object(json: &str, shape: &Shape, fields: &Fields) -> Option<String> {
-    let members = members(json)?;
+    let parse_object_members = parse_object_members(json)?;
     let taken = fields.iter().filter_map(|field| {
-        let alike = || members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
-        let (name, member) = members.get_key_value(field.name()).or_else(alike)?;
-        let member = match needs_conversion(field.data_type()) || has_extreme_number(member.get(), true) {
+        let alike = || parse_object_members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
+        let (name, member) = parse_object_members.get_key_value(field.name()).or_else(alike)?;
+        let member = match needs_conversion(field.data_type()) || may_have_imprecise_number(member.get(), true) {
             true => {
                 let shape = field_named(shape, name).map_or(&Shape::Json, |field| &field.shape);
                 value(member.get(), shape, field.data_type())
@@ -76,7 +76,7 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
         Shape::List(inner) | Shape::Map(inner) => inner,
         _ => &Shape::Json,
     };
-    let list = |items: Vec<String>| format!("[{}]", items.join(","));
+    let list = |parse_array_items: Vec<String>| format!("[{}]", parse_array_items.join(","));
     let converted = match data_type {
         DataType::Binary if *shape == Shape::Bytes => serde_json::from_str::<String>(json)
             .ok()
@@ -90,19 +90,19 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
             .map(|float| f64::from(float).to_string()),
         DataType::Float64 if *shape == Shape::Float64 && !json.contains(['.', 'e', 'E']) => {
             let is_rounded = |double: &f64| double.to_string() != json && format!("{double:.0}") != json;
-            json.parse().ok().filter(is_rounded).map(|_| MISFIT.to_owned())
+            json.parse().ok().filter(is_rounded).map(|_| TYPE_MISMATCH_JSON.to_owned())
         }
         DataType::Struct(fields) => object(json, shape, fields),
-        DataType::List(item) => items(json)
-            .map(|items| list(items.iter().map(|one| value(one.get(), inner, item.data_type())).collect())),
+        DataType::List(item) => parse_array_items(json)
+            .map(|parse_array_items| list(parse_array_items.iter().map(|one| value(one.get(), inner, item.data_type())).collect())),
         // Reject an array here, because the reader would mistake it for the map's list of entries.
-        DataType::Map(..) if json.starts_with('[') => Some(MISFIT.to_owned()),
-        DataType::Map(entries, _) => members(json).map(|members| {
+        DataType::Map(..) if json.starts_with('[') => Some(TYPE_MISMATCH_JSON.to_owned()),
+        DataType::Map(entries, _) => parse_object_members(json).map(|parse_object_members| {
             let entry = |(key, member): (String, &RawValue)| {
-                let member = value(member.get(), inner, value_type(entries));
+                let member = value(member.get(), inner, map_value_type(entries));
                 format!(r#"{{"keys":{},"values":{member}}}"#, Value::from(key))
             };
-            list(members.into_iter().map(entry).collect())
+            list(parse_object_members.into_iter().map(entry).collect())
         }),
         _ => None,
     };
@@ -112,7 +112,7 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
 /// Returns the path of the first non-null member, at any depth, that is not in `fields`. Names in `aliases`, the earlier names of fields,
 /// are ignored.
 pub(super) fn first_unknown_field(json: &str, fields: &Fields, aliases: &BTreeSet<String>) -> Option<String> {
-    members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(|(name, member)| {
+    parse_object_members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(|(name, member)| {
         match fields.find(&name) {
             Some((_, field)) => first_unknown_nested_field(member.get(), field.data_type(), aliases)
                 .map(|path| format!("{name}.{path}")),
@@ -128,12 +128,12 @@ fn first_unknown_nested_field(
 ) -> Option<String> {
     match data_type {
         DataType::Struct(fields) => first_unknown_field(json, fields, aliases),
-        DataType::List(item) if item.data_type().is_nested() => items(json)?
+        DataType::List(item) if item.data_type().is_nested() => parse_array_items(json)?
             .iter()
             .find_map(|one| first_unknown_nested_field(one.get(), item.data_type(), aliases)),
-        DataType::Map(entries, _) if value_type(entries).is_nested() => members(json)?
+        DataType::Map(entries, _) if map_value_type(entries).is_nested() => parse_object_members(json)?
             .values()
-            .find_map(|one| first_unknown_nested_field(one.get(), value_type(entries), aliases)),
+            .find_map(|one| first_unknown_nested_field(one.get(), map_value_type(entries), aliases)),
         _ => None,
     }
 }

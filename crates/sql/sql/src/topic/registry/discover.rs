@@ -30,11 +30,11 @@ use crate::{
 
 /// The number of unknown schema ids after which no further ids are looked up. Arbitrary binary values may appear to have a schema id, each
 /// a different one.
-const UNKNOWN_IDS_MAX: usize = 8;
+const UNKNOWN_SCHEMA_IDS_MAX: usize = 8;
 /// The number of records that are sampled to decide whether a topic accepts plain JSON.
-const PROBE_RECORDS: usize = 4;
+const PLAIN_JSON_PROBE_RECORDS: usize = 4;
 /// The encoded message indexes that select the first message of a Protobuf schema.
-const FIRST_MESSAGE: [u8; 1] = [0];
+const PROTOBUF_FIRST_MESSAGE_INDEXES: [u8; 1] = [0];
 
 struct DiscoveredSchema {
     id: SchemaId,
@@ -64,18 +64,18 @@ pub(in crate::topic) async fn discover(
         Err(error) if is_absent_or_denied(&error) => None,
         latest => latest.map_err(registry_error)?,
     };
-    let (writers, decodable) = writers(registry, &subject, sample, warnings).await?;
+    let (sampled_writer_schemas, decodable) = sampled_writer_schemas(registry, &subject, sample, warnings).await?;
     let mut readers = Vec::new();
     match latest {
         Some(latest) => {
             let (id, schema) = (SchemaId::Id(latest.id), latest.schema);
-            let names = writers.iter().filter_map(|writer| writer.name.as_ref());
+            let names = sampled_writer_schemas.iter().filter_map(|writer| writer.name.as_ref());
             let mut messages: Vec<_> = names
                 .filter(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok())
                 .map(|name| Some(name.clone()))
                 .collect();
             if messages.is_empty() {
-                messages.push(schema.record_name(&FIRST_MESSAGE));
+                messages.push(schema.record_name(&PROTOBUF_FIRST_MESSAGE_INDEXES));
             }
             readers.extend(messages.into_iter().map(|name| DiscoveredSchema {
                 id,
@@ -87,7 +87,7 @@ pub(in crate::topic) async fn discover(
         None => {}
     }
     let mut distinct: Vec<DiscoveredSchema> = Vec::new();
-    for next in readers.into_iter().chain(writers) {
+    for next in readers.into_iter().chain(sampled_writer_schemas) {
         if !distinct.iter().any(|reader| reader.record_type().can_read(next.record_type())) {
             distinct.push(next);
         }
@@ -97,11 +97,11 @@ pub(in crate::topic) async fn discover(
     let readers = distinct
         .into_iter()
         .map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
-    Ok(Some((readers.collect(), columns::of_shapes(&shapes))))
+    Ok(Some((readers.collect(), columns::union_of_shapes(&shapes))))
 }
 
 /// Returns the distinct writer schemas of the sampled records that can be decoded, newest first, and the number of those records.
-async fn writers(
+async fn sampled_writer_schemas(
     registry: &RegistryClient,
     subject: &str,
     sample: &[Record],
@@ -110,11 +110,11 @@ async fn writers(
     let mut newest_first: Vec<_> = sample.iter().collect();
     newest_first.sort_by_key(|record| Reverse((record.timestamp_ms, record.offset)));
     let (mut schemas, mut unknown_ids) = (HashMap::new(), HashSet::new());
-    let (mut seen, mut writers, mut decodable) = (HashSet::new(), Vec::new(), 0);
+    let (mut seen, mut sampled_writer_schemas, mut decodable) = (HashSet::new(), Vec::new(), 0);
     for record in newest_first {
         let Some(Ok(framed)) = framed(record) else { continue };
         let id = framed.id;
-        if !schemas.contains_key(&id) && !unknown_ids.contains(&id) && unknown_ids.len() < UNKNOWN_IDS_MAX {
+        if !schemas.contains_key(&id) && !unknown_ids.contains(&id) && unknown_ids.len() < UNKNOWN_SCHEMA_IDS_MAX {
             match registry.schema(subject, id).await {
                 Ok(schema) => _ = schemas.insert(id, schema),
                 Err(RegistryError::Record(_)) => _ = unknown_ids.insert(id),
@@ -132,23 +132,23 @@ async fn writers(
         if seen.contains(&key) || schema.decode(&body, None).is_ok() {
             decodable += 1;
             if seen.insert(key.clone()) {
-                writers.push(DiscoveredSchema { id, schema: Arc::clone(schema), name: key.1 });
+                sampled_writer_schemas.push(DiscoveredSchema { id, schema: Arc::clone(schema), name: key.1 });
             }
         }
     }
     // Sort by schema id, because a producer with an old schema may have written the newest record. GUIDs have no order, and come first.
-    writers.sort_by_key(|writer| match writer.id {
+    sampled_writer_schemas.sort_by_key(|writer| match writer.id {
         SchemaId::Id(id) => Reverse(id),
         SchemaId::Guid(_) => Reverse(i32::MAX),
     });
-    Ok((writers, decodable))
+    Ok((sampled_writer_schemas, decodable))
 }
 
 /// Returns true if the topic has schemas, so that plain JSON must not be written to it. It uses the host program's permissions, since a
 /// caller that writes may not be allowed to read.
 pub(crate) async fn has_schemas(shared: &Shared, topic: &str) -> Result<bool> {
     let client = shared.internal_client()?;
-    let sample = match sample(&client, topic, PROBE_RECORDS).await.map_err(Error::from) {
+    let sample = match sample(&client, topic, PLAIN_JSON_PROBE_RECORDS).await.map_err(Error::from) {
         Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => Vec::new(),
         sample => sample.map_err(|error| error.kind.because(error))?,
     };

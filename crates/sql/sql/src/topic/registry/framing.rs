@@ -13,13 +13,13 @@ pub(in crate::topic) fn framed(record: &Record) -> Option<Result<Framed<'_>, Mis
 }
 
 /// Returns true if the value starts with the magic byte of a schema id prefix, which JSON never does.
-pub(super) fn has_prefix(record: &Record) -> bool {
+pub(super) fn has_schema_id_prefix(record: &Record) -> bool {
     matches!(record.value.as_deref(), Some([0 | 1, ..]))
 }
 
 /// Returns true if [`framed`] parses the record successfully. It has a fast path for records with neither a prefix nor a schema header.
 pub(super) fn is_framed(record: &Record) -> bool {
-    let may_be = has_prefix(record) || record.headers.iter().any(|(name, _)| name == Side::Value.header());
+    let may_be = has_schema_id_prefix(record) || record.headers.iter().any(|(name, _)| name == Side::Value.header());
     may_be && matches!(framed(record), Some(Ok(_)))
 }
 

@@ -22,7 +22,7 @@ use tokio::sync::OnceCell;
 use super::{
     columns::{self, VALUE},
     convert,
-    framing::{RecordType, framed, has_prefix, is_framed},
+    framing::{RecordType, framed, has_schema_id_prefix, is_framed},
 };
 use crate::{
     ErrorKind,
@@ -32,7 +32,7 @@ use crate::{
 
 const READ_PLANS_MAX: usize = 256;
 /// The limit on the converted size of one batch. Field names and defaults can make a record's JSON far longer than its binary form.
-const BATCH_BYTES_MAX: usize = 1 << 30;
+const CONVERTED_BATCH_BYTES_MAX: usize = 1 << 30;
 
 /// The writer schemas of a batch of records by id, or the error from each lookup.
 type WriterSchemas = HashMap<SchemaId, Result<Arc<Schema>, RegistryError>>;
@@ -115,8 +115,8 @@ impl Resolver {
         if self.format == Format::Json && !records.iter().any(is_framed) {
             return Ok(None);
         }
-        let readers = self.readers.get_or_try_init(|| self.find_readers()).await?;
-        let writers = self.writers(records).await?;
+        let readers = self.readers.get_or_try_init(|| self.find_reader_schemas()).await?;
+        let writers = self.fetch_writer_schemas(records).await?;
         let needs_conversion =
             self.projected_columns.iter().any(|field| convert::needs_conversion(field.data_type()));
         let (mut resolved, mut bytes) = (ResolvedBatch::default(), 0);
@@ -127,20 +127,20 @@ impl Resolver {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 // Only a header named the schema, and the schema is unavailable. The value may be plain JSON, so pass it through.
-                (Some(Ok(framed)), Format::Json) if writers[&framed.id].is_err() && !has_prefix(record) => {
+                (Some(Ok(framed)), Format::Json) if writers[&framed.id].is_err() && !has_schema_id_prefix(record) => {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 (Some(Err(reason)), _) => Err(reason),
-                (Some(Ok(framed)), Format::AvroConfluent(_)) => self.as_avro(&framed, &writers, readers),
-                (Some(Ok(framed)), _) => self.as_json(&framed, &writers, readers, needs_conversion),
+                (Some(Ok(framed)), Format::AvroConfluent(_)) => self.resolve_to_avro(&framed, &writers, readers),
+                (Some(Ok(framed)), _) => self.resolve_to_json(&framed, &writers, readers, needs_conversion),
             };
             let ResolvedValue { value, error, unmapped_field } = outcome.unwrap_or_else(|reason| {
                 ResolvedValue { error: Some(reason.to_string()), ..ResolvedValue::default() }
             });
             bytes += value.as_ref().map_or(0, Bytes::len);
-            if bytes > BATCH_BYTES_MAX {
+            if bytes > CONVERTED_BATCH_BYTES_MAX {
                 return Err(ErrorKind::OutOfMemory.because(format!(
-                    "by {self:?}, one batch of records has more than {BATCH_BYTES_MAX} bytes"
+                    "by {self:?}, one batch of records has more than {CONVERTED_BATCH_BYTES_MAX} bytes"
                 )));
             }
             resolved.records.push(Record { value, ..Record::default() });
@@ -151,7 +151,7 @@ impl Resolver {
         Ok(Some(resolved))
     }
 
-    async fn find_readers(&self) -> Result<Vec<(Arc<Schema>, Option<String>)>> {
+    async fn find_reader_schemas(&self) -> Result<Vec<(Arc<Schema>, Option<String>)>> {
         let mut readers = Vec::new();
         match &self.format {
             // Ignore a parse error: a declared schema that a registry would reject can still decode the records that carry its id.
@@ -177,7 +177,7 @@ impl Resolver {
         Ok(readers)
     }
 
-    async fn writers(&self, records: &[Record]) -> Result<WriterSchemas> {
+    async fn fetch_writer_schemas(&self, records: &[Record]) -> Result<WriterSchemas> {
         let (mut writers, needs_registry) =
             (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
         for record in records {
@@ -232,7 +232,7 @@ impl Resolver {
         Ok(plan)
     }
 
-    fn as_json(
+    fn resolve_to_json(
         &self,
         framed: &Framed<'_>,
         writers: &WriterSchemas,
@@ -264,7 +264,7 @@ impl Resolver {
             (true, true) => find_unmapped(&json),
             (true, false) => find_unmapped(&wrap_in_object(writer.decode(&body, None)?)),
         };
-        if needs_conversion || convert::has_extreme_number(&json, writer.kind() == SchemaType::Json) {
+        if needs_conversion || convert::may_have_imprecise_number(&json, writer.kind() == SchemaType::Json) {
             let single = is_single.then(|| {
                 Shape::Record(vec![klamm_schema::Field { name: VALUE.to_owned(), shape: shape.clone() }])
             });
@@ -276,7 +276,7 @@ impl Resolver {
 
     /// Converts a value to Avro in the declared schema. The records' schema ids may come from another registry, so an id that names an
     /// unrelated schema is treated as unknown.
-    fn as_avro(
+    fn resolve_to_avro(
         &self,
         framed: &Framed<'_>,
         writers: &WriterSchemas,

@@ -22,7 +22,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     columns::{VALUE, field_named, fields_of},
-    convert::{items, members, value_type},
+    convert::{parse_array_items, parse_object_members, map_value_type},
 };
 use crate::{
     ErrorKind,
@@ -102,9 +102,9 @@ impl Encoder {
         loop {
             let mut rewriter = JsonRewriter { omitted_fields: &self.omitted_fields, nulls: Vec::new() };
             let json = match self.is_single_column {
-                true => rewriter.single(row, &self.shape, fields)?,
+                true => rewriter.rewrite_single_column(row, &self.shape, fields)?,
                 false => {
-                    rewriter.object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default()
+                    rewriter.rewrite_object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default()
                 }
             };
             let nulls = rewriter.nulls;
@@ -132,9 +132,9 @@ struct JsonRewriter<'a> {
 }
 
 impl JsonRewriter<'_> {
-    fn single(&mut self, row: &str, shape: &Shape, fields: &Fields) -> Result<String, Mismatch> {
-        let members = members(row).unwrap_or_default();
-        let mut non_null = members.iter().filter(|(_, member)| member.get() != "null");
+    fn rewrite_single_column(&mut self, row: &str, shape: &Shape, fields: &Fields) -> Result<String, Mismatch> {
+        let parse_object_members = parse_object_members(row).unwrap_or_default();
+        let mut non_null = parse_object_members.iter().filter(|(_, member)| member.get() != "null");
         match (non_null.next(), non_null.next(), fields.find(VALUE)) {
             (Some((name, member)), None, Some((_, field))) if name == VALUE => {
                 Ok(self.value(member.get(), shape, field.data_type(), &FieldLocation::default))
@@ -143,20 +143,20 @@ impl JsonRewriter<'_> {
         }
     }
 
-    fn object(
+    fn rewrite_object(
         &mut self,
         json: &str,
         shape: &Shape,
         fields: &Fields,
         location: &FieldLocation,
     ) -> Option<String> {
-        let (members, mut written) = (members(json)?, Vec::new());
+        let (parse_object_members, mut written) = (parse_object_members(json)?, Vec::new());
         // Omit the NULL branches of a union. Otherwise the object could be mistaken for the contents of its `map` branch.
         let is_union = !location.path.is_empty()
             && field_named(shape, "map").is_some_and(|field| matches!(field.shape, Shape::Map(_)))
-            && members.values().filter(|member| member.get() != "null").count() == 1;
+            && parse_object_members.values().filter(|member| member.get() != "null").count() == 1;
         for column in fields {
-            let (member, field) = (members.get(column.name())?.get(), field_named(shape, column.name()));
+            let (member, field) = (parse_object_members.get(column.name())?.get(), field_named(shape, column.name()));
             let (name, shape) =
                 field.map_or((column.name(), &Shape::Json), |field| (&field.name, &field.shape));
             let location = || location.member(name, true);
@@ -190,26 +190,26 @@ impl JsonRewriter<'_> {
         };
         let text = || serde_json::from_str::<String>(json).ok();
         let converted = match (data_type, shape) {
-            (DataType::Struct(fields), _) => self.object(json, shape, fields, &location()),
-            (DataType::List(item), _) => items(json).map(|items| {
+            (DataType::Struct(fields), _) => self.rewrite_object(json, shape, fields, &location()),
+            (DataType::List(item), _) => parse_array_items(json).map(|parse_array_items| {
                 let list = location();
-                let items = items.iter().enumerate().map(|(index, element)| {
+                let parse_array_items = parse_array_items.iter().enumerate().map(|(index, element)| {
                     let location = || FieldLocation {
                         path: format!("{}[{index}]", list.path),
                         schema_path: list.schema_path.clone(),
                     };
                     self.value(element.get(), inner, item.data_type(), &location)
                 });
-                format!("[{}]", items.collect::<Vec<_>>().join(","))
+                format!("[{}]", parse_array_items.collect::<Vec<_>>().join(","))
             }),
-            (DataType::Map(entries, _), _) => members(json).map(|members| {
+            (DataType::Map(entries, _), _) => parse_object_members(json).map(|parse_object_members| {
                 let map = location();
-                let members = members.iter().map(|(key, member)| {
+                let parse_object_members = parse_object_members.iter().map(|(key, member)| {
                     let member =
-                        self.value(member.get(), inner, value_type(entries), &|| map.member(key, false));
+                        self.value(member.get(), inner, map_value_type(entries), &|| map.member(key, false));
                     format!("{}:{member}", Value::from(&**key))
                 });
-                format!("{{{}}}", members.collect::<Vec<_>>().join(","))
+                format!("{{{}}}", parse_object_members.collect::<Vec<_>>().join(","))
             }),
             (DataType::Binary | DataType::FixedSizeBinary(_), _) => {
                 text().and_then(|hex| from_hex(&hex)).map(|bytes| {
