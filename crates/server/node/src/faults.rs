@@ -38,7 +38,7 @@ pub(crate) enum FaultError {
     UnknownApi(String),
     #[error("{0:?} is no error of Kafka's; the names are such as NOT_LEADER_OR_FOLLOWER")]
     UnknownError(String),
-    #[error("{0} can be delayed or disconnected, but takes no error; these APIs do: {apis}", apis = error_response::api_names())]
+    #[error("{0} can be delayed or disconnected, but takes no error; these APIs do: {apis}", apis = error_response::failable_api_names())]
     NoErrorResponse(ApiKey),
     #[error("a fault needs error, delay_ms or disconnect")]
     NoEffect,
@@ -80,10 +80,10 @@ enum Effect {
 
 /// The fault table of all brokers in the process. A request gets the oldest fault that matches it.
 #[derive(Debug, Default)]
-pub(crate) struct Faults(Mutex<Table>);
+pub(crate) struct Faults(Mutex<FaultTable>);
 
 #[derive(Debug, Default)]
-struct Table {
+struct FaultTable {
     faults: Vec<Fault>,
     last_id: u64,
 }
@@ -96,10 +96,10 @@ impl Faults {
         let api = api.ok_or_else(|| FaultError::UnknownApi(spec.api.clone()))?;
         let effect = match (&spec.error, spec.disconnect) {
             (Some(_), true) => return Err(FaultError::ErrorAndDisconnect),
-            (Some(_), _) if !error_response::APIS.contains(&api) => {
+            (Some(_), _) if !error_response::FAILABLE_APIS.contains(&api) => {
                 return Err(FaultError::NoErrorResponse(api));
             }
-            (Some(name), _) => Effect::Error(error_named(name)?),
+            (Some(name), _) => Effect::Error(parse_error_code(name)?),
             (None, true) => Effect::Disconnect,
             (None, false) if spec.delay_ms.is_some() => Effect::Handle,
             (None, false) => return Err(FaultError::NoEffect),
@@ -155,19 +155,19 @@ impl Faults {
     }
 }
 
-fn error_named(name: &str) -> Result<ErrorCode, FaultError> {
+fn parse_error_code(name: &str) -> Result<ErrorCode, FaultError> {
     let known = ErrorCode::ALL.iter().find(|code| code.is_err() && code.name().eq_ignore_ascii_case(name));
     known.copied().ok_or_else(|| FaultError::UnknownError(name.to_owned()))
 }
 
 /// Applies the shared fault table to the requests of one broker.
 #[derive(Debug, Clone)]
-pub(crate) struct Injector {
+pub(crate) struct FaultInjector {
     pub(crate) faults: Arc<Faults>,
     pub(crate) broker: i32,
 }
 
-impl Injector {
+impl FaultInjector {
     /// Passes a request to `handle`, unless a fault replaces its handling. A request that is failed has no effect on the broker.
     pub(crate) fn call(&self, frame: Bytes, handle: impl FnOnce(Bytes) -> Call) -> Call {
         let Some((delay, injection)) = self.faults.match_request(self.broker, &frame) else {

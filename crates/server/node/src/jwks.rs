@@ -69,7 +69,7 @@ impl Issuer {
         }
         let rules = config.token_rules(
             Some(config.sasl_oauthbearer_expected_issuer.clone()).filter(|issuer| !issuer.is_empty()),
-            audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
+            accepted_audiences(&config.sasl_oauthbearer_expected_audience, cluster.predates_audience_check()),
         );
         let validator = Arc::new(JwksValidator {
             env: env.clone(),
@@ -113,7 +113,7 @@ impl TokenValidator for JwksValidator {
 }
 
 /// Returns the audiences that tokens may have. An upgrade must not lock out the clients of an older cluster that never configured one.
-fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
+fn accepted_audiences(configured: &str, predates_check: bool) -> Vec<String> {
     let named: Vec<_> =
         configured.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
     if named.is_empty() && predates_check {
@@ -128,7 +128,7 @@ fn audiences(configured: &str, predates_check: bool) -> Vec<String> {
 
 async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: Duration) {
     loop {
-        let fetched = timeout(FETCH_TIMEOUT, fetch(&validator.env, &url)).await;
+        let fetched = timeout(FETCH_TIMEOUT, fetch_jwks(&validator.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|elapsed| Err(io::Error::other(elapsed)));
         let parse = if url.scheme() == "file" { KeySet::read_private } else { KeySet::read };
         let delay = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
@@ -151,7 +151,7 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
     }
 }
 
-async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
+async fn fetch_jwks(env: &Env, url: &Url) -> io::Result<Bytes> {
     if url.scheme() == "file" {
         let path = url.to_file_path().map_err(|()| io::Error::other("not a valid file path"))?;
         return env.disk.read_input(&path).await.map(Bytes::from);
@@ -162,7 +162,7 @@ async fn fetch(env: &Env, url: &Url) -> io::Result<Bytes> {
 #[cfg(test)]
 #[test]
 fn only_older_clusters_default_to_any_audience() {
-    assert_eq!(audiences("", true), [ANY_AUDIENCE]);
-    assert_eq!(audiences("a, b", true), ["a", "b"]);
-    assert!(audiences("", false).is_empty());
+    assert_eq!(accepted_audiences("", true), [ANY_AUDIENCE]);
+    assert_eq!(accepted_audiences("a, b", true), ["a", "b"]);
+    assert!(accepted_audiences("", false).is_empty());
 }

@@ -16,12 +16,12 @@ use crate::{
 const JAAS_SERVER_SECTION: &str = "KafkaServer";
 
 /// An optional value for each Kafka listener, and one that HTTP, gRPC and the PostgreSQL protocol share.
-pub(crate) struct ByListener<T> {
+pub(crate) struct PerListener<T> {
     listeners: BTreeMap<String, T>,
     other_protocols: Option<T>,
 }
 
-impl<T: Clone> ByListener<T> {
+impl<T: Clone> PerListener<T> {
     pub(crate) fn of(&self, listener: &str) -> Option<T> {
         self.listeners.get(listener).cloned()
     }
@@ -31,12 +31,12 @@ impl<T: Clone> ByListener<T> {
     }
 }
 
-type TokensByListener = ByListener<Arc<dyn TokenValidator>>;
+type TokenValidatorsByListener = PerListener<Arc<dyn TokenValidator>>;
 
 /// The PLAIN users and token validators that the configuration adds to the cluster's users.
-pub(crate) struct Verifiers {
-    pub(crate) users: ByListener<PlainUsers>,
-    pub(crate) tokens: TokensByListener,
+pub(crate) struct CredentialVerifiers {
+    pub(crate) users: PerListener<PlainUsers>,
+    pub(crate) tokens: TokenValidatorsByListener,
 }
 
 /// Returns the name and effective configuration of each listener that offers `mechanism`.
@@ -60,7 +60,7 @@ pub(crate) async fn plain_users(
     env: &Env,
     config: &Config,
     listener_configs: &[&Door],
-) -> Result<ByListener<PlainUsers>, ConfigError> {
+) -> Result<PerListener<PlainUsers>, ConfigError> {
     const KEY: &str = "sasl.jaas.location";
     let path = &config.sasl_jaas_location;
     let bad_value = |expected: String| ConfigError::BadValue {
@@ -111,19 +111,19 @@ pub(crate) async fn plain_users(
         }
         listeners.insert(name.to_owned(), users.into_iter().collect());
     }
-    Ok(ByListener { listeners, other_protocols: other_protocols.map(PlainUsers::from_iter) })
+    Ok(PerListener { listeners, other_protocols: other_protocols.map(PlainUsers::from_iter) })
 }
 
 /// Starts fetching the keys of the token issuers. Listeners with the same settings share an issuer, whose task stops when it is dropped.
 ///
 /// # Errors
 /// As [`Issuer::start`].
-pub(crate) fn issuers(
+pub(crate) fn start_token_issuers(
     env: &Env,
     config: &Config,
     listener_configs: &[&Door],
     cluster: &Cluster,
-) -> Result<(Vec<Issuer>, TokensByListener), IssuerError> {
+) -> Result<(Vec<Issuer>, TokenValidatorsByListener), IssuerError> {
     let settings = |config: &Config| -> Vec<_> {
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.oauthbearer."));
         keys.map(|key| config.get(key)).collect()
@@ -149,5 +149,5 @@ pub(crate) fn issuers(
     let has_keys = !config.sasl_oauthbearer_jwks_endpoint_url.is_empty();
     let has_sasl = listener_configs.iter().any(|listener_config| listener_config.protocol.has_sasl());
     let other_protocols = if is_in_use && (has_keys || !has_sasl) { tokens_of(config)? } else { None };
-    Ok((started.into_values().collect(), ByListener { listeners, other_protocols }))
+    Ok((started.into_values().collect(), PerListener { listeners, other_protocols }))
 }

@@ -10,7 +10,7 @@ use tokio::sync::Semaphore;
 use crate::Config;
 
 /// The default budget of an embedded broker, which can't know how much memory its host program needs.
-const EMBEDDED_BYTES: u64 = 1 << 30;
+const EMBEDDED_BUDGET_BYTES: u64 = 1 << 30;
 /// The minimum budget. A smaller configured value is raised to this.
 const BUDGET_BYTES_MIN: u64 = 128 << 20;
 /// The upper limit on the number of segments that are merged concurrently, and on the number that are copied concurrently.
@@ -34,7 +34,7 @@ pub(crate) struct MemoryBudget {
 
 impl MemoryBudget {
     pub(crate) fn of(config: &Config) -> Self {
-        let total = config.klamm_memory_bytes.map_or(EMBEDDED_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
+        let total = config.klamm_memory_bytes.map_or(EMBEDDED_BUDGET_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
         let sixteenths = |count: u64| usize::try_from(total / 16 * count).unwrap_or(usize::MAX);
         // A program that embeds the broker sets the fields directly, so they have no source. Compare with the default value too.
         let default = Config::default();

@@ -39,7 +39,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until a store has failed fatally, and returns the reason.
-async fn store_failure(mut failure: watch::Receiver<Option<String>>) -> String {
+async fn wait_for_store_failure(mut failure: watch::Receiver<Option<String>>) -> String {
     // Clone the value, because a future that holds the channel's guard can't be spawned.
     let reason = failure.wait_for(Option::is_some).await.map(|reason| reason.clone());
     match reason {
@@ -174,7 +174,7 @@ impl Klamm {
     /// because its in-memory state can no longer be trusted.
     pub async fn failed(&self) -> String {
         tokio::select! { biased;
-            reason = store_failure(self.failure.clone()) => {
+            reason = wait_for_store_failure(self.failure.clone()) => {
                 if self.stores.is_removed() {
                     // A removed broker is healthy, so it hands its shards to the other brokers first.
                     let _ = timeout(SHUTDOWN_GRACE, self.member.leave()).await;
@@ -194,7 +194,7 @@ impl Klamm {
     pub async fn stop(self) {
         let failure = self.failure.clone();
         tokio::select! { biased;
-            reason = store_failure(failure) => tracing::error!("the broker failed during shutdown: {reason}"),
+            reason = wait_for_store_failure(failure) => tracing::error!("the broker failed during shutdown: {reason}"),
             () = self.stop_all() => {}
         }
     }

@@ -34,10 +34,10 @@ use crate::{
 };
 
 /// The timeout for all calls to the provider in one step of a login.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const LOGIN_STEP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of concurrent calls to the provider, because unauthenticated clients can trigger them.
-const CALLS_MAX: usize = 16;
-const METADATA_LIFETIME: Duration = Duration::from_secs(600);
+const CONCURRENT_CALLS_MAX: usize = 16;
+const DISCOVERY_CACHE_TTL: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Serialize, Deserialize)]
 struct IdTokenField {
@@ -99,22 +99,22 @@ fn bad_token(error: BadToken) -> SignOnError {
 impl Provider {
     pub(crate) fn new(env: Env, config: &Config, settings: OidcSettings) -> Self {
         let rules = config.token_rules(None, vec![settings.client_id.clone()]);
-        Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CALLS_MAX) }
+        Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CONCURRENT_CALLS_MAX) }
     }
 
-    async fn with_limits<T>(&self, calls: BoxFuture<'_, Result<T, SignOnError>>) -> Result<T, SignOnError> {
+    async fn with_call_limits<T>(&self, calls: BoxFuture<'_, Result<T, SignOnError>>) -> Result<T, SignOnError> {
         let admitted = async {
             let _permit = self.calls.acquire().await;
             calls.await
         };
         let timed_out =
-            || SignOnError::Provider(format!("the provider did not respond within {} s", TIMEOUT.as_secs()));
-        timeout(TIMEOUT, admitted).await.unwrap_or_else(|_| Err(timed_out()))
+            || SignOnError::Provider(format!("the provider did not respond within {} s", LOGIN_STEP_TIMEOUT.as_secs()));
+        timeout(LOGIN_STEP_TIMEOUT, admitted).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
     async fn metadata(&self) -> Result<Arc<Metadata>, SignOnError> {
         let (now, cached) = (self.env.clock.monotonic(), self.metadata.lock().clone());
-        if let Some((_, metadata)) = cached.filter(|(read_at, _)| now < *read_at + METADATA_LIFETIME) {
+        if let Some((_, metadata)) = cached.filter(|(read_at, _)| now < *read_at + DISCOVERY_CACHE_TTL) {
             return Ok(metadata);
         }
         let metadata =
@@ -231,7 +231,7 @@ impl IdentityProvider for Provider {
     }
 
     async fn begin(&self, redirect_uri: &str) -> Result<(String, LoginAttempt), SignOnError> {
-        let metadata = self.with_limits(Box::pin(self.metadata())).await?;
+        let metadata = self.with_call_limits(Box::pin(self.metadata())).await?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
         let (url, state) = self
@@ -247,7 +247,7 @@ impl IdentityProvider for Provider {
     }
 
     async fn redeem(&self, code: &str, attempt: &LoginAttempt) -> Result<Bearer, SignOnError> {
-        self.with_limits(Box::pin(self.authenticate(code, attempt))).await
+        self.with_call_limits(Box::pin(self.authenticate(code, attempt))).await
     }
 }
 

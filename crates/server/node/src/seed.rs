@@ -15,7 +15,7 @@ impl Seed {
     /// # Errors
     /// If the address can't be bound, the directory can't be opened, or unauthenticated peers could join the cluster.
     pub async fn start(config: &Config, env: &Env) -> Result<Self, StartError> {
-        let address = stores::seed_address(config).map_err(StoreError::from)?;
+        let address = stores::seed_listen_address(config).map_err(StoreError::from)?;
         let env = between_brokers(env, config).await?;
         let listener = env.net.listen(&address).await.map_err(|error| {
             StoreError::Refused(format!("can't listen for the brokers of the cluster on {address}: {error}"))

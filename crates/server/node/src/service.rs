@@ -6,17 +6,17 @@ use bytes::Bytes;
 use klamm_broker::{Broker, Listener};
 use klamm_net::{Call, ConnectionInfo, Response, Service, Session};
 
-use crate::faults::Injector;
+use crate::faults::FaultInjector;
 
 /// The broker's service for one Kafka listener.
 pub(crate) struct KafkaService {
     pub(crate) broker: Arc<Broker>,
     pub(crate) listener: Arc<Listener>,
     /// Injects faults into requests. Set only under `klamm dev`.
-    pub(crate) injector: Option<Injector>,
+    pub(crate) injector: Option<FaultInjector>,
 }
 
-pub(crate) struct KafkaSession(klamm_broker::Session, Option<Injector>);
+pub(crate) struct KafkaSession(klamm_broker::Session, Option<FaultInjector>);
 
 impl Service for KafkaService {
     type Session = KafkaSession;

@@ -79,12 +79,12 @@ pub struct Rows {
 }
 
 /// The `Host` of a [`DatabaseEngine`] that a program opened.
-struct ProgramHost {
+struct EmbeddedHost {
     brokers: OverClient,
     registry: Option<RegistryClient>,
 }
 
-impl Host for ProgramHost {
+impl Host for EmbeddedHost {
     fn client(&self, caller: &Caller) -> Option<Client> {
         self.brokers.client(caller)
     }
@@ -131,7 +131,7 @@ impl DatabaseEngine {
             Settings { store: Some(store), open: store_opener(), files: FileAccess::All, runs_views, limits };
         Ok(Self(Arc::new(Database::open(
             Env::os(),
-            ProgramHost { brokers: OverClient(client), registry },
+            EmbeddedHost { brokers: OverClient(client), registry },
             settings,
         )?)))
     }

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::{
     Config, StoreError,
-    stores::{OnUnreachable, StorePlan, Stores, connect, open, seed_address, without_secrets},
+    stores::{OnUnreachable, StorePlan, Stores, connect, open, seed_listen_address, without_secrets},
 };
 
 /// The result of inspecting one shard's stores.
@@ -58,7 +58,7 @@ pub fn folder(config: &Config) -> Result<Option<PathBuf>, StoreError> {
 /// If no broker or seed would start with them.
 pub fn check_plan(config: &Config) -> Result<(), StoreError> {
     if config.cluster_seed_only {
-        seed_address(config)?;
+        seed_listen_address(config)?;
     } else {
         StorePlan::of(config)?;
     }

@@ -35,14 +35,14 @@ use crate::{Config, memory::MemoryBudget};
 pub use plan::PlanError;
 pub(crate) use plan::{StoreLocation, StorePlan, without_secrets};
 pub(crate) use read_only::ReadOnlyStores;
-use replication::RaftCluster;
-pub(crate) use replication::seed_address;
+use replication::RaftClusterConfig;
+pub(crate) use replication::seed_listen_address;
 use shard_folders::ShardFolders;
 
 /// The delay between checks of a store that is unreachable while the broker starts.
 const CONNECT_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// A store that takes longer than this to respond to a check counts as unreachable.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+const STORE_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The subdirectory of the data directory in which a cluster's broker stores its Raft replicas.
 const REPLICAS_DIRECTORY: &str = "replicas";
@@ -116,14 +116,14 @@ pub(crate) async fn open(url: &str) -> Result<Arc<dyn Backend>, StoreError> {
     let StoreLocation::Remote(_, url) = StoreLocation::parse(url)? else {
         return Err(StoreError::Refused(format!("{} is not a remote store", without_secrets(url))));
     };
-    let backend = connect(&url).map_err(refused)?;
+    let backend = connect(&url).map_err(connect_to_store_error)?;
     wait_until_ready(&url, &*backend, OnUnreachable::GiveUp).await?;
     Ok(backend)
 }
 
 /// Deletes all objects under the prefix in an object store's URL.
 pub(crate) async fn remove(url: &str) -> Result<(), StoreError> {
-    klamm_store_object::remove(url, &environment()).await.map_err(refused)
+    klamm_store_object::remove(url, &environment()).await.map_err(connect_to_store_error)
 }
 
 /// Returns the configured format level, clamped to `max`, or `max` if none is set. A program may have put any number into its [`Config`].
@@ -131,7 +131,7 @@ pub(crate) fn clamp_format_level(configured: Option<i64>, max: FormatLevel) -> F
     configured.map_or(max, |level| FormatLevel(level.clamp(FormatLevel::FIRST.0.into(), max.0.into()) as i16))
 }
 
-fn refused(error: ConnectError) -> StoreError {
+fn connect_to_store_error(error: ConnectError) -> StoreError {
     StoreError::Refused(error.to_string())
 }
 
@@ -140,8 +140,8 @@ pub(crate) fn connect(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
     match StoreLocation::parse(url).map(|location| location.class()) {
         Ok(StorageClass::Postgres) => klamm_store_postgres::open(url),
         Ok(StorageClass::Redis) => klamm_store_redis::open(url),
-        Ok(StorageClass::Tikv) => optional::tikv(url),
-        _ if plan::is_slatedb(url) => optional::slatedb(url, &environment()),
+        Ok(StorageClass::Tikv) => optional::open_tikv(url),
+        _ if plan::is_slatedb(url) => optional::open_slatedb(url, &environment()),
         _ => klamm_store_object::open(url, &environment()),
     }
 }
@@ -239,7 +239,7 @@ async fn open_replicas(
         file_bytes: config.klamm_journal_file_bytes,
         copy_rate: config.follower_replication_throttled_rate,
         verify: verify::is_blob_intact,
-        index_name: verify::index_name,
+        index_name: verify::index_blob_name,
         on_copied: Box::new({
             let space = monitor.space();
             move |bytes| space.consumed(bytes)
@@ -254,7 +254,7 @@ async fn open_replicas(
         }),
     };
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
-    let replicas = opened.map_err(refused)?;
+    let replicas = opened.map_err(connect_to_store_error)?;
     replicas.erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
     Ok((folder, monitor, log.files, replicas))
 }
@@ -293,7 +293,7 @@ impl Stores {
         connect: &Connect<'_>,
     ) -> Result<Self, StoreError> {
         layout::check_folders(&*env.disk, &plan).await?;
-        layout::create_private(&*env.disk, &plan).await;
+        layout::create_private_directories(&*env.disk, &plan).await;
         layout::begin_first_start(&*env.disk, &plan).await?;
         let (file_bytes, memory) = (config.klamm_journal_file_bytes, MemoryBudget::of(config));
         let (mut folders, mut monitors, mut backends) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
@@ -314,7 +314,7 @@ impl Stores {
                 folders.insert(path.clone(), folder);
             }
         }
-        let replicas_of = |cluster: &RaftCluster| StoreLocation::replicated(&cluster.folder);
+        let replicas_of = |cluster: &RaftClusterConfig| StoreLocation::replicated(&cluster.folder);
         let replicated = plan.cluster.as_ref().map(replicas_of);
         for location in plan.logs.iter().chain([&plan.meta, &plan.index]).chain(&replicated) {
             // A directory that holds only indexes is used like an object store.
@@ -335,13 +335,13 @@ impl Stores {
                         backend
                     }
                     StorageClass::Tiered => {
-                        connect(&plan::tiered_object_url(vacant.key())?).map_err(refused)?
+                        connect(&plan::tiered_object_url(vacant.key())?).map_err(connect_to_store_error)?
                     }
-                    _ => connect(vacant.key()).map_err(refused)?,
+                    _ => connect(vacant.key()).map_err(connect_to_store_error)?,
                 };
                 if location.class() == StorageClass::Tiered {
                     // Do not wait for the object store: records stay on the local disks until it is reachable.
-                    let checked = timeout(CHECK_TIMEOUT, backend.check()).await;
+                    let checked = timeout(STORE_CHECK_TIMEOUT, backend.check()).await;
                     if let Some(reason) = match &checked {
                         Ok(Ok(())) => None,
                         Ok(Err(reason)) => Some(reason.to_string()),
@@ -586,18 +586,18 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
-        let refused = |error: StoreError| klamm_member::OpenError(error.to_string());
+        let connect_to_store_error = |error: StoreError| klamm_member::OpenError(error.to_string());
         let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
-        self.plan.check_level(level).map_err(|error| refused(error.into()))?;
-        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(refused)?;
-        layout::check_shards(&*self.env.disk, &self.plan, cluster, &found).await.map_err(refused)?;
+        self.plan.check_level(level).map_err(|error| connect_to_store_error(error.into()))?;
+        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(connect_to_store_error)?;
+        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found).await.map_err(connect_to_store_error)?;
         *self.shard_folders() = found;
-        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(refused)
+        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(connect_to_store_error)
     }
 
     fn shards_needed(&self, class: StorageClass, wanted: usize) -> usize {
         if class == StorageClass::Disk && self.plan.log_folders().len() > 1 {
-            return self.shard_folders().needed(wanted);
+            return self.shard_folders().shards_needed_for_balance(wanted);
         }
         wanted
     }
@@ -635,7 +635,7 @@ impl klamm_member::Stores for Stores {
     async fn are_reachable(&self) -> bool {
         let is_reachable = |backend: &Arc<dyn Backend>| {
             let backend = Arc::clone(backend);
-            async move { matches!(timeout(CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
+            async move { matches!(timeout(STORE_CHECK_TIMEOUT, backend.check()).await, Ok(Ok(()))) }
         };
         let needed = self.backends.iter().filter(|(url, _)| !plan::is_tiered(url));
         join_all(needed.map(|(_, backend)| is_reachable(backend)))

@@ -24,13 +24,13 @@ const WARNING_THRESHOLDS_PERCENT: [u64; 3] = [90, 95, 99];
 const HYSTERESIS_PERCENT: u64 = 2;
 
 /// The rate at which a disk fills is measured over this time.
-const TREND_WINDOW: Duration = Duration::from_secs(600);
+const FILL_RATE_WINDOW: Duration = Duration::from_secs(600);
 /// A disk that will be full within this time causes one warning per window, however much space it has.
-const TIME_LEFT_MIN: Duration = Duration::from_secs(2 * 3600);
+const TIME_UNTIL_FULL_MIN: Duration = Duration::from_secs(2 * 3600);
 /// The number of largest topics that a warning lists.
-const LARGEST_TOPICS: usize = 3;
+const LARGEST_TOPICS_LISTED: usize = 3;
 /// How long a warning waits for the other brokers to report the sizes of topics.
-const SIZES_TIMEOUT: Duration = Duration::from_secs(2);
+const TOPIC_SIZES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The disk space of the data directory at the latest check. With several directories, it is that of the one with the least free space.
 pub(crate) type LatestDiskSpace = Arc<Mutex<Option<Space>>>;
@@ -50,14 +50,14 @@ impl Watchdog {
         Self(tokio::spawn(async move {
             let mut folders: Vec<_> = folders
                 .into_iter()
-                .map(|folder| (folder, WarningLevel::default(), FillTrend::default()))
+                .map(|folder| (folder, DiskWarningLevel::default(), DiskFillTrend::default()))
                 .collect();
             let clock_log_limit = LogLimit::once_per_minute();
             let mut could_expire = true;
             while let (Some(server), Some(broker)) = (server.upgrade(), broker.upgrade()) {
                 log_suppressed(&server, &broker, clock.monotonic());
                 drop(server);
-                log_clock(&*clock, &clock_log_limit, &mut could_expire);
+                warn_about_clock(&*clock, &clock_log_limit, &mut could_expire);
                 // Some file systems report no size, and a check that fails is repeated in the next round.
                 let mut least = None::<Space>;
                 for ((monitored, folder), fullness, trend) in &mut folders {
@@ -67,7 +67,7 @@ impl Watchdog {
                         monitored.as_ref().and_then(|disk| disk.bytes_for_records()).unwrap_or(space.usable);
                     let is_imminent = trend.observe(clock.monotonic(), usable);
                     fullness
-                        .log(folder, Space { usable, ..space }, trend.time_left(usable), is_imminent, &broker)
+                        .log(folder, Space { usable, ..space }, trend.time_until_full(usable), is_imminent, &broker)
                         .await;
                     least = least.filter(|least| least.usable <= space.usable).or(Some(space));
                 }
@@ -95,7 +95,7 @@ pub(crate) fn log_suppressed(server: &Server, broker: &Broker, now: Duration) {
 
 /// Warns if the broker disregards the system clock, or if expiry is paused. `could_expire` is the result of the previous check: a pause
 /// must last for two checks, because the cluster's clocks have not been compared just after a start.
-fn log_clock(clock: &dyn Clock, log_limit: &LogLimit, could_expire: &mut bool) {
+fn warn_about_clock(clock: &dyn Clock, log_limit: &LogLimit, could_expire: &mut bool) {
     let (ahead_ms, may_expire) = (clock.wall_ms().saturating_sub(clock.steady_ms()), clock.may_expire());
     let is_paused = !std::mem::replace(could_expire, may_expire) && !may_expire;
     if ahead_ms.unsigned_abs() > CLOCK_SKEW_MAX_MS && log_limit.allows(clock.monotonic()) {
@@ -114,7 +114,7 @@ fn log_clock(clock: &dyn Clock, log_limit: &LogLimit, could_expire: &mut bool) {
 /// Formats the cluster's largest topics with their sizes. It covers the whole cluster because a disk also has replicas of partitions that
 /// other brokers lead. If those brokers do not respond, only this broker's partitions count.
 #[klamm_env::boxed]
-async fn largest_topics(broker: &Arc<Broker>) -> String {
+async fn format_largest_topics(broker: &Arc<Broker>) -> String {
     let options = Options {
         bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
         client_id: "disk-watch".to_owned(),
@@ -125,12 +125,12 @@ async fn largest_topics(broker: &Arc<Broker>) -> String {
     let led_here = |topic: TopicMetrics| {
         (topic.name.to_string(), topic.partitions.iter().map(|partition| partition.bytes).sum())
     };
-    let mut sizes = match timeout(SIZES_TIMEOUT, client.topic_sizes()).await {
+    let mut sizes = match timeout(TOPIC_SIZES_TIMEOUT, client.topic_sizes()).await {
         Ok(Ok(sizes)) => sizes,
         _ => broker.topic_metrics().into_iter().map(led_here).collect(),
     };
     let mut largest = Vec::new();
-    while largest.len() < LARGEST_TOPICS
+    while largest.len() < LARGEST_TOPICS_LISTED
         && let Some((name, bytes)) =
             sizes.iter().max_by_key(|(_, bytes)| **bytes).map(|(name, bytes)| (name.clone(), *bytes))
     {
@@ -142,7 +142,7 @@ async fn largest_topics(broker: &Arc<Broker>) -> String {
 
 /// Tracks how fast a disk fills.
 #[derive(Debug, Default)]
-struct FillTrend {
+struct DiskFillTrend {
     /// The start time of the current window, and the free bytes at that time.
     start: Option<(Duration, u64)>,
     /// The bytes consumed per second in the last complete window, or else since the start.
@@ -150,45 +150,45 @@ struct FillTrend {
     has_complete_window: bool,
 }
 
-impl FillTrend {
-    /// Records the free bytes. Returns true at the end of a window whose rate would fill the disk within `TIME_LEFT_MIN`.
+impl DiskFillTrend {
+    /// Records the free bytes. Returns true at the end of a window whose rate would fill the disk within `TIME_UNTIL_FULL_MIN`.
     fn observe(&mut self, now: Duration, free_bytes: u64) -> bool {
         let (since, before) = *self.start.get_or_insert((now, free_bytes));
         let elapsed = now.saturating_sub(since);
-        let is_complete = elapsed >= TREND_WINDOW;
+        let is_complete = elapsed >= FILL_RATE_WINDOW;
         if is_complete || !self.has_complete_window {
             self.rate = before.saturating_sub(free_bytes).checked_div(elapsed.as_secs()).unwrap_or(0);
         }
         if is_complete {
             (self.start, self.has_complete_window) = (Some((now, free_bytes)), true);
         }
-        is_complete && self.time_left(free_bytes).is_some_and(|left| left < TIME_LEFT_MIN)
+        is_complete && self.time_until_full(free_bytes).is_some_and(|left| left < TIME_UNTIL_FULL_MIN)
     }
 
-    fn time_left(&self, free_bytes: u64) -> Option<Duration> {
+    fn time_until_full(&self, free_bytes: u64) -> Option<Duration> {
         free_bytes.checked_div(self.rate).map(Duration::from_secs)
     }
 }
 
 /// The number of warning thresholds that a disk's usage has currently passed.
 #[derive(Debug, Default)]
-struct WarningLevel(usize);
+struct DiskWarningLevel(usize);
 
 /// A change in a disk's warning level since the previous check.
 #[derive(Debug, PartialEq, Eq)]
-enum WarningChange {
+enum DiskWarningChange {
     NearlyFull,
     SpaceRecovered,
 }
 
-impl WarningLevel {
-    fn update(&mut self, used_percent: u64) -> Option<WarningChange> {
+impl DiskWarningLevel {
+    fn update(&mut self, used_percent: u64) -> Option<DiskWarningChange> {
         let passed = |percent| WARNING_THRESHOLDS_PERCENT.iter().filter(|limit| **limit <= percent).count();
         let before = self.0;
         self.0 = passed(used_percent).max(before.min(passed(used_percent + HYSTERESIS_PERCENT)));
         match self.0 {
-            now if now > before => Some(WarningChange::NearlyFull),
-            0 if before > 0 => Some(WarningChange::SpaceRecovered),
+            now if now > before => Some(DiskWarningChange::NearlyFull),
+            0 if before > 0 => Some(DiskWarningChange::SpaceRecovered),
             _ => None,
         }
     }
@@ -204,13 +204,13 @@ impl WarningLevel {
         let free_percent = u128::from(free_bytes) * 100 / u128::from(total.max(1));
         let used_percent = 100_u64.saturating_sub(free_percent as u64);
         let data = folder.display();
-        match self.update(used_percent).or(is_imminent.then_some(WarningChange::NearlyFull)) {
-            Some(WarningChange::NearlyFull) => {
-                let (minutes_left, largest_topics) =
-                    (time_left.map(|left| left.as_secs() / 60), largest_topics(broker).await);
-                warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
+        match self.update(used_percent).or(is_imminent.then_some(DiskWarningChange::NearlyFull)) {
+            Some(DiskWarningChange::NearlyFull) => {
+                let (minutes_left, format_largest_topics) =
+                    (time_left.map(|left| left.as_secs() / 60), format_largest_topics(broker).await);
+                warn!(%data, used_percent, free_bytes, minutes_left, largest_topics = format_largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
-            Some(WarningChange::SpaceRecovered) => {
+            Some(DiskWarningChange::SpaceRecovered) => {
                 info!(%data, used_percent, free_bytes, "the disk has space again")
             }
             None => {}
@@ -224,9 +224,9 @@ mod tests {
 
     #[test]
     fn each_limit_is_warned_of_once() {
-        let mut fullness = WarningLevel::default();
+        let mut fullness = DiskWarningLevel::default();
         let mut update = |percent| fullness.update(percent);
-        let full = || Some(WarningChange::NearlyFull);
+        let full = || Some(DiskWarningChange::NearlyFull);
         assert_eq!(
             [update(0), update(89), update(90), update(91), update(94)],
             [None, None, full(), None, None]
@@ -234,14 +234,14 @@ mod tests {
         assert_eq!([update(95), update(100), update(100)], [full(), full(), None]);
         assert_eq!([update(98), update(99), update(96), update(99)], [None, None, None, full()]);
         assert_eq!([update(89), update(90), update(88)], [None, None, None], "there is a slack");
-        assert_eq!([update(87), update(87), update(90)], [Some(WarningChange::SpaceRecovered), None, full()]);
-        assert_eq!([update(100), update(0)], [full(), Some(WarningChange::SpaceRecovered)], "it may jump");
+        assert_eq!([update(87), update(87), update(90)], [Some(DiskWarningChange::SpaceRecovered), None, full()]);
+        assert_eq!([update(100), update(0)], [full(), Some(DiskWarningChange::SpaceRecovered)], "it may jump");
     }
 }
 
 #[test]
 fn a_disk_that_fills_fast_is_reported_at_the_end_of_a_window() {
-    let mut trend = FillTrend::default();
+    let mut trend = DiskFillTrend::default();
     let mut observe = |minutes: u64, free_minutes: u64| {
         trend.observe(Duration::from_secs(minutes * 60), free_minutes * 60_000)
     };

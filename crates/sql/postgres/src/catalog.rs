@@ -24,7 +24,7 @@ use pgwire::api::Type;
 
 use crate::{
     reflection,
-    settings::{SETTINGS, VERSION},
+    settings::{REPORTED_SETTINGS, EMULATED_VERSION},
 };
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl Dialect for PostgresDialect {
         *context.state_ref().write() = state.build();
         let user = caller.name().trim_start_matches("User:").to_owned();
         for (name, text) in [
-            ("version", format!("PostgreSQL {VERSION} (Klamm {})", env!("CARGO_PKG_VERSION"))),
+            ("version", format!("PostgreSQL {EMULATED_VERSION} (Klamm {})", env!("CARGO_PKG_VERSION"))),
             ("session_user", user),
             // Connection pools call this function. Klamm has no advisory locks, so it does nothing.
             ("pg_advisory_unlock_all", String::new()),
@@ -124,7 +124,7 @@ fn setting_values(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let values = arguments[0].as_string::<i32>().iter().enumerate().map(|(row, name)| {
         let Some(name) = name else { return Ok(None) };
         let new = arguments.get(1).map(|values| values.as_string::<i32>().value(row));
-        match SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        match REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
             Some((_, value)) if new.is_none_or(|new| new.eq_ignore_ascii_case(value)) => Ok(Some(*value)),
             Some((_, value)) => exec_err!("the setting {name} is always {value}"),
             None => exec_err!("there is no setting {name}"),
@@ -135,9 +135,9 @@ fn setting_values(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
 
 /// Implements `to_regtype`, which returns the OID for each type name. psycopg uses it to detect extensions.
 fn type_oids(names: &[ColumnarValue]) -> Result<ColumnarValue> {
-    const BUILT_IN: std::ops::Range<u32> = 0..10_000;
+    const BUILT_IN_OIDS: std::ops::Range<u32> = 0..10_000;
     let id = |name: Option<&str>| {
-        BUILT_IN
+        BUILT_IN_OIDS
             .filter_map(Type::from_oid)
             .find(|known| Some(known.name()) == name)
             .map(|known| known.oid() as i32)

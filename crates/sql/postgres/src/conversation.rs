@@ -31,7 +31,7 @@ use crate::{
     local::Command,
     reflection, types,
     upload::{CopyUpload, UPLOAD_BYTES_MAX},
-    wire::{Input, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, stale_plan_error, user_error},
+    wire::{MessageReader, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, stale_plan_error, user_error},
 };
 
 /// The memory limit for one connection's prepared statements. Each is charged for its text plus [`STATEMENT_OVERHEAD_BYTES`].
@@ -105,7 +105,7 @@ impl QueryHandler {
             let is_simple = matches!(message, FrontendMessage::Query(_));
             let outcome = tokio::select! { biased;
                 () = cancel.notified() => Err(user_error("57014", "the statement was cancelled")),
-                outcome = self.handle_with_upload(message, input, output) => outcome,
+                outcome = self.handle_message_or_copy_data(message, input, output) => outcome,
             };
             (self.upload, input.bytes_max) = (None, MESSAGE_BYTES_MAX);
             match outcome {
@@ -123,10 +123,10 @@ impl QueryHandler {
     }
 
     /// Handles one message. If it starts a `COPY … FROM STDIN`, also receives and inserts the rows that follow.
-    async fn handle_with_upload(
+    async fn handle_message_or_copy_data(
         &mut self,
         message: FrontendMessage,
-        input: &mut Input,
+        input: &mut MessageReader,
         output: &mut Output,
     ) -> PgWireResult<()> {
         tokio::select! { biased;
@@ -319,7 +319,7 @@ impl QueryHandler {
         }
         let PreparedStatement { command, description, parameters, .. } =
             &*self.prepared_statement(&bind.statement_name)?;
-        let values = decode::parameters(&bind, parameters)?;
+        let values = decode::decode_parameters(&bind, parameters)?;
         self.portals.insert(
             bind.portal_name,
             Portal {

@@ -116,7 +116,7 @@ impl Cursor {
         let count = rows.num_rows().min(rows_max);
         self.unsent_rows = (count < rows.num_rows()).then(|| rows.slice(count, rows.num_rows() - count));
         let encoded = self.result.run_cpu_bound(move || {
-            let columns = encode::columns(&rows.slice(0, count), &formats)?;
+            let columns = encode::column_encoders(&rows.slice(0, count), &formats)?;
             let written = (0..count).map(|row| write(&columns, row)).collect::<PgWireResult<_>>()?;
             let truncated: Vec<_> =
                 columns.into_iter().filter(ColumnEncoder::lost_nanos).map(|column| column.name).collect();

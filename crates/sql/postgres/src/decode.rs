@@ -59,7 +59,7 @@ pub(crate) struct MalformedValue {
 }
 
 /// Decodes the parameter values of a Bind message, given their PostgreSQL types.
-pub(crate) fn parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<ScalarValue>> {
+pub(crate) fn decode_parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<ScalarValue>> {
     if bind.parameters.len() != pg_types.len() {
         let message =
             format!("the statement has {} parameters, and got {}", pg_types.len(), bind.parameters.len());
@@ -67,7 +67,7 @@ pub(crate) fn parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<Sca
     }
     let formats = types::binary_flags(&bind.parameter_format_codes, pg_types.len())?;
     let decode_one = |index: usize| {
-        let values = column(
+        let values = decode_column(
             &[bind.parameters[index].as_deref().map(<[u8]>::to_vec)],
             &pg_types[index],
             formats[index],
@@ -83,7 +83,7 @@ pub(crate) fn parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<Vec<Sca
     (0..pg_types.len()).map(|index| decode_one(index).map_err(|reason| invalid(index, reason))).collect()
 }
 
-pub(crate) fn column(cells: &[RawValue], pg_type: &Type, is_binary: bool) -> Result<ArrayRef, ValueError> {
+pub(crate) fn decode_column(cells: &[RawValue], pg_type: &Type, is_binary: bool) -> Result<ArrayRef, ValueError> {
     let data_type = types::arrow_type(pg_type).ok_or(ValueError::UnsupportedType)?;
     if let Some(item) = &types::element_type(pg_type) {
         let lists: Vec<_> = parse_each(cells, |cell| {
@@ -92,7 +92,7 @@ pub(crate) fn column(cells: &[RawValue], pg_type: &Type, is_binary: bool) -> Res
         .map_err(ValueError::MalformedArray)?;
         let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
         let nulls = lists.iter().map(Option::is_some).collect();
-        let items = column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
+        let items = decode_column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
         let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
         return Ok(Arc::new(ListArray::new(field, offsets, items, Some(nulls))));
     }

@@ -39,7 +39,7 @@ pub(crate) struct ColumnEncoder {
 }
 
 /// Creates an encoder for each column of `rows`. `formats` has one flag per column, which is true for the binary format.
-pub(crate) fn columns(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<ColumnEncoder>> {
+pub(crate) fn column_encoders(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<ColumnEncoder>> {
     let rows = as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none())
         .map_err(sql_to_wire_error)?;
     let inputs = rows.schema_ref().fields().iter().zip(rows.columns()).zip(formats);
@@ -113,7 +113,7 @@ fn cast_to_primitive<T: ArrowPrimitiveType>(values: &ArrayRef) -> Result<Primiti
     Ok(strict_cast(values, &T::DATA_TYPE)?.as_primitive().clone())
 }
 
-fn put(out: &mut Vec<u8>, bytes: impl AsRef<[u8]>) -> Option<()> {
+fn append_bytes(out: &mut Vec<u8>, bytes: impl AsRef<[u8]>) -> Option<()> {
     out.write_all(bytes.as_ref()).ok()
 }
 
@@ -129,7 +129,7 @@ fn value_writer(
     Ok(match pg_type {
         Type::BOOL => {
             let (typed, forms) = (values.as_boolean().clone(), if is_binary { [0, 1] } else { *b"ft" });
-            Box::new(move |row, out| put(out, [forms[usize::from(typed.value(row))]]))
+            Box::new(move |row, out| append_bytes(out, [forms[usize::from(typed.value(row))]]))
         }
         Type::INT2 | Type::INT4 | Type::INT8 => {
             let typed = cast_to_primitive::<Int64Type>(values)?;
@@ -141,7 +141,7 @@ fn value_writer(
                 0
             };
             Box::new(move |row, out| match is_binary {
-                true => put(out, &typed.value(row).to_be_bytes()[skipped..]),
+                true => append_bytes(out, &typed.value(row).to_be_bytes()[skipped..]),
                 false => write!(out, "{}", typed.value(row)).ok(),
             })
         }
@@ -149,7 +149,7 @@ fn value_writer(
             let typed = cast_to_primitive::<Float32Type>(values)?;
             Box::new(move |row, out| {
                 if is_binary {
-                    put(out, typed.value(row).to_be_bytes())
+                    append_bytes(out, typed.value(row).to_be_bytes())
                 } else {
                     write_float(typed.value(row), out)
                 }
@@ -159,7 +159,7 @@ fn value_writer(
             let typed = cast_to_primitive::<Float64Type>(values)?;
             Box::new(move |row, out| {
                 if is_binary {
-                    put(out, typed.value(row).to_be_bytes())
+                    append_bytes(out, typed.value(row).to_be_bytes())
                 } else {
                     write_float(typed.value(row), out)
                 }
@@ -168,20 +168,20 @@ fn value_writer(
         Type::NUMERIC => decimal_writer(values, is_binary)?,
         Type::TEXT => {
             let typed = strict_cast(values, &DataType::Utf8View)?.as_string_view().clone();
-            Box::new(move |row, out| put(out, typed.value(row)))
+            Box::new(move |row, out| append_bytes(out, typed.value(row)))
         }
         Type::BYTEA => {
             let typed = strict_cast(values, &DataType::Binary)?.as_binary::<i32>().clone();
             Box::new(move |row, out| match is_binary {
-                true => put(out, typed.value(row)),
-                false => put(out, "\\x")
+                true => append_bytes(out, typed.value(row)),
+                false => append_bytes(out, "\\x")
                     .and(typed.value(row).iter().try_for_each(|byte| write!(out, "{byte:02x}").ok())),
             })
         }
         Type::DATE => {
             let typed = cast_to_primitive::<Date32Type>(values)?;
             Box::new(move |row, out| match is_binary {
-                true => put(out, typed.value(row).checked_sub(EPOCH_DAYS)?.to_be_bytes()),
+                true => append_bytes(out, typed.value(row).checked_sub(EPOCH_DAYS)?.to_be_bytes()),
                 false => write_date(typed.value(row), "", out),
             })
         }
@@ -191,8 +191,8 @@ fn value_writer(
 
 fn write_float<T: std::fmt::Debug + Into<f64> + Copy>(value: T, out: &mut Vec<u8>) -> Option<()> {
     match value.into() {
-        f64::INFINITY => put(out, "Infinity"),
-        f64::NEG_INFINITY => put(out, "-Infinity"),
+        f64::INFINITY => append_bytes(out, "Infinity"),
+        f64::NEG_INFINITY => append_bytes(out, "-Infinity"),
         _ => write!(out, "{value:?}").ok(),
     }
 }
@@ -270,13 +270,13 @@ fn time_writer(
         let micros = nanos.div_euclid(1000);
         match (&pg_type, is_binary) {
             (&Type::TIME, true) => out.put_i64(micros.try_into().ok()?),
-            (&Type::TIME, false) => put(out, format_clock_time(micros))?,
+            (&Type::TIME, false) => append_bytes(out, format_clock_time(micros))?,
             (&Type::INTERVAL, true) => {
                 out.put_i64(micros.try_into().ok()?);
                 out.put_i32(days);
                 out.put_i32(months);
             }
-            (&Type::INTERVAL, false) => put(out, format_interval(months, days, micros))?,
+            (&Type::INTERVAL, false) => append_bytes(out, format_interval(months, days, micros))?,
             (_, true) => out.put_i64((micros - i128::from(EPOCH_MICROS)).try_into().ok()?),
             (_, false) => {
                 let zone = if pg_type == Type::TIMESTAMPTZ { "+00" } else { "" };
@@ -366,6 +366,6 @@ fn array_writer(
                 out.extend(text);
             }
         }
-        put(out, "}")
+        append_bytes(out, "}")
     }))
 }

@@ -31,16 +31,16 @@ pub(crate) fn has_complete_message(
         return Err(FrameError::Length { length, bytes_max });
     }
     let Some(body) = bytes.get(..length as usize - 4) else { return Ok(false) };
-    match RemainingBytes(body).skip_message(kind) {
-        Some(RemainingBytes([])) => Ok(true),
+    match UncheckedBytes(body).skip_message(kind) {
+        Some(UncheckedBytes([])) => Ok(true),
         _ => Err(FrameError::Malformed),
     }
 }
 
 /// The bytes of a message body that have not been checked yet.
-struct RemainingBytes<'a>(&'a [u8]);
+struct UncheckedBytes<'a>(&'a [u8]);
 
-impl RemainingBytes<'_> {
+impl UncheckedBytes<'_> {
     fn skip_message(self, kind: Option<u8>) -> Option<Self> {
         match kind {
             None => self.skip_startup(),

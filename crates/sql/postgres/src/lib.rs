@@ -110,7 +110,7 @@ impl Server {
     async fn serve_connection(self: Arc<Self>, connection: Box<dyn Connection>, peer: SocketAddr) {
         let cancel = Arc::default();
         let served = async {
-            let admitted = timeout(LOGIN_TIMEOUT, self.admit(connection, peer, &cancel))
+            let admitted = timeout(LOGIN_TIMEOUT, self.handshake_and_authenticate(connection, peer, &cancel))
                 .await
                 .map_err(io::Error::from)?;
             let Some((mut wire, identity)) = admitted? else { return Ok(()) };

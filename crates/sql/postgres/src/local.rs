@@ -7,7 +7,7 @@ use pgwire::error::PgWireResult;
 
 use crate::{
     copy::CopyStatement,
-    settings::{SETTINGS, unapplied_warning},
+    settings::{REPORTED_SETTINGS, unapplied_warning},
     wire::{sql_to_wire_error, user_error},
 };
 
@@ -41,7 +41,7 @@ impl Command {
         if let Some(copy) = CopyStatement::parse(&statement)? {
             return Ok(Self::Copy(Box::new(copy)));
         }
-        let setting = |name: &str| SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let setting = |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         Ok(match &statement.words()[..] {
             ["begin", ..] | ["start", "transaction", ..] => Self::Begin,
             ["commit" | "end", ..] => Self::Commit,

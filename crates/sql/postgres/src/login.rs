@@ -19,17 +19,17 @@ use tokio::sync::Notify;
 
 use crate::{
     Server,
-    settings::{SETTINGS, unapplied_warning},
+    settings::{REPORTED_SETTINGS, unapplied_warning},
     wire::{MESSAGE_BYTES_MAX, Wire, user_error},
 };
 
 /// The user name whose password is treated as an OAUTHBEARER token.
-const TOKEN_USER: &str = "$token";
+const BEARER_TOKEN_USER: &str = "$token";
 
 impl Server {
     /// Negotiates TLS and authenticates the client. Returns `None` if the connection must close, as after a cancel request or a failed
     /// login.
-    pub(crate) async fn admit(
+    pub(crate) async fn handshake_and_authenticate(
         &self,
         connection: Box<dyn Connection>,
         peer: SocketAddr,
@@ -97,7 +97,7 @@ impl Server {
                 (wire.input.next().await?, startup.parameters.get("user"))
             {
                 let password = &message.into_password()?.password;
-                let proof = if user == TOKEN_USER {
+                let proof = if user == BEARER_TOKEN_USER {
                     Proof::Token(password)
                 } else {
                     Proof::Password { user, password }
@@ -120,7 +120,7 @@ impl Server {
         self.cancel_signals.lock().insert((id, secret), Arc::downgrade(cancel));
         wire.input.bytes_max = MESSAGE_BYTES_MAX;
         wire.output.enqueue(BackendMessage::Authentication(Authentication::Ok)).await?;
-        for (name, value) in SETTINGS {
+        for (name, value) in REPORTED_SETTINGS {
             wire.output
                 .enqueue(BackendMessage::ParameterStatus(ParameterStatus::new(
                     name.to_owned(),

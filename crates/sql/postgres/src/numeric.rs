@@ -3,8 +3,8 @@
 
 use bytes::{Buf as _, BufMut as _};
 
-const NEGATIVE: u16 = 0x4000;
-const NOT_FINITE: [(u16, &str); 3] = [(0xC000, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")];
+const NEGATIVE_SIGN: u16 = 0x4000;
+const NON_FINITE_SIGNS: [(u16, &str); 3] = [(0xC000, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")];
 
 /// Formats `integer` divided by 10 to the power of `scale` as a decimal number.
 pub(crate) fn format_decimal(integer: &str, scale: i8) -> String {
@@ -31,7 +31,7 @@ pub(crate) fn encode(text: &str, out: &mut Vec<u8>) {
     let significant = &groups[first.unwrap_or(0)..end];
     out.put_u16(significant.len() as u16);
     out.put_i16(first.map_or(0, |first| (before / 4) as i16 - 1 - first as i16));
-    out.put_u16(if text.starts_with('-') { NEGATIVE } else { 0 });
+    out.put_u16(if text.starts_with('-') { NEGATIVE_SIGN } else { 0 });
     out.put_u16(fraction.len() as u16);
     significant.iter().for_each(|group| out.put_u16(*group));
 }
@@ -39,18 +39,18 @@ pub(crate) fn encode(text: &str, out: &mut Vec<u8>) {
 /// Decodes a binary `numeric` to decimal text. Returns `None` if it is malformed, or far outside the range of every supported type.
 pub(crate) fn decode(mut bytes: &[u8]) -> Option<String> {
     /// The maximum number of base-10,000 digits on each side of the decimal point, which is enough for any double.
-    const GROUPS_MAX: i32 = 100;
+    const DIGIT_GROUPS_MAX: i32 = 100;
     let (count, weight) = (i32::from(bytes.try_get_u16().ok()?), i32::from(bytes.try_get_i16().ok()?));
     let (sign, scale) = (bytes.try_get_u16().ok()?, i32::from(bytes.try_get_u16().ok()?));
-    if let Some((_, word)) = NOT_FINITE.iter().find(|(known, _)| *known == sign) {
+    if let Some((_, word)) = NON_FINITE_SIGNS.iter().find(|(known, _)| *known == sign) {
         return Some((*word).to_owned());
     }
     let groups: Vec<_> = bytes.as_chunks().0.iter().map(|pair| u16::from_be_bytes(*pair)).collect();
     let last = (count - 1).max(weight + (scale + 3) / 4);
     if bytes.len() != count as usize * 2
-        || sign & !NEGATIVE != 0
+        || sign & !NEGATIVE_SIGN != 0
         || groups.iter().any(|group| *group > 9999)
-        || weight.max(last - weight) > GROUPS_MAX
+        || weight.max(last - weight) > DIGIT_GROUPS_MAX
     {
         return None;
     }
@@ -58,5 +58,5 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<String> {
     let (whole, fraction): (String, String) =
         ((0..=weight).map(group).collect(), (weight + 1..=last).map(group).collect());
     let places = fraction.trim_end_matches('0').len().max(scale as usize);
-    Some(format!("{}0{whole}.{}", if sign == NEGATIVE { "-" } else { "" }, &fraction[..places]))
+    Some(format!("{}0{whole}.{}", if sign == NEGATIVE_SIGN { "-" } else { "" }, &fraction[..places]))
 }

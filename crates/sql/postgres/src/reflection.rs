@@ -23,7 +23,7 @@ use pgwire::api::Type;
 use crate::types;
 
 /// A `FROM` clause that restricts `pg_class` to users' tables.
-const USER_TABLES: &str = "pg_catalog.pg_class JOIN pg_catalog.pg_namespace ON pg_catalog.pg_namespace.oid = pg_catalog.pg_class.relnamespace \
+const USER_TABLES_CLAUSE: &str = "pg_catalog.pg_class JOIN pg_catalog.pg_namespace ON pg_catalog.pg_namespace.oid = pg_catalog.pg_class.relnamespace \
     AND pg_catalog.pg_namespace.nspname = 'public'";
 
 /// Replaces asyncpg's query for array types. asyncpg needs each element type to be listed before its array type.
@@ -71,11 +71,11 @@ pub(crate) fn replacement_query(statement: &Statement) -> Option<String> {
         return Some(format!(
             "SELECT c.name, c.type_name AS format_type, c.default_value AS \"default\", c.is_required AS not_null, c.relation AS table_name, \
              NULL AS comment, '' AS generated, NULL AS identity_options, NULL AS collation \
-             FROM {USER_TABLES} JOIN klamm_columns() c ON c.relation = pg_catalog.pg_class.relname WHERE {} ORDER BY c.relation, c.place",
+             FROM {USER_TABLES_CLAUSE} JOIN klamm_columns() c ON c.relation = pg_catalog.pg_class.relname WHERE {} ORDER BY c.relation, c.place",
             condition?
         ));
     }
-    let indexes = format!("{USER_TABLES} JOIN klamm_indexes() i ON i.relation = pg_catalog.pg_class.relname");
+    let indexes = format!("{USER_TABLES_CLAUSE} JOIN klamm_indexes() i ON i.relation = pg_catalog.pg_class.relname");
     let (oid, columns) = ("pg_catalog.pg_class.oid", "array_agg(i.column_name ORDER BY i.place)");
     if has("elements_is_expr") {
         return Some(format!(
@@ -110,7 +110,7 @@ pub(crate) fn replacement_query(statement: &Statement) -> Option<String> {
             },
         };
         let items = select.projection.iter().map(item).collect::<Option<Vec<_>>>()?;
-        return Some(format!("SELECT {} FROM {USER_TABLES} WHERE {}", items.join(", "), condition?));
+        return Some(format!("SELECT {} FROM {USER_TABLES_CLAUSE} WHERE {}", items.join(", "), condition?));
     }
     None
 }

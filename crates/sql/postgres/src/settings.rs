@@ -1,11 +1,11 @@
 //! The fixed settings of every connection, and the warnings for clients that request other values. No I/O.
 
 /// The PostgreSQL version whose system tables are emulated.
-pub(crate) const VERSION: &str = "16.6";
+pub(crate) const EMULATED_VERSION: &str = "16.6";
 
 /// The settings that are reported to a client at login, and that it can `SHOW`. None of them can be changed.
-pub(crate) const SETTINGS: [(&str, &str); 13] = [
-    ("server_version", VERSION),
+pub(crate) const REPORTED_SETTINGS: [(&str, &str); 13] = [
+    ("server_version", EMULATED_VERSION),
     ("server_version_num", "160006"),
     ("server_encoding", "UTF8"),
     ("client_encoding", "UTF8"),

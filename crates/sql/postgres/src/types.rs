@@ -14,7 +14,7 @@ pub(crate) const EPOCH_DAYS: i32 = 10_957;
 pub(crate) const EPOCH_MICROS: i64 = EPOCH_DAYS as i64 * 86_400_000_000;
 
 /// Each type that can occur in a result, with its array type and its SQL name.
-const TYPES: [(Type, Type, &str); 14] = [
+const RESULT_TYPES: [(Type, Type, &str); 14] = [
     (Type::BOOL, Type::BOOL_ARRAY, "boolean"),
     (Type::INT2, Type::INT2_ARRAY, "smallint"),
     (Type::INT4, Type::INT4_ARRAY, "integer"),
@@ -58,7 +58,7 @@ pub(crate) fn postgres_equivalent(data_type: &DataType) -> Option<Type> {
             } else {
                 postgres_equivalent(element.data_type())?
             };
-            TYPES.into_iter().find(|(known, ..)| *known == element)?.1
+            RESULT_TYPES.into_iter().find(|(known, ..)| *known == element)?.1
         }
         _ => return None,
     })
@@ -74,13 +74,13 @@ pub(crate) fn element_type(array: &Type) -> Option<Type> {
     let name = array.name().strip_prefix('_')?;
     let parameter_only =
         [Type::OID, Type::VARCHAR, Type::BPCHAR, Type::NAME, Type::JSON, Type::JSONB, Type::UUID];
-    TYPES.into_iter().map(|(scalar, ..)| scalar).chain(parameter_only).find(|scalar| scalar.name() == name)
+    RESULT_TYPES.into_iter().map(|(scalar, ..)| scalar).chain(parameter_only).find(|scalar| scalar.name() == name)
 }
 
 /// Returns the name that PostgreSQL's `format_type` would report for the type.
 pub(crate) fn sql_name(data_type: &DataType) -> String {
     let pg_type = wire_type(data_type);
-    match (data_type, TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type))) {
+    match (data_type, RESULT_TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type))) {
         (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale), _) => {
             format!("numeric({precision},{scale})")
         }

@@ -97,7 +97,7 @@ impl CopyUpload {
     fn decode_batch(&self, cells: &[Vec<RawValue>], rows_before: usize) -> PgWireResult<RecordBatch> {
         let columns = self.columns.fields().iter().zip(cells).map(|(field, cells)| {
             let read = |cells: &[RawValue]| {
-                let values = decode::column(
+                let values = decode::decode_column(
                     cells,
                     &types::wire_type(field.data_type()),
                     self.layout.format == CopyFormat::Binary,

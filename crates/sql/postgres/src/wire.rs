@@ -23,7 +23,7 @@ use tokio::{
 use crate::framing::has_complete_message;
 
 /// The maximum size of a client's message before login. `MESSAGE_BYTES_MAX` applies after login.
-const LOGIN_BYTES_MAX: usize = 64 << 10;
+const LOGIN_MESSAGE_BYTES_MAX: usize = 64 << 10;
 pub(crate) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 /// The output buffer is flushed once it holds this many bytes.
 const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
@@ -31,11 +31,11 @@ const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub(crate) struct Wire {
-    pub(crate) input: Input,
+    pub(crate) input: MessageReader,
     pub(crate) output: Output,
 }
 
-pub(crate) struct Input {
+pub(crate) struct MessageReader {
     stream: ReadHalf<Box<dyn Connection>>,
     bytes: BytesMut,
     pub(crate) decode_context: DecodeContext,
@@ -52,11 +52,11 @@ impl Wire {
         let (reading, writing) = split(connection);
         let decode_context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
         Self {
-            input: Input {
+            input: MessageReader {
                 stream: reading,
                 bytes: BytesMut::new(),
                 decode_context,
-                bytes_max: LOGIN_BYTES_MAX,
+                bytes_max: LOGIN_MESSAGE_BYTES_MAX,
             },
             output: Output { stream: writing, bytes: BytesMut::new() },
         }
@@ -69,7 +69,7 @@ impl Wire {
     }
 }
 
-impl Input {
+impl MessageReader {
     pub(crate) async fn next(&mut self) -> PgWireResult<FrontendMessage> {
         while !has_complete_message(
             &self.bytes,

@@ -5,18 +5,18 @@ use datafusion::{
     error::Result,
 };
 
-use crate::{Fault, column::Column, infer::Inference};
+use crate::{ValueFault, column::ColumnBuilder, infer::Inference};
 
 /// Builds one Arrow column from CSV cells.
-pub struct Cells {
+pub struct CsvColumnBuilder {
     name: String,
-    column: Column,
+    column: ColumnBuilder,
 }
 
-impl Cells {
+impl CsvColumnBuilder {
     /// Creates an empty column. `inference` is the inference that produced the field's type, or `None` if the type is declared.
     pub fn new(field: &Field, inference: Option<&Inference>, capacity: usize) -> Self {
-        Self { name: field.name().clone(), column: Column::new(field.data_type(), inference, capacity) }
+        Self { name: field.name().clone(), column: ColumnBuilder::new(field.data_type(), inference, capacity) }
     }
 
     /// Appends a cell, or NULL for `None`.
@@ -32,7 +32,7 @@ impl Cells {
     ///
     /// # Errors
     /// If text can't be cast to the column's type.
-    pub fn finish(self) -> Result<(ArrayRef, Vec<Fault>)> {
+    pub fn finish(self) -> Result<(ArrayRef, Vec<ValueFault>)> {
         let (array, faults) = self.column.finish()?;
         Ok((array, faults.into_iter().map(|fault| fault.with_parent(&self.name)).collect()))
     }

@@ -9,14 +9,14 @@ use datafusion::{
 
 /// The condition and the assignments of an `UPDATE` or a `DELETE`.
 #[derive(Debug, Clone)]
-pub struct Change {
+pub struct UpdateOrDelete {
     /// The `WHERE` condition that selects the rows to change. `None` selects all rows.
     pub condition: Option<Expr>,
     /// The updated columns with their new values. `None` for a `DELETE`.
     pub assignments: Option<Vec<(String, Expr)>>,
 }
 
-impl Change {
+impl UpdateOrDelete {
     /// Extracts the change from the input plan that DataFusion created for the statement.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Column builders that append one value at a time. Unlike Arrow's builders they can be truncated, so a partly decoded row can be rolled
 //! back.
 //!
-//! Contract: each value that a column can't store exactly is recorded as a [`Fault`].
+//! Contract: each value that a column can't store exactly is recorded as a [`ValueFault`].
 
 mod object;
 mod scalar;
@@ -21,7 +21,7 @@ use datafusion::{
 use jiter::{Jiter, JiterError, Peek};
 
 pub(crate) use self::object::Object;
-use self::scalar::{Fit, Scalars};
+use self::scalar::{ValueFit, Scalars};
 use crate::{
     excerpt,
     infer::{Class, Inference},
@@ -29,7 +29,7 @@ use crate::{
 
 /// A value that could not be stored exactly: it does not fit its column's type, was rounded, or has no column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Fault {
+pub struct ValueFault {
     /// The index of the value's row.
     pub row: usize,
     /// The path of the value's column and nested fields, such as `address.zip`.
@@ -37,12 +37,12 @@ pub struct Fault {
     /// An excerpt from the start of the value's text.
     pub value: String,
     /// The reason why the value was not stored exactly.
-    pub kind: FaultKind,
+    pub kind: ValueFaultKind,
 }
 
 /// The reason why a value was not stored exactly in a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum FaultKind {
+pub enum ValueFaultKind {
     /// The value is not valid for this type, so NULL was stored.
     Misfit(DataType),
     /// The value was rounded, because it has more digits than this declared type.
@@ -51,22 +51,22 @@ pub enum FaultKind {
     NewField,
 }
 
-pub(crate) struct Column {
+pub(crate) struct ColumnBuilder {
     data_type: DataType,
     is_valid: Vec<bool>,
     values: Values,
     /// The faults in row order. Their column names are empty until the parent, which knows this column's name, adds it.
-    faults: Vec<Fault>,
+    faults: Vec<ValueFault>,
 }
 
 enum Values {
     Scalars(Scalars),
     /// The offsets of the lists (0, then the end of each list), and the column of their items.
-    Lists(Vec<i32>, Box<Column>),
+    Lists(Vec<i32>, Box<ColumnBuilder>),
     Objects(Object),
 }
 
-impl Column {
+impl ColumnBuilder {
     /// Creates an empty column. With an inference, it accepts only values that would not change the inferred type. Without one, the type is
     /// declared, and the column accepts any spelling of its values.
     pub(crate) fn new(data_type: &DataType, inference: Option<&Inference>, capacity: usize) -> Self {
@@ -109,10 +109,10 @@ impl Column {
                     item = json.array_step()?;
                 }
                 offsets.push(items.len() as i32);
-                Fit::Exact
+                ValueFit::Exact
             }
-            (Values::Objects(object), Peek::Object) => object.read(json, row).map(|()| Fit::Exact)?,
-            _ => json.known_skip(next).map(|()| Fit::Rejected)?,
+            (Values::Objects(object), Peek::Object) => object.read(json, row).map(|()| ValueFit::Exact)?,
+            _ => json.known_skip(next).map(|()| ValueFit::Rejected)?,
         };
         self.record_fit(fit, || json.slice_to_current(start));
         Ok(())
@@ -134,32 +134,32 @@ impl Column {
                     return;
                 }
                 self.resize(row);
-                Fit::Rejected
+                ValueFit::Rejected
             }
         };
         self.record_fit(fit, || cell.as_bytes());
     }
 
     #[inline]
-    fn record_fit<'a>(&mut self, fit: Fit, value: impl FnOnce() -> &'a [u8]) {
-        self.is_valid.push(fit != Fit::Rejected);
-        if fit != Fit::Exact {
+    fn record_fit<'a>(&mut self, fit: ValueFit, value: impl FnOnce() -> &'a [u8]) {
+        self.is_valid.push(fit != ValueFit::Rejected);
+        if fit != ValueFit::Exact {
             self.add_fault(fit, value());
         }
     }
 
     #[cold]
-    fn add_fault(&mut self, fit: Fit, value: &[u8]) {
+    fn add_fault(&mut self, fit: ValueFit, value: &[u8]) {
         let kind =
-            if fit == Fit::Rejected { FaultKind::Misfit } else { FaultKind::Rounded }(self.data_type.clone());
-        self.faults.push(Fault { row: self.len() - 1, column: String::new(), value: excerpt(value), kind });
+            if fit == ValueFit::Rejected { ValueFaultKind::Misfit } else { ValueFaultKind::Rounded }(self.data_type.clone());
+        self.faults.push(ValueFault { row: self.len() - 1, column: String::new(), value: excerpt(value), kind });
         self.resize(self.len());
     }
 
     /// Sets the number of rows, by truncating the column or by appending NULLs.
     pub(crate) fn resize(&mut self, rows: usize) {
         self.is_valid.resize(rows, false);
-        truncate(&mut self.faults, rows);
+        truncate_faults(&mut self.faults, rows);
         match &mut self.values {
             Values::Scalars(scalars) => scalars.resize(rows),
             Values::Lists(offsets, items) => items.resize(resize_offsets(offsets, rows)),
@@ -168,7 +168,7 @@ impl Column {
     }
 
     /// Returns the Arrow array and the faults, whose column paths are relative to this column.
-    pub(crate) fn finish(self) -> Result<(ArrayRef, Vec<Fault>)> {
+    pub(crate) fn finish(self) -> Result<(ArrayRef, Vec<ValueFault>)> {
         let Self { data_type, is_valid, values, mut faults } = self;
         let nulls = is_valid.contains(&false).then(|| NullBuffer::from(&is_valid[..]));
         let array: ArrayRef = match (values, &data_type) {
@@ -177,8 +177,8 @@ impl Column {
                 if array.null_count() > uncast.null_count() {
                     for row in (0..array.len()).filter(|row| is_valid[*row] && array.is_null(*row)) {
                         let value = array_value_to_string(&uncast, row)?;
-                        let kind = FaultKind::Misfit(data_type.clone());
-                        faults.push(Fault {
+                        let kind = ValueFaultKind::Misfit(data_type.clone());
+                        faults.push(ValueFault {
                             row,
                             column: String::new(),
                             value: excerpt(value.as_bytes()),
@@ -191,7 +191,7 @@ impl Column {
             (Values::Lists(offsets, items), DataType::List(item)) => {
                 let (items, inner) = items.finish()?;
                 let row = |item_index: usize| offsets.partition_point(|end| *end as usize <= item_index) - 1;
-                faults.extend(inner.into_iter().map(|fault| Fault { row: row(fault.row), ..fault }));
+                faults.extend(inner.into_iter().map(|fault| ValueFault { row: row(fault.row), ..fault }));
                 Arc::new(ListArray::try_new(
                     Arc::clone(item),
                     OffsetBuffer::new(offsets.into()),
@@ -210,7 +210,7 @@ impl Column {
     }
 }
 
-impl Fault {
+impl ValueFault {
     pub(crate) fn with_parent(self, name: &str) -> Self {
         let column = if self.column.is_empty() { name.to_owned() } else { format!("{name}.{}", self.column) };
         Self { column, ..self }
@@ -220,9 +220,9 @@ impl Fault {
     pub fn reason(&self) -> String {
         let column = excerpt(self.column.as_bytes());
         match &self.kind {
-            FaultKind::Misfit(data_type) => format!("field {column} is not a valid {data_type}"),
-            FaultKind::Rounded(data_type) => format!("field {column} was rounded to fit {data_type}"),
-            FaultKind::NewField => format!("field {column} is not among the inferred columns"),
+            ValueFaultKind::Misfit(data_type) => format!("field {column} is not a valid {data_type}"),
+            ValueFaultKind::Rounded(data_type) => format!("field {column} was rounded to fit {data_type}"),
+            ValueFaultKind::NewField => format!("field {column} is not among the inferred columns"),
         }
     }
 
@@ -231,17 +231,17 @@ impl Fault {
     pub fn contradiction(&self, location: &str) -> String {
         let (column, value) = (excerpt(self.column.as_bytes()), &self.value);
         match &self.kind {
-            FaultKind::Misfit(data_type) | FaultKind::Rounded(data_type) => {
+            ValueFaultKind::Misfit(data_type) | ValueFaultKind::Rounded(data_type) => {
                 format!(
                     "the column {column} was inferred as {data_type}, and {location} has the value {value}"
                 )
             }
-            FaultKind::NewField => format!("{location} has the field {column}, which was not inferred"),
+            ValueFaultKind::NewField => format!("{location} has the field {column}, which was not inferred"),
         }
     }
 }
 
-fn truncate(faults: &mut Vec<Fault>, rows: usize) {
+fn truncate_faults(faults: &mut Vec<ValueFault>, rows: usize) {
     while faults.pop_if(|fault| fault.row >= rows).is_some() {}
 }
 

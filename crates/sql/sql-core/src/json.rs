@@ -17,7 +17,7 @@ use jiter::Peek;
 use serde_json::Value;
 
 pub use crate::render::json::{lines, values};
-use crate::{Fault, FaultKind, column::Object, infer::Inference, json_syntax::parser};
+use crate::{ValueFault, ValueFaultKind, column::Object, infer::Inference, json_syntax::parser};
 
 /// The decoded columns, with the errors and faults of their rows.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub struct Decoded {
     /// The rows that could not be decoded at all, each with the reason.
     pub errors: Vec<(usize, String)>,
     /// The values that could not be stored exactly. If the columns are inferred, each of them contradicts the inference.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ValueFault>,
 }
 
 /// Decodes JSON objects into a subset of their columns.
@@ -89,7 +89,7 @@ pub fn rows(schema: &SchemaRef, rows: &[Value]) -> Result<RecordBatch> {
     }
     let texts: Vec<_> = rows.iter().map(Value::to_string).collect();
     let decoded = Reader::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
-    let misfits = decoded.faults.iter().filter(|fault| matches!(fault.kind, FaultKind::Misfit(_)));
+    let misfits = decoded.faults.iter().filter(|fault| matches!(fault.kind, ValueFaultKind::Misfit(_)));
     match misfits.map(|fault| (fault.row, fault.reason())).chain(decoded.errors).min() {
         Some((row, reason)) => exec_err!("row {row}: {reason}"),
         None => Ok(RecordBatch::try_new(Arc::clone(schema), decoded.columns)?),
@@ -265,7 +265,7 @@ mod tests {
                     let decoded = reader
                         .decode([first.map(str::as_bytes), Some(record.as_bytes())].into_iter())
                         .unwrap();
-                    let faults = decoded.faults.iter().filter(|fault| fault.row == 1).map(Fault::reason);
+                    let faults = decoded.faults.iter().filter(|fault| fault.row == 1).map(ValueFault::reason);
                     (
                         array_value_to_string(&decoded.columns[0], 1).unwrap(),
                         decoded.errors,

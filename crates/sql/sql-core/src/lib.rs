@@ -7,7 +7,7 @@
 //! - [`text_files`] reads entire CSV and JSON files.
 //! - [`windows`] translates `TUMBLE`, `HOP` and `SESSION` to plain SQL, and [`names`] resolves unquoted names to columns with upper-case
 //!   letters.
-//! - [`Statement`] is the text of one statement, [`TableSchema`] is a table definition that a program builds, and [`Change`] is an `UPDATE`
+//! - [`Statement`] is the text of one statement, [`TableSchema`] is a table definition that a program builds, and [`UpdateOrDelete`] is an `UPDATE`
 //!   or a `DELETE`.
 //! - [`Renderer`] writes rows as text or as Arrow.
 //! - [`exact`] prevents literals, arithmetic and sums from changing values. `quantified` implements SQL's NULL rules for `ANY`.
@@ -33,8 +33,8 @@ mod time;
 mod warnings;
 pub mod windows;
 
-pub use change::Change;
-pub use column::{Fault, FaultKind};
+pub use change::UpdateOrDelete;
+pub use column::{ValueFault, ValueFaultKind};
 pub use quantified::EQUALS_ANY;
 pub use render::{Renderer, ResultFormat, UnknownResultFormat, as_text, terminal};
 pub use schema::{ColumnSchema, TableSchema, quoted};

@@ -48,7 +48,7 @@ impl MessageBroker {
         max: usize,
         session: SessionId,
     ) -> Result<Vec<Record>, Error> {
-        fetch(&self.session(session).await?, &TopicPartition::new(topic, partition), offset, max).await
+        fetch_records(&self.session(session).await?, &TopicPartition::new(topic, partition), offset, max).await
     }
 
     /// Reads up to `max` messages from the group's committed offset, or from the earliest available one. [`Self::commit_offset`] advances
@@ -68,7 +68,7 @@ impl MessageBroker {
         let begin = offset(&client, &topic_partition, At::Earliest).await?;
         let committed = client.committed(group, Some(std::slice::from_ref(&topic_partition))).await?;
         let from = committed.get(&topic_partition).copied().unwrap_or(begin).max(begin);
-        fetch(&client, &topic_partition, from, max).await
+        fetch_records(&client, &topic_partition, from, max).await
     }
 
     /// Commits a group's offset for a partition. `offset` is that of the next message to read.
@@ -120,7 +120,7 @@ async fn offset(client: &Client, topic_partition: &TopicPartition, at: At) -> Re
     Ok(client.offsets(&all, at, false).await?[topic_partition])
 }
 
-async fn fetch(
+async fn fetch_records(
     client: &Client,
     topic_partition: &TopicPartition,
     offset: i64,

@@ -6,7 +6,7 @@ use klamm_net::Response;
 use klamm_protocol::{self as protocol, ApiKey, Decode, Decoder, ErrorCode, Message, RequestHeader};
 
 /// The APIs for which [`injection_for`] can build an error response.
-pub(super) const APIS: [ApiKey; 23] = [
+pub(super) const FAILABLE_APIS: [ApiKey; 23] = [
     ApiKey::Produce,
     ApiKey::Fetch,
     ApiKey::ListOffsets,
@@ -32,8 +32,8 @@ pub(super) const APIS: [ApiKey; 23] = [
     ApiKey::ShareAcknowledge,
 ];
 
-pub(super) fn api_names() -> String {
-    APIS.map(ApiKey::name).join(", ")
+pub(super) fn failable_api_names() -> String {
+    FAILABLE_APIS.map(ApiKey::name).join(", ")
 }
 
 /// The action for a request that matches a fault.
@@ -66,7 +66,7 @@ fn map_all<T, U>(items: Vec<T>, map: impl FnMut(T) -> U) -> Vec<U> {
     items.into_iter().map(map).collect()
 }
 
-fn encode(header: &RequestHeader<'_>, response: &impl Message) -> Option<Vec<Bytes>> {
+fn encode_response(header: &RequestHeader<'_>, response: &impl Message) -> Option<Vec<Bytes>> {
     let encoded = protocol::encode_response_frame(header.api_version, header.correlation_id, response);
     encoded.ok().map(|(frame, _)| frame)
 }
@@ -92,21 +92,21 @@ pub(super) fn injection_for(
             if request.acks == 0 {
                 return Some(Injection::Disconnect);
             }
-            encode(header, &produce(request, error_code))
+            encode_response(header, &produce_error(request, error_code))
         }
         ApiKey::Fetch => {
             let request: protocol::FetchRequest<'_> = request!();
             let session_errors =
                 [ErrorCode::FETCH_SESSION_ID_NOT_FOUND, ErrorCode::INVALID_FETCH_SESSION_EPOCH];
             if session_errors.contains(&error_code) {
-                encode(header, &with!(FetchResponse { error_code }))
+                encode_response(header, &with!(FetchResponse { error_code }))
             } else if request.session_epoch > 0 {
                 let response = with!(FetchResponse { error_code: ErrorCode::FETCH_SESSION_ID_NOT_FOUND });
-                return encode(header, &response).map(Injection::EndFetchSession);
+                return encode_response(header, &response).map(Injection::EndFetchSession);
             } else if request.topics.is_empty() {
                 None
             } else {
-                encode(header, &fetch(request, error_code))
+                encode_response(header, &fetch_error(request, error_code))
             }
         }
         ApiKey::Metadata => {
@@ -114,33 +114,33 @@ pub(super) fn injection_for(
             let has_topics = version == 0 || request.topics.is_none_or(|topics| !topics.is_empty());
             return has_topics.then_some(Injection::FailTopics { version, code: error_code });
         }
-        ApiKey::ListOffsets => encode(header, &list_offsets(request!(), error_code)),
-        ApiKey::OffsetCommit => encode(header, &offset_commit(request!(), error_code)),
-        ApiKey::OffsetFetch => encode(header, &offset_fetch(request!(), version, error_code)),
-        ApiKey::FindCoordinator => encode(header, &find_coordinator(request!(), version, error_code)),
-        ApiKey::CreateTopics => encode(header, &create_topics(request!(), error_code)),
-        ApiKey::DeleteTopics => encode(header, &delete_topics(request!(), error_code)),
-        ApiKey::AddPartitionsToTxn => encode(header, &add_partitions(request!(), version, error_code)),
-        ApiKey::TxnOffsetCommit => encode(header, &txn_offset_commit(request!(), error_code)),
+        ApiKey::ListOffsets => encode_response(header, &list_offsets_error(request!(), error_code)),
+        ApiKey::OffsetCommit => encode_response(header, &offset_commit_error(request!(), error_code)),
+        ApiKey::OffsetFetch => encode_response(header, &offset_fetch_error(request!(), version, error_code)),
+        ApiKey::FindCoordinator => encode_response(header, &find_coordinator_error(request!(), version, error_code)),
+        ApiKey::CreateTopics => encode_response(header, &create_topics_error(request!(), error_code)),
+        ApiKey::DeleteTopics => encode_response(header, &delete_topics_error(request!(), error_code)),
+        ApiKey::AddPartitionsToTxn => encode_response(header, &add_partitions_error(request!(), version, error_code)),
+        ApiKey::TxnOffsetCommit => encode_response(header, &txn_offset_commit_error(request!(), error_code)),
         ApiKey::JoinGroup => {
             let request: protocol::JoinGroupRequest<'_> = request!();
-            encode(header, &with!(JoinGroupResponse { error_code, member_id: request.member_id }))
+            encode_response(header, &with!(JoinGroupResponse { error_code, member_id: request.member_id }))
         }
-        ApiKey::Heartbeat => encode(header, &with!(HeartbeatResponse { error_code })),
-        ApiKey::LeaveGroup => encode(header, &with!(LeaveGroupResponse { error_code })),
-        ApiKey::SyncGroup => encode(header, &with!(SyncGroupResponse { error_code })),
-        ApiKey::ListGroups => encode(header, &with!(ListGroupsResponse { error_code })),
+        ApiKey::Heartbeat => encode_response(header, &with!(HeartbeatResponse { error_code })),
+        ApiKey::LeaveGroup => encode_response(header, &with!(LeaveGroupResponse { error_code })),
+        ApiKey::SyncGroup => encode_response(header, &with!(SyncGroupResponse { error_code })),
+        ApiKey::ListGroups => encode_response(header, &with!(ListGroupsResponse { error_code })),
         ApiKey::InitProducerId => {
-            encode(header, &with!(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1 }))
+            encode_response(header, &with!(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1 }))
         }
-        ApiKey::AddOffsetsToTxn => encode(header, &with!(AddOffsetsToTxnResponse { error_code })),
-        ApiKey::EndTxn => encode(header, &with!(EndTxnResponse { error_code })),
+        ApiKey::AddOffsetsToTxn => encode_response(header, &with!(AddOffsetsToTxnResponse { error_code })),
+        ApiKey::EndTxn => encode_response(header, &with!(EndTxnResponse { error_code })),
         ApiKey::ConsumerGroupHeartbeat => {
-            encode(header, &with!(ConsumerGroupHeartbeatResponse { error_code }))
+            encode_response(header, &with!(ConsumerGroupHeartbeatResponse { error_code }))
         }
-        ApiKey::ShareGroupHeartbeat => encode(header, &with!(ShareGroupHeartbeatResponse { error_code })),
-        ApiKey::ShareFetch => encode(header, &with!(ShareFetchResponse { error_code })),
-        ApiKey::ShareAcknowledge => encode(header, &with!(ShareAcknowledgeResponse { error_code })),
+        ApiKey::ShareGroupHeartbeat => encode_response(header, &with!(ShareGroupHeartbeatResponse { error_code })),
+        ApiKey::ShareFetch => encode_response(header, &with!(ShareFetchResponse { error_code })),
+        ApiKey::ShareAcknowledge => encode_response(header, &with!(ShareAcknowledgeResponse { error_code })),
         _ => None,
     };
     frame.map(Injection::Respond)
@@ -163,7 +163,7 @@ pub(super) fn fail_topics(original: Response, version: i16, code: ErrorCode) -> 
     failed().map_or(original, |(frame, _)| Response::Frame(frame))
 }
 
-fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {
+fn produce_error(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {
     let responses = map_all(request.topic_data, |topic| {
         let partition_responses = map_all(topic.partition_data, |partition| {
             with!(produce::PartitionProduceResponse { index: partition.index, error_code, base_offset: -1 })
@@ -177,7 +177,7 @@ fn produce(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> prot
     with!(ProduceResponse { responses })
 }
 
-fn fetch(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> protocol::FetchResponse<'_> {
+fn fetch_error(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> protocol::FetchResponse<'_> {
     let responses = map_all(request.topics, |topic| {
         let partitions = map_all(topic.partitions, |partition| {
             with!(fetch::PartitionData {
@@ -192,7 +192,7 @@ fn fetch(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> protocol
     with!(FetchResponse { responses })
 }
 
-fn list_offsets(
+fn list_offsets_error(
     request: protocol::ListOffsetsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::ListOffsetsResponse<'_> {
@@ -206,7 +206,7 @@ fn list_offsets(
     with!(ListOffsetsResponse { topics })
 }
 
-fn offset_commit(
+fn offset_commit_error(
     request: protocol::OffsetCommitRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::OffsetCommitResponse<'_> {
@@ -224,7 +224,7 @@ fn offset_commit(
     with!(OffsetCommitResponse { topics })
 }
 
-fn txn_offset_commit(
+fn txn_offset_commit_error(
     request: protocol::TxnOffsetCommitRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::TxnOffsetCommitResponse<'_> {
@@ -239,7 +239,7 @@ fn txn_offset_commit(
     with!(TxnOffsetCommitResponse { topics })
 }
 
-fn offset_fetch(
+fn offset_fetch_error(
     request: protocol::OffsetFetchRequest<'_>,
     version: i16,
     error_code: ErrorCode,
@@ -269,7 +269,7 @@ fn offset_fetch(
     }
 }
 
-fn find_coordinator(
+fn find_coordinator_error(
     request: protocol::FindCoordinatorRequest<'_>,
     version: i16,
     error_code: ErrorCode,
@@ -283,7 +283,7 @@ fn find_coordinator(
     with!(FindCoordinatorResponse { coordinators })
 }
 
-fn create_topics(
+fn create_topics_error(
     request: protocol::CreateTopicsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::CreateTopicsResponse<'_> {
@@ -293,7 +293,7 @@ fn create_topics(
     with!(CreateTopicsResponse { topics })
 }
 
-fn delete_topics(
+fn delete_topics_error(
     request: protocol::DeleteTopicsRequest<'_>,
     error_code: ErrorCode,
 ) -> protocol::DeleteTopicsResponse<'_> {
@@ -305,7 +305,7 @@ fn delete_topics(
     with!(DeleteTopicsResponse { responses })
 }
 
-fn add_partitions(
+fn add_partitions_error(
     request: protocol::AddPartitionsToTxnRequest<'_>,
     version: i16,
     error_code: ErrorCode,

@@ -97,5 +97,5 @@ fn every_version_can_return_an_error() {
         ShareFetchRequest,
         ShareAcknowledgeRequest
     );
-    assert_eq!(checked, error_response::APIS);
+    assert_eq!(checked, error_response::FAILABLE_APIS);
 }

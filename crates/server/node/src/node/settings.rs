@@ -13,7 +13,7 @@ use klamm_net::Limits;
 use super::error::StartError;
 use crate::{
     config::{Config, ConfigError, Door},
-    logins::Verifiers,
+    logins::CredentialVerifiers,
     stores::{Stores, clamp_format_level, shard_count},
 };
 
@@ -37,7 +37,7 @@ impl StartContext<'_> {
         let config = self.config;
         let mut endpoints: Vec<_> = listeners
             .iter()
-            .map(|(listener_config, listener)| endpoint(listener_config, &**listener))
+            .map(|(listener_config, listener)| advertised_endpoint(listener_config, &**listener))
             .collect();
         let Endpoint { host, port, .. } = endpoints[0].clone();
         if endpoints.len() == 1 {
@@ -61,10 +61,10 @@ impl StartContext<'_> {
         let level_max = clamp_format_level(config.klamm_format_level_max, FormatLevel::NEWEST);
         let classes = self.stores.plan.classes();
         Settings {
-            shards_min: shard_count::min(config, &self.stores.plan),
+            shards_min: shard_count::cluster_shards_min(config, &self.stores.plan),
             shards_per_broker: classes
                 .iter()
-                .map(|class| (*class, shard_count::per_broker(config, *class)))
+                .map(|class| (*class, shard_count::shards_per_broker(config, *class)))
                 .collect(),
             turn: self.stores.rank(),
             id,
@@ -89,7 +89,7 @@ impl StartContext<'_> {
                 offset_metadata_max: config.offset_metadata_max_bytes,
                 offsets_retention_ms: i64::from(config.offsets_retention_minutes) * 60_000,
                 offsets_check_interval_ms: config.offsets_retention_check_interval_ms,
-                consumer: consumer_groups(config),
+                consumer: consumer_group_config(config),
                 ..GroupConfig::default()
             },
         }
@@ -122,11 +122,11 @@ impl StartContext<'_> {
         &self,
         id: BrokerId,
         listener_configs: &[&Door],
-        verifiers: &Verifiers,
+        verifiers: &CredentialVerifiers,
     ) -> Result<BrokerConfig, ConfigError> {
         let listeners = listener_configs
             .iter()
-            .map(|listener_config| broker_listener(self.config, listener_config, verifiers));
+            .map(|listener_config| listener_settings(self.config, listener_config, verifiers));
         let listeners = listeners.collect::<Result<_, _>>()?;
         let logins = self.config.logins(
             listener_configs,
@@ -162,7 +162,7 @@ impl StartContext<'_> {
 
 /// Returns the settings of KIP-848 groups. A `Config` that a program built directly was not validated, so a value that can't be parsed gets
 /// the default.
-fn consumer_groups(config: &Config) -> ConsumerConfig {
+fn consumer_group_config(config: &Config) -> ConsumerConfig {
     let default = ConsumerConfig::default();
     let mut assignors = Vec::new();
     for assignor in config.group_consumer_assignors.split(',').map(str::trim).filter_map(Assignor::parse) {
@@ -182,10 +182,10 @@ fn consumer_groups(config: &Config) -> ConsumerConfig {
 }
 
 /// Returns the broker's settings for a listener. It offers OAUTHBEARER only if it has a token validator.
-fn broker_listener(
+fn listener_settings(
     config: &Config,
     listener_config: &Door,
-    verifiers: &Verifiers,
+    verifiers: &CredentialVerifiers,
 ) -> Result<klamm_broker::Listener, ConfigError> {
     let config = config.of_listener(&listener_config.name);
     let enabled = config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
@@ -204,7 +204,7 @@ fn broker_listener(
 }
 
 /// Returns the endpoint at which clients on other machines reach a listener.
-fn endpoint(listener_config: &Door, listener: &dyn Listener) -> Endpoint {
+fn advertised_endpoint(listener_config: &Door, listener: &dyn Listener) -> Endpoint {
     let advertised = listener_config.advertised.as_deref().and_then(host_and_port);
     let (host, port) = advertised.unwrap_or_else(|| {
         let host = host_and_port(&listener_config.address).map(|(host, _)| host).unwrap_or_default();
@@ -224,14 +224,14 @@ fn host_and_port(address: &str) -> Option<(String, u16)> {
 #[cfg(test)]
 #[test]
 fn consumer_groups_follow_their_keys() {
-    assert_eq!(consumer_groups(&Config::default()), ConsumerConfig::default());
+    assert_eq!(consumer_group_config(&Config::default()), ConsumerConfig::default());
     let class = "org.apache.kafka.coordinator.group.assignor.RangeAssignor";
     let config = Config {
         group_consumer_assignors: format!("{class}, uniform,range"),
         group_consumer_migration_policy: "upgrade".to_owned(),
         ..Config::default()
     };
-    let settings = consumer_groups(&config);
+    let settings = consumer_group_config(&config);
     assert_eq!(settings.assignors, [Assignor::Range, Assignor::Uniform]);
     assert_eq!(settings.migration, MigrationPolicy::Upgrade);
 }

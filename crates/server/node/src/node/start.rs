@@ -11,15 +11,15 @@ use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
 use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, folder_format, readiness, settings::StartContext, store_failure};
+use super::{Klamm, error::StartError, folder_format, readiness, settings::StartContext, wait_for_store_failure};
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
 use crate::{
     certificates::Certificates,
     config::{Config, Door},
     dynamic_config::DynamicConfig,
-    faults::{Faults, Injector},
-    logins::{self, Verifiers},
+    faults::{Faults, FaultInjector},
+    logins::{self, CredentialVerifiers},
     oidc::Provider,
     service::KafkaService,
     storage_metrics::{self, StorageMetrics},
@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The bound listeners of a starting broker, and the faults to inject into their requests.
-struct Endpoints {
+struct BoundListeners {
     listeners: Vec<(Door, Box<dyn Listener>)>,
     http: Option<Http>,
     registry: Option<Http>,
@@ -89,10 +89,10 @@ impl Klamm {
         let peer_env = certificates.peer_env();
         let stores = Stores::open(&peer_env, plan, &config, OnUnreachable::Wait, connect).await?;
         let failure = stores.failure();
-        let endpoints = Endpoints { listeners, http, registry, faults };
+        let endpoints = BoundListeners { listeners, http, registry, faults };
         // A shard whose store has failed permanently retries forever, so the start must not wait for it.
         let started = tokio::select! { biased;
-            why = store_failure(failure) => Err(StartError::Failed(why)),
+            why = wait_for_store_failure(failure) => Err(StartError::Failed(why)),
             started = Self::start_on(&config, env, clock, peer_env, stores, certificates, endpoints) => started,
         }?;
         if let Some(error) = http_bind_error {
@@ -128,7 +128,7 @@ impl Klamm {
         peer_env: Env,
         stores: Stores,
         certificates: Certificates,
-        Endpoints { listeners, http, registry, faults }: Endpoints,
+        BoundListeners { listeners, http, registry, faults }: BoundListeners,
     ) -> Result<Self, StartError> {
         let external_registry = config.external_registry(&env).await?;
         let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
@@ -153,9 +153,9 @@ impl Klamm {
         let authorizer = start.authorizer(&listeners, &parts);
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts);
-        let (issuers, tokens) = logins::issuers(&env, config, &listener_configs, &parts.image.load())
+        let (issuers, tokens) = logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
             .map_err(|error| StartError::Tokens(error.to_string()))?;
-        let broker_config = start.broker_config(id, &listener_configs, &Verifiers { users, tokens })?;
+        let broker_config = start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens })?;
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
@@ -188,7 +188,7 @@ impl Klamm {
                 None => listener,
             };
             let broker_listener = broker.listener(&listener_config.name);
-            let injector = faults.clone().map(|faults| Injector { faults, broker: id });
+            let injector = faults.clone().map(|faults| FaultInjector { faults, broker: id });
             (
                 listener,
                 Arc::new(KafkaService { broker: Arc::clone(&broker), listener: broker_listener, injector }),

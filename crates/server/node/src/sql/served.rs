@@ -42,7 +42,7 @@ impl SqlService {
         }
         let non_empty = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let settings = Settings {
-            store: non_empty(&config.sql_store).or_else(|| default_store(plan)),
+            store: non_empty(&config.sql_store).or_else(|| default_table_store_url(plan)),
             open: super::store_opener(),
             files: FileAccess::Below(config.sql_files.split(',').filter_map(non_empty).collect()),
             runs_views: true,
@@ -99,7 +99,7 @@ impl TableStore for SqlTableStore {
 }
 
 /// Returns the default store for tables: next to the cluster's metadata, if that is in memory, in a directory or in an object store.
-fn default_store(plan: &StorePlan) -> Option<String> {
+fn default_table_store_url(plan: &StorePlan) -> Option<String> {
     match &plan.meta {
         StoreLocation::Memory => Some("memory:".to_owned()),
         StoreLocation::Folder(folder) => Some(folder.join("sql").display().to_string()),

@@ -200,7 +200,7 @@ impl MeasuredStores {
     }
 
     /// Returns the requests that the store received since the snapshot `before`.
-    fn since(&self, before: &Counts) -> Counts {
+    fn counts_since(&self, before: &Counts) -> Counts {
         let now = self.counts();
         std::array::from_fn(|at| Count {
             requests: now[at].requests - before[at].requests,
@@ -226,10 +226,10 @@ impl MeasuredStores {
         let (name, partitions) = (TOPIC.to_owned(), Some(PARTITIONS));
         client.create_topic(&NewTopic { name, partitions, replicas: None, configs: Vec::new() }).await?;
         let (started_at, before) = (env.clock.monotonic(), self.counts());
-        let bytes = write(&client, load, env, on_progress).await?;
+        let bytes = run_producers(&client, load, env, on_progress).await?;
         let time = env.clock.monotonic() - started_at;
         self.wait_until_sealed(on_progress).await;
-        let written = Part { bytes, time, counts: self.since(&before) };
+        let written = Part { bytes, time, counts: self.counts_since(&before) };
 
         // Restart the broker, so that reads come from the store and not from memory.
         if let Some(klamm) = running.take() {
@@ -238,7 +238,7 @@ impl MeasuredStores {
         let client = self.start(env, running).await?;
         let (started_at, before) = (env.clock.monotonic(), self.counts());
         let bytes = read(client, on_progress).await?;
-        let read = Part { bytes, time: env.clock.monotonic() - started_at, counts: self.since(&before) };
+        let read = Part { bytes, time: env.clock.monotonic() - started_at, counts: self.counts_since(&before) };
         Ok(Costs { written, read })
     }
 
@@ -260,7 +260,7 @@ impl MeasuredStores {
 }
 
 /// Writes records at the requested rate, or as fast as the broker accepts them. Returns the number of bytes written.
-async fn write(
+async fn run_producers(
     client: &Client,
     load: &Load,
     env: &Env,
@@ -273,7 +273,7 @@ async fn write(
         let options = Options { bootstrap: vec![client.bootstrap()], ..Options::default() };
         let (client, env, written) = (Client::new(env.clone(), options), env.clone(), Arc::clone(&written));
         let load = Load { bytes_per_s: load.bytes_per_s / producers, ..load.clone() };
-        all.spawn(async move { produce(client, &load, BYTES_MAX / producers, &env, &written).await });
+        all.spawn(async move { run_producer(client, &load, BYTES_MAX / producers, &env, &written).await });
     }
     let mut lost = 0;
     loop {
@@ -289,7 +289,7 @@ async fn write(
 }
 
 /// Runs one producer. Returns the number of records that could not be written.
-async fn produce(
+async fn run_producer(
     client: Client,
     load: &Load,
     bytes_max: u64,

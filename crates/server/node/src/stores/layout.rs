@@ -111,7 +111,7 @@ fn data_directories(plan: &StorePlan) -> BTreeSet<&Path> {
 }
 
 /// Creates the missing data directories, and makes the new and empty ones inaccessible to other accounts.
-pub(super) async fn create_private(disk: &dyn Disk, plan: &StorePlan) {
+pub(super) async fn create_private_directories(disk: &dyn Disk, plan: &StorePlan) {
     for folder in data_directories(plan) {
         // Opening the directory reports why it can't be created or listed.
         let (Ok(()), Ok(names)) = (disk.create_folder(folder).await, disk.list(folder).await) else {
@@ -141,11 +141,11 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
             DataFolder::reject_newer_format(disk, folder).await?;
         }
         if has(REPLICAS_DIRECTORY) {
-            check_replicas(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
+            check_replicas_directory(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
         }
         let later = names
             .iter()
-            .find(|name| *name == "sql" || shard_of(name).is_some_and(|id| id != ShardId::CLUSTER));
+            .find(|name| *name == "sql" || parse_shard_directory(name).is_some_and(|id| id != ShardId::CLUSTER));
         if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
             let evidence = format!("{} exists", folder.join(later).display());
             require_journal(disk, &DataFolder::shard_dir_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY)
@@ -180,7 +180,7 @@ async fn check_metadata_directory(disk: &dyn Disk, plan: &StorePlan) -> Result<(
 /// Whether a directory contains shard 0. A listing error is ignored here, because opening the directory reports it.
 async fn has_metadata(disk: &dyn Disk, folder: &Path) -> bool {
     let names = disk.list(folder).await.unwrap_or_default();
-    names.iter().any(|name| shard_of(name) == Some(ShardId::CLUSTER))
+    names.iter().any(|name| parse_shard_directory(name) == Some(ShardId::CLUSTER))
 }
 
 /// Creates the first-start marker in a new metadata directory. Call it before the directory is opened.
@@ -224,7 +224,7 @@ pub(super) async fn find_shards(
     let (folders, mut shards) = (plan.log_folders(), BTreeMap::<ShardId, usize>::new());
     for (index, folder) in folders.iter().enumerate() {
         for name in list(disk, folder).await? {
-            let Some(id) = shard_of(&name) else { continue };
+            let Some(id) = parse_shard_directory(&name) else { continue };
             if let Some(other) = shards.insert(id, index).filter(|other| *other != index) {
                 let (first, second) = (DataFolder::shard_dir_in(&folders[other], id), folder.join(name));
                 return Err(LayoutError::Duplicate { first, second }.into());
@@ -242,7 +242,7 @@ fn is_unknown_shard(cluster: &Cluster, shard: ShardId) -> bool {
 }
 
 /// Checks that the data directories have every shard that was served from them, and no shards whose metadata was lost.
-pub(super) async fn check_shards(
+pub(super) async fn check_shards_match_metadata(
     disk: &dyn Disk,
     plan: &StorePlan,
     cluster: &Cluster,
@@ -293,8 +293,8 @@ pub(super) async fn check_shards(
 /// Refuses another program's directory, unless Klamm already has data in it.
 fn check_not_foreign(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
     for name in names {
-        let Some(id) = stray_of(name) else { continue };
-        if names.iter().any(|name| name == "format") && !names.iter().any(|name| shard_of(name) == Some(id)) {
+        let Some(id) = parse_stray_directory(name) else { continue };
+        if names.iter().any(|name| name == "format") && !names.iter().any(|name| parse_shard_directory(name) == Some(id)) {
             return Err(LayoutError::Stray(folder.join(name)));
         }
     }
@@ -315,7 +315,7 @@ fn check_not_foreign(folder: &Path, names: &[String]) -> Result<(), LayoutError>
 
 /// Checks that no part of the replicas' directory is missing. A replica that kept its identity but lost its log would vote without
 /// remembering its earlier votes and entries.
-async fn check_replicas(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreError> {
+async fn check_replicas_directory(disk: &dyn Disk, replicas: &Path) -> Result<(), StoreError> {
     let names = list(disk, replicas).await?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let exists = |name: &str| format!("{} exists", replicas.join(name).display());
@@ -362,15 +362,15 @@ fn folder_of(location: &StoreLocation) -> Option<&Path> {
 }
 
 fn has_data(names: &[String]) -> bool {
-    names.iter().any(|name| name == REPLICAS_DIRECTORY || shard_of(name).is_some())
+    names.iter().any(|name| name == REPLICAS_DIRECTORY || parse_shard_directory(name).is_some())
 }
 
 /// Parses the shard id from a name such as `shard-0007`. `shard-7` does not match, because it is a partition of a Kafka topic.
-fn shard_of(name: &str) -> Option<ShardId> {
+fn parse_shard_directory(name: &str) -> Option<ShardId> {
     name.strip_prefix("shard-").filter(|number| number.len() >= 4)?.parse().ok().map(ShardId)
 }
 
 /// Parses the shard id from `shard-7.ID-stray`, the name that Kafka gives to a directory that it takes for an unknown partition.
-fn stray_of(name: &str) -> Option<ShardId> {
+fn parse_stray_directory(name: &str) -> Option<ShardId> {
     name.strip_prefix("shard-")?.strip_suffix("-stray")?.split('.').next()?.parse().ok().map(ShardId)
 }

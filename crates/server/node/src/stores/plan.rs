@@ -11,7 +11,7 @@ use std::{
 
 use klamm_model::{FormatLevel, StorageClass};
 
-use super::replication::RaftCluster;
+use super::replication::RaftClusterConfig;
 use crate::Config;
 
 /// The location of a store, parsed from its URL.
@@ -33,7 +33,7 @@ pub(crate) struct StorePlan {
     pub(crate) logs: Vec<StoreLocation>,
     pub(crate) index: StoreLocation,
     /// The Raft cluster, if any data is stored on the brokers' own disks.
-    pub(crate) cluster: Option<RaftCluster>,
+    pub(crate) cluster: Option<RaftClusterConfig>,
 }
 
 /// The reason why the configured stores are invalid. The text says how to fix them.
@@ -202,7 +202,7 @@ impl StorePlan {
         let (meta, index) =
             (one("store.meta", &config.store_meta)?, one("store.index", &config.store_index)?);
         let (mut all, logs) = (read(&config.store)?, read(&config.store_log)?);
-        let cluster = RaftCluster::of(config)?;
+        let cluster = RaftClusterConfig::of(config)?;
         cluster.iter().try_for_each(|cluster| cluster.check_secret(config))?;
         if all.is_empty() {
             // Without `store`, a configured `store.meta` or `store.log` is the default for everything. In a cluster, the brokers' disks are

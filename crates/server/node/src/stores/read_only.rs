@@ -9,7 +9,7 @@ use klamm_store::{Backend, Driver, DriverError, Listing, Name, PutError, ShardSt
 
 use super::{StoreLocation, Stores};
 
-const READ_ONLY: &str = "a read replica does not change the journal";
+const READ_ONLY_MESSAGE: &str = "a read replica does not change the journal";
 
 /// Read-only access to a broker's stores. The weak reference does not keep them open.
 pub(crate) struct ReadOnlyStores(pub(crate) Weak<Stores>);
@@ -59,7 +59,7 @@ impl ReadOnlyDriver {
 #[async_trait]
 impl Driver for ReadOnlyDriver {
     async fn put(&self, _: Name, _: Value, _: Written) -> Result<(), PutError> {
-        Err(PutError::Refused(READ_ONLY.to_owned()))
+        Err(PutError::Refused(READ_ONLY_MESSAGE.to_owned()))
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
@@ -82,7 +82,7 @@ impl Driver for ReadOnlyDriver {
     }
 
     async fn delete(&self, _: &[Name]) -> Result<(), DriverError> {
-        Err(DriverError(READ_ONLY.to_owned()))
+        Err(DriverError(READ_ONLY_MESSAGE.to_owned()))
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {

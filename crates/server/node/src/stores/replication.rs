@@ -15,7 +15,7 @@ const DEFAULT_PEER_PORT: u16 = 9093;
 
 /// This broker's settings for a cluster on the brokers' own disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct RaftCluster {
+pub(crate) struct RaftClusterConfig {
     /// The data directory that holds this broker's replicas.
     pub(crate) folder: PathBuf,
     /// The address advertised to the other brokers.
@@ -30,7 +30,7 @@ pub(crate) struct RaftCluster {
     pub(crate) broker_id: Option<BrokerId>,
 }
 
-impl RaftCluster {
+impl RaftClusterConfig {
     /// Returns the host at which the other brokers reach this one.
     pub(crate) fn host(&self) -> Option<String> {
         host(&self.address)
@@ -59,8 +59,8 @@ impl RaftCluster {
 
     /// Returns the cluster's settings, or `None` if the configuration defines no such cluster.
     pub(crate) fn of(config: &Config) -> Result<Option<Self>, PlanError> {
-        let brokers = addresses("cluster.brokers", &config.cluster_brokers)?;
-        let seeds = addresses("cluster.seeds", &config.cluster_seeds)?;
+        let brokers = parse_addresses("cluster.brokers", &config.cluster_brokers)?;
+        let seeds = parse_addresses("cluster.seeds", &config.cluster_seeds)?;
         match (brokers.is_empty(), seeds.is_empty() && config.cluster_bootstrap_expect == 0) {
             (true, true) => Ok(None),
             (true, false) => Ok(Some(Self::from_seeds(config, seeds))),
@@ -128,8 +128,8 @@ impl RaftCluster {
 }
 
 /// Returns the listen address of a seed-only process.
-pub(crate) fn seed_address(config: &Config) -> Result<String, PlanError> {
-    let seed = RaftCluster::from_seeds(config, Vec::new());
+pub(crate) fn seed_listen_address(config: &Config) -> Result<String, PlanError> {
+    let seed = RaftClusterConfig::from_seeds(config, Vec::new());
     seed.check_secret(config).map(|()| seed.listen)
 }
 
@@ -155,7 +155,7 @@ fn host(address: &str) -> Option<String> {
     port.parse::<u16>().ok().filter(|port| *port > 0 && !host.is_empty()).map(|_| host.to_owned())
 }
 
-fn addresses(key: &str, text: &str) -> Result<Vec<String>, PlanError> {
+fn parse_addresses(key: &str, text: &str) -> Result<Vec<String>, PlanError> {
     let all = text.split(',').map(str::trim).filter(|address| !address.is_empty());
     let read = |address: &str| match host(address) {
         Some(_) => Ok(address.to_owned()),
@@ -171,7 +171,7 @@ mod tests {
     fn broker_id(brokers: &str, listen: &str, node_id: Option<i64>) -> Result<Option<BrokerId>, String> {
         let config =
             Config { cluster_brokers: brokers.into(), listen: listen.into(), node_id, ..Config::default() };
-        let found = RaftCluster::of(&config).map(|found| found.and_then(|found| found.broker_id));
+        let found = RaftClusterConfig::of(&config).map(|found| found.and_then(|found| found.broker_id));
         found.map_err(|error| error.to_string())
     }
 
@@ -191,7 +191,7 @@ mod tests {
                 peer_host: peer_host.into(),
                 ..Config::default()
             };
-            assert_eq!(RaftCluster::from_seeds(&config, Vec::new()).address, address);
+            assert_eq!(RaftClusterConfig::from_seeds(&config, Vec::new()).address, address);
         }
     }
 

@@ -15,7 +15,7 @@ const DEFAULT_SHARDS_PER_BROKER_MAX: i64 = 8;
 const SHARED_STORE_SHARDS_MIN: usize = 3;
 
 /// Returns the number of shards for each live broker. Values are clamped, because a program may have put any numbers into its [`Config`].
-pub(crate) fn per_broker(config: &Config, class: StorageClass) -> usize {
+pub(crate) fn shards_per_broker(config: &Config, class: StorageClass) -> usize {
     // In remote stores, each busy shard causes additional requests, so the default does not grow with the cores.
     let follows_cores = matches!(class, StorageClass::Disk | StorageClass::Replicated);
     let count = match (config.klamm_shards_per_broker, config.klamm_cores) {
@@ -29,7 +29,7 @@ pub(crate) fn per_broker(config: &Config, class: StorageClass) -> usize {
 }
 
 /// Returns the minimum number of shards in the cluster.
-pub(crate) fn min(config: &Config, plan: &StorePlan) -> usize {
+pub(crate) fn cluster_shards_min(config: &Config, plan: &StorePlan) -> usize {
     match config.klamm_shards_min {
         Some(count) => count.clamp(1, 1000) as usize,
         None if plan.cluster.is_none() && plan.is_shared() => SHARED_STORE_SHARDS_MIN,
@@ -44,7 +44,7 @@ mod tests {
     #[test]
     fn shards_follow_cores_on_disks_only() {
         let count = |klamm_cores: Option<i64>, klamm_shards_per_broker: Option<i64>, class: StorageClass| {
-            per_broker(&Config { klamm_cores, klamm_shards_per_broker, ..Config::default() }, class)
+            shards_per_broker(&Config { klamm_cores, klamm_shards_per_broker, ..Config::default() }, class)
         };
         let by_cores = [1, 2, 7, 8, 16, 256].map(|cores| count(Some(cores), None, StorageClass::Disk));
         assert_eq!(by_cores, [1, 1, 1, 2, 4, 8]);

@@ -42,7 +42,7 @@ impl ShardFolders {
     }
 
     /// Returns the number of shards needed for each directory to have its share of `wanted`, without moving any shard.
-    pub(super) fn needed(&self, wanted: usize) -> usize {
+    pub(super) fn shards_needed_for_balance(&self, wanted: usize) -> usize {
         let share = wanted.div_ceil(self.folders.len().max(1));
         (0..self.folders.len()).map(|index| self.count(index).max(share)).sum()
     }
@@ -60,9 +60,9 @@ mod tests {
     fn an_added_folder_gets_its_share() {
         let existing = [1, 4, 5, 6].map(|id| (ShardId(id), 0usize));
         let mut folders = ShardFolders::new(vec!["a".into(), "b".into()], existing.into());
-        assert_eq!([1, 3, 4, 9].map(|wanted| folders.needed(wanted)), [5, 6, 6, 10]);
+        assert_eq!([1, 3, 4, 9].map(|wanted| folders.shards_needed_for_balance(wanted)), [5, 6, 6, 10]);
         let placed = [1, 7, 8].map(|id| folders.assign(ShardId(id)).unwrap());
         assert_eq!(placed, ["a", "b", "b"].map(PathBuf::from));
-        assert_eq!(folders.needed(4), 6, "a restart adds none");
+        assert_eq!(folders.shards_needed_for_balance(4), 6, "a restart adds none");
     }
 }

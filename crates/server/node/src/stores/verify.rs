@@ -6,7 +6,7 @@ use klamm_shard::{are_batches_intact, is_chunk_intact};
 use klamm_store::index::{are_blocks_intact, base_offsets};
 
 /// Returns the name of a segment's index blob. A part of a multipart segment has none.
-pub(super) fn index_name(name: &str) -> Option<String> {
+pub(super) fn index_blob_name(name: &str) -> Option<String> {
     let (shard, segment) = name.split_once("/segments/")?;
     Some(format!("{shard}/indexes/{segment}"))
 }

@@ -11,7 +11,7 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError};
 
-use super::{Column, Fault, FaultKind, template::Template, truncate};
+use super::{ColumnBuilder, ValueFault, ValueFaultKind, template::RecordTemplate, truncate_faults};
 use crate::infer::Inference;
 
 /// The maximum number of field names for a linear search. With more names, the hash map is used.
@@ -25,13 +25,13 @@ pub(crate) struct Object {
     /// For each key position in the previous object, the index of that key in `names`. Records usually repeat their key order.
     previous_key_order: Vec<usize>,
     /// The projected columns, each with the last row in which its exact name occurred.
-    columns: Vec<(Column, Option<usize>)>,
+    columns: Vec<(ColumnBuilder, Option<usize>)>,
     is_inferred: bool,
-    template: Option<Template>,
+    template: Option<RecordTemplate>,
     /// The number of records that did not match the template.
     template_misses: usize,
     /// The fields that were not inferred, at most one for each row.
-    new_fields: Vec<Fault>,
+    new_fields: Vec<ValueFault>,
 }
 
 impl Object {
@@ -44,7 +44,7 @@ impl Object {
         let unknown = Inference::default();
         let columns = projected.iter().map(|field| {
             let inference = inference.map(|object| object.field(field.name()).unwrap_or(&unknown));
-            (Column::new(field.data_type(), inference, capacity), None)
+            (ColumnBuilder::new(field.data_type(), inference, capacity), None)
         });
         let (mut names, mut name_indexes) = (Vec::new(), HashMap::new());
         for field in projected.iter().chain(all) {
@@ -80,7 +80,7 @@ impl Object {
         self.resize(row);
         self.template_misses += 1;
         if self.template.is_none() || self.template_misses.is_power_of_two() {
-            self.template = Template::from_record(record, |name| self.name_indexes.get(name).copied());
+            self.template = RecordTemplate::from_record(record, |name| self.name_indexes.get(name).copied());
         }
         false
     }
@@ -135,11 +135,11 @@ impl Object {
                 .map(|index| (index, false));
         }
         if self.new_fields.last().is_none_or(|last| last.row != row) {
-            self.new_fields.push(Fault {
+            self.new_fields.push(ValueFault {
                 row,
                 column: name.to_owned(),
                 value: String::new(),
-                kind: FaultKind::NewField,
+                kind: ValueFaultKind::NewField,
             });
         }
         None
@@ -147,14 +147,14 @@ impl Object {
 
     /// Sets the number of rows, by truncating the columns or by appending NULLs.
     pub(crate) fn resize(&mut self, rows: usize) {
-        truncate(&mut self.new_fields, rows);
+        truncate_faults(&mut self.new_fields, rows);
         for (column, exact_row) in &mut self.columns {
             column.resize(rows);
             exact_row.take_if(|row| *row >= rows);
         }
     }
 
-    pub(crate) fn finish(mut self, rows: usize) -> Result<(Vec<ArrayRef>, Vec<Fault>)> {
+    pub(crate) fn finish(mut self, rows: usize) -> Result<(Vec<ArrayRef>, Vec<ValueFault>)> {
         self.resize(rows);
         let (mut arrays, mut faults) = (Vec::new(), self.new_fields);
         for ((column, _), name) in self.columns.into_iter().zip(&self.names) {

@@ -29,10 +29,10 @@ use crate::{
 };
 
 /// The largest number that a declared `DATE` column reads as days since 1970. It is 9999-12-31.
-const DAYS_MAX: u64 = 2_932_896;
+const EPOCH_DAYS_MAX: u64 = 2_932_896;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fit {
+pub(super) enum ValueFit {
     Exact,
     Rounded,
     Rejected,
@@ -47,7 +47,7 @@ pub(super) struct PlainNumber {
 }
 
 pub(super) struct Scalars {
-    values: Values,
+    values: ScalarValues,
     is_inferred: bool,
     /// Whether the inference observed only NULL, so that any other value is a misfit.
     accepts_only_null: bool,
@@ -56,7 +56,7 @@ pub(super) struct Scalars {
 }
 
 /// The buffer for a column's values. Columns of other types are cast from one of these when they are finished.
-enum Values {
+enum ScalarValues {
     Integers(Vec<i64>),
     /// The values, and the largest magnitude that the column's type can hold.
     Floats(Vec<f64>, f64),
@@ -73,20 +73,20 @@ enum Values {
 impl Scalars {
     pub(super) fn new(data_type: &DataType, class: Option<&Class>, capacity: usize) -> Self {
         let values = match data_type {
-            DataType::UInt64 => Values::Decimals(Vec::with_capacity(capacity), 0),
-            integer if integer.is_integer() => Values::Integers(Vec::with_capacity(capacity)),
-            DataType::Float64 => Values::Floats(Vec::with_capacity(capacity), f64::MAX),
-            float if float.is_floating() => Values::Floats(Vec::with_capacity(capacity), f32::MAX.into()),
+            DataType::UInt64 => ScalarValues::Decimals(Vec::with_capacity(capacity), 0),
+            integer if integer.is_integer() => ScalarValues::Integers(Vec::with_capacity(capacity)),
+            DataType::Float64 => ScalarValues::Floats(Vec::with_capacity(capacity), f64::MAX),
+            float if float.is_floating() => ScalarValues::Floats(Vec::with_capacity(capacity), f32::MAX.into()),
             DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
-                Values::Decimals(Vec::with_capacity(capacity), *scale)
+                ScalarValues::Decimals(Vec::with_capacity(capacity), *scale)
             }
-            DataType::Boolean => Values::Booleans(Vec::with_capacity(capacity)),
+            DataType::Boolean => ScalarValues::Booleans(Vec::with_capacity(capacity)),
             DataType::Timestamp(unit, zone) => {
-                Values::Times(Vec::with_capacity(capacity), time::unit_nanos(*unit), zone.is_some())
+                ScalarValues::Times(Vec::with_capacity(capacity), time::unit_nanos(*unit), zone.is_some())
             }
-            DataType::Date32 => Values::Times(Vec::with_capacity(capacity), DAY_NANOS, false),
-            DataType::Binary => Values::Bytes(vec![0], Vec::new()),
-            _ => Values::Texts(vec![0], Vec::new()),
+            DataType::Date32 => ScalarValues::Times(Vec::with_capacity(capacity), DAY_NANOS, false),
+            DataType::Binary => ScalarValues::Bytes(vec![0], Vec::new()),
+            _ => ScalarValues::Texts(vec![0], Vec::new()),
         };
         let accepts_only_null = class == Some(&Class::Unknown);
         let is_time_of_day = matches!(data_type, DataType::Time32(_) | DataType::Time64(_));
@@ -101,12 +101,12 @@ impl Scalars {
 
     /// Parses the next JSON value, which must not be `null`, and appends it if it fits the column.
     #[inline]
-    pub(super) fn read(&mut self, json: &mut Jiter<'_>, next: Peek) -> Result<Fit, JiterError> {
+    pub(super) fn read(&mut self, json: &mut Jiter<'_>, next: Peek) -> Result<ValueFit, JiterError> {
         let start = json.current_index();
         match (&mut self.values, next) {
             (_, Peek::String) => return Ok(self.push_text(json.known_str()?, false)),
-            (Values::Booleans(values), Peek::True | Peek::False) => values.push(json.known_bool(next)?),
-            (Values::Floats(values, magnitude_max), _) if next.is_num() => {
+            (ScalarValues::Booleans(values), Peek::True | Peek::False) => values.push(json.known_bool(next)?),
+            (ScalarValues::Floats(values, magnitude_max), _) if next.is_num() => {
                 let value = json.known_float(next)?;
                 let text = json.slice_to_current(start);
                 // A double preserves 15 digits of any number in its range. Longer or out-of-range numbers need the exact check.
@@ -116,13 +116,13 @@ impl Scalars {
                 }
                 values.push(value);
             }
-            (Values::Texts(..) | Values::Bytes(..), _) if self.accepts_any_json => {
+            (ScalarValues::Texts(..) | ScalarValues::Bytes(..), _) if self.accepts_any_json => {
                 json.known_skip(next)?;
                 let value = json.slice_to_current(start);
                 return match str::from_utf8(value) {
                     Ok(text) => Ok(self.push_text(text, false)),
                     // `known_skip` does not validate the UTF-8 of strings, so parse the value to get the error.
-                    Err(_) => Jiter::new(value).next_value().map(|_| Fit::Rejected),
+                    Err(_) => Jiter::new(value).next_value().map(|_| ValueFit::Rejected),
                 };
             }
             _ if next.is_num() => {
@@ -130,25 +130,25 @@ impl Scalars {
                     self.push_number(str::from_utf8(json.known_number_bytes(next)?).unwrap_or_default())
                 );
             }
-            _ => return json.known_skip(next).map(|()| Fit::Rejected),
+            _ => return json.known_skip(next).map(|()| ValueFit::Rejected),
         }
-        Ok(Fit::Exact)
+        Ok(ValueFit::Exact)
     }
 
     /// Fast path: appends a number of at most 18 digits if the conversion is simple and exact. Otherwise it returns false, and the caller
     /// uses [`Self::read`].
     #[inline]
-    pub(super) fn push_plain(&mut self, PlainNumber { is_negative, digits, scale }: PlainNumber) -> bool {
-        const POWERS: [f64; 16] =
+    pub(super) fn push_plain_number(&mut self, PlainNumber { is_negative, digits, scale }: PlainNumber) -> bool {
+        const POWERS_OF_TEN: [f64; 16] =
             [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
         let signed = if is_negative { -(digits as i64) } else { digits as i64 };
         match &mut self.values {
-            Values::Integers(values) if scale == 0 => values.push(signed),
+            ScalarValues::Integers(values) if scale == 0 => values.push(signed),
             // The dividend and the divisor are exact as doubles, so the quotient is the nearest double.
-            Values::Floats(values, _)
-                if digits < 10_u64.pow(15) && scale < POWERS.len() && (digits > 0 || !is_negative) =>
+            ScalarValues::Floats(values, _)
+                if digits < 10_u64.pow(15) && scale < POWERS_OF_TEN.len() && (digits > 0 || !is_negative) =>
             {
-                values.push(signed as f64 / POWERS[scale]);
+                values.push(signed as f64 / POWERS_OF_TEN[scale]);
             }
             _ => return false,
         }
@@ -156,25 +156,25 @@ impl Scalars {
     }
 
     /// Appends the contents of a JSON string.
-    pub(super) fn push_string(&mut self, text: &str) -> Fit {
+    pub(super) fn push_string(&mut self, text: &str) -> ValueFit {
         self.push_text(text, false)
     }
 
-    pub(super) fn push_cell(&mut self, cell: &str) -> Fit {
+    pub(super) fn push_cell(&mut self, cell: &str) -> ValueFit {
         self.push_text(cell, true)
     }
 
     /// Converts the contents of a JSON string or a CSV cell to the column's type, and appends the value if it fits.
-    fn push_text(&mut self, text: &str, is_cell: bool) -> Fit {
+    fn push_text(&mut self, text: &str, is_cell: bool) -> ValueFit {
         let is_lenient = is_cell || !self.is_inferred;
         let trimmed = if is_lenient { text.trim_ascii() } else { text };
         match &mut self.values {
-            Values::Texts(..) if self.accepts_only_null => Fit::Rejected,
+            ScalarValues::Texts(..) if self.accepts_only_null => ValueFit::Rejected,
             // Reject an integer as a time of day, because Arrow's cast would read it as a count of the column's unit.
-            Values::Texts(..) if self.is_time_of_day && trimmed.parse::<i64>().is_ok() => Fit::Rejected,
-            Values::Texts(offsets, buffer) => push_bytes(offsets, buffer, text.as_bytes()),
-            Values::Bytes(offsets, buffer) => push_bytes(offsets, buffer, &bytes::from_text(text)),
-            Values::Booleans(values) => {
+            ScalarValues::Texts(..) if self.is_time_of_day && trimmed.parse::<i64>().is_ok() => ValueFit::Rejected,
+            ScalarValues::Texts(offsets, buffer) => push_bytes(offsets, buffer, text.as_bytes()),
+            ScalarValues::Bytes(offsets, buffer) => push_bytes(offsets, buffer, &bytes::from_text(text)),
+            ScalarValues::Booleans(values) => {
                 let count = if self.is_inferred { usize::from(is_cell) } else { usize::MAX };
                 let spellings =
                     [["false", "true"], ["0", "1"], ["f", "t"], ["no", "yes"], ["n", "y"], ["off", "on"]];
@@ -187,7 +187,7 @@ impl Scalars {
                     true,
                 )
             }
-            Values::Times(values, unit_nanos, has_zone) => {
+            ScalarValues::Times(values, unit_nanos, has_zone) => {
                 let time = match (self.is_inferred, *unit_nanos) {
                     (false, DAY_NANOS) if Number::parse(trimmed).is_some() => {
                         return self.push_number(trimmed);
@@ -205,20 +205,20 @@ impl Scalars {
                     number.looks_like_code()
                 }) =>
             {
-                Fit::Rejected
+                ValueFit::Rejected
             }
             _ => self.push_number(trimmed),
         }
     }
 
-    fn push_number(&mut self, text: &str) -> Fit {
+    fn push_number(&mut self, text: &str) -> ValueFit {
         let (number, is_inferred) = (|| Number::parse(text), self.is_inferred);
         match &mut self.values {
-            Values::Integers(values) => {
+            ScalarValues::Integers(values) => {
                 let value = text.parse().ok().or_else(|| number()?.to_i64());
                 push(values, value.map(|value| (value, true)), true)
             }
-            Values::Floats(values, magnitude_max) => {
+            ScalarValues::Floats(values, magnitude_max) => {
                 let value = match number() {
                     Some(number) if is_inferred => number.to_exact_f64(),
                     Some(_) => text.parse::<f64>().ok().filter(|value| value.abs() <= *magnitude_max),
@@ -226,13 +226,13 @@ impl Scalars {
                 };
                 push(values, value.map(|value| (value, true)), true)
             }
-            Values::Decimals(values, scale) => {
+            ScalarValues::Decimals(values, scale) => {
                 push(values, number().and_then(|number| number.scaled(*scale)), is_inferred)
             }
-            Values::Booleans(_) if !is_inferred => self.push_text(text, false),
-            Values::Times(values, unit_nanos, _) if !is_inferred => {
+            ScalarValues::Booleans(_) if !is_inferred => self.push_text(text, false),
+            ScalarValues::Times(values, unit_nanos, _) if !is_inferred => {
                 let count = number().and_then(|number| match number.to_i64() {
-                    Some(days) if *unit_nanos == DAY_NANOS && days.unsigned_abs() <= DAYS_MAX => {
+                    Some(days) if *unit_nanos == DAY_NANOS && days.unsigned_abs() <= EPOCH_DAYS_MAX => {
                         Some((days, true))
                     }
                     _ if *unit_nanos == DAY_NANOS => Time::any(text)?.in_units_of(DAY_NANOS),
@@ -240,17 +240,17 @@ impl Scalars {
                 });
                 push(values, count, false)
             }
-            _ => Fit::Rejected,
+            _ => ValueFit::Rejected,
         }
     }
 
     pub(super) fn resize(&mut self, rows: usize) {
         match &mut self.values {
-            Values::Integers(values) | Values::Times(values, ..) => values.resize(rows, 0),
-            Values::Floats(values, _) => values.resize(rows, 0.0),
-            Values::Decimals(values, _) => values.resize(rows, i256::ZERO),
-            Values::Booleans(values) => values.resize(rows, false),
-            Values::Texts(offsets, buffer) | Values::Bytes(offsets, buffer) => {
+            ScalarValues::Integers(values) | ScalarValues::Times(values, ..) => values.resize(rows, 0),
+            ScalarValues::Floats(values, _) => values.resize(rows, 0.0),
+            ScalarValues::Decimals(values, _) => values.resize(rows, i256::ZERO),
+            ScalarValues::Booleans(values) => values.resize(rows, false),
+            ScalarValues::Texts(offsets, buffer) | ScalarValues::Bytes(offsets, buffer) => {
                 buffer.truncate(resize_offsets(offsets, rows))
             }
         }
@@ -264,22 +264,22 @@ impl Scalars {
         data_type: &DataType,
     ) -> Result<(ArrayRef, ArrayRef)> {
         let uncast: ArrayRef = match self.values {
-            Values::Times(values, ..) if *data_type != DataType::Date32 => {
+            ScalarValues::Times(values, ..) if *data_type != DataType::Date32 => {
                 let counts = Int64Array::new(values.into(), nulls);
                 make_array(counts.into_data().into_builder().data_type(data_type.clone()).build()?)
             }
-            Values::Integers(values) | Values::Times(values, ..) => {
+            ScalarValues::Integers(values) | ScalarValues::Times(values, ..) => {
                 Arc::new(Int64Array::new(values.into(), nulls))
             }
-            Values::Floats(values, _) => Arc::new(Float64Array::new(values.into(), nulls)),
-            Values::Decimals(values, scale) => {
+            ScalarValues::Floats(values, _) => Arc::new(Float64Array::new(values.into(), nulls)),
+            ScalarValues::Decimals(values, scale) => {
                 Arc::new(Decimal256Array::new(values.into(), nulls).with_precision_and_scale(76, scale)?)
             }
-            Values::Booleans(values) => Arc::new(BooleanArray::new(values.into(), nulls)),
-            Values::Texts(offsets, buffer) => {
+            ScalarValues::Booleans(values) => Arc::new(BooleanArray::new(values.into(), nulls)),
+            ScalarValues::Texts(offsets, buffer) => {
                 Arc::new(StringArray::try_new(OffsetBuffer::new(offsets.into()), buffer.into(), nulls)?)
             }
-            Values::Bytes(offsets, buffer) => {
+            ScalarValues::Bytes(offsets, buffer) => {
                 Arc::new(BinaryArray::try_new(OffsetBuffer::new(offsets.into()), buffer.into(), nulls)?)
             }
         };
@@ -290,18 +290,18 @@ impl Scalars {
 
 /// Appends a value, which is paired with a flag that is true if it is exact. With `must_be_exact`, a rounded value is rejected.
 #[inline]
-fn push<T>(values: &mut Vec<T>, value: Option<(T, bool)>, must_be_exact: bool) -> Fit {
+fn push<T>(values: &mut Vec<T>, value: Option<(T, bool)>, must_be_exact: bool) -> ValueFit {
     match value {
         Some((value, is_exact)) if is_exact || !must_be_exact => {
             values.push(value);
-            if is_exact { Fit::Exact } else { Fit::Rounded }
+            if is_exact { ValueFit::Exact } else { ValueFit::Rounded }
         }
-        _ => Fit::Rejected,
+        _ => ValueFit::Rejected,
     }
 }
 
-fn push_bytes(offsets: &mut Vec<i32>, buffer: &mut Vec<u8>, value: &[u8]) -> Fit {
+fn push_bytes(offsets: &mut Vec<i32>, buffer: &mut Vec<u8>, value: &[u8]) -> ValueFit {
     buffer.extend_from_slice(value);
     offsets.push(buffer.len() as i32);
-    Fit::Exact
+    ValueFit::Exact
 }

@@ -16,7 +16,7 @@ use datafusion::{
 };
 
 use super::{Columns, Piece, TextFormat, sniff::Dialect};
-use crate::{Fault, FaultKind, Warnings, cells::Cells, excerpt, json::Reader};
+use crate::{ValueFault, ValueFaultKind, Warnings, cells::CsvColumnBuilder, excerpt, json::Reader};
 
 /// The number of rows at the end of a piece that are checked for a spreadsheet's totals row.
 const FOOTER_ROWS: usize = 4;
@@ -36,9 +36,9 @@ pub struct Rows {
     /// The columns that the query reads.
     pub batch: RecordBatch,
     /// The values that don't fit the types of their columns.
-    pub misfits: Vec<Fault>,
+    pub misfits: Vec<ValueFault>,
     /// The values for which there is no column.
-    pub new_fields: Vec<Fault>,
+    pub new_fields: Vec<ValueFault>,
 }
 
 /// The reason why a CSV record produces no row.
@@ -117,11 +117,11 @@ impl Decoder {
             None => self.decode_json(piece, warnings)?,
         };
         faults.sort_by_key(|fault| fault.row);
-        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == FaultKind::NewField);
+        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
         Ok(Rows { batch, misfits, new_fields })
     }
 
-    fn decode_json(&self, piece: &Piece, warnings: &Warnings) -> Result<(RecordBatch, Vec<Fault>)> {
+    fn decode_json(&self, piece: &Piece, warnings: &Warnings) -> Result<(RecordBatch, Vec<ValueFault>)> {
         debug_assert_eq!(self.columns.format, TextFormat::Json);
         let inference = (!self.is_declared).then_some(&self.columns.objects);
         let records = (0..piece.record_count()).map(|record| Some(piece.record(record).as_bytes()));
@@ -143,7 +143,7 @@ impl Decoder {
         piece: &Piece,
         dialect: &Dialect,
         warnings: &Warnings,
-    ) -> Result<(RecordBatch, Vec<Fault>)> {
+    ) -> Result<(RecordBatch, Vec<ValueFault>)> {
         let (context, options) = (self.columns.context(), &self.columns.options);
         let mut columns = Vec::new();
         for field in &self.projected {
@@ -158,7 +158,7 @@ impl Decoder {
                 field,
                 index,
                 reading.spelling,
-                Cells::new(field, reading.inference, piece.record_count()),
+                CsvColumnBuilder::new(field, reading.inference, piece.record_count()),
             ));
         }
         let gaps = dialect
@@ -195,7 +195,7 @@ impl Decoder {
             let cell =
                 |index: usize| cells.get(index).map(|cell| &**cell).filter(|cell| !options.is_null(cell));
             let mut fault = |column: &str, cell: &str, kind| {
-                faults.push(Fault {
+                faults.push(ValueFault {
                     row: record,
                     column: column.to_owned(),
                     value: excerpt(cell.as_bytes()),
@@ -207,7 +207,7 @@ impl Decoder {
                     (Some(cell), Some(spelling)) => {
                         let standard = spelling.normalize(cell);
                         if standard.is_none() {
-                            fault(field.name(), cell, FaultKind::Misfit(field.data_type().clone()));
+                            fault(field.name(), cell, ValueFaultKind::Misfit(field.data_type().clone()));
                         }
                         column.push(standard.as_deref());
                     }
@@ -215,7 +215,7 @@ impl Decoder {
                 }
             }
             for (index, (name, _)) in &gaps {
-                cell(*index).into_iter().for_each(|cell| fault(name, cell, FaultKind::NewField));
+                cell(*index).into_iter().for_each(|cell| fault(name, cell, ValueFaultKind::NewField));
             }
             records.push(record);
         }
@@ -223,7 +223,7 @@ impl Decoder {
         for (.., column) in columns {
             let (array, cell_faults) = column.finish()?;
             arrays.push(array);
-            faults.extend(cell_faults.into_iter().map(|fault| Fault { row: records[fault.row], ..fault }));
+            faults.extend(cell_faults.into_iter().map(|fault| ValueFault { row: records[fault.row], ..fault }));
         }
         Ok((self.batch(arrays, records.len())?, faults))
     }

@@ -19,7 +19,7 @@ use datafusion::{
     physical_plan::{ExecutionPlan, execute_stream, sorts::sort::SortExec},
 };
 use futures_util::{Stream, TryStreamExt as _, stream::try_unfold};
-use klamm_sql_core::{FaultKind, json::Reader};
+use klamm_sql_core::{ValueFaultKind, json::Reader};
 use parking_lot::Mutex;
 
 use super::{
@@ -172,7 +172,7 @@ impl Scan {
         for fault in &decoded.faults {
             let (column, value, place) = (&fault.column, &fault.value, place(fault.row));
             match &fault.kind {
-                FaultKind::Misfit(data_type) => {
+                ValueFaultKind::Misfit(data_type) => {
                     return exec_err!(
                         "the column {column} of {} is {data_type}, and {place} has the value {value}; declare the table's columns, this one wider or as TEXT",
                         self.source.name

@@ -9,7 +9,7 @@ use datafusion::{
     },
     error::Result,
 };
-use klamm_sql_core::{Warnings, cells::Cells, infer::Inference};
+use klamm_sql_core::{Warnings, cells::CsvColumnBuilder, infer::Inference};
 
 use super::file::File;
 
@@ -43,7 +43,7 @@ pub(super) fn partitions(
         let mut inference = Inference::default();
         values.iter().flatten().for_each(|value| inference.observe_cell(value));
         let field = Field::new(name, if is_text { DataType::Utf8 } else { inference.data_type() }, true);
-        let mut cells = Cells::new(&field, None, values.len());
+        let mut cells = CsvColumnBuilder::new(&field, None, values.len());
         values.into_iter().for_each(|value| cells.push(value));
         columns.push(cells.finish()?.0);
         fields.push(field);

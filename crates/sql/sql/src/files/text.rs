@@ -19,7 +19,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use klamm_sql_core::{
-    FaultKind, Warnings,
+    ValueFaultKind, Warnings,
     text_files::{Columns, Decoder, Piece, ReadOptions, Rows, Splitter, TextFormat},
 };
 use parking_lot::Mutex;
@@ -189,7 +189,7 @@ impl Scan {
         for fault in &rows.misfits {
             let case = || format!("{}: {}: {}", piece.location(fault.row), fault.reason(), fault.value);
             match fault.kind {
-                FaultKind::Rounded(_) => warnings.count("values that were rounded", 1, case),
+                ValueFaultKind::Rounded(_) => warnings.count("values that were rounded", 1, case),
                 _ => return exec_err!("{}; declare a type that holds it", case()),
             }
         }

@@ -20,7 +20,7 @@ use datafusion::{
 };
 use deltalake_core::{DeltaTable, protocol::SaveMode};
 use futures_util::{FutureExt as _, TryStreamExt as _};
-use klamm_sql_core::Change;
+use klamm_sql_core::UpdateOrDelete;
 use serde_json::Value;
 
 use super::StoredTable;
@@ -64,8 +64,8 @@ impl StoredTable {
                     .write(&context.state, |table| context.insert(table, rows.clone(), insert_op).boxed())
                     .await;
             }
-            WriteOp::Update | WriteOp::Delete => Change::from_plan(&statement.input)?,
-            WriteOp::Truncate => Change { condition: None, assignments: None },
+            WriteOp::Update | WriteOp::Delete => UpdateOrDelete::from_plan(&statement.input)?,
+            WriteOp::Truncate => UpdateOrDelete { condition: None, assignments: None },
             _ => {
                 return not_impl_err!(
                     "{} is not supported; INSERT OR REPLACE replaces rows by their primary key",
@@ -141,7 +141,7 @@ impl WriteContext<'_> {
             .unwrap_or(0))
     }
 
-    async fn change(&self, table: DeltaTable, change: &Change) -> Result<u64> {
+    async fn change(&self, table: DeltaTable, change: &UpdateOrDelete) -> Result<u64> {
         let rows = self.rows(&table).await?;
         let count = change.matching_rows(rows.clone())?.count().await? as u64;
         let condition = hide_floats_from_pruning(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;

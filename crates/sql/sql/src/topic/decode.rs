@@ -18,7 +18,7 @@ use datafusion::{
 use futures_util::FutureExt as _;
 use klamm_client::{Record, TopicPartition};
 use klamm_registry_client::RegistryClient;
-use klamm_sql_core::{Fault, FaultKind, bytes::to_text, json::Decoded};
+use klamm_sql_core::{ValueFault, ValueFaultKind, bytes::to_text, json::Decoded};
 
 use super::{
     format::to_text_array,
@@ -46,9 +46,9 @@ pub(crate) struct DecodedRecords {
     /// The row index and `_decode_error` of each row that has one, at most once per row.
     pub(crate) errors: Vec<(usize, String)>,
     /// Values that don't fit their inferred columns. They were decoded as NULL, so `rows` must not be used if there are any.
-    pub(crate) misfits: Vec<Fault>,
+    pub(crate) misfits: Vec<ValueFault>,
     /// Fields of the records that have no column. Empty if the columns are declared.
-    pub(crate) new_fields: Vec<Fault>,
+    pub(crate) new_fields: Vec<ValueFault>,
 }
 
 impl Decoder {
@@ -131,7 +131,7 @@ impl Decoder {
         faults.extend(unmapped_fields);
         errors.sort_by_key(|(row, _)| *row);
         errors.dedup_by_key(|(row, _)| *row);
-        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == FaultKind::NewField);
+        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
         let columns = self.schema.fields().iter().map(|field| match self.wanted.find(field.name()) {
             Some((index, _)) => Arc::clone(&columns[index]),
             None => hidden_column(field.name(), partition, records, &errors),

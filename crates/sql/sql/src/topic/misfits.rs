@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed};
 use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Result};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use klamm_client::Fetched;
-use klamm_sql_core::{Fault, quoted};
+use klamm_sql_core::{ValueFault, quoted};
 
 use super::{
     DecodedRecords, hidden,
@@ -94,7 +94,7 @@ impl Scan {
         let layout = self.decoder.layout();
         let accepts_new_fields =
             self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
-        let can_be_added = |fault: &&Fault| accepts_new_fields && !hidden::ALL.contains(&&*fault.column);
+        let can_be_added = |fault: &&ValueFault| accepts_new_fields && !hidden::ALL.contains(&&*fault.column);
         let faults = || decoded.misfits.iter().chain(decoded.new_fields.iter().filter(can_be_added));
         let first = faults().next()?;
         let mut rows: Vec<_> = faults().map(|fault| fault.row).collect();

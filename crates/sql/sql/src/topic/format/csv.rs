@@ -13,7 +13,7 @@ use datafusion::{
     error::Result,
 };
 use klamm_sql_core::{
-    cells::Cells,
+    cells::CsvColumnBuilder,
     infer::Inference,
     json::{self, Decoded},
     text_files::LineDialect,
@@ -93,7 +93,7 @@ pub(super) fn decode<'a>(
     let column = |field: &Field| {
         let inference = inference.and_then(|all| all.field(field.name()));
         let is_number = field.data_type().is_numeric();
-        Some((all.find(field.name())?.0, is_number, Cells::new(field, inference, values.len())))
+        Some((all.find(field.name())?.0, is_number, CsvColumnBuilder::new(field, inference, values.len())))
     };
     let mut columns: Vec<_> = wanted.iter().filter_map(|field| column(field)).collect();
     let mut decoded = Decoded::default();

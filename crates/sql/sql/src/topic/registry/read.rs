@@ -15,7 +15,7 @@ use datafusion::{arrow::datatypes::Fields, error::Result};
 use klamm_client::Record;
 use klamm_registry_client::{Error as RegistryError, RegistryClient};
 use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Shape, Side};
-use klamm_sql_core::{Fault, FaultKind};
+use klamm_sql_core::{ValueFault, ValueFaultKind};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
@@ -59,7 +59,7 @@ pub(in crate::topic) struct Resolver {
 pub(in crate::topic) struct ResolvedBatch {
     pub(in crate::topic) records: Vec<Record>,
     pub(in crate::topic) errors: Vec<(usize, String)>,
-    pub(in crate::topic) unmapped_fields: Vec<Fault>,
+    pub(in crate::topic) unmapped_fields: Vec<ValueFault>,
 }
 
 /// The cached plan for decoding the records of one writer type.
@@ -145,7 +145,7 @@ impl Resolver {
             }
             resolved.records.push(Record { value, ..Record::default() });
             resolved.errors.extend(error.map(|reason| (row, reason)));
-            let fault = |column| Fault { row, column, value: String::new(), kind: FaultKind::NewField };
+            let fault = |column| ValueFault { row, column, value: String::new(), kind: ValueFaultKind::NewField };
             resolved.unmapped_fields.extend(unmapped_field.map(fault));
         }
         Ok(Some(resolved))
