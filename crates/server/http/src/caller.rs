@@ -19,7 +19,7 @@ use crate::{AppState, cross_site::is_cross_origin, peer::Peer, problem::Problem}
 /// The Kafka client id of HTTP callers, used for quotas and audit events.
 pub(crate) const CLIENT_ID: &str = "http";
 /// The request timeout of the in-process Kafka client.
-const TIMEOUT: Duration = Duration::from_secs(10);
+const KAFKA_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const OIDC_LOGIN_PATH: &str = "/api/v1/session/oidc";
 pub(crate) const OIDC_CALLBACK_PATH: &str = "/api/v1/session/oidc/callback";
 /// Routes that need no login, because they reveal no data and change nothing. Health probes can't log in, and some can't choose their
@@ -140,7 +140,7 @@ impl Caller {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: CLIENT_ID.to_owned(),
-            timeout: TIMEOUT,
+            timeout: KAFKA_REQUEST_TIMEOUT,
             ..Options::default()
         };
         let Identity { principal, address, .. } = &self.identity;

@@ -19,10 +19,10 @@ use axum::{
 };
 use klamm_broker::{LoginConfig, registry::ROOTS};
 
-use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::Guard};
+use self::{cookies::SessionCookie, oidc::IdentityProvider, read_only::ReadOnlyGuard};
 
 /// The first path segments of all routes other than the schema registry's.
-const OWN_ROOTS: [&str; 6] = ["api", "livez", "metrics", "readyz", "sql", "startupz"];
+const NON_REGISTRY_PATH_ROOTS: [&str; 6] = ["api", "livez", "metrics", "readyz", "sql", "startupz"];
 
 /// The values of `http.console`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +51,7 @@ impl PathPrefix {
             !matches!(*segment, "" | "." | "..")
                 && segment.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
         };
-        let hides_routes = OWN_ROOTS.contains(&segments[0]) || ROOTS.contains(&segments[0]);
+        let hides_routes = NON_REGISTRY_PATH_ROOTS.contains(&segments[0]) || ROOTS.contains(&segments[0]);
         (segments.iter().all(is_plain) && !hides_routes).then(|| Self(path.to_owned()))
     }
 
@@ -89,13 +89,13 @@ impl Console {
     }
 
     /// Returns the read-only guard for a request with these headers.
-    pub(crate) fn guard(&self, headers: &HeaderMap) -> Guard {
-        Guard { is_read_only: self.mode == ConsoleMode::ReadOnly && self.is_from_console(headers) }
+    pub(crate) fn guard(&self, headers: &HeaderMap) -> ReadOnlyGuard {
+        ReadOnlyGuard { is_read_only: self.mode == ConsoleMode::ReadOnly && self.is_from_console(headers) }
     }
 
     /// Returns whether a request comes from the console's page, or carries its session cookie.
     fn is_from_console(&self, headers: &HeaderMap) -> bool {
-        is_scripted(headers) || !self.cookie.read(headers).is_empty()
+        has_requested_with_header(headers) || !self.cookie.read(headers).is_empty()
     }
 
     /// Returns the response if the request is for one of the console's static files.
@@ -107,7 +107,7 @@ impl Console {
     }
 }
 
-fn is_scripted(headers: &HeaderMap) -> bool {
+fn has_requested_with_header(headers: &HeaderMap) -> bool {
     headers.contains_key("x-requested-with")
 }
 
@@ -139,11 +139,11 @@ pub(crate) async fn middleware(
 }
 
 async fn run_route(console: &Console, request: Request, next: Next) -> Response {
-    let (is_scripted, is_from_console) =
-        (is_scripted(request.headers()), console.is_from_console(request.headers()));
+    let (has_requested_with_header, is_from_console) =
+        (has_requested_with_header(request.headers()), console.is_from_console(request.headers()));
     let mut response = next.run(request).await;
     let headers = response.headers_mut();
-    if is_scripted {
+    if has_requested_with_header {
         // With this header, the browser would show its own login dialog.
         headers.remove(header::WWW_AUTHENTICATE);
     }

@@ -48,15 +48,15 @@ pub(crate) fn router() -> Router<AppState> {
 
 /// Returns the router that handles all paths until the broker has started. Each response closes its connection, so that the next request
 /// can reach the real routes.
-pub(crate) fn while_starting() -> Router {
-    Router::new().route("/livez", get(live_while_starting)).fallback(starting)
+pub(crate) fn startup_router() -> Router {
+    Router::new().route("/livez", get(live_while_starting)).fallback(respond_while_starting)
 }
 
 async fn live_while_starting() -> Response {
     ([(header::CONNECTION, "close")], OK).into_response()
 }
 
-async fn starting(uri: Uri) -> Response {
+async fn respond_while_starting(uri: Uri) -> Response {
     let (status, message) = (StatusCode::SERVICE_UNAVAILABLE, "the broker is starting");
     let response = match registry::has_path(uri.path()) {
         true => registry::error(status, message),

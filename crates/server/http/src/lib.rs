@@ -78,14 +78,14 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The router, built lazily for the first connection. With its OpenAPI description, building it takes as long as the rest of startup.
-type Routes = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
+type LazyRouter = LazyLock<Router, Box<dyn FnOnce() -> Router + Send>>;
 
 /// The HTTP server. Dropping it stops the server.
 pub struct Http {
     task: JoinHandle<()>,
     address: SocketAddr,
     /// The routes of the broker, once it has started.
-    started: Arc<OnceLock<Routes>>,
+    started: Arc<OnceLock<LazyRouter>>,
 }
 
 /// The state that all routes share.
@@ -132,14 +132,14 @@ impl Http {
 
     /// Starts serving all routes, once the broker has started. Only the first call has an effect.
     pub fn serve(&self, app: AppState) {
-        let _ = self.started.set(Routes::new(Box::new(move || routes(app))));
+        let _ = self.started.set(LazyRouter::new(Box::new(move || routes(app))));
     }
 
     /// Like [`Self::serve`], but serves only the schema registry and the health probes.
     pub fn serve_registry(&self, app: AppState) {
         let registry = registry::respond.with_state(Arc::new(app.clone()));
         let router: Router = health::router().fallback_service(registry).with_state(app);
-        let _ = self.started.set(Routes::new(Box::new(move || router)));
+        let _ = self.started.set(LazyRouter::new(Box::new(move || router)));
     }
 
     /// Returns the address that the server listens on.
@@ -172,8 +172,8 @@ async fn serve_metrics(caller: Caller) -> Response {
 }
 
 /// Accepts and serves connections until the task is aborted.
-async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<Routes>>) {
-    let starting = health::while_starting();
+async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<LazyRouter>>) {
+    let starting = health::startup_router();
     let router = || started.get().map_or(&starting, |routes| &**routes).clone();
     let handle = |connection, peer| serve_connection(connection, peer, router());
     let failed = |error| tracing::warn!(%error, "cannot accept HTTP connections; trying again");

@@ -45,7 +45,7 @@ impl fmt::Debug for Caller {
 impl Collector for Caller {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let app @ AppState { broker, .. } = &self.app;
-        app.requests(&mut out)?;
+        app.encode_requests(&mut out)?;
         app.shards(&mut out)?;
         if let Some(syncs) = app.env.disk.syncs() {
             histograms(
@@ -69,8 +69,8 @@ impl Collector for Caller {
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_metrics();
-        visible.retain(|traffic| traffic.is_overflow() || can_describe(&traffic.topic));
-        traffic(&mut out, &visible)?;
+        visible.retain(|encode_traffic| encode_traffic.is_overflow() || can_describe(&encode_traffic.topic));
+        encode_traffic(&mut out, &visible)?;
         let mut visible = broker.mirror_metrics();
         visible.retain(|mirrored| can_describe(&mirrored.topic));
         mirror_metrics::encode(&mut out, visible)?;
@@ -99,12 +99,12 @@ impl Collector for Caller {
             "Topics and groups left out by klamm.metrics.partitions.max",
             omitted,
         )?;
-        states(&mut out, &visible, &shared)?;
+        encode_group_states(&mut out, &visible, &shared)?;
         share_metrics::groups(&mut out, &shared)?;
         share_metrics::records(&mut out, &broker.share_metrics())?;
         #[cfg(feature = "sql")]
-        views(&mut out, self)?;
-        clients(&mut out, self)
+        encode_views(&mut out, self)?;
+        encode_client_metrics(&mut out, self)
     }
 }
 
@@ -143,7 +143,7 @@ impl AppState {
         gauges(out, "klamm_memory_limit_bytes", "A component's part of klamm.memory.bytes", limits)
     }
 
-    fn requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_requests(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let metrics = self.broker.request_metrics();
         let used = || metrics.iter().filter(|of| of.latency.count() > 0);
         let errors = used().map(|of| ([("api", of.api.to_string())], of.errors));
@@ -249,7 +249,7 @@ fn topics(out: &mut DescriptorEncoder<'_>, topics: &[TopicMetrics]) -> fmt::Resu
     Ok(())
 }
 
-fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::Result {
+fn encode_traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::Result {
     let of = |getter: fn(&TrafficMetrics) -> u64| {
         topics.iter().map(move |one| ([("topic", one.topic.clone())], getter(one)))
     };
@@ -287,12 +287,12 @@ fn traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) -> fmt::R
 
 /// Encodes the metrics of the materialized views that this broker runs.
 #[cfg(feature = "sql")]
-fn views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
+fn encode_views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let Some(sql) = &caller.app.sql else { return Ok(()) };
-    let mut views = sql.database.view_metrics();
-    views.retain(|view| caller.may(Operation::Describe, Resource::Topic(&view.name)));
+    let mut encode_views = sql.database.view_metrics();
+    encode_views.retain(|view| caller.may(Operation::Describe, Resource::Topic(&view.name)));
     let of = |count: fn(&klamm_sql::ViewMetrics) -> u64| {
-        views.iter().map(move |view| ([("view", view.name.clone())], count(view)))
+        encode_views.iter().map(move |view| ([("view", view.name.clone())], count(view)))
     };
     let help = "Records that a materialized view left out, since they were late or had no time";
     counters(out, "klamm_view_late_records", help, of(|view| view.late))?;
@@ -312,7 +312,7 @@ fn label_resource((label, value): &(String, String)) -> Option<Resource<'_>> {
 }
 
 /// Encodes the metrics that clients report about themselves.
-fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
+fn encode_client_metrics(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let help = "Metrics that clients report, named as in their libraries";
     let mut family = out.encode_descriptor("klamm_client_metric", help, None, MetricType::Gauge)?;
     for (client, instance, metrics) in caller.app.broker.client_metrics() {
@@ -339,7 +339,7 @@ fn clients(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     Ok(())
 }
 
-fn states(
+fn encode_group_states(
     out: &mut DescriptorEncoder<'_>,
     groups: &[GroupMetrics],
     shared: &[ShareGroupMetrics],

@@ -20,7 +20,7 @@ use utoipa::{
 };
 
 /// The header `WWW-Authenticate` of a response with status 401.
-pub(crate) const CHALLENGE: &str = "Basic realm=\"klamm\"";
+pub(crate) const WWW_AUTHENTICATE_CHALLENGE: &str = "Basic realm=\"klamm\"";
 
 /// The body of an error response.
 #[derive(Debug, Serialize, ToSchema)]
@@ -39,7 +39,7 @@ pub(crate) struct Problem {
 }
 
 /// The error statuses, with their descriptions for OpenAPI.
-const STATUSES: [(StatusCode, &str); 10] = [
+const ERROR_STATUS_DESCRIPTIONS: [(StatusCode, &str); 10] = [
     (StatusCode::BAD_REQUEST, "Invalid request"),
     (
         StatusCode::UNAUTHORIZED,
@@ -202,14 +202,14 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(self.body)).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            let challenge = header::HeaderValue::from_static(CHALLENGE);
+            let challenge = header::HeaderValue::from_static(WWW_AUTHENTICATE_CHALLENGE);
             response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
         }
         response
     }
 }
 
-fn describe((status, meaning): (StatusCode, &str)) -> (String, RefOr<utoipa::openapi::Response>) {
+fn openapi_response((status, meaning): (StatusCode, &str)) -> (String, RefOr<utoipa::openapi::Response>) {
     let content = ContentBuilder::new().schema(Some(ErrorBody::schema())).build();
     let response = ResponseBuilder::new().description(meaning).content("application/json", content);
     (status.as_str().to_owned(), response.build().into())
@@ -217,15 +217,15 @@ fn describe((status, meaning): (StatusCode, &str)) -> (String, RefOr<utoipa::ope
 
 impl IntoResponses for Problem {
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        STATUSES.map(describe).into()
+        ERROR_STATUS_DESCRIPTIONS.map(openapi_response).into()
     }
 }
 
 /// Describes for OpenAPI the additional [`Problem`] of the routes that call a mirror's source.
-pub(crate) struct SourceProblem;
+pub(crate) struct MirrorSourceProblem;
 
-impl IntoResponses for SourceProblem {
+impl IntoResponses for MirrorSourceProblem {
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        [describe((StatusCode::BAD_GATEWAY, "The source can't be reached, or refuses the mirror"))].into()
+        [openapi_response((StatusCode::BAD_GATEWAY, "The source can't be reached, or refuses the mirror"))].into()
     }
 }

@@ -28,14 +28,14 @@ impl TrustedProxies {
         let mut entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
         let mut client = peer;
         while self.0.iter().any(|range| range.contains(&client.ip().to_canonical())) {
-            let Some(address) = entries.next().and_then(parse_entry) else { break };
+            let Some(address) = entries.next().and_then(parse_forwarded_address) else { break };
             client = address;
         }
         client
     }
 }
 
-fn parse_entry(entry: &[u8]) -> Option<SocketAddr> {
+fn parse_forwarded_address(entry: &[u8]) -> Option<SocketAddr> {
     let text = str::from_utf8(entry).ok()?.trim();
     text.parse().ok().or_else(|| Some(SocketAddr::new(text.trim_matches(['[', ']']).parse().ok()?, 0)))
 }

@@ -15,11 +15,11 @@ use klamm_broker::registry::{self, BODY_BYTES_MAX, CONTENT_TYPE, ROOTS};
 
 use crate::{
     AppState, caller,
-    problem::{CHALLENGE, Problem},
+    problem::{WWW_AUTHENTICATE_CHALLENGE, Problem},
 };
 
 /// The media types of responses, the preferred one first.
-const JSON_TYPES: [&str; 3] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+const RESPONSE_MEDIA_TYPES: [&str; 3] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 /// An additional media type that is accepted for request bodies.
 const OCTET_STREAM: &str = "application/octet-stream";
 
@@ -40,7 +40,7 @@ pub(crate) async fn fallback(app: State<Arc<AppState>>, request: Request) -> Res
 
 /// Handles a request as a registry request, whatever its path.
 pub(crate) async fn respond(State(app): State<Arc<AppState>>, request: Request) -> Response {
-    let media_type = negotiate(request.headers());
+    let media_type = negotiate_media_type(request.headers());
     let response = forward_to_broker(&app, request).await.unwrap_or_else(|problem| {
         let (status, message) = problem.into_parts();
         app.broker.count_registry_response(status.as_u16());
@@ -66,7 +66,7 @@ async fn forward_to_broker(app: &AppState, request: Request) -> Result<registry:
     let responding = async {
         let (method, body) = match head.method {
             Method::GET | Method::HEAD => (Method::GET.as_str(), Bytes::new()),
-            _ => (head.method.as_str(), read(&head.headers, body).await?),
+            _ => (head.method.as_str(), read_body(&head.headers, body).await?),
         };
         let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
         Ok(caller
@@ -79,7 +79,7 @@ async fn forward_to_broker(app: &AppState, request: Request) -> Result<registry:
     }
 }
 
-async fn read(headers: &HeaderMap, body: axum::body::Body) -> Result<Bytes, Problem> {
+async fn read_body(headers: &HeaderMap, body: axum::body::Body) -> Result<Bytes, Problem> {
     let mut request = Request::new(body);
     DefaultBodyLimit::max(BODY_BYTES_MAX).apply(&mut request);
     let body = Bytes::from_request(request, &()).await.map_err(|rejection| match rejection.status() {
@@ -91,7 +91,7 @@ async fn read(headers: &HeaderMap, body: axum::body::Body) -> Result<Bytes, Prob
     let declared = headers.get(header::CONTENT_TYPE).filter(|value| !value.is_empty() && !body.is_empty());
     let Some(declared) = declared else { return Ok(body) };
     let declared = String::from_utf8_lossy(declared.as_bytes());
-    if JSON_TYPES.into_iter().chain([OCTET_STREAM]).any(|known| is_type(&declared, known)) {
+    if RESPONSE_MEDIA_TYPES.into_iter().chain([OCTET_STREAM]).any(|known| is_media_type(&declared, known)) {
         return Ok(body);
     }
     let message =
@@ -100,15 +100,15 @@ async fn read(headers: &HeaderMap, body: axum::body::Body) -> Result<Bytes, Prob
 }
 
 /// Compares media types, ignoring parameters such as the charset.
-fn is_type(declared: &str, known: &str) -> bool {
+fn is_media_type(declared: &str, known: &str) -> bool {
     declared.split(';').next().is_some_and(|name| name.trim().eq_ignore_ascii_case(known))
 }
 
 /// Chooses the response's media type. The body is the same for all types, so no `Accept` header is refused.
-fn negotiate(headers: &HeaderMap) -> &'static str {
+fn negotiate_media_type(headers: &HeaderMap) -> &'static str {
     let accepted = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let is_accepted = |known: &&str| accepted.split(',').any(|range| is_type(range, known));
-    JSON_TYPES.into_iter().find(is_accepted).unwrap_or(CONTENT_TYPE)
+    let is_accepted = |known: &&str| accepted.split(',').any(|range| is_media_type(range, known));
+    RESPONSE_MEDIA_TYPES.into_iter().find(is_accepted).unwrap_or(CONTENT_TYPE)
 }
 
 fn to_http(from: registry::Response, media_type: &'static str) -> Response {
@@ -116,7 +116,7 @@ fn to_http(from: registry::Response, media_type: &'static str) -> Response {
     *response.status_mut() = StatusCode::from_u16(from.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     if response.status() == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(WWW_AUTHENTICATE_CHALLENGE));
     }
     response
 }

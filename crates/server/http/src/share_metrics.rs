@@ -8,13 +8,13 @@ use prometheus_client::encoding::DescriptorEncoder;
 use crate::metric_families::{counters, gauges, saturating_i64};
 
 /// Extracts one metric's value for a partition. `None` omits the series.
-type Getter = fn(&SharePartitionMetrics) -> Option<i64>;
+type PartitionMetricGetter = fn(&SharePartitionMetrics) -> Option<i64>;
 
 /// Encodes the metrics of the share groups that this broker coordinates.
 pub(crate) fn groups(out: &mut DescriptorEncoder<'_>, groups: &[ShareGroupMetrics]) -> fmt::Result {
     let members = groups.iter().map(|group| ([("group", group.name.clone())], saturating_i64(group.members)));
     gauges(out, "klamm_share_group_members", "Members of a share group", members)?;
-    let each: [(&str, &str, Getter); 4] = [
+    let each: [(&str, &str, PartitionMetricGetter); 4] = [
         (
             "klamm_share_group_start_offset",
             "Start offset of a share group: all records below it are done",

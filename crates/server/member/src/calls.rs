@@ -1,7 +1,7 @@
 //! The calls between brokers for cluster membership, and their encodings.
 //!
 //! The layouts of format level 1 are fixed, and brokers of that level reject trailing bytes. From [`FormatLevel::CALL_FIELDS`] on, a call
-//! may end with a Protocol Buffers message, such as [`HeartbeatFields`]. Readers skip unknown fields, so a field that is safe to ignore
+//! may end with a Protocol Buffers message, such as [`HeartbeatExtensions`]. Readers skip unknown fields, so a field that is safe to ignore
 //! needs no new format level.
 
 use std::time::Duration;
@@ -36,14 +36,14 @@ klamm_peer::calls! {
         /// From the controller: prepare to take these shards over from another broker.
         Prepare = 7: Repeated<ShardId> => (),
         /// From the controller: check whether the stores respond.
-        CheckStores = 8: () => StoresRespond,
+        CheckStores = 8: () => CheckStoresResponse,
         /// To the controller: the replicas of the Raft groups that the caller leads.
         ReportReplicas = 9: Repeated<(ShardId, Vec<Replica>)> => (),
     }
 }
 
 /// Appends the optional Protocol Buffers fields to a call.
-fn write_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
+fn write_extension_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
     if let Some(fields) = fields {
         use_format_level(FormatLevel::CALL_FIELDS);
         out.raw(&fields.encode_to_vec());
@@ -51,7 +51,7 @@ fn write_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
 }
 
 /// Reads the Protocol Buffers fields at the end of a call. Returns `None` if the sender wrote none.
-fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option<M>, Corrupt> {
+fn read_extension_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option<M>, Corrupt> {
     let rest = input.take(input.remaining())?;
     if rest.is_empty() {
         return Ok(None);
@@ -61,21 +61,21 @@ fn read_fields<M: Message + Default>(input: &mut PayloadReader) -> Result<Option
 
 /// The fields that were added to [`Heartbeat`] after format level 1.
 #[derive(PartialEq, Eq, Message)]
-pub(crate) struct HeartbeatFields {
+pub(crate) struct HeartbeatExtensions {
     /// The sender's wall clock time in milliseconds, excluding recent clock steps.
     #[prost(int64, optional, tag = "1")]
     pub(crate) wall_ms: Option<i64>,
     /// The write load of each partition shard that the sender serves.
     #[prost(message, repeated, tag = "2")]
     pub(crate) loads: Vec<ShardLoad>,
-    /// Whether the sender can read [`ResponseFields`]. Release 0.1.2 rejects a response that has them.
+    /// Whether the sender can read [`HeartbeatResponseExtensions`]. Release 0.1.2 rejects a response that has them.
     #[prost(bool, tag = "3")]
     pub(crate) reads_fields: bool,
 }
 
 /// The fields that follow a [`HeartbeatStatus`] if the heartbeat set `reads_fields`.
 #[derive(PartialEq, Eq, Message)]
-struct ResponseFields {
+struct HeartbeatResponseExtensions {
     /// The wall time on which a majority of the brokers agree, in milliseconds.
     #[prost(int64, optional, tag = "1")]
     agreed_ms: Option<i64>,
@@ -109,7 +109,7 @@ pub(crate) struct Heartbeat {
     /// The longest time that one of the sender's shards has currently been waiting for its store.
     pub(crate) store_wait: Duration,
     /// The extension fields, or `None` below [`FormatLevel::CALL_FIELDS`].
-    pub(crate) fields: Option<HeartbeatFields>,
+    pub(crate) fields: Option<HeartbeatExtensions>,
 }
 
 impl Wire<Kind> for Heartbeat {
@@ -118,14 +118,14 @@ impl Wire<Kind> for Heartbeat {
         out.u64(self.next.0);
         out.u64(self.silence.as_millis() as u64);
         out.u64(self.store_wait.as_millis() as u64);
-        write_fields(out, self.fields.as_ref());
+        write_extension_fields(out, self.fields.as_ref());
     }
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         let (incarnation, next) = (input.array()?, Slot(input.u64()?));
         let mut millis = || input.u64().map(Duration::from_millis);
         let (silence, store_wait) = (millis()?, millis()?);
-        Ok(Self { incarnation, next, silence, store_wait, fields: read_fields(input)? })
+        Ok(Self { incarnation, next, silence, store_wait, fields: read_extension_fields(input)? })
     }
 }
 
@@ -164,12 +164,12 @@ impl Wire<Kind> for HeartbeatResponse {
         }
         let fields = match self.time {
             ClusterTime::Unchecked => None,
-            ClusterTime::Disputed => Some(ResponseFields { agreed_ms: None, is_disputed: true }),
+            ClusterTime::Disputed => Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true }),
             ClusterTime::Agreed(wall_ms) => {
-                Some(ResponseFields { agreed_ms: Some(wall_ms), is_disputed: false })
+                Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), is_disputed: false })
             }
         };
-        write_fields(out, fields.as_ref());
+        write_extension_fields(out, fields.as_ref());
     }
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
@@ -178,9 +178,9 @@ impl Wire<Kind> for HeartbeatResponse {
             2 => HeartbeatStatus::Unconfirmed(Slot(input.u64()?)),
             _ => HeartbeatStatus::Unknown,
         };
-        let time = match read_fields(input)? {
-            Some(ResponseFields { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
-            Some(ResponseFields { is_disputed: true, .. }) => ClusterTime::Disputed,
+        let time = match read_extension_fields(input)? {
+            Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
+            Some(HeartbeatResponseExtensions { is_disputed: true, .. }) => ClusterTime::Disputed,
             _ => ClusterTime::Unchecked,
         };
         Ok(Self { status, time })
@@ -253,9 +253,9 @@ impl Wire<Kind> for Vec<Replica> {
 
 /// The response to `CheckStores`: whether the broker's stores respond to it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct StoresRespond(pub(crate) bool);
+pub(crate) struct CheckStoresResponse(pub(crate) bool);
 
-impl Wire<Kind> for StoresRespond {
+impl Wire<Kind> for CheckStoresResponse {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.0.into());
     }
@@ -297,7 +297,7 @@ mod tests {
             next: Slot(9),
             silence: Duration::from_millis(2500),
             store_wait: Duration::from_secs(1),
-            fields: wall_ms.is_some().then_some(HeartbeatFields { wall_ms, loads, reads_fields: true }),
+            fields: wall_ms.is_some().then_some(HeartbeatExtensions { wall_ms, loads, reads_fields: true }),
         }
     }
 
@@ -328,7 +328,7 @@ mod tests {
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));
         check(Repeated(vec![ServedShard { shard: ShardId(1), epoch: Epoch(2), handovers: 3 }; 2]));
         check(Repeated(vec![(ShardId(5), vec![Replica { broker: 3, is_in_sync: true }; 3])]));
-        check(StoresRespond(true));
+        check(CheckStoresResponse(true));
         check(Repeated(vec![ShardId(5), ShardId(6)]));
     }
 }

@@ -9,11 +9,11 @@ use klamm_model::BrokerId;
 /// If a majority of the registered brokers is missing for this long, agreement among the live ones is enough. With a shared store, brokers
 /// that are gone for good stay registered for days. By default, retention first runs five minutes after a start, by which time the other
 /// brokers are back.
-const MAJORITY_WAIT: Duration = Duration::from_secs(10);
+const MISSING_MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The wall clocks that the other brokers have reported.
 #[derive(Default)]
-pub(crate) struct Clocks {
+pub(crate) struct PeerClocks {
     /// Each broker's wall time minus this broker's monotonic time, in milliseconds.
     offsets: BTreeMap<BrokerId, i64>,
     /// The monotonic time of the first comparison.
@@ -26,20 +26,20 @@ fn agreed_time(times: &[i64], count: usize) -> Option<i64> {
     times.windows(count).find(agree).map(|times| times[0])
 }
 
-impl Clocks {
+impl PeerClocks {
     /// Records a broker's wall time. `now` is the monotonic time.
     pub(crate) fn report(&mut self, broker: BrokerId, wall_ms: i64, now: Duration) {
         self.offsets.insert(broker, wall_ms.saturating_sub(now.as_millis() as i64));
     }
 
     /// Compares the clocks of the live brokers, and sets the resulting cluster time on this broker's clock.
-    pub(crate) fn compare(&mut self, cluster: &Cluster, clock: &SteadyClock) {
+    pub(crate) fn update_cluster_time(&mut self, cluster: &Cluster, clock: &SteadyClock) {
         let (now, registered) = (clock.monotonic(), cluster.brokers().count());
         self.offsets.retain(|id, _| cluster.broker(*id).is_some_and(|broker| broker.is_live()));
         let others = self.offsets.values().map(|offset| offset.saturating_add(now.as_millis() as i64));
         let mut times: Vec<i64> = others.chain([clock.own_ms()]).collect();
         times.sort_unstable();
-        let has_waited = now >= *self.started.get_or_insert(now) + MAJORITY_WAIT;
+        let has_waited = now >= *self.started.get_or_insert(now) + MISSING_MAJORITY_TIMEOUT;
         let was_agreed = matches!(clock.cluster_time(), ClusterTime::Agreed(_));
         clock.set_cluster_time(match agreed_time(&times, registered / 2 + 1) {
             _ if registered <= 1 => ClusterTime::Unchecked,

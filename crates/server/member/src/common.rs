@@ -80,13 +80,13 @@ impl MemberContext {
     }
 
     /// Returns the longest time that one of this broker's shards has currently been waiting for its store.
-    pub(crate) fn store_wait(&self) -> Duration {
+    pub(crate) fn longest_store_wait(&self) -> Duration {
         let since = self.host.waits_since();
         since.map_or(Duration::ZERO, |since| self.env.clock.monotonic().saturating_sub(since))
     }
 
     /// Returns the bytes written to each partition shard that this broker serves.
-    pub(crate) fn loads(&self) -> Vec<ShardLoad> {
+    pub(crate) fn shard_loads(&self) -> Vec<ShardLoad> {
         let mut loads = Vec::new();
         for (id, served) in self.local_shards.shards().iter() {
             if let ShardState::Serving(epoch) = served.shard.state() {
@@ -100,7 +100,7 @@ impl MemberContext {
     /// Records that this broker was not fenced at the monotonic time `at`.
     pub(crate) fn confirm_membership(&self, at: Duration) {
         *self.confirmed_at.lock() = at;
-        self.local_shards.set_unfenced_until(at + crate::timing::SUSPECT_AFTER);
+        self.local_shards.set_unfenced_until(at + crate::timing::SUSPECT_BROKER_AFTER);
     }
 
     /// Returns the time since this broker last knew that it was not fenced.

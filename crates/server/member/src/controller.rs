@@ -26,18 +26,18 @@ use tokio::{
 
 use crate::{
     calls::{CheckStores, Heartbeat, HeartbeatStatus, Prepare, Release, ServedShard, ShardLoad},
-    clocks::Clocks,
+    clocks::PeerClocks,
     common::MemberContext,
     error::ServeError,
     fenced::Fenced,
-    removal::remove_shards,
+    removal::advance_shard_removals,
     timing::{
-        KEEPALIVE_INTERVAL, PERIOD, SUSPECT_AFTER, TICK, Urgency, keepalive_interval, may_be_replaced,
-        until_check,
+        KEEPALIVE_INTERVAL, PERIOD, SUSPECT_BROKER_AFTER, URGENT_CHECK_INTERVAL, CheckUrgency, keepalive_interval, may_be_replaced,
+        time_until_next_check,
     },
 };
 
-/// A broker that sends no heartbeat for this long is fenced. If its peer port refuses connections, it is already fenced after [`SUSPECT_AFTER`].
+/// A broker that sends no heartbeat for this long is fenced. If its peer port refuses connections, it is already fenced after [`SUSPECT_BROKER_AFTER`].
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a broker may take to prepare for shards that another broker still serves.
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -55,12 +55,12 @@ const CHECK_STORES_TIMEOUT: Duration = Duration::from_secs(4);
 
 // The controller switches to frequent checks before any of these limits is reached.
 const _: () = assert!(
-    SUSPECT_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis()
-        && SUSPECT_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis()
+    SUSPECT_BROKER_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis()
+        && SUSPECT_BROKER_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis()
 );
-const _: () = assert!(SUSPECT_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
+const _: () = assert!(SUSPECT_BROKER_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
 
-fn is_alone(common: &MemberContext) -> bool {
+fn is_only_broker(common: &MemberContext) -> bool {
     common.local_shards.image.load().brokers().all(|broker| broker.registration.id == common.id)
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct Controller {
     balancer: Mutex<Balancer>,
     /// The last metadata image in which no shard had to move.
     balanced: Mutex<Weak<Cluster>>,
-    clocks: Mutex<Clocks>,
+    clocks: Mutex<PeerClocks>,
     skew_log_limit: LogLimit,
     /// True once another broker has called this controller, whether or not it is registered.
     has_followers: AtomicBool,
@@ -125,7 +125,7 @@ impl Controller {
                 // The next check retries anything that fails now.
                 match self.check_cluster(common).await {
                     Ok(()) => self.wait_for_next_check(common, &mut changes).await,
-                    Err(_) => sleep(TICK).await,
+                    Err(_) => sleep(URGENT_CHECK_INTERVAL).await,
                 }
             }
         };
@@ -133,16 +133,16 @@ impl Controller {
             () = self.cluster.terminated() => None,
             () = checks => None,
             () = self.write_keepalives(common) => None,
-            next = self.watch_stores(common) => Some(next),
+            next = self.fence_brokers_without_stores(common) => Some(next),
         }
     }
 
     /// Waits until the next check of the cluster is due. A controller without peers has no broker to monitor, so it waits for a metadata
     /// change.
     async fn wait_for_next_check(&self, common: &MemberContext, changes: &mut watch::Receiver<()>) {
-        if is_alone(common) {
+        if is_only_broker(common) {
             if changes.changed().await.is_err() {
-                sleep(TICK).await;
+                sleep(URGENT_CHECK_INTERVAL).await;
             }
             return;
         }
@@ -153,7 +153,7 @@ impl Controller {
             // Create the future first, so that no heartbeat is missed. Each heartbeat may move the deadline.
             let heartbeat = self.heartbeats.notified();
             let now = common.env.clock.monotonic();
-            let wait = until_check(last, next_phase, now, self.urgency(common, now, has_changed));
+            let wait = time_until_next_check(last, next_phase, now, self.urgency(common, now, has_changed));
             if wait.is_zero() {
                 return;
             }
@@ -166,14 +166,14 @@ impl Controller {
     }
 
     /// Collects the facts that decide when the next check is due. `has_changed` is true if the metadata has changed since the last check.
-    fn urgency(&self, common: &MemberContext, now: Duration, has_changed: bool) -> Urgency {
+    fn urgency(&self, common: &MemberContext, now: Duration, has_changed: bool) -> CheckUrgency {
         let image = common.local_shards.image.load();
         let is_in_transition = image.brokers().any(|broker| {
             broker.status != BrokerStatus::Live && !self.fenced.lock().is_absent(broker.registration.id, now)
         });
         let reported = self.store_waits.lock().values().copied().max().unwrap_or_default();
-        Urgency {
-            silence: self.silence(common, now),
+        CheckUrgency {
+            silence: self.longest_broker_silence(common, now),
             store_wait: reported.max(self.own_store_wait(common)),
             is_unsettled: has_changed || is_in_transition || common.local_shards.is_cut_off(),
         }
@@ -181,11 +181,11 @@ impl Controller {
 
     /// Fences brokers that can't reach their stores while other brokers can. If this broker is the one affected, returns the broker that
     /// should become the controller.
-    pub(crate) async fn watch_stores(&self, common: &MemberContext) -> BrokerId {
+    pub(crate) async fn fence_brokers_without_stores(&self, common: &MemberContext) -> BrokerId {
         let mut changes = common.local_shards.image.changes();
         loop {
             self.wait_for_next_check(common, &mut changes).await;
-            let stalled = self.stalled_brokers(common);
+            let stalled = self.brokers_stalled_on_stores(common);
             if stalled.is_empty() {
                 continue;
             }
@@ -222,11 +222,11 @@ impl Controller {
     /// Returns how long this broker has been waiting for its stores.
     fn own_store_wait(&self, common: &MemberContext) -> Duration {
         let own = self.cluster.waits_since().map(|since| common.env.clock.monotonic().saturating_sub(since));
-        own.unwrap_or_default().max(common.store_wait())
+        own.unwrap_or_default().max(common.longest_store_wait())
     }
 
     /// Returns the live brokers that have been waiting for their stores for longer than `STORE_SILENCE_MAX`.
-    fn stalled_brokers(&self, common: &MemberContext) -> Vec<Registration> {
+    fn brokers_stalled_on_stores(&self, common: &MemberContext) -> Vec<Registration> {
         let own = self.own_store_wait(common);
         let image = common.local_shards.image.load();
         let reported = self.store_waits.lock();
@@ -263,8 +263,8 @@ impl Controller {
         let mut changes = common.local_shards.image.changes();
         loop {
             let now = clock.monotonic();
-            let silence = self.silence(common, now);
-            let lost = self.fenced.lock().last_lost().map(|since| now.saturating_sub(since));
+            let silence = self.longest_broker_silence(common, now);
+            let lost = self.fenced.lock().last_unclean_fence_time().map(|since| now.saturating_sub(since));
             let interval = keepalive_interval(silence, lost);
             if silence <= KEEPALIVE_INTERVAL && !self.may_be_replaced.load(Ordering::Relaxed) {
                 common.confirm_membership(now);
@@ -288,7 +288,7 @@ impl Controller {
     }
 
     /// Returns the longest time since the last contact with any other live broker.
-    fn silence(&self, common: &MemberContext, now: Duration) -> Duration {
+    fn longest_broker_silence(&self, common: &MemberContext, now: Duration) -> Duration {
         let image = common.local_shards.image.load();
         let others = image.brokers().filter(|broker| broker.is_live() && broker.registration.id != common.id);
         let heard = self.last_heard.lock();
@@ -306,15 +306,15 @@ impl Controller {
             let silence =
                 if registration.id == common.id { Duration::ZERO } else { now.saturating_sub(heard) };
             if silence > SESSION_TIMEOUT
-                || silence > SUSPECT_AFTER && common.refuses_connections(registration).await
+                || silence > SUSPECT_BROKER_AFTER && common.refuses_connections(registration).await
             {
                 tracing::warn!(broker = registration.id, "a broker does not answer; others get its shards");
                 self.fence(common, registration).await?;
             }
         }
         self.unregister_expired(common, now).await?;
-        self.clocks.lock().compare(&common.local_shards.image.load(), &common.settings.clock);
-        Box::pin(remove_shards(common, &self.cluster)).await?;
+        self.clocks.lock().update_cluster_time(&common.local_shards.image.load(), &common.settings.clock);
+        Box::pin(advance_shard_removals(common, &self.cluster)).await?;
         let image = common.local_shards.image.load();
         let missing = common.settings.missing_shards(&image, &*common.stores);
         if common.stores.are_shared() && !missing.is_empty() {
@@ -323,9 +323,9 @@ impl Controller {
         if image.has_lapsed_pins() {
             self.cluster.submit_one(Command::RemoveLapsedPins).await?;
         }
-        self.record_placement(common).await?;
+        self.record_replica_placement(common).await?;
         let image = common.local_shards.image.load();
-        let changes = self.plan(common, &image);
+        let changes = self.plan_reassignments(common, &image);
         if changes.is_empty() {
             *self.balanced.lock() = Arc::downgrade(&image);
             return Ok(());
@@ -337,8 +337,8 @@ impl Controller {
     }
 
     /// Returns the shards to reassign now, with their new owners.
-    fn plan(&self, common: &MemberContext, image: &Cluster) -> Vec<(ShardId, BrokerId)> {
-        self.report_loads(common, common.id, &common.loads());
+    fn plan_reassignments(&self, common: &MemberContext, image: &Cluster) -> Vec<(ShardId, BrokerId)> {
+        self.report_loads(common, common.id, &common.shard_loads());
         let (policy, now) = (common.broker.tunables().balancing, common.env.clock.monotonic());
         let mut balancer = self.balancer.lock();
         let changes = balancer.plan_assignments(image, &policy, now);
@@ -365,7 +365,7 @@ impl Controller {
 
     /// Records where the replicas of new shards will be. A Raft group is created by its first write, so no broker can report its replicas
     /// before the shard has an owner.
-    async fn record_placement(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
+    async fn record_replica_placement(&self, common: &MemberContext) -> Result<(), klamm_shard::ShardError> {
         let image = common.local_shards.image.load();
         let mut placed = Vec::new();
         for (id, shard) in image.shards().filter(|(id, _)| image.replicas(*id).is_empty()) {
@@ -475,7 +475,7 @@ impl Controller {
         if let Some(fields) = &heartbeat.fields {
             self.report_loads(common, from, &fields.loads);
         }
-        self.compare_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
+        self.record_broker_clock(common, from, heartbeat.fields.as_ref().and_then(|fields| fields.wall_ms));
         common.broker.followers.set_progress(from, Some(heartbeat.next));
         let new_metadata =
             async { while self.cluster.durable() <= heartbeat.next && changes.changed().await.is_ok() {} };
@@ -487,7 +487,7 @@ impl Controller {
         // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
         let supports_unconfirmed = heartbeat.fields.is_some();
         let hold =
-            if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_AFTER } else { hold };
+            if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_BROKER_AFTER } else { hold };
         let _ = timeout(hold, new_metadata).await;
         self.hold_times.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         let is_in_doubt = common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);
@@ -498,7 +498,7 @@ impl Controller {
     }
 
     /// Records a broker's wall time. At format level 1 a broker sends none, and counts as agreeing with the controller.
-    fn compare_clock(&self, common: &MemberContext, from: BrokerId, wall_ms: Option<i64>) {
+    fn record_broker_clock(&self, common: &MemberContext, from: BrokerId, wall_ms: Option<i64>) {
         let (clock, now) = (&common.settings.clock, common.env.clock.monotonic());
         let own_ms = clock.own_ms();
         let wall_ms = wall_ms.unwrap_or(own_ms);
@@ -512,7 +512,7 @@ impl Controller {
         }
         let mut clocks = self.clocks.lock();
         clocks.report(from, wall_ms, now);
-        clocks.compare(&common.local_shards.image.load(), clock);
+        clocks.update_cluster_time(&common.local_shards.image.load(), clock);
     }
 
     pub(crate) async fn register(
@@ -548,7 +548,7 @@ impl Controller {
     }
 
     /// Records in the metadata that `owner` now serves these shards.
-    pub(crate) async fn record_serving(
+    pub(crate) async fn record_served_shards(
         &self,
         common: &MemberContext,
         owner: BrokerId,
@@ -585,7 +585,7 @@ impl Controller {
         if id != common.id {
             tracing::info!(broker = id, "a broker left");
             self.fence(common, &broker.registration).await?;
-            self.fenced.lock().record_left(id, common.env.clock.monotonic());
+            self.fenced.lock().record_graceful_shutdown(id, common.env.clock.monotonic());
         }
         Ok(())
     }

@@ -12,35 +12,35 @@ pub(crate) const ABSENT_AFTER: Duration = Duration::from_secs(60);
 /// A broker that has been fenced for this long is unregistered.
 const UNREGISTER_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The maximum number of absent brokers that stay registered. Beyond it, the oldest are unregistered first.
-const ABSENT_MAX: usize = 100;
+const ABSENT_BROKERS_MAX: usize = 100;
 
-struct Absence {
+struct FencedBroker {
     since: Duration,
     /// True if the broker shut down gracefully. Otherwise it may still be alive behind a network partition.
     has_left: bool,
 }
 
 #[derive(Default)]
-pub(crate) struct Fenced(BTreeMap<BrokerId, Absence>);
+pub(crate) struct Fenced(BTreeMap<BrokerId, FencedBroker>);
 
 impl Fenced {
     /// Updates the set of fenced brokers, and returns those to unregister.
     pub(crate) fn update(&mut self, fenced: &[BrokerId], now: Duration) -> Vec<BrokerId> {
         self.0.retain(|id, _| fenced.contains(id));
         for id in fenced {
-            self.0.entry(*id).or_insert(Absence { since: now, has_left: false });
+            self.0.entry(*id).or_insert(FencedBroker { since: now, has_left: false });
         }
         let all = self.0.iter().map(|(id, absence)| (absence.since, *id));
         let mut absent: Vec<_> = all.filter(|(since, _)| now > *since + ABSENT_AFTER).collect();
         absent.sort_unstable();
         let expired = absent.partition_point(|(since, _)| now > *since + UNREGISTER_AFTER);
-        absent.truncate(expired.max(absent.len().saturating_sub(ABSENT_MAX)));
+        absent.truncate(expired.max(absent.len().saturating_sub(ABSENT_BROKERS_MAX)));
         absent.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Records that a broker has shut down gracefully.
-    pub(crate) fn record_left(&mut self, id: BrokerId, now: Duration) {
-        self.0.insert(id, Absence { since: now, has_left: true });
+    pub(crate) fn record_graceful_shutdown(&mut self, id: BrokerId, now: Duration) {
+        self.0.insert(id, FencedBroker { since: now, has_left: true });
     }
 
     /// Returns whether the broker has shut down or has been fenced for so long that calling it is pointless.
@@ -49,7 +49,7 @@ impl Fenced {
     }
 
     /// Returns the most recent time at which a broker that may still be alive was fenced.
-    pub(crate) fn last_lost(&self) -> Option<Duration> {
+    pub(crate) fn last_unclean_fence_time(&self) -> Option<Duration> {
         self.0.values().filter(|absence| !absence.has_left).map(|absence| absence.since).max()
     }
 }
@@ -62,6 +62,6 @@ fn registrations_are_bounded_in_age_and_number() {
     assert!(fenced.update(&many, 2 * hour).is_empty());
     assert_eq!(fenced.update(&many, 3 * hour), [7]);
     assert_eq!(fenced.update(&[1, 200], 3 * hour + UNREGISTER_AFTER), [1]);
-    fenced.record_left(200, 3 * hour + UNREGISTER_AFTER);
-    assert_eq!(fenced.last_lost(), Some(2 * hour));
+    fenced.record_graceful_shutdown(200, 3 * hour + UNREGISTER_AFTER);
+    assert_eq!(fenced.last_unclean_fence_time(), Some(2 * hour));
 }

@@ -11,7 +11,7 @@ use klamm_shard::{Ack, Follower, Shard, ShardConfig, ShardState};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    calls::{Heartbeat, HeartbeatFields, HeartbeatResponse, HeartbeatStatus, Register, SendHeartbeat},
+    calls::{Heartbeat, HeartbeatExtensions, HeartbeatResponse, HeartbeatStatus, Register, SendHeartbeat},
     common::MemberContext,
     error::FatalError,
     fenced::ABSENT_AFTER,
@@ -23,18 +23,18 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1500);
 /// After this long without a heartbeat response, the broker considers itself cut off, because its shards may have been reassigned.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(2);
 /// After this long without a heartbeat response, the first follower in line tries to become the controller. Each further follower waits one
-/// more `ELECTION_TURN`.
+/// more `ELECTION_STAGGER`.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(2500);
-const ELECTION_TURN: Duration = Duration::from_millis(700);
+const ELECTION_STAGGER: Duration = Duration::from_millis(700);
 /// The upper limit of one follower's turn in an election, which is reached on a slow store.
-const ELECTION_TURN_MAX: Duration = Duration::from_secs(6);
+const ELECTION_STAGGER_MAX: Duration = Duration::from_secs(6);
 /// The election timeout of a broker that may have been fenced for a long time. It exceeds the controller's slow keepalive interval.
 const ELECTION_TIMEOUT_LONG_FENCED: Duration = Duration::from_secs(25);
 /// The election timeout if the controller's peer port refuses connections. A live controller that gets no heartbeats writes a keepalive
 /// within this time.
 const ELECTION_TIMEOUT_PORT_CLOSED: Duration = Duration::from_millis(1500);
 /// How much longer a read of the metadata may take after the broker has marked itself as cut off.
-const READ_TIMEOUT: Duration = Duration::from_secs(8);
+const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_secs(8);
 /// The delay after a call that failed.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
@@ -52,16 +52,16 @@ pub(crate) async fn run(
         let silence = sent.saturating_sub(last_contact);
         let incarnation = common.registration.incarnation;
         let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
-        let fields = has_fields.then(|| HeartbeatFields {
+        let fields = has_fields.then(|| HeartbeatExtensions {
             wall_ms: Some(common.settings.clock.own_ms()),
-            loads: common.loads(),
+            loads: common.shard_loads(),
             reads_fields: true,
         });
         let heartbeat = Heartbeat {
             incarnation,
             next: follower.next(),
             silence,
-            store_wait: common.store_wait(),
+            store_wait: common.longest_store_wait(),
             fields,
         };
         let request = async {
@@ -71,7 +71,7 @@ pub(crate) async fn run(
             }
         };
         let response = tokio::select! { biased;
-            () = common.succeed.notified(), if !common.has_left() => return take_over(common, controller, None).await,
+            () = common.succeed.notified(), if !common.has_left() => return take_over_metadata_shard(common, controller, None).await,
             response = request => response,
         };
         let now = common.env.clock.monotonic();
@@ -146,17 +146,17 @@ pub(crate) async fn run(
             Some(_) => ELECTION_TIMEOUT,
         };
         // A takeover becomes visible in the store after about three times the duration of that read.
-        let takeover = ELECTION_TURN_MAX.min(3 * read_at.saturating_sub(now));
+        let takeover = ELECTION_STAGGER_MAX.min(3 * read_at.saturating_sub(now));
         let election_timeout = election_timeout
-            + ELECTION_TURN.max(takeover) * election_rank(common, follower.machine(), controller);
+            + ELECTION_STAGGER.max(takeover) * election_rank(common, follower.machine(), controller);
         if now > last_contact + election_timeout && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
-                return take_over(common, controller, None).await;
+                return take_over_metadata_shard(common, controller, None).await;
             }
             if follower.next() != seen {
                 // Shard 0 is advancing, so there is a controller, and this broker is cut off from it.
                 (seen, last_contact) = (follower.next(), read_at);
-                if common.time_since_confirmed() > READ_TIMEOUT && log_limit.allows(now) {
+                if common.time_since_confirmed() > CUT_OFF_READ_TIMEOUT && log_limit.allows(now) {
                     let broker = controller.and_then(|id| follower.machine().broker(id));
                     tracing::warn!(
                         controller,
@@ -167,7 +167,7 @@ pub(crate) async fn run(
                 }
             } else if is_read && now >= next_election {
                 // This attempt fails if the controller has written since, or if another broker is faster.
-                let cluster = take_over(common, controller, Some(seen)).await?;
+                let cluster = take_over_metadata_shard(common, controller, Some(seen)).await?;
                 if matches!(cluster.state(), ShardState::Serving(_)) {
                     return Ok(cluster);
                 }
@@ -209,7 +209,7 @@ async fn advance(
             Err(_) => {
                 common.local_shards.set_cut_off(true);
                 // A connection to the store may hang for a long time, and heartbeats must resume.
-                timeout(READ_TIMEOUT, read).await.ok()
+                timeout(CUT_OFF_READ_TIMEOUT, read).await.ok()
             }
         }
     };
@@ -243,7 +243,7 @@ async fn register_again(common: &MemberContext, controller: Option<BrokerId>) ->
 
 /// Takes shard 0 over from a controller that is unresponsive or has asked for it. Another broker may take it over again right away. With
 /// `only_at`, the takeover succeeds only if the journal still ends at that slot.
-async fn take_over(
+async fn take_over_metadata_shard(
     common: &MemberContext,
     previous: Option<BrokerId>,
     only_at: Option<Slot>,

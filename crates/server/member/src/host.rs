@@ -15,17 +15,17 @@ use crate::{OpenError, Settings, Stores, calls::ServedShard};
 
 /// The delay before this broker tries to restart a shard that it released or that another broker took over. The metadata with the new owner
 /// may still be in flight.
-const RELEASE_DELAY: Duration = Duration::from_secs(5);
+const RESTART_DELAY_AFTER_RELEASE: Duration = Duration::from_secs(5);
 
 /// The delay before a shard that halted is started again.
 const HALT_BACKOFF: Backoff = Backoff::linear(Duration::from_secs(5), Duration::from_secs(60));
 
 /// A prepared store is dropped if its shard is not assigned to this broker within this time.
-const PREPARED_TTL: Duration = Duration::from_secs(10);
+const PREPARED_STORE_TTL: Duration = Duration::from_secs(10);
 
 /// How long shards may still be taken over after a follower's membership was last confirmed, or while the controller waits for a metadata
 /// write. Shards are not reassigned to other brokers that soon.
-const PERMIT_GRACE: Duration = Duration::from_millis(1500);
+const TAKEOVER_PERMIT_GRACE: Duration = Duration::from_millis(1500);
 
 /// The reason why this broker can't serve a shard.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -157,14 +157,14 @@ impl ShardHost {
     }
 
     /// Returns a permit that allows a takeover only while the shard can't have been reassigned without this broker noticing.
-    fn permit(&self, store: &ShardStore) -> TakeoverPermit {
+    fn takeover_permit(&self, store: &ShardStore) -> TakeoverPermit {
         // No other broker can have an in-memory shard, and its load can't be stopped while it waits for a permit.
         if !self.stores.are_shared() || !store.is_shared {
             return TakeoverPermit::default();
         }
         let (local_shards, clock) = (self.local_shards.clone(), Arc::clone(&self.env.clock));
         TakeoverPermit::when(move || {
-            let since = clock.monotonic().saturating_sub(PERMIT_GRACE);
+            let since = clock.monotonic().saturating_sub(TAKEOVER_PERMIT_GRACE);
             let is_in_touch = match local_shards.cluster() {
                 Ok(cluster) => {
                     matches!(cluster.state(), ShardState::Serving(_))
@@ -217,9 +217,9 @@ impl ShardHost {
         let stopping: Vec<_> = state.running.iter().filter_map(must_stop).collect();
         self.stop(state, stopping.iter().map(|(id, _)| *id)).await;
         let replaced = stopping.into_iter().filter(|(_, is_replaced)| *is_replaced);
-        state.backoff_until.extend(replaced.map(|(id, _)| (id, now + RELEASE_DELAY)));
+        state.backoff_until.extend(replaced.map(|(id, _)| (id, now + RESTART_DELAY_AFTER_RELEASE)));
         state.backoff_until.retain(|id, until| *until > now && assigned.contains_key(id));
-        self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_TTL);
+        self.prepared.lock().retain(|_, (since, _)| now < *since + PREPARED_STORE_TTL);
         let mut status = HostStatus::default();
         for (id, shard) in assigned {
             if state.running.contains_key(&id) || state.backoff_until.contains_key(&id) {
@@ -284,7 +284,7 @@ impl ShardHost {
     /// Stops serving these shards so that another broker can take them over. Requests in progress are completed first.
     pub(crate) async fn release(&self, shards: &[ShardId]) {
         let state = &mut *self.state.lock().await;
-        let until = self.env.clock.monotonic() + RELEASE_DELAY;
+        let until = self.env.clock.monotonic() + RESTART_DELAY_AFTER_RELEASE;
         state.backoff_until.extend(shards.iter().map(|id| (*id, until)));
         self.stop(state, shards.iter().copied()).await;
     }
@@ -359,7 +359,7 @@ impl ShardHost {
             _ => Epoch(0),
         };
         let replication = store.replication.clone();
-        let (recent_writes, permit) = (self.recent_writes.clone(), self.permit(&store));
+        let (recent_writes, permit) = (self.recent_writes.clone(), self.takeover_permit(&store));
         let config = ShardConfig { recent_writes, permit, ..self.shard_config(id, above) };
         let shard = Shard::start(self.env.clone(), store, config, filler);
         ShardHandle::Partitions(PartitionShard { shard, view, replication })
@@ -367,7 +367,7 @@ impl ShardHost {
 
     fn start_group_shard(&self, id: ShardId, store: ShardStore) -> ShardHandle {
         let (image, view) = Image::new();
-        let config = ShardConfig { permit: self.permit(&store), ..self.shard_config(id, Epoch(0)) };
+        let config = ShardConfig { permit: self.takeover_permit(&store), ..self.shard_config(id, Epoch(0)) };
         let shard = Shard::start(self.env.clone(), store, config, view);
         let config = self.settings.groups.clone();
         ShardHandle::Groups(GroupShard::start(self.env.clone(), shard, image, config, &self.local_shards))

@@ -18,10 +18,10 @@ use crate::{
 /// The timeout of a registration call to the controller.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// An unresponsive controller is considered alive if shard 0 advances within this time.
-const LIVENESS_WAIT: Duration = Duration::from_secs(2);
+const CONTROLLER_PROGRESS_WAIT: Duration = Duration::from_secs(2);
 /// If all brokers start at the same time, each waits this much longer than the previous one before it tries to become the controller.
-const ELECTION_TURN: Duration = Duration::from_millis(1500);
-const TURN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const ELECTION_STAGGER: Duration = Duration::from_millis(1500);
+const STAGGER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a broker waits for another broker with the same id to be fenced.
 const ID_TAKEN_WAIT_MAX: Duration = Duration::from_secs(8);
 /// The shortest and longest wait after a lost race for shard 0. The wait grows with the attempt's duration, not with failures.
@@ -32,7 +32,7 @@ const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// The timeout of a connection attempt that only checks whether the last controller still listens.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of shards that groups are spread over when the store is shared.
-const GROUP_SHARDS: usize = 4;
+const GROUP_SHARD_COUNT: usize = 4;
 
 /// The reason why a broker can't join its cluster.
 #[derive(Debug, thiserror::Error)]
@@ -132,7 +132,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
         listeners: settings.listeners.clone(),
     };
     let (image, _) = Image::new();
-    let mut election_at = env.clock.monotonic() + ELECTION_TURN * settings.turn;
+    let mut election_at = env.clock.monotonic() + ELECTION_STAGGER * settings.turn;
     let role = loop {
         registration.id = settings.id.unwrap_or(-1);
         let previous = match find_controller(&env, &*stores, &registration).await? {
@@ -142,7 +142,7 @@ pub async fn join(env: Env, stores: Arc<dyn Stores>, settings: Settings) -> Resu
                 break Role::Follower(follower);
             }
             ControllerSearch::NotFound { .. } if env.clock.monotonic() < election_at => {
-                sleep(TURN_POLL_INTERVAL).await;
+                sleep(STAGGER_POLL_INTERVAL).await;
                 continue;
             }
             ControllerSearch::NotFound { last: previous } => previous,
@@ -245,7 +245,7 @@ async fn find_controller(
         let peers = Peers::new(env.clone(), me);
         match peers.request(Register, &address, &registration, REGISTER_TIMEOUT).await {
             Ok(Ok(id)) => {
-                read_registration(&mut follower, id, registration.incarnation).await?;
+                replay_to_own_registration(&mut follower, id, registration.incarnation).await?;
                 return Ok(ControllerSearch::Controller(id, Box::new(follower)));
             }
             // The broker with the same id may have stopped a moment ago.
@@ -266,7 +266,7 @@ async fn find_controller(
                     %error,
                     "the controller does not answer; if it runs, check the network, and its peer.host and peer.listen"
                 );
-                sleep(LIVENESS_WAIT).await;
+                sleep(CONTROLLER_PROGRESS_WAIT).await;
                 advance(&mut follower).await?;
                 if follower.next() == seen || planted(Bug::SeizeMetadata) {
                     return nobody(incarnation);
@@ -286,7 +286,7 @@ async fn is_peer_gone(env: &Env, peer: &str, own: &str) -> bool {
 }
 
 /// Replays the metadata up to this broker's registration and no further, because the controller is waiting for its first heartbeat.
-async fn read_registration(
+async fn replay_to_own_registration(
     follower: &mut Follower<Cluster>,
     id: BrokerId,
     incarnation: [u8; 16],
@@ -353,7 +353,7 @@ async fn become_controller(
         cluster.stop().await;
         return Err(error.into());
     }
-    let groups = if stores.are_shared() { GROUP_SHARDS } else { 1 };
+    let groups = if stores.are_shared() { GROUP_SHARD_COUNT } else { 1 };
     let mut commands = Vec::from_iter(known.initial_features());
     if known.id().is_none() {
         // Set the level before initializing, so that a crash between the two can't leave a cluster at another level.

@@ -32,7 +32,7 @@ use crate::{
     Joined,
     calls::{
         CheckStores, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register, Release, ReportReplicas,
-        ReportServing, SendHeartbeat, ServedShard, StoresRespond, Succeed,
+        ReportServing, SendHeartbeat, ServedShard, CheckStoresResponse, Succeed,
     },
     common::MemberContext,
     controller::Controller,
@@ -55,7 +55,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(12);
 /// The delay before a request to leave is retried.
 const LEAVE_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(50));
 /// The delay after the metadata could not be read.
-const LOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
+const METADATA_LOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(500));
 
 /// The state that a member's tasks share.
 struct State {
@@ -74,7 +74,7 @@ impl State {
     }
 
     /// Waits until heartbeats wake this broker anyway, but at most for [`POLL_INTERVAL`].
-    async fn next_period(&self) {
+    async fn wait_for_heartbeat_period(&self) {
         if self.controller().is_some() {
             sleep(phase::until_next(&*self.common.env.clock)).await;
         } else {
@@ -94,12 +94,12 @@ impl State {
         self.common.local_shards.set_metadata_shard(Some(cluster));
         let next = tokio::select! { biased;
             () = self.common.broker.start_controller_tasks() => None,
-            next = controller.watch_stores(&self.common), if self.common.stores.are_shared() => Some(next),
+            next = controller.fence_brokers_without_stores(&self.common), if self.common.stores.are_shared() => Some(next),
         };
         (controller, next)
     }
 
-    fn resign(&self) {
+    fn resign_as_controller(&self) {
         *self.leading.lock() = None;
         self.common.local_shards.set_metadata_shard(None);
         self.common.broker.stop_controller_tasks();
@@ -154,7 +154,7 @@ impl State {
                     (Some(controller), _) => {
                         let reported = timeout(
                             CALL_TIMEOUT,
-                            controller.record_serving(&self.common, self.common.id, unreported),
+                            controller.record_served_shards(&self.common, self.common.id, unreported),
                         )
                         .await;
                         match reported {
@@ -310,7 +310,7 @@ impl Member {
         common.has_left.store(true, Ordering::Relaxed);
         if let Some(controller) = state.controller() {
             let _ = controller.leave(common, common.id).await;
-            state.resign();
+            state.resign_as_controller();
             controller.cluster.stop().await;
             for (_, next) in others {
                 if common.call(Succeed, next, &(), CALL_TIMEOUT).await.is_ok() {
@@ -409,7 +409,7 @@ async fn load_shards(state: &State, cluster: &Shard<Cluster>) -> Result<(), Star
 async fn report_replicas(state: Arc<State>) {
     loop {
         state.report_replicas().await;
-        state.next_period().await;
+        state.wait_for_heartbeat_period().await;
     }
 }
 
@@ -433,7 +433,7 @@ async fn reconcile_shards(state: Arc<State>) {
         tokio::select! { biased;
             _ = changes.changed() => {}
             () = sleep(LOADING_POLL_INTERVAL), if is_loading => {}
-            () = state.next_period(), if !is_loading => {}
+            () = state.wait_for_heartbeat_period(), if !is_loading => {}
         }
     }
 }
@@ -453,7 +453,7 @@ async fn run_roles(
                     None => state.become_controller(cluster).await,
                 };
                 let next = if next.is_some() { next } else { controller.run(common).await };
-                state.resign();
+                state.resign_as_controller();
                 // This broker's shards may be stale until it has contact with the next controller.
                 common.local_shards.set_cut_off(common.stores.are_shared());
                 if let Some(next) = next {
@@ -496,7 +496,7 @@ async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
             Err(error) if error.is_newer() => return Err(FatalError::Unreadable(error)),
             Err(error) => tracing::warn!(%error, "the cluster's metadata can't be read; trying again"),
         }
-        sleep(LOAD_BACKOFF.initial()).await;
+        sleep(METADATA_LOAD_BACKOFF.initial()).await;
     }
 }
 
@@ -535,7 +535,7 @@ impl CallHandler {
             Kind::ReportServing => {
                 let controller = self.controller()?;
                 serve(ReportServing, input, |Repeated(shards)| {
-                    controller.record_serving(common, from, shards)
+                    controller.record_served_shards(common, from, shards)
                 })
                 .await
             }
@@ -544,7 +544,7 @@ impl CallHandler {
                 serve(Leave, input, |()| controller.leave(common, from)).await
             }
             Kind::Release => serve(Release, input, |Repeated(shards)| self.release(shards)).await,
-            Kind::Succeed => serve(Succeed, input, |()| std::future::ready(self.succeed(from))).await,
+            Kind::Succeed => serve(Succeed, input, |()| std::future::ready(self.handle_succession_request(from))).await,
             Kind::Prepare => serve(Prepare, input, |Repeated(shards)| self.prepare(shards)).await,
             Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
             Kind::ReportReplicas => {
@@ -576,7 +576,7 @@ impl CallHandler {
         Ok(tokio::spawn(async move { state.common.host.release(&shards).await }).await?)
     }
 
-    fn succeed(&self, from: BrokerId) -> Result<(), ServeError> {
+    fn handle_succession_request(&self, from: BrokerId) -> Result<(), ServeError> {
         let common = &self.0.common;
         match self.0.controller() {
             Some(_) => {}
@@ -594,8 +594,8 @@ impl CallHandler {
         Ok(())
     }
 
-    async fn check_stores(&self) -> Result<StoresRespond, ServeError> {
-        Ok(StoresRespond(self.0.common.stores.are_reachable().await))
+    async fn check_stores(&self) -> Result<CheckStoresResponse, ServeError> {
+        Ok(CheckStoresResponse(self.0.common.stores.are_reachable().await))
     }
 
     async fn set_replicas(&self, replicas: Vec<(ShardId, Vec<Replica>)>) -> Result<(), ServeError> {

@@ -13,19 +13,19 @@ use tokio::time::timeout;
 use crate::common::MemberContext;
 
 /// How long the disks may take to give up a shard. The request is retried at the next check.
-const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
+const SHARD_GIVE_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Takes the next removal step for each single-replica shard whose disk is leaving or lost.
-pub(crate) async fn remove_shards(
+pub(crate) async fn advance_shard_removals(
     common: &MemberContext,
     cluster: &Shard<Cluster>,
 ) -> Result<(), ShardError> {
     let image = common.local_shards.image.load();
     let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single()).collect();
     for id in singles {
-        let holder = holder_of(&image, id);
+        let holder = sole_replica_broker(&image, id);
         if common.stores.is_given_up(id) || will_never_start(common, &image, id) {
-            remove_lost(common, cluster, id).await?;
+            remove_lost_shard(common, cluster, id).await?;
         } else if let Some(holder) = holder.filter(|holder| common.stores.is_leaving(*holder)) {
             // Mark the broker as leaving, so that it gets no new partitions and no new shard.
             if let Some(broker) = image.broker(holder).filter(|broker| broker.status == BrokerStatus::Live) {
@@ -54,14 +54,14 @@ pub(crate) async fn remove_shards(
     }
     let removed: Vec<ShardId> = image.removed_shards().filter(|id| !common.stores.is_given_up(*id)).collect();
     for id in removed {
-        let _ = timeout(GIVE_UP_TIMEOUT, common.stores.give_up(id)).await;
+        let _ = timeout(SHARD_GIVE_UP_TIMEOUT, common.stores.give_up(id)).await;
     }
     Ok(())
 }
 
 /// Returns the broker with the shard's single replica. Without a replica, returns the shard's home, whose disk gets no new replica while it
 /// is leaving.
-fn holder_of(image: &Cluster, id: ShardId) -> Option<BrokerId> {
+fn sole_replica_broker(image: &Cluster, id: ShardId) -> Option<BrokerId> {
     let home = || image.brokers().map(|known| known.registration.id).find(|broker| id.has_home(*broker));
     image.replicas(id).first().map(|replica| replica.broker).or_else(home)
 }
@@ -75,7 +75,7 @@ fn will_never_start(common: &MemberContext, image: &Cluster, id: ShardId) -> boo
     is_gone && image.shard(id).is_some_and(|shard| shard.epoch == Epoch(0))
 }
 
-async fn remove_lost(
+async fn remove_lost_shard(
     common: &MemberContext,
     cluster: &Shard<Cluster>,
     id: ShardId,

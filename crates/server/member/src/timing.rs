@@ -3,7 +3,7 @@
 //! Wake-ups are most of an idle broker's cost, so the controller's periodic work is aligned with the phase that all brokers share; see
 //! [`klamm_peer::phase`].
 //!
-//! Invariant: checks are at least [`TICK`] apart, and anything urgent is checked within one `TICK`.
+//! Invariant: checks are at least [`URGENT_CHECK_INTERVAL`] apart, and anything urgent is checked within one `URGENT_CHECK_INTERVAL`.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::fenced::ABSENT_AFTER;
 /// intervals.
 pub(crate) const PERIOD: Duration = klamm_peer::phase::PERIOD;
 /// The shortest heartbeat silence, or wait for a store, on which the controller acts.
-pub(crate) const SUSPECT_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const SUSPECT_BROKER_AFTER: Duration = Duration::from_secs(1);
 /// The interval between the controller's checks while something is urgent.
-pub(crate) const TICK: Duration = Duration::from_millis(100);
+pub(crate) const URGENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The facts that decide how soon the controller checks the cluster again.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Urgency {
+pub(crate) struct CheckUrgency {
     /// The longest time since the last contact with a live broker.
     pub(crate) silence: Duration,
     /// The longest time that a broker has been waiting for its stores.
@@ -30,13 +30,13 @@ pub(crate) struct Urgency {
 
 /// Returns the time until the controller's next check, or zero if it is due. The previous check ended at `last`, and `phase` is the first
 /// shared wake-up after that.
-pub(crate) fn until_check(last: Duration, phase: Duration, now: Duration, urgency: Urgency) -> Duration {
-    let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT_AFTER {
+pub(crate) fn time_until_next_check(last: Duration, phase: Duration, now: Duration, urgency: CheckUrgency) -> Duration {
+    let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT_BROKER_AFTER {
         now
     } else {
-        phase.min(now + SUSPECT_AFTER.saturating_sub(urgency.silence))
+        phase.min(now + SUSPECT_BROKER_AFTER.saturating_sub(urgency.silence))
     };
-    needed.max(last + TICK).saturating_sub(now)
+    needed.max(last + URGENT_CHECK_INTERVAL).saturating_sub(now)
 }
 
 /// The interval of the controller's keepalive writes to shard 0 while a silent or fenced broker may come back. A broker that can reach only
@@ -108,8 +108,8 @@ mod tests {
         ];
         for (case, times, is_unsettled, wait) in cases {
             let [last, now, silence, store_wait] = times.map(ms);
-            let urgency = Urgency { silence, store_wait, is_unsettled };
-            assert_eq!(until_check(last, ms(5200), now, urgency), ms(wait), "{case}");
+            let urgency = CheckUrgency { silence, store_wait, is_unsettled };
+            assert_eq!(time_until_next_check(last, ms(5200), now, urgency), ms(wait), "{case}");
         }
     }
 }

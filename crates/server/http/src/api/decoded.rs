@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     Path, Query,
-    records::{self, BYTES_MAX, Page},
+    records::{self, RESPONSE_BYTES_MAX, Page},
     schemas,
 };
 use crate::{caller::AnyCaller, problem::Problem};
@@ -115,11 +115,11 @@ pub(super) async fn read_decoded(
     for record @ Record { offset, .. } in &records {
         let is_late = !response.records.is_empty() && client.env().clock.monotonic() >= deadline;
         // Check the size again here, because JSON is larger than the data that it was decoded from.
-        if bytes >= BYTES_MAX || is_late {
+        if bytes >= RESPONSE_BYTES_MAX || is_late {
             response.next = *offset;
             break;
         }
-        let decoded = schemas::off_io_threads(decoder.decode(record)).await?;
+        let decoded = schemas::decode_off_io_threads(decoder.decode(record)).await?;
         response.undecoded += usize::from(!decoded.failures.is_empty());
         let json = decoded.into_json(&of);
         bytes += json.len();

@@ -14,7 +14,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{Body, Path, Query, page::Page};
 use crate::{
     caller::{AnyCaller, Caller},
-    console::read_only::Guard,
+    console::read_only::ReadOnlyGuard,
     problem::Problem,
 };
 
@@ -238,7 +238,7 @@ pub(super) async fn list(
         all.retain(|group| group.id.to_lowercase().contains(&search));
     }
     all.sort_by(|a, b| a.id.cmp(&b.id));
-    let mut summaries = summaries::Summaries::new(&caller, &client, topic.as_deref())?;
+    let mut summaries = summaries::GroupSummaries::new(&caller, &client, topic.as_deref())?;
     if topic.is_some() {
         summaries.load(&all).await?;
         all.retain(|group| summaries.has_offsets(&group.id));
@@ -250,7 +250,7 @@ pub(super) async fn list(
         if topic.is_none() {
             summaries.load(&groups).await?;
         }
-        Box::pin(summaries.complete(&groups)).await?;
+        Box::pin(summaries.load_missing_details(&groups)).await?;
     }
     let listed = |group: klamm_client::ListedGroup| Listed {
         members: summaries.members(&group.id).filter(|_| details),
@@ -347,7 +347,7 @@ pub(super) async fn delete(
 pub(super) async fn reset(
     AnyCaller(caller): AnyCaller,
     Path(name): Path<String>,
-    Extension(guard): Extension<Guard>,
+    Extension(guard): Extension<ReadOnlyGuard>,
     Body(reset): Body<Reset>,
 ) -> Result<Json<Changes>, Problem> {
     guard.check(reset.execute)?;

@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{Body, Path, Query};
 use crate::{
     caller::Caller,
-    problem::{Problem, SourceProblem},
+    problem::{Problem, MirrorSourceProblem},
 };
 
 /// All mirrors.
@@ -84,7 +84,7 @@ pub(super) async fn show_mirror(
 
 /// Start a mirror, or replace its settings; the brokers connect to the source
 #[utoipa::path(put, path = "/api/v1/mirrors/{name}", tag = "mirrors", params(("name" = String, Path), Start),
-    request_body = Settings, responses((status = 200, body = Plan), Problem, SourceProblem))]
+    request_body = Settings, responses((status = 200, body = Plan), Problem, MirrorSourceProblem))]
 pub(super) async fn start_mirror(
     caller: Caller,
     Path(name): Path<String>,
@@ -114,7 +114,7 @@ pub(super) async fn stop_mirror(caller: Caller, Path(name): Path<String>) -> Res
 
 /// Start comparing a mirror's records with the source's
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/verification", tag = "mirrors", params(("name" = String, Path)),
-    request_body = Verify, responses((status = 200, body = Verification), Problem, SourceProblem))]
+    request_body = Verify, responses((status = 200, body = Verification), Problem, MirrorSourceProblem))]
 pub(super) async fn verify_mirror(
     caller: Caller,
     Path(name): Path<String>,
@@ -135,7 +135,7 @@ pub(super) async fn show_verification(
 
 /// Make a mirror's topics writable, unless the response lists obstacles
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/promotion", tag = "mirrors", params(("name" = String, Path)),
-    request_body = Promote, responses((status = 200, body = Promotion), Problem, SourceProblem))]
+    request_body = Promote, responses((status = 200, body = Promotion), Problem, MirrorSourceProblem))]
 pub(super) async fn promote_mirror(
     caller: Caller,
     Path(name): Path<String>,

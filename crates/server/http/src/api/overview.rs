@@ -1,7 +1,7 @@
 //! `/api/v1/overview`: a summary of the whole cluster, built from its brokers' snapshots.
 //!
 //! Contract: only topics and groups that the caller may describe are counted. Nothing is cached between calls, and the wait for any broker
-//! is limited to [`WAIT_MAX`].
+//! is limited to [`SNAPSHOT_TIMEOUT`].
 
 mod health;
 mod lag;
@@ -23,7 +23,7 @@ use self::types::{
 use crate::{caller::Caller, problem::Problem};
 
 /// A broker that takes longer than this to send its snapshot is reported as unresponsive.
-const WAIT_MAX: Duration = Duration::from_millis(1500);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// A broker's snapshot, or the broker's state and the reason why it sent none.
 type SnapshotResult = Result<Snapshot, (BrokerState, String)>;
@@ -42,7 +42,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
             ..Options::default()
         };
         let client = Client::new(broker.in_process_env(principal.clone(), from), options);
-        calls.spawn(async move { (id, poll(&client, id).await) });
+        calls.spawn(async move { (id, fetch_snapshot(&client, id).await) });
     }
     let own = broker.snapshot(principal, from).await;
     let mut polled: BTreeMap<_, _> = calls.join_all().await.into_iter().collect();
@@ -56,7 +56,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
         .collect();
     let members = std::mem::take(&mut topology.members);
     let brokers: Vec<_> =
-        members.into_iter().map(|member| describe(polled.remove(&member.id), member)).collect();
+        members.into_iter().map(|member| broker_overview(polled.remove(&member.id), member)).collect();
     let is_silent = |one: &BrokerOverview| one.metrics.is_none() && one.state != BrokerState::Gone;
     Json(Overview {
         health: health::assess(&topology, &brokers, storage_faults),
@@ -83,18 +83,18 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
     })
 }
 
-async fn poll(client: &Client, id: i32) -> SnapshotResult {
-    let call = Box::pin(client.call_extension(id, snapshot::API, Vec::new(), 2 * WAIT_MAX));
-    match tokio::time::timeout(WAIT_MAX, call).await {
+async fn fetch_snapshot(client: &Client, id: i32) -> SnapshotResult {
+    let call = Box::pin(client.call_extension(id, snapshot::API, Vec::new(), 2 * SNAPSHOT_TIMEOUT));
+    match tokio::time::timeout(SNAPSHOT_TIMEOUT, call).await {
         Ok(Ok(Some(response))) => snapshot::decode(&response)
             .map_err(|code| (BrokerState::Unknown, format!("it sent no metrics: {}", code.name()))),
         Ok(Ok(None)) => Err((BrokerState::Unknown, "its release sends no metrics; upgrade it".to_owned())),
         Ok(Err(error)) => Err((BrokerState::Unresponsive, error.to_string())),
-        Err(_) => Err((BrokerState::Unresponsive, format!("no response within {} ms", WAIT_MAX.as_millis()))),
+        Err(_) => Err((BrokerState::Unresponsive, format!("no response within {} ms", SNAPSHOT_TIMEOUT.as_millis()))),
     }
 }
 
-fn describe(polled: Option<SnapshotResult>, member: Member) -> BrokerOverview {
+fn broker_overview(polled: Option<SnapshotResult>, member: Member) -> BrokerOverview {
     let (state, reasons, metrics) = match polled {
         None => (BrokerState::Gone, vec!["it has stopped, or sends no heartbeats".to_owned()], None),
         Some(Err((state, reason))) => (state, vec![reason], None),

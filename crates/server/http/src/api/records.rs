@@ -18,7 +18,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::{
     Body, Path, Query,
     page::validate_limit,
-    schemas::{Encode, object},
+    schemas::{Encode, deserialize_optional_object},
 };
 use crate::{
     caller::{AnyCaller, Caller},
@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// A response takes no more records once they total this many bytes.
-pub(super) const BYTES_MAX: usize = 8 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 8 << 20;
 
 /// The maximum body size of a request that writes records. A record of 20 MiB fits when encoded in Base64.
 pub(super) const BODY_BYTES_MAX: usize = 32 << 20;
@@ -37,7 +37,7 @@ const ENCODED_BYTES_MAX: usize = 256 << 20;
 /// The time limit for encoding a request's records. Time spent waiting for other clients' jobs is not counted.
 const ENCODE_TIME_MAX: Duration = Duration::from_secs(30);
 /// Parsing yields to other requests after this time.
-const PARSE_SLICE: Duration = Duration::from_millis(10);
+const PARSE_TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// A partition with unread records is assumed to have no leader after this many consecutive empty fetches of half a second each.
 const EMPTY_FETCHES_MAX: u32 = 10;
@@ -104,17 +104,17 @@ pub(super) struct Read {
 pub(super) struct New {
     /// The records.
     #[schema(value_type = Vec<Write>)]
-    #[serde(deserialize_with = "bounded")]
+    #[serde(deserialize_with = "deserialize_bounded_records")]
     records: Vec<Box<RawValue>>,
     /// The schemas that keys and values are encoded with.
-    #[serde(default, deserialize_with = "object")]
+    #[serde(default, deserialize_with = "deserialize_optional_object")]
     encode: Option<Encode>,
 }
 
 /// Deserializes a list of up to [`RECORDS_MAX`] records.
-fn bounded<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D::Error> {
-    struct Bounded;
-    impl<'de> de::Visitor<'de> for Bounded {
+fn deserialize_bounded_records<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D::Error> {
+    struct BoundedRecordsVisitor;
+    impl<'de> de::Visitor<'de> for BoundedRecordsVisitor {
         type Value = Vec<Box<RawValue>>;
 
         fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -134,7 +134,7 @@ fn bounded<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Box<RawValue>>, D:
             Ok(records)
         }
     }
-    input.deserialize_seq(Bounded)
+    input.deserialize_seq(BoundedRecordsVisitor)
 }
 
 /// A record to write. Give a key or value that is not valid UTF-8 as `key_base64` or `value_base64`.
@@ -219,7 +219,7 @@ pub(super) async fn page(caller: &Caller, of: &TopicPartition, query: ReadQuery)
     let offset = async |at| Ok::<_, Problem>(client.offsets(&all, at, !query.uncommitted).await?[of]);
     let mut next = match (query.offset, query.time) {
         (Some(back), _) if back < 0 => {
-            client.offsets_of_last(&all, back.unsigned_abs(), isolation, BYTES_MAX).await?[of]
+            client.offsets_of_last(&all, back.unsigned_abs(), isolation, RESPONSE_BYTES_MAX).await?[of]
         }
         (Some(first), _) => first.max(offset(At::Earliest).await?),
         (None, Some(ms)) => offset(At::Time(ms)).await?,
@@ -228,8 +228,8 @@ pub(super) async fn page(caller: &Caller, of: &TopicPartition, query: ReadQuery)
     let end = offset(At::Latest).await?;
     let (mut records, mut bytes, mut idle) = (Vec::new(), 0, 0);
     let mut fetcher = Fetcher::new(client, isolation, BTreeMap::from([(of.clone(), next)])).only(filter);
-    fetcher.limit(BYTES_MAX);
-    while next < end && records.len() < limit && bytes < BYTES_MAX {
+    fetcher.limit(RESPONSE_BYTES_MAX);
+    while next < end && records.len() < limit && bytes < RESPONSE_BYTES_MAX {
         let polled = fetcher.poll().await?;
         idle = if polled.is_empty() { idle + 1 } else { 0 };
         if idle > EMPTY_FETCHES_MAX {
@@ -245,7 +245,7 @@ pub(super) async fn page(caller: &Caller, of: &TopicPartition, query: ReadQuery)
         for fetched in polled {
             next = fetched.next;
             for record in &fetched.records {
-                if records.len() == limit || bytes >= BYTES_MAX {
+                if records.len() == limit || bytes >= RESPONSE_BYTES_MAX {
                     next = record.offset;
                     break;
                 }
@@ -273,7 +273,7 @@ pub(super) async fn produce(
     };
     // Parse all records before writing any, so that an invalid one fails the whole request.
     let mut records =
-        parse_all(new.records, &encoders, ENCODED_BYTES_MAX, || client.env().clock.monotonic()).await?;
+        parse_and_encode_records(new.records, &encoders, ENCODED_BYTES_MAX, || client.env().clock.monotonic()).await?;
     for (record, _) in records.iter_mut().filter(|(record, _)| record.timestamp_ms == -1) {
         record.timestamp_ms = now_ms;
     }
@@ -297,7 +297,7 @@ pub(super) async fn produce(
 }
 
 /// Parses and encodes records, and returns each with its partition. Encoding runs off the I/O threads. `now` reads the monotonic clock.
-async fn parse_all(
+async fn parse_and_encode_records(
     texts: Vec<Box<RawValue>>,
     encoders: &Encoders,
     bytes_max: usize,
@@ -321,7 +321,7 @@ async fn parse_all(
                 }
                 records.push((record, partition));
                 let elapsed = now().saturating_sub(started);
-                if elapsed >= PARSE_SLICE {
+                if elapsed >= PARSE_TIME_SLICE {
                     spent += elapsed;
                     break;
                 }
@@ -351,8 +351,8 @@ async fn the_time_limit_holds_across_slices() {
     let ticks = std::cell::Cell::new(0);
     let now = || Duration::from_secs(16) * ticks.replace(ticks.get() + 1);
     let encoders = Encoders::default();
-    assert!(parse_all(texts(2), &encoders, usize::MAX, now).await.is_ok());
-    let (_, why) = parse_all(texts(3), &encoders, usize::MAX, now).await.unwrap_err().into_parts();
+    assert!(parse_and_encode_records(texts(2), &encoders, usize::MAX, now).await.is_ok());
+    let (_, why) = parse_and_encode_records(texts(3), &encoders, usize::MAX, now).await.unwrap_err().into_parts();
     assert!(why.starts_with("record 2: a request's records may take 30s"), "{why}");
 }
 
@@ -362,12 +362,12 @@ async fn the_byte_limit_holds_across_slices() {
     let text = || RawValue::from_string(format!(r#"{{"value":"{}"}}"#, "x".repeat(1000))).unwrap();
     // Each record uses up one time slice.
     let ticks = std::cell::Cell::new(0);
-    let now = || PARSE_SLICE * ticks.replace(ticks.get() + 1);
+    let now = || PARSE_TIME_SLICE * ticks.replace(ticks.get() + 1);
     let encoders = Encoders::default();
-    let parsed = parse_all(vec![text(), text()], &encoders, 2500, now).await;
+    let parsed = parse_and_encode_records(vec![text(), text()], &encoders, 2500, now).await;
     assert_eq!(parsed.map(|records| records.len()).map_err(Problem::into_parts), Ok(2));
     let (status, why) =
-        parse_all(vec![text(), text(), text()], &encoders, 2500, now).await.unwrap_err().into_parts();
+        parse_and_encode_records(vec![text(), text(), text()], &encoders, 2500, now).await.unwrap_err().into_parts();
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(why.starts_with("record 2: a request's records may have 2500 bytes"), "{why}");
 }

@@ -26,9 +26,9 @@ pub(super) const DECODE_TIME_MAX: Duration = Duration::from_secs(10);
 #[serde(deny_unknown_fields)]
 #[schema(as = Encoding)]
 pub(super) struct Encode {
-    #[serde(default, deserialize_with = "object")]
+    #[serde(default, deserialize_with = "deserialize_optional_object")]
     key: Option<Choice>,
-    #[serde(default, deserialize_with = "object")]
+    #[serde(default, deserialize_with = "deserialize_optional_object")]
     value: Option<Choice>,
 }
 
@@ -47,7 +47,7 @@ struct Choice {
 }
 
 /// Deserializes a JSON object or null. By default, serde would also accept a struct's fields as an array.
-pub(super) fn object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+pub(super) fn deserialize_optional_object<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
     let members = Option::<Map<String, Value>>::deserialize(input)?;
@@ -64,7 +64,7 @@ pub(super) fn registry(caller: &Caller) -> RegistryClient {
 
 /// Decodes one record off the I/O threads. With a cached schema, that is a single offloaded job. Otherwise the job ends when the registry
 /// is called, so that a slow registry delays no other job.
-pub(super) async fn off_io_threads<T>(decoding: impl Future<Output = T>) -> T {
+pub(super) async fn decode_off_io_threads<T>(decoding: impl Future<Output = T>) -> T {
     let mut decoding = Box::pin(decoding);
     match klamm_env::offload(|| decoding.as_mut().poll(&mut Context::from_waker(Waker::noop()))).await {
         Poll::Ready(decoded) => decoded,
@@ -96,7 +96,7 @@ async fn decoding_leaves_the_only_worker_to_other_tasks() {
         tokio::spawn(async move { sender.send(()) });
         receiver.recv_timeout(Duration::from_secs(60)).is_ok()
     };
-    let decoding = off_io_threads(async move {
+    let decoding = decode_off_io_threads(async move {
         let before_fetch = wait_for_another_task();
         tokio::time::sleep(Duration::from_millis(5)).await;
         (before_fetch, wait_for_another_task())

@@ -63,7 +63,7 @@ enum Credentials {
 #[utoipa::path(get, path = "/api/v1/session", tag = "session", responses((status = 200, body = Session), Problem))]
 pub(super) async fn show_session(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let identity = admit(&app, &head).await?;
-    Ok(describe(&app, identity.as_ref()).into_response())
+    Ok(session_response(&app, identity.as_ref()).into_response())
 }
 
 /// Log in, and get a cookie that is valid on every broker
@@ -91,7 +91,7 @@ pub(super) async fn begin_session(
         // Ignore a failure, because a login must work without a controller. The browser drops the replaced session in any case.
         let _ = broker.end_session(&replaced, address).await;
     }
-    Ok((AppendHeaders(set_cookies), describe(&app, Some(&identity))).into_response())
+    Ok((AppendHeaders(set_cookies), session_response(&app, Some(&identity))).into_response())
 }
 
 /// Log out
@@ -122,7 +122,7 @@ async fn admit(app: &AppState, head: &Parts) -> Result<Option<Identity>, Problem
     Ok(identity)
 }
 
-fn describe(app: &AppState, identity: Option<&Identity>) -> impl IntoResponse + use<> {
+fn session_response(app: &AppState, identity: Option<&Identity>) -> impl IntoResponse + use<> {
     let logins = &app.console.logins;
     let (broker, principal) = (&app.broker, identity.map(|identity| &identity.principal));
     let may = |operation, resource: Resource<'_>| {

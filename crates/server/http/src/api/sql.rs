@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 use super::{Body, Path};
-use crate::{AppState, console::read_only::Guard, problem::Problem};
+use crate::{AppState, console::read_only::ReadOnlyGuard, problem::Problem};
 
 /// The state of the SQL routes.
 #[derive(Clone)]
@@ -57,7 +57,7 @@ pub(super) struct SqlRequest {
 pub(super) async fn run(
     State(app): State<AppState>,
     Extension(identity): Extension<Identity>,
-    Extension(guard): Extension<Guard>,
+    Extension(guard): Extension<ReadOnlyGuard>,
     Body(request): Body<SqlRequest>,
 ) -> Result<Response, Problem> {
     let sql = app.sql.ok_or_else(|| Problem::not_found("this broker serves no SQL: sql.enable is false"))?;
@@ -98,12 +98,12 @@ impl From<Error> for Problem {
     }
 }
 
-pub(super) async fn page(app: State<AppState>) -> Result<Response, Problem> {
-    file(app, Path("index.html".to_owned())).await
+pub(super) async fn serve_engine_page(app: State<AppState>) -> Result<Response, Problem> {
+    serve_engine_file(app, Path("index.html".to_owned())).await
 }
 
 /// Serves a file of the SQL engine for browsers. The files are stored compressed, because every browser that can run them accepts gzip.
-pub(super) async fn file(State(app): State<AppState>, Path(name): Path<String>) -> Result<Response, Problem> {
+pub(super) async fn serve_engine_file(State(app): State<AppState>, Path(name): Path<String>) -> Result<Response, Problem> {
     let hint =
         "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
     let folder = app.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The maximum page size when details are requested.
-const DETAILS_MAX: usize = 100;
+const DETAILED_PAGE_SIZE_MAX: usize = 100;
 /// The time limit for a topic's details, so that an unresponsive broker does not hold up the list.
 const DETAILS_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -96,9 +96,9 @@ pub(super) async fn list(
     Query(selection): Query<Selection>,
 ) -> Result<Json<Topics>, Problem> {
     let Selection { after, limit, search, details } = selection;
-    if let Some(limit) = limit.filter(|limit| details && *limit > DETAILS_MAX) {
+    if let Some(limit) = limit.filter(|limit| details && *limit > DETAILED_PAGE_SIZE_MAX) {
         return Err(Problem::bad_request(format!(
-            "limit is {limit}; expected 1 to {DETAILS_MAX} with details"
+            "limit is {limit}; expected 1 to {DETAILED_PAGE_SIZE_MAX} with details"
         )));
     }
     let metadata = caller.client().refresh(None, false).await?;
@@ -107,7 +107,7 @@ pub(super) async fn list(
     let found: Vec<_> = metadata.topics.values().filter(matches).collect();
     let total = details.then_some(found.len());
     let (page, next) = Page { after, limit }.of(found, |topic| &topic.name)?;
-    let mut described = if details { describe(&caller, &metadata, &page).await? } else { BTreeMap::new() };
+    let mut described = if details { fetch_topic_details(&caller, &metadata, &page).await? } else { BTreeMap::new() };
     let listed = |topic: &Topic| Listed {
         name: topic.name.clone(),
         internal: topic.internal,
@@ -118,7 +118,7 @@ pub(super) async fn list(
 }
 
 /// Returns the details of these topics, by name. The caller must be authorized to describe them.
-async fn describe(
+async fn fetch_topic_details(
     caller: &Caller,
     metadata: &Metadata,
     topics: &[&Topic],

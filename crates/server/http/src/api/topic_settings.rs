@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The timeout of a request for partition sizes.
-const STORAGE_TIMEOUT: Duration = Duration::from_secs(10);
+const PARTITION_SIZES_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A key of a topic's configuration.
 #[derive(Serialize, ToSchema)]
@@ -107,7 +107,7 @@ pub(super) fn storage_client(caller: &Caller) -> Client {
     let options = Options {
         bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
         client_id: CLIENT_ID.to_owned(),
-        timeout: STORAGE_TIMEOUT,
+        timeout: PARTITION_SIZES_TIMEOUT,
         ..Options::default()
     };
     Client::new(caller.app.broker.in_process_env(Principal::program(), caller.identity.address.ip()), options)

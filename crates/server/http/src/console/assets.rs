@@ -28,10 +28,10 @@ static FILES: [(&str, Asset); 4] = [
 struct Asset {
     media_type: &'static str,
     bytes: &'static [u8],
-    prepared: OnceLock<Prepared>,
+    prepared: OnceLock<EtagAndGzip>,
 }
 
-struct Prepared {
+struct EtagAndGzip {
     /// The ETag, in quotes. It is sent as a weak ETag, so that it is valid for both encodings.
     tag: String,
     gzip: Vec<u8>,
@@ -42,16 +42,16 @@ impl Asset {
         Self { media_type, bytes, prepared: OnceLock::new() }
     }
 
-    fn prepare(&self) -> Prepared {
+    fn prepare(&self) -> EtagAndGzip {
         let mut hasher = DefaultHasher::new();
         hasher.write(self.bytes);
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let gzip = encoder.write_all(self.bytes).and_then(|()| encoder.finish());
-        Prepared { tag: format!("\"{:016x}\"", hasher.finish()), gzip: gzip.expect("it writes to memory") }
+        EtagAndGzip { tag: format!("\"{:016x}\"", hasher.finish()), gzip: gzip.expect("it writes to memory") }
     }
 
     fn respond(&'static self, request: &HeaderMap) -> Response {
-        let Prepared { tag, gzip } = self.prepared.get_or_init(|| self.prepare());
+        let EtagAndGzip { tag, gzip } = self.prepared.get_or_init(|| self.prepare());
         let weak_tag = format!("W/{tag}");
         let headers = [
             (header::ETAG, weak_tag.as_str()),
@@ -63,11 +63,11 @@ impl Asset {
             (header::REFERRER_POLICY, "same-origin"),
         ];
         let media_type = [(header::CONTENT_TYPE, self.media_type)];
-        if items(request, header::IF_NONE_MATCH)
+        if header_items(request, header::IF_NONE_MATCH)
             .any(|known| known == "*" || known.trim_start_matches("W/") == tag)
         {
             (StatusCode::NOT_MODIFIED, headers).into_response()
-        } else if accepts(request, header::ACCEPT_ENCODING, "gzip") {
+        } else if header_accepts(request, header::ACCEPT_ENCODING, "gzip") {
             (headers, media_type, [(header::CONTENT_ENCODING, "gzip")], gzip.as_slice()).into_response()
         } else {
             (headers, media_type, self.bytes).into_response()
@@ -79,7 +79,7 @@ impl Asset {
 pub(super) fn respond(path: &str, request: &HeaderMap) -> Option<Response> {
     match path {
         // Clients that don't accept HTML get the schema registry's root.
-        "/" => accepts(request, header::ACCEPT, "text/html").then(|| INDEX.respond(request)),
+        "/" => header_accepts(request, header::ACCEPT, "text/html").then(|| INDEX.respond(request)),
         "/console" => Some(Redirect::temporary("./").into_response()),
         "/console/" => Some(Redirect::temporary("../").into_response()),
         _ => file(path).map(|asset| asset.respond(request)),
@@ -97,17 +97,17 @@ fn file(path: &str) -> Option<&'static Asset> {
 }
 
 /// Returns the items of a comma-separated header.
-fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+fn header_items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
     let lines = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
 /// Returns whether the header lists `wanted` with a weight other than 0.
-fn accepts(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+fn header_accepts(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
     let is_refusal = |parameter: &str| {
         parameter.strip_prefix("q=").is_some_and(|weight| weight.trim_matches(['0', '.']).is_empty())
     };
-    items(headers, name).any(|item| {
+    header_items(headers, name).any(|item| {
         let mut parts = item.split(';').map(str::trim);
         parts.next().is_some_and(|name| name.eq_ignore_ascii_case(wanted)) && !parts.any(is_refusal)
     })

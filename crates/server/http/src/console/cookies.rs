@@ -4,11 +4,11 @@
 
 use axum::http::{HeaderMap, HeaderName, header};
 
-const PART_BYTES: usize = 3800;
+const COOKIE_PART_BYTES: usize = 3800;
 /// The maximum number of cookies for one session, which must fit into the 64 KiB of a request's headers.
-const PARTS_MAX: usize = 12;
+const COOKIES_PER_SESSION_MAX: usize = 12;
 /// The maximum number of sessions read from one request, because each costs a signature check.
-const SESSIONS_MAX: usize = 8;
+const SESSIONS_PER_REQUEST_MAX: usize = 8;
 
 /// A list of `Set-Cookie` headers.
 pub(crate) type SetCookies = Vec<(HeaderName, String)>;
@@ -26,35 +26,35 @@ impl SessionCookie {
     /// Returns the sessions that a request carries, whether valid or not. A browser sends several if another path or a parent domain also
     /// has one.
     pub(crate) fn read(&self, headers: &HeaderMap) -> Vec<String> {
-        let rest = || (1..PARTS_MAX).map_while(|index| find(headers, &self.part_name(index)));
+        let rest = || (1..COOKIES_PER_SESSION_MAX).map_while(|index| find(headers, &self.part_name(index)));
         let whole = |first: &str| match first.len() {
-            PART_BYTES => rest().fold(first.to_owned(), |session, part| session + part),
+            COOKIE_PART_BYTES => rest().fold(first.to_owned(), |session, part| session + part),
             _ => first.to_owned(),
         };
-        find_all(headers, &self.name).take(SESSIONS_MAX).map(whole).collect()
+        find_all(headers, &self.name).take(SESSIONS_PER_REQUEST_MAX).map(whole).collect()
     }
 
     /// Returns the headers that replace the request's session with `session`, or `None` if it is too large.
     pub(crate) fn replace(&self, session: &str, request: &HeaderMap, is_https: bool) -> Option<SetCookies> {
-        let parts = session.as_bytes().chunks(PART_BYTES).map(String::from_utf8_lossy);
+        let parts = session.as_bytes().chunks(COOKIE_PART_BYTES).map(String::from_utf8_lossy);
         let mut cookies: Vec<_> =
             parts.enumerate().map(|(index, part)| self.set(index, &part, is_https)).collect();
-        let used = Some(cookies.len()).filter(|used| *used <= PARTS_MAX)?;
+        let used = Some(cookies.len()).filter(|used| *used <= COOKIES_PER_SESSION_MAX)?;
         // A single sign-on callback carries no strict cookies, so it can't see a stale next part, which would be appended. Always delete
         // that part.
-        let is_continued = session.len() >= PART_BYTES;
+        let is_continued = session.len() >= COOKIE_PART_BYTES;
         cookies.extend(is_continued.then(|| self.set(used, "; Max-Age=0", is_https)));
-        cookies.extend(self.delete_from(used + usize::from(is_continued), request, is_https));
+        cookies.extend(self.delete_parts_from(used + usize::from(is_continued), request, is_https));
         Some(cookies)
     }
 
     /// Returns the headers that delete the request's session cookies.
     pub(crate) fn delete(&self, request: &HeaderMap, is_https: bool) -> SetCookies {
-        self.delete_from(0, request, is_https)
+        self.delete_parts_from(0, request, is_https)
     }
 
-    fn delete_from(&self, first: usize, request: &HeaderMap, is_https: bool) -> SetCookies {
-        let present = (first..PARTS_MAX)
+    fn delete_parts_from(&self, first: usize, request: &HeaderMap, is_https: bool) -> SetCookies {
+        let present = (first..COOKIES_PER_SESSION_MAX)
             .filter(|index| *index == 0 || find(request, &self.part_name(*index)).is_some());
         present.map(|index| self.set(index, "; Max-Age=0", is_https)).collect()
     }
@@ -95,7 +95,7 @@ pub(crate) fn is_https(has_tls: bool, headers: &HeaderMap) -> bool {
 #[cfg(test)]
 #[test]
 fn long_session_is_split_and_its_parts_are_replaced() {
-    let (cookie, long) = (SessionCookie::new(1), "a".repeat(2 * PART_BYTES + 1));
+    let (cookie, long) = (SessionCookie::new(1), "a".repeat(2 * COOKIE_PART_BYTES + 1));
     let mut request = HeaderMap::new();
     let first = cookie.replace(&long, &HeaderMap::new(), false).unwrap();
     assert!(first.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, false, false, true]));
@@ -105,5 +105,5 @@ fn long_session_is_split_and_its_parts_are_replaced() {
     assert_eq!(cookie.read(&request), [long]);
     let replaced = cookie.replace("short", &request, false).unwrap();
     assert!(replaced.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, true, true]));
-    assert!(cookie.replace(&"a".repeat(PARTS_MAX * PART_BYTES + 1), &request, false).is_none());
+    assert!(cookie.replace(&"a".repeat(COOKIES_PER_SESSION_MAX * COOKIE_PART_BYTES + 1), &request, false).is_none());
 }

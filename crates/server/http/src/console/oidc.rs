@@ -28,12 +28,12 @@ use crate::{
 };
 
 /// The console's URL, relative to the login route and to the callback route.
-const CONSOLE_FROM_LOGIN: &str = "../../../";
-const CONSOLE_FROM_CALLBACK: &str = "../../../../";
+const CONSOLE_URL_RELATIVE_TO_LOGIN: &str = "../../../";
+const CONSOLE_URL_RELATIVE_TO_CALLBACK: &str = "../../../../";
 
 /// How long a user may take to log in at the provider.
-const ATTEMPT_SECONDS: u32 = 600;
-const FRAGMENT_BYTES_MAX: usize = 1500;
+const LOGIN_ATTEMPT_TTL_SECONDS: u32 = 600;
+const URL_FRAGMENT_BYTES_MAX: usize = 1500;
 
 /// An OpenID provider, together with this cluster's client registration there.
 #[async_trait]
@@ -84,7 +84,7 @@ struct CallbackQuery {
 }
 
 pub(crate) fn router() -> Router<AppState> {
-    Router::new().route(OIDC_LOGIN_PATH, get(begin)).route(OIDC_CALLBACK_PATH, get(finish))
+    Router::new().route(OIDC_LOGIN_PATH, get(begin)).route(OIDC_CALLBACK_PATH, get(handle_callback))
 }
 
 async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
@@ -92,22 +92,22 @@ async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Pro
     let fragment = parse_query::<LoginQuery>(Query::try_from_uri(&head.uri)).fragment;
     // Anything but a fragment could send the user to another site.
     let is_fragment = fragment.starts_with('#') && fragment.bytes().all(|byte| byte.is_ascii_graphic());
-    let fragment = if is_fragment && fragment.len() <= FRAGMENT_BYTES_MAX { fragment } else { String::new() };
+    let fragment = if is_fragment && fragment.len() <= URL_FRAGMENT_BYTES_MAX { fragment } else { String::new() };
     let is_https = cookies::is_https(app.has_tls, &head.headers);
     let console =
         provider.console_url().map_or_else(|| console_url(&app, &head.headers, is_https), str::to_owned);
     let (url, attempt) = match provider.begin(&format!("{console}{}", &OIDC_CALLBACK_PATH[1..])).await {
         Ok(begun) => begun,
-        Err(error) => return Ok(failure_page(&error, CONSOLE_FROM_LOGIN)),
+        Err(error) => return Ok(failure_page(&error, CONSOLE_URL_RELATIVE_TO_LOGIN)),
     };
     let name = attempt_cookie_name(&attempt.state);
     let json = serde_json::to_vec(&AttemptCookie { attempt, fragment }).expect("strings are JSON");
-    let value = format!("{}; Max-Age={ATTEMPT_SECONDS}", BASE64_URL_SAFE_NO_PAD.encode(json));
+    let value = format!("{}; Max-Age={LOGIN_ATTEMPT_TTL_SECONDS}", BASE64_URL_SAFE_NO_PAD.encode(json));
     // The callback comes from the provider's site, so a strict cookie would not be sent.
     Ok(redirect(&url, vec![cookies::set_cookie(&name, &value, "Lax", is_https)]))
 }
 
-async fn finish(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
+async fn handle_callback(State(app): State<AppState>, head: Parts) -> Result<Response, Problem> {
     let provider = provider(&app, &head)?;
     let query = parse_query::<CallbackQuery>(Query::try_from_uri(&head.uri));
     let (broker, is_https) = (&app.broker, cookies::is_https(app.has_tls, &head.headers));
@@ -128,9 +128,9 @@ async fn finish(State(app): State<AppState>, head: Parts) -> Result<Response, Pr
     let response = match set_cookies {
         Ok(set_cookies) => {
             let fragment = cookie.map(|cookie| cookie.fragment).filter(|fragment| fragment.starts_with('#'));
-            redirect(&format!("{CONSOLE_FROM_CALLBACK}{}", fragment.unwrap_or_default()), set_cookies)
+            redirect(&format!("{CONSOLE_URL_RELATIVE_TO_CALLBACK}{}", fragment.unwrap_or_default()), set_cookies)
         }
-        Err(error) => failure_page(&error, CONSOLE_FROM_CALLBACK),
+        Err(error) => failure_page(&error, CONSOLE_URL_RELATIVE_TO_CALLBACK),
     };
     Ok((AppendHeaders(used), response).into_response())
 }

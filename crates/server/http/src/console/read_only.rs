@@ -1,7 +1,7 @@
 //! Enforces `http.console=read-only`. This is not access control: a program without the console's cookie and header is unaffected.
 //!
-//! Invariant: an unsafe HTTP method is refused unless [`may_only_read`] lists the route. If the body decides whether a request is a change,
-//! the handler extracts the [`Guard`] extension and calls it.
+//! Invariant: an unsafe HTTP method is refused unless [`post_can_be_read_only`] lists the route. If the body decides whether a request is a change,
+//! the handler extracts the [`ReadOnlyGuard`] extension and calls it.
 
 use axum::http::{Method, StatusCode};
 
@@ -9,11 +9,11 @@ use crate::problem::Problem;
 
 /// Decides whether a request may make changes.
 #[derive(Clone, Copy)]
-pub(crate) struct Guard {
+pub(crate) struct ReadOnlyGuard {
     pub(crate) is_read_only: bool,
 }
 
-impl Guard {
+impl ReadOnlyGuard {
     /// Refuses a change in read-only mode.
     pub(crate) fn check(self, is_change: bool) -> Result<(), Problem> {
         match self.is_read_only && is_change {
@@ -24,12 +24,12 @@ impl Guard {
 
     /// In read-only mode, refuses a request whose method and path show that it is a change.
     pub(crate) fn check_route(self, method: &Method, path: &str) -> Result<(), Problem> {
-        self.check(!(method.is_safe() || method == Method::POST && may_only_read(path)))
+        self.check(!(method.is_safe() || method == Method::POST && post_can_be_read_only(path)))
     }
 }
 
 /// Returns whether a `POST` to this path can be read-only.
-fn may_only_read(path: &str) -> bool {
+fn post_can_be_read_only(path: &str) -> bool {
     let segments: Vec<_> = path.split('/').skip(1).collect();
     matches!(
         segments[..],

@@ -115,7 +115,7 @@ impl<'a> Previewer<'a> {
             Some(reason) => Err(reason.clone()),
             None => {
                 let subject = side.subject(self.topic);
-                match schemas::off_io_threads(Box::pin(self.registry.decode(&subject, bytes, header, None)))
+                match schemas::decode_off_io_threads(Box::pin(self.registry.decode(&subject, bytes, header, None)))
                     .await
                 {
                     Ok(json) => Ok(json),

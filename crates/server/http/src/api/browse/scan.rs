@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use klamm_client::{Client, Error, Fetcher, Filter, Isolation, Record, TopicPartition};
 
 use super::cursor::{Cursor, BACKWARD_WINDOW_OFFSETS_MAX};
-use crate::{api::records::BYTES_MAX, problem::Problem};
+use crate::{api::records::RESPONSE_BYTES_MAX, problem::Problem};
 
 /// The time limit of a step with a filter, after which the step reports its progress.
 const FILTERED_STEP_TIME_MAX: Duration = Duration::from_secs(1);
@@ -159,7 +159,7 @@ impl Scan<'_> {
         let mut fetcher = Fetcher::new(self.client.clone(), self.isolation, positions.clone())
             .only(self.filter.clone())
             .at_once();
-        fetcher.limit(BYTES_MAX);
+        fetcher.limit(RESPONSE_BYTES_MAX);
         let mut round = FetchRoundOutcome::default();
         while !windows.is_empty() && held < BUFFERED_BYTES_MAX && self.now() < deadline {
             let polled = match tokio::time::timeout(deadline.saturating_sub(self.now()), fetcher.poll()).await

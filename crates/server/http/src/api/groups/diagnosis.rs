@@ -29,6 +29,6 @@ pub(crate) async fn diagnose(
 ) -> Result<Json<Diagnosis>, Problem> {
     let client = caller.client();
     let group = describe_group(&caller, &client, &name).await?;
-    let facts = Box::pin(facts::gather(&caller, &client, &name, group)).await?;
+    let facts = Box::pin(facts::gather_facts(&caller, &client, &name, group)).await?;
     Ok(Json(Diagnosis { findings: findings::from_facts(&facts), unchecked: facts.unchecked }))
 }

@@ -1,5 +1,5 @@
 //! Gathers the facts about a group that a diagnosis needs, with the caller's permissions. A missing permission is noted in
-//! `Facts::unchecked`, and is not an error.
+//! `GroupFacts::unchecked`, and is not an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,7 @@ use crate::{caller::Caller, problem::Problem};
 
 /// The facts about a group on which a diagnosis is based.
 #[derive(Default)]
-pub(super) struct Facts {
+pub(super) struct GroupFacts {
     pub(super) state: String,
     pub(super) is_share: bool,
     /// The group epoch, or `None` for a classic group.
@@ -64,14 +64,14 @@ pub(super) struct Transaction {
     pub(super) offsets: Vec<(TopicPartition, i64)>,
 }
 
-pub(super) async fn gather(
+pub(super) async fn gather_facts(
     caller: &Caller,
     client: &Client,
     name: &str,
     group: GroupDetails,
-) -> Result<Facts, Problem> {
+) -> Result<GroupFacts, Problem> {
     let is_share = group.group_type == GroupType::Share;
-    let mut facts = Facts { state: group.state, is_share, epoch: group.epoch, ..Facts::default() };
+    let mut facts = GroupFacts { state: group.state, is_share, epoch: group.epoch, ..GroupFacts::default() };
     let mut used = BTreeMap::<TopicPartition, Position>::new();
     for one in progress(client, name, is_share).await? {
         used.insert(one.of, Position { committed: Some(one.offset), lag: one.lag, ..Position::default() });
@@ -101,7 +101,7 @@ pub(super) async fn gather(
 async fn add_partitions(
     client: &Client,
     mut used: BTreeMap<TopicPartition, Position>,
-    facts: &mut Facts,
+    facts: &mut GroupFacts,
 ) -> Result<(), Problem> {
     let mut topics: Vec<_> = used.keys().map(|of| of.topic.clone()).collect();
     topics.dedup();
@@ -128,7 +128,7 @@ async fn add_partitions(
     Ok(())
 }
 
-async fn add_transactions(caller: &Caller, client: &Client, facts: &mut Facts) -> Result<(), Problem> {
+async fn add_transactions(caller: &Caller, client: &Client, facts: &mut GroupFacts) -> Result<(), Problem> {
     let unstable = facts.partitions.iter().filter(|(_, one)| one.log.is_some_and(|log| log.stable < log.end));
     let topics: BTreeSet<_> = unstable.map(|(of, _)| of.topic.clone()).collect();
     let now_ms = client.env().clock.wall_ms();

@@ -1,4 +1,4 @@
-//! Diagnoses why a group is not making progress. Pure functions turn [`Facts`] into findings, each with a cause, evidence and a remedy.
+//! Diagnoses why a group is not making progress. Pure functions turn [`GroupFacts`] into findings, each with a cause, evidence and a remedy.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,12 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::facts::{Facts, Member, Position, Transaction};
+use super::facts::{GroupFacts, Member, Position, Transaction};
 
 /// The maximum number of evidence lines in a finding. One more line reports how many were omitted.
-const EVIDENCE_MAX: usize = 20;
+const EVIDENCE_LINES_MAX: usize = 20;
 /// Transactions younger than this are normal, because healthy producers have them open all the time.
-const USUAL_TRANSACTION_MS: i64 = 3000;
+const NORMAL_TRANSACTION_AGE_MS_MAX: i64 = 3000;
 
 /// An observed or possible reason why a group is not making progress.
 #[derive(Serialize, ToSchema)]
@@ -64,8 +64,8 @@ struct Open {
 
 impl Finding {
     fn new(cause: Cause, observed: bool, summary: &str, mut evidence: Vec<String>, remedy: &str) -> Self {
-        if evidence.len() > EVIDENCE_MAX {
-            let rest = evidence.split_off(EVIDENCE_MAX).len();
+        if evidence.len() > EVIDENCE_LINES_MAX {
+            let rest = evidence.split_off(EVIDENCE_LINES_MAX).len();
             evidence.push(format!("And {rest} more."));
         }
         let (summary, remedy) = (summary.to_owned(), remedy.to_owned());
@@ -78,11 +78,11 @@ impl Finding {
 }
 
 /// Returns all findings, with the observed ones first.
-pub(super) fn from_facts(facts: &Facts) -> Vec<Finding> {
-    let mut all = Vec::from_iter(offline(facts));
+pub(super) fn from_facts(facts: &GroupFacts) -> Vec<Finding> {
+    let mut all = Vec::from_iter(offline_partition_finding(facts));
     all.extend(facts.transactions.iter().filter_map(|(producer, one)| transaction(facts, *producer, one)));
     all.extend(
-        [rebalance, no_members, unassigned, out_of_range, quota].iter().filter_map(|check| check(facts)),
+        [rebalance_finding, no_members_finding, unassigned_partition_finding, offset_out_of_range_finding, quota_finding].iter().filter_map(|check| check(facts)),
     );
     all.sort_by_key(|finding| !finding.observed);
     all
@@ -90,7 +90,7 @@ pub(super) fn from_facts(facts: &Facts) -> Vec<Finding> {
 
 /// Returns one finding that covers every partition for which `evidence` returns a line, or `None` if there is no such partition.
 fn partition_finding(
-    facts: &Facts,
+    facts: &GroupFacts,
     cause: Cause,
     summary: &str,
     remedy: &str,
@@ -101,14 +101,14 @@ fn partition_finding(
     Some(Finding::new(cause, true, summary, lines, remedy).at(found.first()?.0))
 }
 
-fn offline(facts: &Facts) -> Option<Finding> {
+fn offline_partition_finding(facts: &GroupFacts) -> Option<Finding> {
     let remedy = "Start the brokers that have its replicas.";
     partition_finding(facts, Cause::OfflinePartition, "A partition is offline", remedy, |one| {
         one.log.is_none().then(|| "has no leader".to_owned())
     })
 }
 
-fn transaction(facts: &Facts, producer: i64, open: &Transaction) -> Option<Finding> {
+fn transaction(facts: &GroupFacts, producer: i64, open: &Transaction) -> Option<Finding> {
     let committed = |of| facts.partitions.get(of).and_then(|one| one.committed);
     // The offset just before the transaction may be an earlier transaction's marker, which consumers do not commit past.
     let waiting = open
@@ -116,7 +116,7 @@ fn transaction(facts: &Facts, producer: i64, open: &Transaction) -> Option<Findi
         .iter()
         .find(|(of, first)| committed(of).is_some_and(|at| (first - 1..=*first).contains(&at)));
     let (of, offset) = waiting.or(open.offsets.first())?;
-    let observed = waiting.is_some() && open.age_ms >= USUAL_TRANSACTION_MS;
+    let observed = waiting.is_some() && open.age_ms >= NORMAL_TRANSACTION_AGE_MS_MAX;
     let seconds = open.age_ms / 1000;
     let mut evidence = vec![match (&open.id, open.timeout_ms) {
         (Some(id), Some(timeout)) => {
@@ -149,11 +149,11 @@ fn transaction(facts: &Facts, producer: i64, open: &Transaction) -> Option<Findi
     })
 }
 
-fn is_rebalancing(facts: &Facts) -> bool {
+fn is_rebalancing(facts: &GroupFacts) -> bool {
     matches!(&*facts.state, "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling")
 }
 
-fn rebalance(facts: &Facts) -> Option<Finding> {
+fn rebalance_finding(facts: &GroupFacts) -> Option<Finding> {
     if !is_rebalancing(facts) {
         return None;
     }
@@ -173,11 +173,11 @@ fn rebalance(facts: &Facts) -> Option<Finding> {
     Some(Finding::new(Cause::Rebalance, true, "The group is rebalancing", evidence, remedy))
 }
 
-fn lag(facts: &Facts) -> i64 {
+fn lag(facts: &GroupFacts) -> i64 {
     facts.partitions.values().filter_map(|one| one.lag).sum()
 }
 
-fn no_members(facts: &Facts) -> Option<Finding> {
+fn no_members_finding(facts: &GroupFacts) -> Option<Finding> {
     let lag = lag(facts);
     let evidence = vec![format!("Its state is {}, and its lag is {lag}.", facts.state)];
     let remedy = "Start its consumers, or look in their logs for why they left. Consumers that assign partitions to themselves commit offsets without being members.";
@@ -187,7 +187,7 @@ fn no_members(facts: &Facts) -> Option<Finding> {
         .then(|| Finding::new(Cause::NoMembers, lag > 0, "The group has no members", evidence, remedy))
 }
 
-fn unassigned(facts: &Facts) -> Option<Finding> {
+fn unassigned_partition_finding(facts: &GroupFacts) -> Option<Finding> {
     if facts.members.is_empty() || is_rebalancing(facts) {
         return None;
     }
@@ -206,7 +206,7 @@ fn unassigned(facts: &Facts) -> Option<Finding> {
     )
 }
 
-fn out_of_range(facts: &Facts) -> Option<Finding> {
+fn offset_out_of_range_finding(facts: &GroupFacts) -> Option<Finding> {
     // A share group's start offset follows the log start offset automatically.
     if facts.is_share {
         return None;
@@ -226,7 +226,7 @@ fn out_of_range(facts: &Facts) -> Option<Finding> {
     )
 }
 
-fn quota(facts: &Facts) -> Option<Finding> {
+fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
     let is_behind =
         |one: &Position| one.lag.map_or(one.log.is_some_and(|log| log.start < log.end), |lag| lag > 0);
     if !facts.partitions.values().any(|one| one.is_assigned && is_behind(one)) {
@@ -238,12 +238,12 @@ fn quota(facts: &Facts) -> Option<Finding> {
     let mut limits: Vec<_> = facts
         .quotas
         .iter()
-        .flat_map(|(owner, rates)| rates.iter().map(move |(quota, rate)| (owner, *quota, *rate)))
+        .flat_map(|(owner, rates)| rates.iter().map(move |(quota_finding, rate)| (owner, *quota_finding, *rate)))
         .collect();
     limits.sort_by_key(|(owner, ..)| owner.user.is_some());
-    let set: BTreeSet<_> = limits.iter().map(|(owner, quota, _)| (*owner, *quota)).collect();
-    let line = |&(owner, quota, rate): &(&QuotaOwner, Quota, f64)| {
-        let limit = match quota {
+    let set: BTreeSet<_> = limits.iter().map(|(owner, quota_finding, _)| (*owner, *quota_finding)).collect();
+    let line = |&(owner, quota_finding, rate): &(&QuotaOwner, Quota, f64)| {
+        let limit = match quota_finding {
             Quota::Fetch => format!("fetching {rate} bytes a second"),
             Quota::Requests => format!("{rate} % of a processor"),
             _ => return None,
@@ -251,7 +251,7 @@ fn quota(facts: &Facts) -> Option<Finding> {
         let has_own = |client: &str| {
             set.contains(&(
                 &QuotaOwner { client: Some(Named::Exactly(client.to_owned())), ..owner.clone() },
-                quota,
+                quota_finding,
             ))
         };
         let subject = match &owner.client {
@@ -278,15 +278,15 @@ mod tests {
     use super::{super::facts::LogOffsets, *};
 
     /// Returns the facts of a healthy group with one member, at offset 5 of a log that spans 2 to 9.
-    fn healthy() -> Facts {
+    fn healthy() -> GroupFacts {
         let member = Member { id: "m".into(), client: "app".into(), host: "h".into(), epoch: None };
         let log = Some(LogOffsets { start: 2, stable: 9, end: 9 });
         let position = Position { is_assigned: true, committed: Some(5), log, lag: Some(4) };
         let partitions = [(TopicPartition::new("t", 0), position)].into();
-        Facts { state: "Stable".into(), members: vec![member], partitions, ..Facts::default() }
+        GroupFacts { state: "Stable".into(), members: vec![member], partitions, ..GroupFacts::default() }
     }
 
-    fn causes(facts: &Facts) -> Vec<(Cause, bool)> {
+    fn causes(facts: &GroupFacts) -> Vec<(Cause, bool)> {
         from_facts(facts).iter().map(|one| (one.cause, one.observed)).collect()
     }
 
@@ -310,18 +310,18 @@ mod tests {
         {
             let offsets = vec![(TopicPartition::new("t", 0), first)];
             let transactions = [(7, Transaction { age_ms, offsets, ..Transaction::default() })].into();
-            assert_eq!(causes(&Facts { transactions, ..healthy() }), [(Cause::OpenTransaction, observed)]);
+            assert_eq!(causes(&GroupFacts { transactions, ..healthy() }), [(Cause::OpenTransaction, observed)]);
         }
     }
 
     #[test]
     fn only_quotas_that_can_apply_count() {
-        for (client, quota, count) in
+        for (client, quota_finding, count) in
             [("app", Quota::Fetch, 1), ("other", Quota::Fetch, 0), ("app", Quota::Produce, 0)]
         {
             let owner = QuotaOwner { client: Some(Named::Exactly(client.into())), ..QuotaOwner::default() };
             assert_eq!(
-                from_facts(&Facts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(),
+                from_facts(&GroupFacts { quotas: vec![(owner, vec![(quota_finding, 1.0)])], ..healthy() }).len(),
                 count
             );
         }

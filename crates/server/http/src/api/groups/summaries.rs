@@ -13,10 +13,10 @@ use tokio::task::JoinSet;
 use crate::{caller::Caller, problem::Problem};
 
 /// The maximum number of concurrent requests for groups on other brokers.
-const CONCURRENT_MAX: usize = 64;
+const CONCURRENT_REQUESTS_MAX: usize = 64;
 
 /// A group's offset and lag in one partition.
-pub(super) struct Progress {
+pub(super) struct PartitionProgress {
     pub(super) of: TopicPartition,
     /// The committed offset or, for a share group, the start offset.
     pub(super) offset: i64,
@@ -25,21 +25,21 @@ pub(super) struct Progress {
 }
 
 #[derive(Default)]
-struct Summary {
+struct GroupSummary {
     members: Option<usize>,
-    offsets: Vec<Progress>,
+    offsets: Vec<PartitionProgress>,
 }
 
 /// Loads and holds the member counts and offsets of groups, by group id.
-pub(super) struct Summaries<'a> {
+pub(super) struct GroupSummaries<'a> {
     caller: &'a Caller,
     client: &'a Client,
     /// If set, only offsets in this topic are considered.
     topic: Option<&'a str>,
-    groups: BTreeMap<String, Summary>,
+    groups: BTreeMap<String, GroupSummary>,
 }
 
-impl<'a> Summaries<'a> {
+impl<'a> GroupSummaries<'a> {
     pub(super) fn new(
         caller: &'a Caller,
         client: &'a Client,
@@ -61,7 +61,7 @@ impl<'a> Summaries<'a> {
         let mut missing: BTreeMap<_, _> = visible.map(|group| (group.id.as_str(), group)).collect();
         for group in caller.app.broker.group_metrics() {
             if missing.remove(group.name.as_str()).is_some() {
-                let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| Progress {
+                let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| PartitionProgress {
                     of: TopicPartition { topic, partition },
                     offset,
                     lag,
@@ -73,7 +73,7 @@ impl<'a> Summaries<'a> {
             // Only a partition's leader can compute a share group's lag.
             let is_counted = group.partitions.iter().all(|one| one.lag.is_some());
             if is_counted && missing.remove(group.name.as_str()).is_some() {
-                let offsets = group.partitions.into_iter().map(|one| Progress {
+                let offsets = group.partitions.into_iter().map(|one| PartitionProgress {
                     of: TopicPartition { topic: one.topic, partition: one.index },
                     offset: one.start,
                     lag: one.lag.and_then(|lag| lag.try_into().ok()),
@@ -82,7 +82,7 @@ impl<'a> Summaries<'a> {
             }
         }
         let request = |client: Client, group: ListedGroup| async move {
-            progress(&client, &group.id, group.group_type() == Some(GroupType::Share)).await
+            fetch_group_offsets(&client, &group.id, group.group_type() == Some(GroupType::Share)).await
         };
         for (name, offsets) in
             request_per_group(self.client, missing.into_values().collect(), request).await?
@@ -92,16 +92,16 @@ impl<'a> Summaries<'a> {
         Ok(())
     }
 
-    fn insert(&mut self, name: String, members: Option<usize>, mut offsets: Vec<Progress>) {
+    fn insert(&mut self, name: String, members: Option<usize>, mut offsets: Vec<PartitionProgress>) {
         offsets.retain(|one| match self.topic {
             Some(topic) => one.of.topic == topic,
             None => self.caller.may(Operation::Describe, Resource::Topic(&one.of.topic)),
         });
-        self.groups.insert(name, Summary { members, offsets });
+        self.groups.insert(name, GroupSummary { members, offsets });
     }
 
     /// Retains only these groups, and requests the member counts and lags that are still missing.
-    pub(super) async fn complete(&mut self, groups: &[ListedGroup]) -> Result<(), Problem> {
+    pub(super) async fn load_missing_details(&mut self, groups: &[ListedGroup]) -> Result<(), Problem> {
         self.groups = groups.iter().filter_map(|group| self.groups.remove_entry(&group.id)).collect();
         let uncounted =
             |group: &&ListedGroup| self.groups.get(&group.id).is_some_and(|one| one.members.is_none());
@@ -152,15 +152,15 @@ impl<'a> Summaries<'a> {
 }
 
 /// Fetches a group's offsets from its coordinator. Returns an empty list if the group no longer exists.
-pub(super) async fn progress(client: &Client, group: &str, is_share: bool) -> Result<Vec<Progress>, Error> {
+pub(super) async fn fetch_group_offsets(client: &Client, group: &str, is_share: bool) -> Result<Vec<PartitionProgress>, Error> {
     let all: Result<Vec<_>, _> = if is_share {
         let all = Box::pin(client.share_offsets(group)).await;
         all.map(|all| {
-            all.into_iter().map(|one| Progress { of: one.of, offset: one.start, lag: one.lag }).collect()
+            all.into_iter().map(|one| PartitionProgress { of: one.of, offset: one.start, lag: one.lag }).collect()
         })
     } else {
         let all = Box::pin(client.committed(group, None)).await;
-        all.map(|all| all.into_iter().map(|(of, offset)| Progress { of, offset, lag: None }).collect())
+        all.map(|all| all.into_iter().map(|(of, offset)| PartitionProgress { of, offset, lag: None }).collect())
     };
     match all {
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(Vec::new()),
@@ -179,7 +179,7 @@ where
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
     let mut all = Vec::new();
-    for chunk in groups.chunks(CONCURRENT_MAX) {
+    for chunk in groups.chunks(CONCURRENT_REQUESTS_MAX) {
         let mut running = JoinSet::new();
         for &group in chunk {
             let (name, response) = (group.id.clone(), Box::pin(request(client.clone(), group.clone())));

@@ -5,7 +5,7 @@ use klamm_broker::snapshot::{Snapshot, Topology};
 use super::types::{BrokerOverview, BrokerState, ClusterHealth, HealthReason, HealthStatus};
 
 /// A disk with less than this percentage of free space is nearly full.
-const FREE_PERCENT_MIN: u128 = 5;
+const DISK_FREE_PERCENT_MIN: u128 = 5;
 
 /// Assesses the cluster's health. `reasons` are the results of [`storage_problems`], to which this adds the problems of brokers and partitions.
 pub(super) fn assess(
@@ -67,7 +67,7 @@ fn state_problem(broker: &BrokerOverview) -> Option<HealthReason> {
 fn disk_problem(broker: &BrokerOverview) -> Option<HealthReason> {
     let disk = broker.metrics.as_ref()?.disk.as_ref()?;
     let free_percent = (u128::from(disk.free_bytes) * 100).checked_div(disk.size_bytes.into())?;
-    (free_percent < FREE_PERCENT_MIN).then(|| HealthReason {
+    (free_percent < DISK_FREE_PERCENT_MIN).then(|| HealthReason {
         kind: "disk_nearly_full",
         broker: Some(broker.id),
         message: format!(

@@ -8,16 +8,16 @@ use klamm_broker::snapshot::{Position, Snapshot};
 
 use super::types::LaggingGroup;
 
-const LAGGING_MAX: usize = 5;
+const LAGGING_GROUPS_LISTED_MAX: usize = 5;
 
-pub(super) struct Totals {
+pub(super) struct RecordAndLagTotals {
     pub(super) records: u64,
     pub(super) groups: usize,
     pub(super) lag: u64,
     pub(super) lagging: Vec<LaggingGroup>,
 }
 
-pub(super) fn totals(snapshots: &[&Snapshot]) -> Totals {
+pub(super) fn totals(snapshots: &[&Snapshot]) -> RecordAndLagTotals {
     let mut ranges = BTreeMap::new();
     for topic in snapshots.iter().flat_map(|snapshot| &snapshot.topics) {
         for (index, (start, end)) in topic.indexes.iter().zip(topic.starts.iter().zip(&topic.ends)) {
@@ -29,7 +29,7 @@ pub(super) fn totals(snapshots: &[&Snapshot]) -> Totals {
         // A share group's lag excludes deleted records.
         let reached =
             position.done.map_or(position.offset, |done| position.offset.saturating_add(done).max(start));
-        Some(distance(reached, end))
+        Some(offsets_between(reached, end))
     };
     let mut groups = BTreeMap::new();
     for group in snapshots.iter().flat_map(|snapshot| &snapshot.groups) {
@@ -38,16 +38,16 @@ pub(super) fn totals(snapshots: &[&Snapshot]) -> Totals {
     }
     let mut lagging: Vec<_> = groups.iter().filter(|(_, (_, lag))| *lag > 0).collect();
     lagging.sort_by_key(|(_, (_, lag))| Reverse(*lag));
-    Totals {
-        records: ranges.values().map(|(start, end)| distance(*start, *end)).fold(0, u64::saturating_add),
+    RecordAndLagTotals {
+        records: ranges.values().map(|(start, end)| offsets_between(*start, *end)).fold(0, u64::saturating_add),
         groups: groups.len(),
         lag: groups.values().map(|(_, lag)| *lag).fold(0, u64::saturating_add),
-        lagging: (lagging.into_iter().take(LAGGING_MAX))
+        lagging: (lagging.into_iter().take(LAGGING_GROUPS_LISTED_MAX))
             .map(|(name, &(members, lag))| LaggingGroup { name: (*name).to_owned(), members, lag })
             .collect(),
     }
 }
 
-fn distance(from: i64, to: i64) -> u64 {
+fn offsets_between(from: i64, to: i64) -> u64 {
     u64::try_from(to.saturating_sub(from)).unwrap_or(0)
 }

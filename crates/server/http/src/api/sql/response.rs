@@ -26,17 +26,17 @@ use klamm_broker::Identity;
 use klamm_sql::{Answer, Error, ErrorKind, Renderer, ResultFormat, arrow::array::RecordBatch};
 use serde_json::json;
 
-const WARNINGS: HeaderName = HeaderName::from_static("klamm-warnings");
+const WARNINGS_HEADER: HeaderName = HeaderName::from_static("klamm-warnings");
 /// The size limit of the warnings header. nginx accepts 4 KiB of response headers.
 const HEADER_BYTES_MAX: usize = 3 << 10;
 /// The size limit of the warnings trailer. hyper accepts 16 KiB of trailers.
 const TRAILER_BYTES_MAX: usize = 15 << 10;
 /// How long the first rows are held back in case the statement finishes.
-const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
+const FIRST_ROWS_BUFFER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The response starts at once when this many bytes of rows are held back.
-const HOLD_BYTES_MAX: usize = 64 << 10;
+const FIRST_ROWS_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The time allowed for the error message to be sent before the connection is aborted.
-const LINGER: Duration = Duration::from_millis(100);
+const ERROR_FLUSH_DELAY: Duration = Duration::from_millis(100);
 
 /// The next batch of rows, or `None` at the end of the result.
 type NextBatch = Result<Option<RecordBatch>, Error>;
@@ -64,8 +64,8 @@ pub(super) async fn respond(
     let mut source = Box::new(RowSource { answer, identity });
     let first = source.next().await;
     let (mut held, mut rest) = source.render(renderer, first).await;
-    let mut hold = pin!(tokio::time::sleep(HOLD_TIME_MAX));
-    while held.len() < HOLD_BYTES_MAX
+    let mut hold = pin!(tokio::time::sleep(FIRST_ROWS_BUFFER_TIME_MAX));
+    while held.len() < FIRST_ROWS_BUFFER_BYTES_MAX
         && let RemainingBody::Rows(source, _) = &mut rest
     {
         let next = tokio::select! { biased;
@@ -84,10 +84,10 @@ pub(super) async fn respond(
         RemainingBody::Rows(..) => HeaderMap::new(),
     };
     head.insert(header::CONTENT_TYPE, HeaderValue::from_static(format.media_type()));
-    head.insert(header::TRAILER, WARNINGS.into());
+    head.insert(header::TRAILER, WARNINGS_HEADER.into());
     let rest = stream::unfold(Some(rest), async |rest| rest?.frame().await);
     let frames = stream::iter([Ok(Frame::data(held.into()))]).chain(rest);
-    Ok((head, Body::new(Frames(frames.boxed()))).into_response())
+    Ok((head, Body::new(BodyWithTrailer(frames.boxed()))).into_response())
 }
 
 impl RowSource {
@@ -130,7 +130,7 @@ impl RemainingBody {
                 Some((Ok(Frame::trailers(warnings_field(&warnings, TRAILER_BYTES_MAX))), None))
             }
             Self::Failure(error) => {
-                tokio::time::sleep(LINGER).await;
+                tokio::time::sleep(ERROR_FLUSH_DELAY).await;
                 Some((Err(error), None))
             }
         }
@@ -144,29 +144,29 @@ fn warnings_field(warnings: &[String], bytes_max: usize) -> HeaderMap {
         let left_out = warnings.len() - count;
         let note = format!("warnings that don't fit here: {left_out}; the form json has them all");
         let texts: Vec<_> = warnings[..count].iter().chain((left_out > 0).then_some(&note)).collect();
-        ascii(&json!(texts).to_string())
+        escape_to_ascii(&json!(texts).to_string())
     };
     let value = (0..=warnings.len()).rev().map(with).find(|value| value.len() <= bytes_max);
     let value = value.filter(|_| !warnings.is_empty());
-    value.map(|value| (WARNINGS, value.parse().expect("it is printable ASCII"))).into_iter().collect()
+    value.map(|value| (WARNINGS_HEADER, value.parse().expect("it is printable ASCII"))).into_iter().collect()
 }
 
 /// Escapes JSON text so that it contains only printable ASCII.
-fn ascii(json: &str) -> String {
-    let mut ascii = String::new();
+fn escape_to_ascii(json: &str) -> String {
+    let mut escape_to_ascii = String::new();
     for unit in json.encode_utf16() {
         match unit {
-            0x20..0x7f => ascii.push(char::from(unit as u8)),
-            _ => _ = write!(ascii, "\\u{unit:04x}"),
+            0x20..0x7f => escape_to_ascii.push(char::from(unit as u8)),
+            _ => _ = write!(escape_to_ascii, "\\u{unit:04x}"),
         }
     }
-    ascii
+    escape_to_ascii
 }
 
 /// A streamed response body that may end with a trailer.
-struct Frames(BoxStream<'static, Result<Frame<Bytes>, Error>>);
+struct BodyWithTrailer(BoxStream<'static, Result<Frame<Bytes>, Error>>);
 
-impl hyper::body::Body for Frames {
+impl hyper::body::Body for BodyWithTrailer {
     type Data = Bytes;
     type Error = Error;
 
