@@ -35,10 +35,10 @@ use crate::{
     mirror,
     observability::{
         audit_queue::AuditQueue, metrics::RequestCounters, repeats::AuditDeduplicator,
-        request_log::RequestLog, share_counts::ShareCounts, telemetry::Telemetry, traffic::Traffic,
+        request_log::RequestLog, share_counts::ShareDeliveryCounters, telemetry::ClientTelemetryCache, traffic::TopicTrafficCounters,
     },
-    offsets_topic::{self, partitions::DerivedLogs},
-    produce::{inflate_budget::SerialLane, producer_ids::ProducerIds},
+    offsets_topic::{self, partitions::DerivedLogCache},
+    produce::{inflate_budget::SerialValidationQueue, producer_ids::ProducerIds},
     registry::metrics::ResponseCounters,
     request::quotas::QuotaAccounts,
     share::sessions::ShareSessions,
@@ -89,11 +89,11 @@ pub struct Broker {
     pub(crate) local_shards: LocalShards,
     pub(crate) producer_ids: Arc<ProducerIds>,
     /// Validates the batches with the largest decompressed size, one at a time.
-    pub(crate) serial_lane: SerialLane,
+    pub(crate) serial_lane: SerialValidationQueue,
     /// Limits the memory of large batches that are being filtered.
     pub(crate) filter_pools: FilterMemoryPools,
     pub(crate) fetch_sessions: FetchSessions,
-    pub(crate) derived_logs: DerivedLogs,
+    pub(crate) derived_logs: DerivedLogCache,
     pub(crate) read_replicas: ReadReplicas,
     pub(crate) replica_selector: ReplicaSelector,
     controller_tasks: ArcSwapOption<ControllerTasks>,
@@ -103,12 +103,12 @@ pub struct Broker {
     pub(crate) departed: DepartedBrokers,
     pub(crate) request_log: RequestLog,
     pub(crate) requests: RequestCounters,
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: TopicTrafficCounters,
     pub(crate) accounts: QuotaAccounts,
-    pub(crate) telemetry: Telemetry,
+    pub(crate) telemetry: ClientTelemetryCache,
     pub(crate) patterns: PatternResolver,
     pub(crate) share_sessions: ShareSessions,
-    pub(crate) share_counts: ShareCounts,
+    pub(crate) share_counts: ShareDeliveryCounters,
     pub(crate) commit_gate: CommitGate,
     /// The cache of the registry's parsed schemas.
     pub(crate) schemas: SchemaCache,
@@ -153,20 +153,20 @@ impl Broker {
         Self {
             loggers: Loggers::default(),
             reload_requested: Notify::new(),
-            serial_lane: SerialLane::default(),
+            serial_lane: SerialValidationQueue::default(),
             filter_pools: FilterMemoryPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
-            derived_logs: DerivedLogs::default(),
+            derived_logs: DerivedLogCache::default(),
             read_replicas: ReadReplicas::default(),
             replica_selector: ReplicaSelector::new(),
             request_log: RequestLog::new(config.slow_request),
             requests: RequestCounters::new(),
-            traffic: Traffic::default(),
+            traffic: TopicTrafficCounters::default(),
             accounts: QuotaAccounts::default(),
-            telemetry: Telemetry::default(),
+            telemetry: ClientTelemetryCache::default(),
             patterns: PatternResolver::default(),
             share_sessions: ShareSessions::new(),
-            share_counts: ShareCounts::default(),
+            share_counts: ShareDeliveryCounters::default(),
             commit_gate: CommitGate::default(),
             schemas: SchemaCache::default(),
             registry_responses: ResponseCounters::default(),
@@ -257,8 +257,8 @@ impl Broker {
 
     /// Logs how many request and audit lines have been suppressed so far, if any. Call it periodically.
     pub fn log_suppressed(&self, now: Duration) {
-        self.request_log.log_left_out(now);
-        self.log_repeats(now);
+        self.request_log.log_suppressed_line_counts(now);
+        self.log_repeated_audit_counts(now);
     }
 
     /// Returns the local shard that coordinates a group or transactional id, or the error for a client that asked the wrong broker.

@@ -106,7 +106,7 @@ impl Broker {
     }
 
     /// Returns POLICY_VIOLATION if a mirror is copying the topic, which makes it read-only for clients.
-    pub(crate) fn require_writable(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
+    pub(crate) fn require_not_mirrored(&self, topic: &Topic) -> Result<(), (ErrorCode, String)> {
         let image = self.local_shards.image.load();
         let Some(mirror) = image.mirror_of(topic) else { return Ok(()) };
         let name = &topic.name;

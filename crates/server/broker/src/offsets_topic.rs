@@ -23,11 +23,11 @@ pub(crate) const NAME: &str = "__consumer_offsets";
 pub(crate) const ID: TopicId = TopicId(*b"klamm-offsets-v1");
 
 /// The names of Kafka's internal topics, which clients can't create.
-const RESERVED: [&str; 4] = [NAME, "__transaction_state", "__share_group_state", "__cluster_metadata"];
+const RESERVED_TOPIC_NAMES: [&str; 4] = [NAME, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
 /// Returns true if Kafka reserves this topic name, so that clients can't create the topic.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    RESERVED.contains(&name)
+    RESERVED_TOPIC_NAMES.contains(&name)
 }
 
 /// Returns the derived `__consumer_offsets` topic. Returns None if a stored topic has that name, or if there are no group shards.
@@ -58,7 +58,7 @@ pub(crate) fn topic(cluster: &Cluster, id: TopicId) -> Option<Arc<Topic>> {
 }
 
 /// Returns an error if `id` is the derived topic, for operations that need a stored topic. `action` completes the message, as in "deleted".
-pub(crate) fn require_stored(id: TopicId, action: &str) -> Result<(), (ErrorCode, String)> {
+pub(crate) fn require_stored_topic(id: TopicId, action: &str) -> Result<(), (ErrorCode, String)> {
     if id != ID {
         return Ok(());
     }

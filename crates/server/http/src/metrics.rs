@@ -58,7 +58,7 @@ impl Collector for Caller {
         machine::encode(&*app.host_metrics, &mut out)?;
         app.connections(&mut out)?;
         app.memory(&mut out)?;
-        let (brokers, controller) = broker.broker_metrics();
+        let (brokers, controller) = broker.live_broker_count_and_controller();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
         app.registry(&mut out)?;

@@ -60,7 +60,7 @@ impl Fork {
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
         let source = incoming.find_authorized_topic(Operation::Read, name, klamm_protocol::Uuid::ZERO);
         let source = source.map_err(|code| (code, format!("can't fork topic '{name}': {}", code.text())))?;
-        offsets_topic::require_stored(source.id, "forked")?;
+        offsets_topic::require_stored_topic(source.id, "forked")?;
         for (name, value) in &source.configs {
             configs.entry(name.clone()).or_insert_with(|| value.clone());
         }

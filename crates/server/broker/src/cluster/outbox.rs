@@ -286,7 +286,7 @@ impl OutboxWorker {
             return image.forgotten_below();
         }
         // Shard 0 allocates producer ids in blocks. With a single broker, no producer has an id from the unused part of its block.
-        self.producer_ids.first_unused(image).await.min(image.forgotten_below())
+        self.producer_ids.first_unused_id(image).await.min(image.forgotten_below())
     }
 
     fn is_in_memory_shard(&self, image: &Cluster, shard: ShardId) -> bool {

@@ -145,7 +145,7 @@ impl Broker {
 
     /// Deletes a topic and its data.
     pub(crate) async fn delete_topic(self: &Arc<Self>, id: TopicId) -> Result<(), TopicError> {
-        offsets_topic::require_stored(id, "deleted")?;
+        offsets_topic::require_stored_topic(id, "deleted")?;
         let failed = |_| errors::timed_out("the topic may have been deleted");
         match self.change_topic(id, Command::DeleteTopic(id)).await.map_err(failed)? {
             Reply::Deleted(true) => Ok(()),

@@ -218,8 +218,8 @@ async fn alter_owner_configs(incoming: &Incoming, owner: ConfigOwner, change: Co
     match cluster.submit_one(Command::Configure { owner: owner.clone(), change }).await.map_err(failed)? {
         Reply::Configured(Ok(())) => {
             match &owner {
-                ConfigOwner::Group(group) => audit::group_configured(incoming, group, &before),
-                _ => audit::brokers_configured(incoming, &owner),
+                ConfigOwner::Group(group) => audit::group_configs_changed(incoming, group, &before),
+                _ => audit::broker_configs_changed(incoming, &owner),
             }
             broker.followers.await_propagation(cluster.durable()).await;
             Ok(())
@@ -237,9 +237,9 @@ async fn alter_topic(
     change: ConfigsChange,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    crate::offsets_topic::require_stored(topic.id, "configured")?;
+    crate::offsets_topic::require_stored_topic(topic.id, "configured")?;
     let broker = &incoming.broker;
-    if let Err(refusal) = broker.require_writable(topic)
+    if let Err(refusal) = broker.require_not_mirrored(topic)
         && let Ok((after, _)) = broker.local_shards.image.load().topic_configs_after(topic.id, &change)
     {
         // Reject changes to Kafka's keys on a mirrored topic, because the mirror would undo them.
@@ -256,7 +256,7 @@ async fn alter_topic(
         match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {
                 if result.is_ok() {
-                    audit::configs_changed(incoming, topic);
+                    audit::topic_configs_changed(incoming, topic);
                     // The storage class may have changed. If placing the partitions fails here, the mover does it later.
                     let _ = mover::choose_move_targets(&cluster, &broker.local_shards.image).await;
                     broker.wake_controller_tasks();

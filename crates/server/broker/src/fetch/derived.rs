@@ -102,7 +102,7 @@ async fn open(
     requested: &RequestedPartition,
 ) -> Result<DerivedPartitionReader, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    let partition = incoming.broker.locate_derived(&topic, key.index, requested.leader_epoch)?;
+    let partition = incoming.broker.locate_derived_partition(&topic, key.index, requested.leader_epoch)?;
     let log = incoming.broker.derived_log(&partition).await?;
     if !(0..=log.end()).contains(&requested.offset) {
         // The offset may come from a newer owner, and this error makes the client reset its position. So confirm ownership first.
@@ -119,7 +119,7 @@ async fn await_records(readers: &[DerivedPartitionReader], bytes_min: u64) {
         let (mut available, mut events) = (0, Vec::with_capacity(readers.len()));
         for reader in readers {
             // Subscribe before checking the available bytes, so that no append is missed in between.
-            let mut appends = reader.log.appends();
+            let mut appends = reader.log.watch_appends();
             available +=
                 reader.log.available_bytes(reader.offset, bytes_min.min(u64::from(reader.bytes_max)));
             let has_stopped = async move {

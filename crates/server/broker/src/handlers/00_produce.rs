@@ -14,7 +14,7 @@ use klamm_security::Quota;
 use crate::{
     auth::authorizer::{Operation, Resource},
     produce::{
-        admission::Admission, append::append, loading::wait_for_loading_shards, response::with_leader_hints,
+        admission::BatchAdmission, append::append, loading::wait_for_loading_shards, response::with_leader_hints,
     },
     request::context::{Incoming, NoResponse},
 };
@@ -31,7 +31,7 @@ pub(crate) async fn handle<'a>(
     // Authorize and validate the batches, and group them by shard. `admission` accounts for their memory until the handler returns.
     let transactional_id = authorized_transactional_id(incoming, request.transactional_id.as_deref());
     let request_error = request_error(incoming, &request, transactional_id.is_some());
-    let mut admission = Admission::new(incoming, request.acks, request_error, arrived);
+    let mut admission = BatchAdmission::new(incoming, request.acks, request_error, arrived);
     let mut plan = admission.admit_topics(request.topic_data).await;
     if let Some(id) = transactional_id {
         plan.verify_transaction_partitions(incoming, id).await;

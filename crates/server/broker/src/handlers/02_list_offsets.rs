@@ -123,7 +123,7 @@ async fn find_derived_offset(
 ) -> Result<ListOffsetsPartitionResponse, ErrorCode> {
     let broker = &incoming.broker;
     let partition =
-        broker.locate_derived(topic, requested.partition_index, requested.current_leader_epoch)?;
+        broker.locate_derived_partition(topic, requested.partition_index, requested.current_leader_epoch)?;
     check_timestamp_supported(incoming, requested)?;
     let found = match requested.timestamp {
         EARLIEST | EARLIEST_LOCAL => Some((0, -1)),

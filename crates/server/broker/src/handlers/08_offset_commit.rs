@@ -78,7 +78,7 @@ pub(crate) async fn handle<'a>(
         };
         let results = commit_offsets(incoming, commit).await;
         if request.generation_id_or_member_epoch < 0 {
-            audit::outside_commit(incoming, &request.group_id, &results);
+            audit::non_member_commit(incoming, &request.group_id, &results);
         }
         for (topic, partition, offset_index) in response_positions {
             topics[topic].partitions[partition].error_code = results[offset_index];

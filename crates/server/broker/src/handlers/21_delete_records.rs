@@ -61,7 +61,7 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
     }
     let topic = incoming.broker.topic(name, Uuid::ZERO)?;
     let is_protected = !incoming.broker.tunables().log.with(&topic.configs).cleanup_delete;
-    let is_protected = is_protected || incoming.broker.require_writable(&topic).is_err();
+    let is_protected = is_protected || incoming.broker.require_not_mirrored(&topic).is_err();
     let located = incoming.broker.locate(topic, index)?;
     if is_protected {
         return Err(ErrorCode::POLICY_VIOLATION);

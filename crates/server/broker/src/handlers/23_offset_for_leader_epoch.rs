@@ -9,7 +9,7 @@ use klamm_protocol::{
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    offsets_topic::{self, partitions::first_offset},
+    offsets_topic::{self, partitions::epoch_start_offset},
     request::context::{Incoming, NoResponse},
 };
 
@@ -46,9 +46,9 @@ async fn find_derived_epoch_end(
     requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition =
-        incoming.broker.locate_derived(topic, requested.partition, requested.current_leader_epoch)?;
+        incoming.broker.locate_derived_partition(topic, requested.partition, requested.current_leader_epoch)?;
     let end = match u32::try_from(requested.leader_epoch).map(Epoch) {
-        Ok(requested_epoch) if requested_epoch < partition.epoch => first_offset(requested_epoch.next()),
+        Ok(requested_epoch) if requested_epoch < partition.epoch => epoch_start_offset(requested_epoch.next()),
         Ok(requested_epoch) if requested_epoch == partition.epoch => {
             incoming.broker.derived_log(&partition).await?.end()
         }

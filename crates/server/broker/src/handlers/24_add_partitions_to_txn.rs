@@ -81,7 +81,7 @@ async fn add_partitions<'a>(
                 Err(code) => *code,
                 Ok(topic) if topic.id == offsets_topic::ID => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 Ok(topic) if !topic.has_partition(partition_index) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                Ok(topic) if let Err((code, _)) = incoming.broker.require_writable(topic) => code,
+                Ok(topic) if let Err((code, _)) = incoming.broker.require_not_mirrored(topic) => code,
                 Ok(topic) => {
                     partitions.insert(PartitionId { topic: topic.id, index: partition_index });
                     ErrorCode::NONE

@@ -44,7 +44,7 @@ pub(crate) async fn handle<'a>(
                     false => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
                 };
                 if error_code == ErrorCode::NONE {
-                    audit::marker_written(incoming, &topic.name, partition_index, ending);
+                    audit::transaction_marker_written(incoming, &topic.name, partition_index, ending);
                 }
                 if error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION {
                     unknown.count_one()?;
@@ -68,7 +68,7 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
     }
     let topic = incoming.broker.topic(topic, Uuid::ZERO);
     let topic = topic
-        .and_then(|topic| incoming.broker.require_writable(&topic).map(|()| topic).map_err(|(code, _)| code));
+        .and_then(|topic| incoming.broker.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code));
     let located = match topic.and_then(|topic| incoming.broker.locate(topic, index)) {
         Ok(located) => located,
         Err(code) => return code,

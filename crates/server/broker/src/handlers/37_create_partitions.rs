@@ -61,8 +61,8 @@ async fn add_partitions(
     }
     let unknown = |code: ErrorCode| (code, code.text().to_owned());
     let topic = broker.topic(&requested.name, Uuid::ZERO).map_err(unknown)?;
-    offsets_topic::require_stored(topic.id, "given more partitions")?;
-    broker.require_writable(&topic)?;
+    offsets_topic::require_stored_topic(topic.id, "given more partitions")?;
+    broker.require_not_mirrored(&topic)?;
     if requested.count > PARTITIONS_MAX {
         let message = format!("at most {PARTITIONS_MAX} partitions to a topic");
         return Err((ErrorCode::INVALID_PARTITIONS, message));

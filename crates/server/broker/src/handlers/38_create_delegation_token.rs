@@ -84,7 +84,7 @@ pub(crate) async fn handle<'a>(
     let mut hmac = Vec::new();
     match refused {
         None => {
-            audit::token_changed(incoming, "made", &token);
+            audit::delegation_token_changed(incoming, "made", &token);
             hmac = token.hmac(&broker.token_secret());
         }
         Some(_) => {

@@ -22,7 +22,7 @@ pub(crate) async fn handle(
             .broker
             .alter_security(vec![SecurityChange::RenewToken { id: token.id.clone(), expires_ms }])
             .await?;
-        audit::token_changed(incoming, "renewed", &token);
+        audit::delegation_token_changed(incoming, "renewed", &token);
         Ok(expires_ms)
     };
     let renewed: Result<i64, ErrorCode> = renewed.await;

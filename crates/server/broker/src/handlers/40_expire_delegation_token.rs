@@ -22,7 +22,7 @@ pub(crate) async fn handle(
             _ => SecurityChange::RenewToken { id: token.id.clone(), expires_ms },
         };
         incoming.broker.alter_security(vec![change]).await?;
-        audit::token_changed(incoming, "expires", &token);
+        audit::delegation_token_changed(incoming, "expires", &token);
         Ok(expires_ms)
     };
     let expired: Result<i64, ErrorCode> = expired.await;

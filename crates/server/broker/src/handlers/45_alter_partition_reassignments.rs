@@ -178,7 +178,7 @@ fn target_shard(
         let code = ErrorCode::NO_REASSIGNMENT_IN_PROGRESS;
         return if is_moving { Ok((index, current_shard)) } else { Err((code, code.text().to_owned())) };
     };
-    offsets_topic::require_stored(topic.id, "reassigned")?;
+    offsets_topic::require_stored_topic(topic.id, "reassigned")?;
     check_replica_list(incoming, &image, topic, index, replicas)?;
     let (leader, class) = (replicas[0], topic.class);
     if broker.local_shards.peers().is_none() || shard_loads.owner(current_shard) == Some(leader) {
@@ -210,7 +210,7 @@ async fn apply_reassignments(
     let submitted = async { broker.local_shards.cluster()?.submit(commands, Ack::Durable).await };
     match submitted.await {
         Ok(replies) if replies.iter().all(|reply| *reply == Reply::Done) => {
-            audit::reassigned(incoming, topic, partitions);
+            audit::partitions_reassigned(incoming, topic, partitions);
             broker.wake_controller_tasks();
             Ok(())
         }

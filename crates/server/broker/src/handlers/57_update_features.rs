@@ -21,10 +21,10 @@ use crate::{
     },
 };
 
-const UPGRADE: i8 = 1;
-const DOWNGRADES: [i8; 2] = [2, 3];
+const UPGRADE_TYPE_UPGRADE: i8 = 1;
+const UPGRADE_TYPE_DOWNGRADES: [i8; 2] = [2, 3];
 /// The first version whose response has only a top-level result, and none for each feature.
-const SINGLE_RESULT_SINCE: i16 = 2;
+const TOP_LEVEL_RESULT_ONLY_SINCE: i16 = 2;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -53,7 +53,7 @@ pub(crate) async fn handle<'a>(
         error_message: Some("NONE".into()),
         ..Default::default()
     };
-    let has_feature_results = incoming.version < SINGLE_RESULT_SINCE;
+    let has_feature_results = incoming.version < TOP_LEVEL_RESULT_ONLY_SINCE;
     Ok(UpdateFeaturesResponse {
         error_message: None,
         results: updates.into_iter().filter(|_| has_feature_results).map(result).collect(),
@@ -70,11 +70,11 @@ fn check_update(
     let (feature, requested_level) = (&update.feature, update.max_version_level);
     let refuse = |reason: &str| Err(invalid_update(feature, requested_level, reason));
     let upgrade_type = match incoming.version {
-        0 if update.allow_downgrade => DOWNGRADES[0],
-        0 => UPGRADE,
+        0 if update.allow_downgrade => UPGRADE_TYPE_DOWNGRADES[0],
+        0 => UPGRADE_TYPE_UPGRADE,
         _ => update.upgrade_type,
     };
-    if upgrade_type != UPGRADE && !DOWNGRADES.contains(&upgrade_type) {
+    if upgrade_type != UPGRADE_TYPE_UPGRADE && !UPGRADE_TYPE_DOWNGRADES.contains(&upgrade_type) {
         return refuse("The controller does not support the given upgrade type.");
     }
     if requested_level < 0 {
@@ -83,7 +83,7 @@ fn check_update(
     let image = incoming.broker.local_shards.image.load();
     if *feature == FormatLevel::FEATURE {
         let level = FormatLevel(requested_level);
-        if level > image.format_level() && upgrade_type != UPGRADE {
+        if level > image.format_level() && upgrade_type != UPGRADE_TYPE_UPGRADE {
             return refuse("Can't downgrade to a newer version.");
         }
         return image
@@ -98,10 +98,10 @@ fn check_update(
         () if requested_level > known.level_max => {
             refuse(&format!("Local controller 1 only supports versions 0-{}", known.level_max))
         }
-        () if requested_level < current_level && upgrade_type == UPGRADE => refuse(
+        () if requested_level < current_level && upgrade_type == UPGRADE_TYPE_UPGRADE => refuse(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.",
         ),
-        () if requested_level > current_level && upgrade_type != UPGRADE => {
+        () if requested_level > current_level && upgrade_type != UPGRADE_TYPE_UPGRADE => {
             refuse("Can't downgrade to a newer version.")
         }
         () if requested_level == 0 => Ok(()),

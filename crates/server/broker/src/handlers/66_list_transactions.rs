@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The memory limit of a compiled transactional id pattern.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
+const COMPILED_REGEX_BYTES_MAX: usize = 1 << 20;
 /// The maximum length of a transactional id pattern.
 const PATTERN_BYTES_MAX: usize = 4096;
 
@@ -31,7 +31,7 @@ pub(crate) async fn handle<'a>(
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
     let compile =
-        |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_BYTES_MAX).build();
+        |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_REGEX_BYTES_MAX).build();
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
         Some(pattern) if pattern.len() > PATTERN_BYTES_MAX => {

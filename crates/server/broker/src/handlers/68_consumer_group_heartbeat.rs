@@ -46,14 +46,14 @@ async fn heartbeat<'a>(
     request: &ConsumerGroupHeartbeatRequest<'_>,
 ) -> Result<ConsumerGroupHeartbeatResponse<'a>, Refusal> {
     let broker = &incoming.broker;
-    check_enabled(incoming)?;
+    check_consumer_protocol_enabled(incoming)?;
     authorize(incoming, request)?;
     validate(request, incoming.version)
         .map_err(|error| (ErrorCode::INVALID_REQUEST, Some(error.to_string())))?;
     let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| find_assignor(config, name)).transpose()?;
-    let (session_timeout_ms, interval_ms) = session_timing(config, broker.group_session_overrides(&request.group_id));
+    let (session_timeout_ms, interval_ms) = session_timeout_and_heartbeat(config, broker.group_session_overrides(&request.group_id));
     let member = match &*request.member_id {
         "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         id => id.to_owned(),
@@ -78,7 +78,7 @@ async fn heartbeat<'a>(
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {
-        resolve_pattern(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
+        resolve_subscribed_regex(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
     }
     match groups
         .ask(move |token| Event::ConsumerHeartbeat(token, heartbeat))
@@ -100,7 +100,7 @@ async fn heartbeat<'a>(
 }
 
 /// Fails with UNSUPPORTED_VERSION if the cluster has not enabled the consumer group protocol.
-pub(crate) fn check_enabled(incoming: &Incoming) -> Result<(), Refusal> {
+pub(crate) fn check_consumer_protocol_enabled(incoming: &Incoming) -> Result<(), Refusal> {
     let level = incoming.broker.local_shards.image.load().format_level();
     let message = match level.require(FormatLevel::CONSUMER_GROUPS, "group.protocol=consumer") {
         Err(error) => error.to_string(),
@@ -165,7 +165,7 @@ fn find_assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusa
 
 /// Returns a group's session timeout and heartbeat interval. The group's `overrides` are capped, because they may predate a change of the
 /// broker's limits.
-fn session_timing(config: &ConsumerConfig, overrides: (Option<i32>, Option<i32>)) -> (i32, i32) {
+fn session_timeout_and_heartbeat(config: &ConsumerConfig, overrides: (Option<i32>, Option<i32>)) -> (i32, i32) {
     let session_ms = overrides.0.unwrap_or(config.session_timeout_ms).min(config.session_timeout_max_ms);
     let interval_ms = overrides.1.unwrap_or(config.heartbeat_interval_ms);
     (session_ms, if interval_ms < session_ms { interval_ms } else { session_ms / 3 })
@@ -173,7 +173,7 @@ fn session_timing(config: &ConsumerConfig, overrides: (Option<i32>, Option<i32>)
 
 /// Adds the member's pattern to the heartbeat, with the topics that it matches now. A client sends the expression only when it has changed,
 /// and an empty one removes the pattern.
-async fn resolve_pattern(
+async fn resolve_subscribed_regex(
     incoming: &Incoming,
     groups: &GroupShard,
     sent: Option<&str>,

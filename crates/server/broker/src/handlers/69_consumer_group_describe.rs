@@ -7,7 +7,7 @@ use klamm_protocol::{
     consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 
-use super::{consumer_group_heartbeat::check_enabled, metadata::AUTHORIZED_OPERATIONS_OMITTED};
+use super::{consumer_group_heartbeat::check_consumer_protocol_enabled, metadata::AUTHORIZED_OPERATIONS_OMITTED};
 use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,
@@ -17,8 +17,8 @@ use crate::{
     },
 };
 
-const CLASSIC_MEMBER: i8 = 0;
-const CONSUMER_MEMBER: i8 = 1;
+const MEMBER_TYPE_CLASSIC: i8 = 0;
+const MEMBER_TYPE_CONSUMER: i8 = 1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -42,7 +42,7 @@ pub(crate) async fn handle<'a>(
 }
 
 fn describe<'a>(incoming: &Incoming, id: &str) -> Result<DescribedGroup<'a>, (ErrorCode, Option<String>)> {
-    check_enabled(incoming)?;
+    check_consumer_protocol_enabled(incoming)?;
     if !incoming.authorize(Operation::Describe, Resource::Group(id)) {
         return Err((ErrorCode::GROUP_AUTHORIZATION_FAILED, None));
     }
@@ -93,7 +93,7 @@ fn describe_member<'a>(incoming: &Incoming, id: &MemberId, member: &ConsumerMemb
         subscribed_topic_regex: Some(text(profile.pattern.as_ref().map_or("", |pattern| &pattern.regex))),
         assignment: assignment(incoming, held),
         target_assignment: assignment(incoming, member.target.iter().collect()),
-        member_type: if profile.is_classic() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
+        member_type: if profile.is_classic() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Kafka's ids of the accepted compression codecs, in order of preference.
-const CODECS: [i8; 4] = [4, 3, 1, 2];
+const ACCEPTED_CODEC_IDS: [i8; 4] = [4, 3, 1, 2];
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -28,7 +28,7 @@ pub(crate) async fn handle<'a>(
     Ok(GetTelemetrySubscriptionsResponse {
         client_instance_id: if needs_id { instance } else { request.client_instance_id },
         subscription_id: subscription.id,
-        accepted_compression_types: CODECS.to_vec(),
+        accepted_compression_types: ACCEPTED_CODEC_IDS.to_vec(),
         push_interval_ms: subscription.interval_ms,
         telemetry_max_bytes: PUSH_BYTES_MAX,
         delta_temporality: false,

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The maximum number of partitions in a response (Kafka's `max.request.partition.size.limit`).
-const PARTITIONS_MAX: i32 = 2000;
+const RESPONSE_PARTITIONS_MAX: i32 = 2000;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -47,7 +47,7 @@ pub(crate) async fn handle<'a>(
         names =
             image.topics().chain(&derived).map(|topic| topic.name.to_string()).filter(may_describe).collect();
     }
-    let mut remaining = request.response_partition_limit.clamp(1, PARTITIONS_MAX) as usize;
+    let mut remaining = request.response_partition_limit.clamp(1, RESPONSE_PARTITIONS_MAX) as usize;
     let (mut topics, mut next_cursor) = (Vec::new(), None);
     for name in names.range(first_topic.clone()..) {
         if remaining == 0 {

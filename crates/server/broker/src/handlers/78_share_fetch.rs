@@ -30,8 +30,8 @@ use crate::{
     },
 };
 
-const BATCH_OPTIMIZED: i8 = 0;
-const RECORD_LIMIT: i8 = 1;
+const ACQUIRE_MODE_BATCH_OPTIMIZED: i8 = 0;
+const ACQUIRE_MODE_RECORD_LIMIT: i8 = 1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -115,7 +115,7 @@ fn open_or_resume_session(
         requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty());
     if request.is_renew_ack && fetches
         || epoch == OPENING_EPOCH && acknowledges
-        || ![BATCH_OPTIMIZED, RECORD_LIMIT].contains(&request.share_acquire_mode)
+        || ![ACQUIRE_MODE_BATCH_OPTIMIZED, ACQUIRE_MODE_RECORD_LIMIT].contains(&request.share_acquire_mode)
     {
         return Err((ErrorCode::INVALID_REQUEST, None));
     }
@@ -138,7 +138,7 @@ fn fetch_limits(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLi
         bytes_min: u64::from(non_negative(request.min_bytes)).min(bytes_max as u64),
         bytes_max,
         records_max: request.max_records.into(),
-        splits_batches: request.share_acquire_mode == RECORD_LIMIT,
+        splits_batches: request.share_acquire_mode == ACQUIRE_MODE_RECORD_LIMIT,
     }
 }
 

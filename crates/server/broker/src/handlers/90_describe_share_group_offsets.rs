@@ -68,7 +68,7 @@ async fn describe<'a>(
 ) -> Result<Vec<Topic<'a>>, NoResponse> {
     let requested_topics: Vec<(Str<'a>, Vec<i32>)> = match requested.topics {
         Some(topics) => topics.into_iter().map(|topic| (topic.topic_name, topic.partitions)).collect(),
-        None => all_topics(incoming, group),
+        None => describable_topics(incoming, group),
     };
     let (mut topics, mut repeats) = (Vec::new(), RepeatedNameBudget::of(incoming));
     for (name, indexes) in requested_topics {
@@ -81,7 +81,7 @@ async fn describe<'a>(
 }
 
 /// Returns the group's topics that the principal may describe, with all their partition indexes.
-fn all_topics<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
+fn describable_topics<'a>(incoming: &Incoming, group: &ShareGroup) -> Vec<(Str<'a>, Vec<i32>)> {
     let cluster = incoming.broker.local_shards.image.load();
     let topics = group.topics().filter_map(|(id, _)| cluster.topic(id));
     let visible =

@@ -19,24 +19,24 @@ use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::schedule::{DueReason, Schedule};
+use self::schedule::{CompactionTrigger, CompactionSchedule};
 use crate::{Broker, PartitionShard};
 
 /// The memory for one key in the offset map of a partition that is being compacted, including the hash table's spare capacity.
-const KEY_BYTES: usize = 48;
+const OFFSET_MAP_ENTRY_BYTES: usize = 48;
 /// The size of each read while the offset map is built.
 const READ_CHUNK_BYTES: usize = 1 << 20;
 /// Once a round has read this many bytes of a shard to search for expired tombstones, it starts no further search in that shard.
 const TOMBSTONE_SEARCH_BYTES_MAX: u64 = 256 << 20;
 
 /// The schedules of the compacted partitions that this broker serves, by shard.
-type Schedules = BTreeMap<ShardId, BTreeMap<PartitionId, Schedule>>;
+type SchedulesByShard = BTreeMap<ShardId, BTreeMap<PartitionId, CompactionSchedule>>;
 
 /// The background tasks for compaction and erasure. Dropping this handle aborts them.
 pub struct Compaction {
     broker: Arc<Broker>,
     /// Locked for a whole round, because two rounds must not rewrite the same segments.
-    schedules: Arc<Mutex<Schedules>>,
+    schedules: Arc<Mutex<SchedulesByShard>>,
     keys_max: usize,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -44,7 +44,7 @@ pub struct Compaction {
 impl Compaction {
     /// Starts the compaction task. It sleeps for `interval` between rounds, and uses at most `memory_bytes` for its offset maps.
     pub fn start(broker: Arc<Broker>, interval: Duration, memory_bytes: usize) -> Self {
-        let (schedules, keys_max) = (Arc::default(), memory_bytes / KEY_BYTES);
+        let (schedules, keys_max) = (Arc::default(), memory_bytes / OFFSET_MAP_ENTRY_BYTES);
         let rounds = Arc::clone(&broker).compaction_loop(interval, Arc::clone(&schedules), keys_max);
         Self { broker, schedules, keys_max, tasks: vec![tokio::spawn(rounds)] }
     }
@@ -63,9 +63,9 @@ impl Compaction {
             let mut due = Vec::new();
             for (id, schedule) in partitions {
                 if forked.contains(id) {
-                    schedule.report_fork();
+                    schedule.warn_blocked_by_fork();
                 } else {
-                    due.push((DueReason::Lag(i64::MIN), schedule));
+                    due.push((CompactionTrigger::Lag(i64::MIN), schedule));
                 }
             }
             self.broker.compact_shard(&shard, due, self.keys_max).await;
@@ -92,7 +92,7 @@ impl Broker {
     async fn compaction_loop(
         self: Arc<Self>,
         interval: Duration,
-        schedules: Arc<Mutex<Schedules>>,
+        schedules: Arc<Mutex<SchedulesByShard>>,
         keys_max: usize,
     ) {
         loop {
@@ -107,8 +107,8 @@ impl Broker {
         }
     }
 
-    fn refresh_schedules(&self, mut old: Schedules) -> Schedules {
-        let (image, tunables, mut new) = (self.local_shards.image.load(), self.tunables(), Schedules::new());
+    fn refresh_schedules(&self, mut old: SchedulesByShard) -> SchedulesByShard {
+        let (image, tunables, mut new) = (self.local_shards.image.load(), self.tunables(), SchedulesByShard::new());
         for topic in image.topics() {
             let log = tunables.log.with(&topic.configs);
             if !log.cleanup_compact {
@@ -121,7 +121,7 @@ impl Broker {
                     view.filter(|view| view.phase() == MovePhase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
                 let previous = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
-                let schedule = Schedule::renew(previous, view, Arc::clone(topic), log.clone().into_owned());
+                let schedule = CompactionSchedule::for_next_round(previous, view, Arc::clone(topic), log.clone().into_owned());
                 new.entry(partition.shard).or_default().insert(id, schedule);
             }
         }
@@ -132,20 +132,20 @@ impl Broker {
     async fn due_for_compaction<'a>(
         &self,
         shard: &PartitionShard,
-        partitions: &'a mut BTreeMap<PartitionId, Schedule>,
-    ) -> Vec<(DueReason, &'a mut Schedule)> {
+        partitions: &'a mut BTreeMap<PartitionId, CompactionSchedule>,
+    ) -> Vec<(CompactionTrigger, &'a mut CompactionSchedule)> {
         let (now_ms, mut needs_roll) = (self.env.clock.steady_ms(), false);
         for schedule in partitions.values_mut() {
             schedule.observe(&shard.view, now_ms).await;
         }
         let (mut forked, mut candidates) = (None::<BTreeSet<PartitionId>>, Vec::new());
         for (id, schedule) in partitions {
-            let rolls = schedule.needs_roll(now_ms);
+            let rolls = schedule.needs_journal_roll(now_ms);
             if !rolls && schedule.due(now_ms).is_none() {
                 continue;
             }
             if forked.get_or_insert_with(|| shard.view.ids_with_shared_batches()).contains(id) {
-                schedule.report_fork();
+                schedule.warn_blocked_by_fork();
                 continue;
             }
             needs_roll |= rolls;
@@ -163,7 +163,7 @@ impl Broker {
     async fn compact_shard(
         &self,
         shard: &PartitionShard,
-        due: Vec<(DueReason, &mut Schedule)>,
+        due: Vec<(CompactionTrigger, &mut CompactionSchedule)>,
         keys_max: usize,
     ) {
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
@@ -179,7 +179,7 @@ impl Broker {
                 continue; // left for a later round
             }
             let dirt = schedule.view.dirty_stats();
-            searched_bytes += if due == DueReason::Tombstones { dirt.clean_bytes } else { 0 };
+            searched_bytes += if due == CompactionTrigger::Tombstones { dirt.clean_bytes } else { 0 };
             match self.plan_compaction(shard, schedule, due, keys_max - keys).await {
                 Ok(None) => {}
                 Ok(Some((rules, plan, _))) if plan.is_empty() && rules.until() <= dirt.compacted => {
@@ -255,8 +255,8 @@ impl Broker {
     async fn plan_compaction(
         &self,
         shard: &PartitionShard,
-        schedule: &Schedule,
-        due: DueReason,
+        schedule: &CompactionSchedule,
+        due: CompactionTrigger,
         keys_max: usize,
     ) -> Result<Option<(Arc<Rules>, CompactionPlan, usize)>, ReadError> {
         let (view, log) = (&schedule.view, &schedule.log);
@@ -270,7 +270,7 @@ impl Broker {
         let mut offset_map = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
         let mut offset = dirt.compacted.max(marks.log_start);
         // A pass for expired tombstones reads no new keys. That would set new delete horizons, and each of them would cause another pass.
-        'reading: while offset < end && due != DueReason::Tombstones {
+        'reading: while offset < end && due != CompactionTrigger::Tombstones {
             let fetched = shard
                 .view
                 .read(view, offset, ReadLimits { end, ..ReadLimits::from(READ_CHUNK_BYTES) }, true)

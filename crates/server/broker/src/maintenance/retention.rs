@@ -13,10 +13,10 @@ use tokio::task::JoinHandle;
 use crate::{Broker, LogConfig, PartitionShard};
 
 /// The maximum number of `MoveLogStart` commands in one submission to a shard.
-const MOVES_PER_SUBMIT_MAX: usize = 128;
+const LOG_START_MOVES_PER_SUBMIT_MAX: usize = 128;
 
 /// While a disk is full, retention runs this often, regardless of the configured interval.
-const FULL_DISK_INTERVAL: Duration = Duration::from_secs(3);
+const FULL_DISK_RETENTION_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The background task that applies retention. Dropping this handle aborts it.
 pub struct Retention(JoinHandle<()>);
@@ -27,12 +27,12 @@ impl Retention {
         Self(tokio::spawn(async move {
             let mut remaining = interval;
             loop {
-                let step = remaining.min(FULL_DISK_INTERVAL);
+                let step = remaining.min(FULL_DISK_RETENTION_INTERVAL);
                 tokio::time::sleep(step).await;
                 remaining -= step;
                 if remaining.is_zero() || broker.is_disk_full() {
                     broker.apply_retention().await;
-                    broker.seal_deleted_if_full().await;
+                    broker.seal_journals_to_free_disk().await;
                     remaining = interval;
                 }
             }
@@ -61,7 +61,7 @@ impl Broker {
 
     /// Seals the journals that hold deleted records on a full disk. Only sealed records can be freed, and a journal is normally sealed once
     /// it has grown enough, which can't happen on a full disk.
-    async fn seal_deleted_if_full(&self) {
+    async fn seal_journals_to_free_disk(&self) {
         for (id, shard) in self.local_shards.shards().iter().filter(|(_, shard)| shard.view.is_disk_full()) {
             if !shard.view.seal_if_deleted_batches(&shard.shard).await {
                 tracing::debug!(shard = %id, "deleted records stay in the journal until the next round");
@@ -74,12 +74,12 @@ impl Broker {
     pub async fn apply_retention(&self) {
         let shards = self.local_shards.shards();
         // Consecutive partitions of a topic are in different shards, so the commands are collected per shard.
-        let mut by_shard = BTreeMap::<ShardId, LogStartMoves<'_>>::new();
+        let mut by_shard = BTreeMap::<ShardId, PendingLogStartMoves<'_>>::new();
         let topics: Vec<Arc<Topic>> = self.local_shards.image.load().topics().cloned().collect();
         for topic in topics {
             // Skip mirrored topics. Their log start offsets follow the source cluster, which retains whole segments past their retention
             // time.
-            if self.require_writable(&topic).is_err() {
+            if self.require_not_mirrored(&topic).is_err() {
                 continue;
             }
             let (clock, tunables) = (&self.env.clock, self.tunables());
@@ -92,7 +92,7 @@ impl Broker {
                 let Some(shard) = shards.get(&partition.shard) else { continue };
                 let id = PartitionId { topic: topic.id, index };
                 if let Some(to) = new_log_start(&shard.view, id, &keep).await {
-                    let moves = by_shard.entry(partition.shard).or_insert_with(|| LogStartMoves {
+                    let moves = by_shard.entry(partition.shard).or_insert_with(|| PendingLogStartMoves {
                         image: &self.local_shards.image,
                         shard,
                         commands: Vec::new(),
@@ -134,16 +134,16 @@ async fn new_log_start(partitions: &Partitions, id: PartitionId, keep: &Keep) ->
 }
 
 /// The `MoveLogStart` commands for one shard that have not been submitted yet.
-struct LogStartMoves<'a> {
+struct PendingLogStartMoves<'a> {
     image: &'a Image<Cluster>,
     shard: &'a PartitionShard,
     /// Each command, with the version of the topic whose configuration it was computed from.
     commands: Vec<(Arc<Topic>, Command)>,
 }
 
-impl LogStartMoves<'_> {
+impl PendingLogStartMoves<'_> {
     async fn add(&mut self, topic: &Arc<Topic>, command: Command) {
-        if self.commands.len() >= MOVES_PER_SUBMIT_MAX {
+        if self.commands.len() >= LOG_START_MOVES_PER_SUBMIT_MAX {
             self.send().await;
         }
         self.commands.push((Arc::clone(topic), command));

@@ -13,7 +13,7 @@ use crate::Broker;
 /// The longest delay before the first pass. Without it, a broker that restarts more often than the interval would never scrub.
 const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
 /// The throttle charges each scrub step at least this many bytes, because each step costs a seek.
-const STEP_BYTES_MIN: u64 = 64 << 10;
+const STEP_CHARGE_BYTES_MIN: u64 = 64 << 10;
 
 /// The background task that scrubs partitions. Dropping this handle aborts it.
 pub struct Scrub(JoinHandle<()>);
@@ -70,7 +70,7 @@ impl Broker {
             offset = step.next;
             // Release the shard before the throttle sleeps, so that it does not stay in memory if it moves to another broker meanwhile.
             drop((located, view));
-            throttle.pass(step.bytes.max(STEP_BYTES_MIN) as usize).await;
+            throttle.pass(step.bytes.max(STEP_CHARGE_BYTES_MIN) as usize).await;
         }
     }
 

@@ -20,7 +20,7 @@ impl Tiering {
             let log_limit = LogLimit::once_per_minute();
             loop {
                 tokio::time::sleep(interval).await;
-                broker.tier_shards(&log_limit).await;
+                broker.upload_and_evict_segments(&log_limit).await;
             }
         }))
     }
@@ -34,7 +34,7 @@ impl Drop for Tiering {
 
 impl Broker {
     /// Uploads and evicts the segments of all shards of this broker, once.
-    async fn tier_shards(&self, log_limit: &LogLimit) {
+    async fn upload_and_evict_segments(&self, log_limit: &LogLimit) {
         let (image, now_ms) = (self.local_shards.image.load(), self.env.clock.steady_ms());
         let Some(cluster) = image.id() else { return };
         // The local retention limits of a partition. None if its topic was deleted, so that nothing of it is retained.

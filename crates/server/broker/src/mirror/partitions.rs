@@ -41,7 +41,7 @@ pub enum WriteError {
     Refused(&'static str),
 }
 
-const NOT_MIRRORED: WriteError = WriteError::Refused(
+const NOT_MIRRORED_ERROR: WriteError = WriteError::Refused(
     "it has offsets here that are not the source's, as after a salvage or the restart of a topic in memory",
 );
 
@@ -65,7 +65,7 @@ impl Host {
     pub async fn tail(&self, id: PartitionId) -> Result<Tail, WriteError> {
         let (_, shard, view) = self.locate(id)?;
         if !view.is_all_mirrored() {
-            return Err(NOT_MIRRORED);
+            return Err(NOT_MIRRORED_ERROR);
         }
         let (offsets, transactions) = view.offsets_and_transactions();
         let mut last = None;
@@ -145,7 +145,7 @@ impl Host {
                 Err(reserved
                     .map_or_else(|error| WriteError::Store(error.to_string()), |()| WriteError::Stale))
             }
-            Some(Reply::MirrorProgress(Err(MirrorError::NotMirrored))) => Err(NOT_MIRRORED),
+            Some(Reply::MirrorProgress(Err(MirrorError::NotMirrored))) => Err(NOT_MIRRORED_ERROR),
             Some(Reply::TooLarge) => {
                 Err(WriteError::Refused("a batch is too large for this cluster's store"))
             }

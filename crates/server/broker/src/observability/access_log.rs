@@ -14,7 +14,7 @@ use crate::{
 const NAME_CHARS_MAX: usize = 255;
 
 /// The caller whose operation was denied.
-pub(crate) struct Requester<'a> {
+pub(crate) struct DeniedCaller<'a> {
     pub(crate) principal: &'a Principal,
     pub(crate) address: SocketAddr,
     /// The request's client id and API, if it arrived by Kafka's protocol.
@@ -50,19 +50,19 @@ impl Broker {
     ) -> bool {
         let is_allowed = self.may(principal, address.ip(), operation, resource);
         if !is_allowed {
-            self.log_denial(&Requester { principal, address, request: None }, operation, resource);
+            self.log_denial(&DeniedCaller { principal, address, request: None }, operation, resource);
         }
         is_allowed
     }
 
-    pub(crate) fn log_denial(&self, requester: &Requester<'_>, operation: Operation, resource: Resource<'_>) {
-        let Requester { principal, address, request } = *requester;
+    pub(crate) fn log_denial(&self, requester: &DeniedCaller<'_>, operation: Operation, resource: Resource<'_>) {
+        let DeniedCaller { principal, address, request } = *requester;
         let (operation, resource) = (operation.name(), resource_name(resource));
         let (client, api) = request.map(|(client, api)| (truncate_name(client), api.name())).unzip();
         let through =
             client.zip(api).map(|(client, api)| format!(" in {api} of client {client}")).unwrap_or_default();
         let event = format!("{operation} on {resource} denied from {}{through}", address.ip());
-        if self.is_new_event(principal.as_str(), &event) {
+        if self.should_log_audit_event(principal.as_str(), &event) {
             report!(
                 self.audit,
                 info,
@@ -86,7 +86,7 @@ impl Broker {
         why: &str,
         resource: &str,
     ) {
-        if self.is_new_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
+        if self.should_log_audit_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
             report!(
                 self.audit,
                 warn,
@@ -108,7 +108,7 @@ impl Broker {
         why: &str,
         resource: &str,
     ) {
-        if self.is_new_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
+        if self.should_log_audit_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
             report!(
                 self.audit,
                 warn,
@@ -123,7 +123,7 @@ impl Broker {
     }
 
     pub(crate) fn log_login(&self, principal: &Principal, address: SocketAddr, mechanism: &str) {
-        if self.is_new_event(principal.as_str(), &format!("login by {mechanism} from {}", address.ip())) {
+        if self.should_log_audit_event(principal.as_str(), &format!("login by {mechanism} from {}", address.ip())) {
             report!(
                 self.audit,
                 info,
@@ -140,13 +140,13 @@ impl Broker {
     pub(crate) fn log_failed_login(&self, user: Option<&str>, address: SocketAddr, why: &str) {
         let user = user.map(truncate_name);
         let event = format!("failed login of {}: {}", user.unwrap_or("an unnamed user"), truncate_name(why));
-        if self.is_new_event(&address.ip().to_string(), &event) {
+        if self.should_log_audit_event(&address.ip().to_string(), &event) {
             report!(self.audit, warn, FailedLogin, "login failed", why, user, address = display(&address));
         }
     }
 
     /// Logs the counts of repeated and omitted audit events, if the current window has ended.
-    pub(crate) fn log_repeats(&self, now: Duration) {
+    pub(crate) fn log_repeated_audit_counts(&self, now: Duration) {
         let counts = self.audit_repeats.lock().expire(now);
         for count in counts {
             match count {
@@ -160,9 +160,9 @@ impl Broker {
         }
     }
 
-    pub(super) fn is_new_event(&self, source: &str, event: &str) -> bool {
+    pub(super) fn should_log_audit_event(&self, source: &str, event: &str) -> bool {
         let now = self.env.clock.monotonic();
-        self.log_repeats(now);
+        self.log_repeated_audit_counts(now);
         self.audit_repeats.lock().admit(source, event, now)
     }
 }

@@ -62,25 +62,25 @@ pub(crate) fn partitions_added(incoming: &Incoming, before: &Topic, partitions: 
 }
 
 /// Audits the start or the cancellation of a reassignment of some of a topic's partitions.
-pub(crate) fn reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) {
+pub(crate) fn partitions_reassigned(incoming: &Incoming, topic: &Topic, partitions: usize) {
     audit!(incoming, "partitions reassigned", topic = display(&topic.name), partitions);
 }
 
 /// Audits a change of a topic's configuration. `before` is the topic before the change.
-pub(crate) fn configs_changed(incoming: &Incoming, before: &Topic) {
+pub(crate) fn topic_configs_changed(incoming: &Incoming, before: &Topic) {
     let image = incoming.broker.local_shards.image.load();
     let configs = image.topic(before.id).and_then(|topic| config_diff(&before.configs, &topic.configs));
     audit!(incoming, "topic configuration changed", topic = display(&before.name), configs);
 }
 
 /// Audits a change of the dynamic configuration of one broker or of all brokers.
-pub(crate) fn brokers_configured(incoming: &Incoming, owner: &ConfigOwner) {
+pub(crate) fn broker_configs_changed(incoming: &Incoming, owner: &ConfigOwner) {
     let configs = incoming.broker.local_shards.image.load().configs_of(owner);
     audit!(incoming, "broker configuration changed", of = debug(&owner), configs = debug(&configs));
 }
 
 /// Audits a change of a group's configuration. `before` is the configuration before the change.
-pub(crate) fn group_configured(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
+pub(crate) fn group_configs_changed(incoming: &Incoming, group: &str, before: &BTreeMap<String, String>) {
     let after = incoming.broker.local_shards.image.load().configs_of(&ConfigOwner::Group(group.to_owned()));
     let configs = config_diff(before, &after);
     audit!(incoming, "group configuration changed", group, configs);
@@ -114,7 +114,7 @@ pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, 
 }
 
 /// Audits a transaction marker that a client wrote to a partition directly, bypassing the transaction coordinator.
-pub(crate) fn marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: TransactionEnd) {
+pub(crate) fn transaction_marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: TransactionEnd) {
     let TransactionEnd { producer_id, commit, .. } = ending;
     audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
 }
@@ -133,7 +133,7 @@ pub fn reload_requested(by: &Identity) {
 
 /// Audits an offset commit by a non-member of the group, which may be an offset reset. Only the first commit of a series is audited.
 /// `results` has the error code of each partition.
-pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
+pub(crate) fn non_member_commit(incoming: &Incoming, group: &str, results: &[ErrorCode]) {
     let Incoming { broker, principal, peer, .. } = incoming;
     let partitions = results.iter().filter(|code| code.is_ok()).count();
     // Skip forwarded and in-process requests: REST and gRPC audit their own resets, and a mirror commits offsets as part of its normal
@@ -146,7 +146,7 @@ pub(crate) fn outside_commit(incoming: &Incoming, group: &str, results: &[ErrorC
     }
     let (group, client) = (truncate_name(group), truncate_name(&incoming.client.name));
     let event = format!("offsets of group {group} committed by a non-member from {}", peer.ip());
-    if broker.is_new_event(principal.as_str(), &event) {
+    if broker.should_log_audit_event(principal.as_str(), &event) {
         report!(
             broker.audit,
             info,
@@ -224,7 +224,7 @@ pub(crate) fn logged_out(broker: &Broker, principal: &Principal, address: Socket
 }
 
 /// Audits that a SQL table or view was created, replaced, dropped, paused or resumed.
-pub fn catalog_changed(
+pub fn sql_catalog_changed(
     broker: &Broker,
     principal: &Principal,
     address: IpAddr,
@@ -330,7 +330,7 @@ pub(crate) fn share_offsets_deleted(incoming: &Incoming, group: &str, topics: us
 }
 
 /// Audits that a delegation token was created, renewed, or set to expire.
-pub(crate) fn token_changed(incoming: &Incoming, change: &str, token: &DelegationToken) {
+pub(crate) fn delegation_token_changed(incoming: &Incoming, change: &str, token: &DelegationToken) {
     audit!(incoming, "delegation token changed", change, token = &token.id, owner = &token.owner);
 }
 

@@ -47,13 +47,13 @@ pub(crate) struct AuditQueue {
     clock: Arc<dyn Clock>,
     started_ms: i64,
     topic: OnceLock<TopicName>,
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     /// True while the queue is not empty. It is updated only under the lock of `state`.
     has_events: watch::Sender<bool>,
 }
 
 #[derive(Default)]
-struct State {
+struct QueueState {
     /// The timestamp in milliseconds and the OCSF JSON of each event.
     events: VecDeque<(i64, Bytes)>,
     bytes: usize,

@@ -27,7 +27,7 @@ const RETENTION_MS: i64 = 90 * 24 * 60 * 60 * 1000;
 
 /// An error from writing audit events to the audit topic.
 #[derive(Debug, thiserror::Error)]
-enum WriteError {
+enum AuditWriteError {
     #[error("the controller has not created the topic; set audit.topic on all brokers")]
     NotCreated,
     #[error("Kafka reserves that name; choose another audit.topic")]
@@ -41,7 +41,7 @@ enum WriteError {
     Append(ErrorCode),
 }
 
-impl From<TopicError> for WriteError {
+impl From<TopicError> for AuditWriteError {
     fn from((code, reason): TopicError) -> Self {
         Self::Refused { code, reason }
     }
@@ -60,7 +60,7 @@ impl Broker {
     }
 
     /// Queues the audit event for an operator's request to change the cluster. The store that received the request has already logged it.
-    pub fn queue_cluster_change(&self, change: &str, broker: Option<BrokerId>, address: &str, time_ms: i64) {
+    pub fn audit_cluster_change(&self, change: &str, broker: Option<BrokerId>, address: &str, time_ms: i64) {
         let mut fields = Map::new();
         fields.insert("change".to_owned(), change.into());
         fields.insert("address".to_owned(), address.into());
@@ -97,17 +97,17 @@ impl Broker {
     }
 
     /// Waits for events, and appends one batch of them.
-    async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), WriteError> {
+    async fn write_audit_batch(self: &Arc<Self>, name: &TopicName) -> Result<(), AuditWriteError> {
         if self.topic(name.as_str(), Uuid::ZERO).is_err() {
             self.create_audit_topic(name).await?;
         }
         self.audit.wait_until(true).await;
-        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(WriteError::Append)?;
-        self.require_writable(&topic)?;
+        let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(AuditWriteError::Append)?;
+        self.require_not_mirrored(&topic)?;
         let events = self.audit.oldest(BATCH_BYTES);
         let batch = build_batch(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
         let partition = PartitionId { topic: topic.id, index: 0 };
-        self.append_internal_batch(partition, batch).await.map_err(WriteError::Append)?;
+        self.append_internal_batch(partition, batch).await.map_err(AuditWriteError::Append)?;
         let count = self.audit.remove(events.len());
         if count > 0 {
             report!(self.audit, warn, Count, "audit events are only in the log", count);
@@ -115,9 +115,9 @@ impl Broker {
         Ok(())
     }
 
-    async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), WriteError> {
+    async fn create_audit_topic(self: &Arc<Self>, name: &TopicName) -> Result<(), AuditWriteError> {
         if self.local_shards.cluster().is_err() {
-            return Err(WriteError::NotCreated);
+            return Err(AuditWriteError::NotCreated);
         }
         let configs = Configs::from([
             ("cleanup.policy".to_owned(), "delete".to_owned()),
@@ -125,7 +125,7 @@ impl Broker {
             ("retention.ms".to_owned(), RETENTION_MS.to_string()),
         ]);
         if offsets_topic::is_reserved(name.as_str()) {
-            return Err(WriteError::ReservedName);
+            return Err(AuditWriteError::ReservedName);
         }
         let mut topic = self.plan_topic(name.as_str(), 1, configs, self.config.storage_class)?;
         self.set_replication_factor(&mut topic, None);

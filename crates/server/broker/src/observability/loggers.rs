@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_LOGGER};
 
 /// The name of the root logger, whose level applies to all loggers without a level of their own.
-const ROOT: &str = "root";
+const ROOT_LOGGER: &str = "root";
 
 /// The loggers that clients can configure. Each is the `tracing` target of a crate.
 const LOGGER_NAMES: [&str; 17] = [
@@ -33,7 +33,7 @@ const LOGGER_NAMES: [&str; 17] = [
 ];
 
 /// Maps Kafka's log level names to those of `tracing`.
-const LEVELS: [(&str, &str); 6] = [
+const KAFKA_TO_TRACING_LEVELS: [(&str, &str); 6] = [
     ("TRACE", "trace"),
     ("DEBUG", "debug"),
     ("INFO", "info"),
@@ -53,11 +53,11 @@ pub struct Loggers {
 /// A logger's name and its new level. None removes the logger's override.
 pub(crate) type Change = (&'static str, Option<&'static str>);
 
-fn level_in(filter: &str, logger: &str) -> Option<String> {
+fn logger_level_in_filter(filter: &str, logger: &str) -> Option<String> {
     let directives = filter.split(',').map(str::trim);
     let mut levels = directives.filter_map(|directive| match directive.split_once('=') {
         Some((name, level)) => (name == logger).then_some(level),
-        None => (logger == ROOT).then_some(directive),
+        None => (logger == ROOT_LOGGER).then_some(directive),
     });
     levels.next_back().map(str::to_ascii_uppercase)
 }
@@ -67,19 +67,19 @@ fn level_in(filter: &str, logger: &str) -> Option<String> {
 /// # Errors
 /// If the logger or the level is unknown, or the request removes the level of the root logger.
 pub(crate) fn change(name: &str, level: Option<&str>) -> Result<Change, Refusal> {
-    let logger = LOGGER_NAMES.into_iter().chain([ROOT]).find(|logger| *logger == name);
+    let logger = LOGGER_NAMES.into_iter().chain([ROOT_LOGGER]).find(|logger| *logger == name);
     let logger = logger.ok_or_else(|| {
         (ErrorCode::INVALID_CONFIG, format!("Logger {} does not exist!", name.escape_debug()))
     })?;
     let Some(level) = level else {
         let message = "Removing the log level of the root logger is not allowed";
-        return if logger == ROOT {
+        return if logger == ROOT_LOGGER {
             Err((ErrorCode::INVALID_REQUEST, message.to_owned()))
         } else {
             Ok((logger, None))
         };
     };
-    let known = LEVELS.into_iter().find(|(kafka, _)| *kafka == level);
+    let known = KAFKA_TO_TRACING_LEVELS.into_iter().find(|(kafka, _)| *kafka == level);
     let message = || {
         format!(
             "Cannot set the log level of {logger} to {} as it is not a supported log level. Valid log levels are DEBUG, ERROR, FATAL, \
@@ -125,7 +125,7 @@ impl Loggers {
     fn publish_filter(&self) {
         let mut filter = self.configured.lock().clone();
         for (logger, level) in &*self.overrides.lock() {
-            let directive = if *logger == ROOT { (*level).to_owned() } else { format!("{logger}={level}") };
+            let directive = if *logger == ROOT_LOGGER { (*level).to_owned() } else { format!("{logger}={level}") };
             filter = format!("{filter},{directive}");
         }
         self.filter.send_if_modified(|current| {
@@ -138,10 +138,10 @@ impl Loggers {
     /// Returns each logger and its effective level, as rows for DescribeConfigs.
     pub(crate) fn rows(&self) -> Vec<ConfigRow> {
         let filter = self.filter.borrow().clone();
-        let root = level_in(&filter, ROOT).unwrap_or_else(|| "INFO".to_owned());
+        let root = logger_level_in_filter(&filter, ROOT_LOGGER).unwrap_or_else(|| "INFO".to_owned());
         let row = |name: &'static str| ConfigRow {
             name,
-            value: Some(level_in(&filter, name).unwrap_or_else(|| root.clone())),
+            value: Some(logger_level_in_filter(&filter, name).unwrap_or_else(|| root.clone())),
             source: SOURCE_LOGGER,
             read_only: false,
             sensitive: false,
@@ -149,7 +149,7 @@ impl Loggers {
             kind: ConfigType::Unknown,
             doc: "",
         };
-        LOGGER_NAMES.into_iter().chain([ROOT]).map(row).collect()
+        LOGGER_NAMES.into_iter().chain([ROOT_LOGGER]).map(row).collect()
     }
 }
 

@@ -191,7 +191,7 @@ impl Broker {
     }
 
     /// Returns the number of live brokers, and the controller's id.
-    pub fn broker_metrics(&self) -> (usize, BrokerId) {
+    pub fn live_broker_count_and_controller(&self) -> (usize, BrokerId) {
         (
             self.local_shards.image.load().brokers().filter(|broker| broker.is_live()).count().max(1),
             self.controller_id(),

@@ -4,13 +4,13 @@
 use std::{collections::BTreeMap, mem, time::Duration};
 
 /// The length of a window, from its first event. When the window ends, the counts are reported and the tracked events are cleared.
-const WINDOW: Duration = Duration::from_secs(60);
+const DEDUPLICATION_WINDOW: Duration = Duration::from_secs(60);
 /// The maximum number of distinct events that are logged for one source in a window.
-const SOURCE_EVENTS_MAX: usize = 100;
+const EVENTS_PER_SOURCE_MAX: usize = 100;
 /// The memory limit for all sources and events that are tracked in a window.
-const BYTES_MAX: usize = 4 << 20;
+const TRACKED_BYTES_MAX: usize = 4 << 20;
 /// The estimated memory of a map entry, excluding its text.
-const ENTRY_BYTES: usize = 128;
+const ENTRY_OVERHEAD_BYTES: usize = 128;
 
 /// The audit events of the current window, by their source, which is a principal or an address.
 #[derive(Default)]
@@ -40,10 +40,10 @@ pub(crate) enum SuppressedEvents {
 impl AuditDeduplicator {
     /// Returns true if the event should be logged individually. Otherwise it is counted as repeated or omitted.
     pub(crate) fn admit(&mut self, source: &str, event: &str, now: Duration) -> bool {
-        self.window_end.get_or_insert(now + WINDOW);
-        let has_capacity = self.bytes < BYTES_MAX;
+        self.window_end.get_or_insert(now + DEDUPLICATION_WINDOW);
+        let has_capacity = self.bytes < TRACKED_BYTES_MAX;
         if has_capacity && !self.sources.contains_key(source) {
-            self.bytes += ENTRY_BYTES + source.len();
+            self.bytes += ENTRY_OVERHEAD_BYTES + source.len();
             self.sources.insert(source.to_owned(), SourceEvents::default());
         }
         let Some(source) = self.sources.get_mut(source) else {
@@ -52,8 +52,8 @@ impl AuditDeduplicator {
         };
         if let Some(repeats) = source.events.get_mut(event) {
             *repeats += 1;
-        } else if has_capacity && source.events.len() < SOURCE_EVENTS_MAX {
-            self.bytes += ENTRY_BYTES + event.len();
+        } else if has_capacity && source.events.len() < EVENTS_PER_SOURCE_MAX {
+            self.bytes += ENTRY_OVERHEAD_BYTES + event.len();
             source.events.insert(event.to_owned(), 0);
             return true;
         } else {
@@ -99,17 +99,17 @@ mod tests {
             ["a", "a", "b", "a"].map(|event| repeats.admit("alice", event, START)),
             [true, false, true, false]
         );
-        assert_eq!(repeats.expire(START + WINDOW / 2), []);
+        assert_eq!(repeats.expire(START + DEDUPLICATION_WINDOW / 2), []);
         let count = SuppressedEvents::Repeated { source: "alice".into(), event: "a".into(), count: 2 };
-        assert_eq!(repeats.expire(START + WINDOW), [count]);
-        assert!(repeats.admit("alice", "a", START + WINDOW));
+        assert_eq!(repeats.expire(START + DEDUPLICATION_WINDOW), [count]);
+        assert!(repeats.admit("alice", "a", START + DEDUPLICATION_WINDOW));
     }
 
     #[test]
     fn a_flood_does_not_hide_another_source() {
         let mut repeats = AuditDeduplicator::default();
         let lines = (0..100_000).filter(|number| repeats.admit("alice", &number.to_string(), START)).count();
-        assert_eq!(lines, SOURCE_EVENTS_MAX);
+        assert_eq!(lines, EVENTS_PER_SOURCE_MAX);
         assert!(repeats.admit("bob", "0", START));
         assert_eq!(
             repeats.expire(Duration::MAX),
@@ -122,7 +122,7 @@ mod tests {
         let mut repeats = AuditDeduplicator::default();
         let lines =
             (0..100_000).filter(|number| repeats.admit(&number.to_string(), "a", START)).count() as u64;
-        assert!(repeats.bytes < BYTES_MAX + 4 * ENTRY_BYTES);
+        assert!(repeats.bytes < TRACKED_BYTES_MAX + 4 * ENTRY_OVERHEAD_BYTES);
         assert_eq!(
             repeats.expire(Duration::MAX),
             [SuppressedEvents::Omitted { source: None, count: 100_000 - lines }]

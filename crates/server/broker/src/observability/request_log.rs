@@ -42,7 +42,7 @@ impl RequestLog {
     }
 
     /// Returns the rate limit for log lines about EndTxn requests that were refused with `error`.
-    pub(crate) fn end_txn_lines(&self, error: ErrorCode) -> &LogLimit {
+    pub(crate) fn end_txn_log_limit(&self, error: ErrorCode) -> &LogLimit {
         if error.is_retriable() { &self.retriable_end_txn_lines } else { &self.fatal_end_txn_lines }
     }
 
@@ -59,7 +59,7 @@ impl RequestLog {
             client = &*incoming.client.name,
             %address,
             bytes_in = incoming.frame.len(),
-            bytes_out = bytes_out(completed),
+            bytes_out = response_bytes(completed),
             took_ms = millis(took),
             "request answered"
         );
@@ -81,7 +81,7 @@ impl RequestLog {
     }
 
     /// Logs a request that was rejected before it reached a handler. Its connection is closed.
-    pub(crate) fn log_unhandled(&self, now: Duration, why: &str, client: &str, address: SocketAddr) {
+    pub(crate) fn log_rejected_before_handler(&self, now: Duration, why: &str, client: &str, address: SocketAddr) {
         if self.closed_lines.allows(now) {
             info!(target: TARGET, why, client, %address, "request refused, connection closed");
         }
@@ -127,7 +127,7 @@ impl RequestLog {
     }
 
     /// Logs how many lines the rate limits have suppressed so far, if any.
-    pub(crate) fn log_left_out(&self, now: Duration) {
+    pub(crate) fn log_suppressed_line_counts(&self, now: Duration) {
         if let Some(count) = self.slow_lines.take_suppressed(now) {
             info!(target: TARGET, count, "more requests were slow, not logged one by one");
         }
@@ -175,7 +175,7 @@ fn outcome(completed: &CompletedRequest) -> &str {
     }
 }
 
-fn bytes_out(completed: &CompletedRequest) -> usize {
+fn response_bytes(completed: &CompletedRequest) -> usize {
     match &completed.action {
         ResponseAction::Frame(segments) => segments.iter().map(bytes::Bytes::len).sum(),
         ResponseAction::Nothing | ResponseAction::Close(_) => 0,

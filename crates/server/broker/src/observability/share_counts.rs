@@ -11,7 +11,7 @@ use klamm_model::Offset;
 use crate::Broker;
 
 #[derive(Default)]
-pub(crate) struct ShareCounts {
+pub(crate) struct ShareDeliveryCounters {
     first_deliveries: AtomicU64,
     redeliveries: AtomicU64,
     /// The number of acknowledged records for each acknowledgement type, in the order of [`Acknowledgement::ALL`].
@@ -29,7 +29,7 @@ pub struct ShareMetrics {
     pub acknowledged: [(&'static str, u64); 5],
 }
 
-impl ShareCounts {
+impl ShareDeliveryCounters {
     pub(crate) fn acquired(&self, ranges: &[(Range<Offset>, i16)]) {
         for (offsets, deliveries) in ranges {
             let count = if *deliveries > 1 { &self.redeliveries } else { &self.first_deliveries };

@@ -14,11 +14,11 @@ use crate::Broker;
 
 pub(crate) use self::subscribing::{Client, PUSH_BYTES_MAX, Subscription, check, rows};
 
-/// The maximum number of clients whose metrics are cached. `CLIENT_METRICS_MAX` limits the data points of each.
-const CLIENTS_MAX: usize = 1000;
-const CLIENT_METRICS_MAX: usize = 500;
+/// The maximum number of clients whose metrics are cached. `METRICS_PER_CLIENT_MAX` limits the data points of each.
+const CACHED_CLIENTS_MAX: usize = 1000;
+const METRICS_PER_CLIENT_MAX: usize = 500;
 /// The maximum decompressed size of a push.
-const INFLATED_BYTES_MAX: usize = 2 << 20;
+const DECOMPRESSED_PUSH_BYTES_MAX: usize = 2 << 20;
 
 /// A data point of a metric that a client pushed.
 #[derive(Debug, Clone, PartialEq)]
@@ -40,9 +40,9 @@ struct CachedPush {
 
 /// The latest push of each client, by client instance id.
 #[derive(Default)]
-pub(crate) struct Telemetry(Mutex<BTreeMap<[u8; 16], CachedPush>>);
+pub(crate) struct ClientTelemetryCache(Mutex<BTreeMap<[u8; 16], CachedPush>>);
 
-impl Telemetry {
+impl ClientTelemetryCache {
     /// Decodes a client's push, and caches its metrics for three push intervals.
     pub(crate) fn push(
         &self,
@@ -52,13 +52,13 @@ impl Telemetry {
         interval_ms: i32,
         now: Duration,
     ) -> Result<(), ErrorCode> {
-        let plain = decompress(codec, payload, DecompressCap::of_bytes(INFLATED_BYTES_MAX))
+        let plain = decompress(codec, payload, DecompressCap::of_bytes(DECOMPRESSED_PUSH_BYTES_MAX))
             .map_err(|_| ErrorCode::INVALID_RECORD)?;
-        let metrics = otlp::read(&plain, CLIENT_METRICS_MAX).ok_or(ErrorCode::INVALID_RECORD)?;
+        let metrics = otlp::read(&plain, METRICS_PER_CLIENT_MAX).ok_or(ErrorCode::INVALID_RECORD)?;
         let expires_at = now + 3 * Duration::from_millis(u64::from(interval_ms.unsigned_abs()));
         let mut pushes = self.0.lock();
         pushes.retain(|_, pushed| pushed.expires_at > now);
-        if pushes.len() < CLIENTS_MAX || pushes.contains_key(&client.instance.0) {
+        if pushes.len() < CACHED_CLIENTS_MAX || pushes.contains_key(&client.instance.0) {
             pushes.insert(client.instance.0, CachedPush { client_id: client.id.into(), expires_at, metrics });
         }
         Ok(())

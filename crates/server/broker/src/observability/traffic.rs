@@ -1,6 +1,6 @@
 //! Counts the bytes and records that clients produce to and fetch from each topic.
 //!
-//! Invariant: at most [`TOPICS_MAX`] topics have their own counters, and all further topics share one set. Counting takes no lock.
+//! Invariant: at most [`TRACKED_TOPICS_MAX`] topics have their own counters, and all further topics share one set. Counting takes no lock.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use klamm_model::TopicId;
 
 use crate::Broker;
 
-const TOPICS_MAX: usize = 1000;
+const TRACKED_TOPICS_MAX: usize = 1000;
 /// The name under which the shared overflow counters are reported. It is not a legal topic name.
 const OVERFLOW_TOPIC: &str = "(others)";
 
@@ -31,7 +31,7 @@ pub(crate) enum Direction {
 type Counters = [[AtomicU64; 2]; 3];
 
 #[derive(Default)]
-pub(crate) struct Traffic {
+pub(crate) struct TopicTrafficCounters {
     topics: ArcSwap<BTreeMap<TopicId, Arc<Counters>>>,
     overflow: Counters,
 }
@@ -60,13 +60,13 @@ impl TrafficMetrics {
     }
 }
 
-impl Traffic {
+impl TopicTrafficCounters {
     pub(crate) fn count(&self, topic: TopicId, direction: Direction, bytes: usize, records: i64) {
         let mut topics = self.topics.load();
-        if topics.len() < TOPICS_MAX && !topics.contains_key(&topic) {
+        if topics.len() < TRACKED_TOPICS_MAX && !topics.contains_key(&topic) {
             self.topics.rcu(|topics| {
                 let mut topics = BTreeMap::clone(topics);
-                if topics.len() < TOPICS_MAX {
+                if topics.len() < TRACKED_TOPICS_MAX {
                     topics.entry(topic).or_default();
                 }
                 topics
@@ -110,9 +110,9 @@ impl Broker {
 #[cfg(test)]
 #[test]
 fn topics_beyond_the_limit_share_counters() {
-    let traffic = Traffic::default();
-    for number in (0..TOPICS_MAX as u128 + 2).chain([0]) {
+    let traffic = TopicTrafficCounters::default();
+    for number in (0..TRACKED_TOPICS_MAX as u128 + 2).chain([0]) {
         traffic.count(TopicId(number.to_be_bytes()), Direction::In, 10, 1);
     }
-    assert_eq!((traffic.topics.load().len(), traffic.overflow[0][0].load(Relaxed)), (TOPICS_MAX, 20));
+    assert_eq!((traffic.topics.load().len(), traffic.overflow[0][0].load(Relaxed)), (TRACKED_TOPICS_MAX, 20));
 }

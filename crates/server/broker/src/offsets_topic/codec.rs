@@ -6,31 +6,31 @@ use klamm_group::{CommittedOffset, Generation, GroupChange};
 
 use super::log::Record;
 
-const OFFSET_COMMIT_KEY: i16 = 1;
-const GROUP_METADATA_KEY: i16 = 2;
-const OFFSET_COMMIT_VERSION: i16 = 3;
+const OFFSET_COMMIT_KEY_VERSION: i16 = 1;
+const GROUP_METADATA_KEY_VERSION: i16 = 2;
+const OFFSET_COMMIT_VALUE_VERSION: i16 = 3;
 /// The only version of OffsetCommitValue with an expiry time. It has no leader epoch.
 const OFFSET_COMMIT_EXPIRING_VERSION: i16 = 1;
-const GROUP_METADATA_VERSION: i16 = 3;
+const GROUP_METADATA_VALUE_VERSION: i16 = 3;
 
 /// Encodes a change of a group as a record. Tombstones get the timestamp `now_ms`.
 pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
     let mut key = Vec::new();
     let value = match change {
         GroupChange::Offset { group, topic, partition, committed } => {
-            key.put_i16(OFFSET_COMMIT_KEY);
+            key.put_i16(OFFSET_COMMIT_KEY_VERSION);
             put_string(&mut key, group.as_str());
             put_string(&mut key, topic.as_str());
             key.put_i32(partition);
             committed.map(encode_offset_commit)
         }
         GroupChange::Generation { group, generation, since_ms } => {
-            key.put_i16(GROUP_METADATA_KEY);
+            key.put_i16(GROUP_METADATA_KEY_VERSION);
             put_string(&mut key, group.as_str());
             Some(encode_group_metadata(generation, since_ms))
         }
         GroupChange::Ended { group } => {
-            key.put_i16(GROUP_METADATA_KEY);
+            key.put_i16(GROUP_METADATA_KEY_VERSION);
             put_string(&mut key, group.as_str());
             None
         }
@@ -45,7 +45,7 @@ pub(super) fn record(change: GroupChange<'_>, now_ms: i64) -> Record {
 fn encode_offset_commit(committed: &CommittedOffset) -> Vec<u8> {
     let mut out = Vec::with_capacity(32 + committed.metadata.len());
     let expires = committed.expire_ms.is_some();
-    out.put_i16(if expires { OFFSET_COMMIT_EXPIRING_VERSION } else { OFFSET_COMMIT_VERSION });
+    out.put_i16(if expires { OFFSET_COMMIT_EXPIRING_VERSION } else { OFFSET_COMMIT_VALUE_VERSION });
     out.put_i64(committed.offset);
     if !expires {
         out.put_i32(committed.leader_epoch);
@@ -60,16 +60,16 @@ fn encode_offset_commit(committed: &CommittedOffset) -> Vec<u8> {
 
 fn encode_group_metadata(generation: &Generation, since_ms: i64) -> Vec<u8> {
     let mut out = Vec::new();
-    out.put_i16(GROUP_METADATA_VERSION);
+    out.put_i16(GROUP_METADATA_VALUE_VERSION);
     put_string(&mut out, &generation.protocol_type);
     out.put_i32(generation.id);
-    put_nullable(&mut out, generation.protocol.as_deref());
-    put_nullable(&mut out, generation.leader.as_ref().map(|leader| leader.as_str()));
+    put_nullable_string(&mut out, generation.protocol.as_deref());
+    put_nullable_string(&mut out, generation.leader.as_ref().map(|leader| leader.as_str()));
     out.put_i64(since_ms);
     out.put_u32(generation.members.len() as u32);
     for member in &generation.members {
         put_string(&mut out, member.id.as_str());
-        put_nullable(&mut out, member.instance.as_ref().map(|instance| instance.as_str()));
+        put_nullable_string(&mut out, member.instance.as_ref().map(|instance| instance.as_str()));
         put_string(&mut out, &member.client_id);
         put_string(&mut out, &member.client_host);
         out.put_i32(member.rebalance_timeout_ms);
@@ -90,7 +90,7 @@ fn put_string(out: &mut Vec<u8>, text: &str) {
     out.put_slice(&text.as_bytes()[..length]);
 }
 
-fn put_nullable(out: &mut Vec<u8>, text: Option<&str>) {
+fn put_nullable_string(out: &mut Vec<u8>, text: Option<&str>) {
     match text {
         Some(text) => put_string(out, text),
         None => out.put_i16(-1),

@@ -23,20 +23,20 @@ use super::{codec, log::CompactedLog};
 use crate::{Broker, Coordinators, GroupShard};
 
 /// Each epoch has 2^40 offsets. The offsets of the first 8,192 epochs are exact in the 64-bit floats of JavaScript and Prometheus.
-const EPOCH_SHIFT: u32 = 40;
-const EPOCH_MAX: u32 = (1 << (63 - EPOCH_SHIFT)) - 2;
+const OFFSET_BITS_PER_EPOCH: u32 = 40;
+const EPOCH_MAX: u32 = (1 << (63 - OFFSET_BITS_PER_EPOCH)) - 2;
 /// A log is dropped once a full interval of this length has passed without a read.
-const IDLE_INTERVAL: Duration = Duration::from_secs(150);
+const IDLE_EVICTION_INTERVAL: Duration = Duration::from_secs(150);
 /// The memory that a log may use for superseded records. Tombstones get the same amount again.
-const HISTORY_BYTES_MAX: usize = 8 << 20;
+const SUPERSEDED_BYTES_MAX: usize = 8 << 20;
 /// The size limit of a fetched batch. It is copied under the log's lock, which the shard's task may be waiting for.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// An empty log gets a tombstone for this group, because lag monitors become ready only after reading the record before the end offset.
 const PLACEHOLDER_GROUP: &str = "__placeholder";
 
 /// Returns the first offset of a leader epoch, which is also the end offset of the previous epoch.
-pub(crate) fn first_offset(epoch: Epoch) -> Offset {
-    i64::from(epoch.0.min(EPOCH_MAX)) << EPOCH_SHIFT
+pub(crate) fn epoch_start_offset(epoch: Epoch) -> Offset {
+    i64::from(epoch.0.min(EPOCH_MAX)) << OFFSET_BITS_PER_EPOCH
 }
 
 /// The in-memory log of a `__consumer_offsets` partition that is being read.
@@ -52,7 +52,7 @@ impl DerivedLog {
     /// Builds a log from the shard's complete state, oldest change first, and subscribes it to further changes.
     async fn build(partition: &DerivedPartition, first: Offset, clock: Arc<dyn Clock>) -> Arc<Self> {
         let (groups, empty) = (partition.shard.image().groups.clone(), Groups::default());
-        let (mut records, now_ms) = (CompactedLog::new(first, HISTORY_BYTES_MAX), clock.wall_ms());
+        let (mut records, now_ms) = (CompactedLog::new(first, SUPERSEDED_BYTES_MAX), clock.wall_ms());
         let mut changes = groups.changes_since(&empty);
         changes.sort_by_key(GroupChange::time_ms);
         for change in changes {
@@ -77,7 +77,7 @@ impl DerivedLog {
     }
 
     /// Returns a receiver that is notified of each later append.
-    pub(crate) fn appends(&self) -> watch::Receiver<()> {
+    pub(crate) fn watch_appends(&self) -> watch::Receiver<()> {
         self.appended.subscribe()
     }
 
@@ -126,19 +126,19 @@ struct CacheEntry {
 }
 
 /// A cache entry behind an async lock, which the first reader holds while it builds the log.
-type SharedEntry = tokio::sync::Mutex<CacheEntry>;
+type LockedCacheEntry = tokio::sync::Mutex<CacheEntry>;
 
 /// A broker's cache of derived logs, by group shard.
 #[derive(Default)]
-pub(crate) struct DerivedLogs(Mutex<BTreeMap<ShardId, (Epoch, Arc<SharedEntry>)>>);
+pub(crate) struct DerivedLogCache(Mutex<BTreeMap<ShardId, (Epoch, Arc<LockedCacheEntry>)>>);
 
-impl DerivedLogs {
+impl DerivedLogCache {
     /// Returns the cache entry for a shard and epoch, and creates it if needed. Returns None if the cache already has a later epoch.
-    fn entry(&self, shard: ShardId, epoch: Epoch) -> Option<Arc<SharedEntry>> {
+    fn entry(&self, shard: ShardId, epoch: Epoch) -> Option<Arc<LockedCacheEntry>> {
         let mut entries = self.0.lock();
         if entries.get(&shard).is_none_or(|(cached_epoch, _)| *cached_epoch < epoch) {
-            let entry = CacheEntry { log: None, next_start_offset: first_offset(epoch), was_read: false };
-            entries.insert(shard, (epoch, Arc::new(SharedEntry::new(entry))));
+            let entry = CacheEntry { log: None, next_start_offset: epoch_start_offset(epoch), was_read: false };
+            entries.insert(shard, (epoch, Arc::new(LockedCacheEntry::new(entry))));
         }
         entries
             .get(&shard)
@@ -147,9 +147,9 @@ impl DerivedLogs {
     }
 }
 
-async fn drop_when_idle(entry: Weak<SharedEntry>) {
+async fn drop_when_idle(entry: Weak<LockedCacheEntry>) {
     loop {
-        tokio::time::sleep(IDLE_INTERVAL).await;
+        tokio::time::sleep(IDLE_EVICTION_INTERVAL).await;
         let Some(shared) = entry.upgrade() else { return };
         let mut locked = shared.lock().await;
         if std::mem::take(&mut locked.was_read) {
@@ -176,7 +176,7 @@ pub(crate) struct DerivedPartition {
 
 impl Broker {
     /// Finds a partition of the derived topic that this broker leads. Fails unless the client's leader epoch is current or -1.
-    pub(crate) fn locate_derived(
+    pub(crate) fn locate_derived_partition(
         &self,
         topic: &Topic,
         index: i32,

@@ -24,8 +24,8 @@ use crate::{
     broker::LocatedPartition,
     observability::traffic::Direction,
     produce::{
-        failed_batches::{BatchSequence, PREDECESSOR_FAILED},
-        inflate_budget::InflateBudget,
+        failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
+        inflate_budget::DecompressionBudget,
         plan::{AdmittedBatch, AppendPlan},
         refusal::Refused,
         response::{ResponseIndex, empty_response, error_response},
@@ -37,10 +37,10 @@ use crate::{
 };
 
 /// The longest time that a request waits for this broker to catch up with the schema registry.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
+const REGISTRY_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state that the checks of one request's batches share.
-pub(crate) struct Admission<'r> {
+pub(crate) struct BatchAdmission<'r> {
     incoming: &'r Incoming,
     acks: i16,
     /// An error that fails every partition of the request.
@@ -48,19 +48,19 @@ pub(crate) struct Admission<'r> {
     /// When the request arrived, by the monotonic clock.
     arrived: Duration,
     /// Charges converted batches to the connection's memory limit until it is dropped.
-    budget: InflateBudget,
-    catch_up: CatchUp,
+    budget: DecompressionBudget,
+    catch_up: RegistryCatchUp,
 }
 
 /// The outcome of a request's attempt to catch up with the schema registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum CatchUp {
+enum RegistryCatchUp {
     NotTried,
     Succeeded,
     Failed,
 }
 
-impl<'r> Admission<'r> {
+impl<'r> BatchAdmission<'r> {
     pub(crate) fn new(
         incoming: &'r Incoming,
         acks: i16,
@@ -68,12 +68,12 @@ impl<'r> Admission<'r> {
         arrived: Duration,
     ) -> Self {
         let budget = incoming.budget();
-        Self { incoming, acks, request_error, arrived, budget, catch_up: CatchUp::NotTried }
+        Self { incoming, acks, request_error, arrived, budget, catch_up: RegistryCatchUp::NotTried }
     }
 
     /// Checks all batches of the request. The plan has an error response for each refused batch, and an empty one for each admitted batch.
     pub(crate) async fn admit_topics<'a>(&mut self, topics: Vec<TopicProduceData<'a>>) -> AppendPlan<'a> {
-        let topics = deduplicate(topics);
+        let topics = merge_duplicate_entries(topics);
         let mut plan_restored_topic = AppendPlan::with_topic_capacity(topics.len());
         for data in topics {
             let topic = self.authorize_topic(&data);
@@ -87,7 +87,7 @@ impl<'r> Admission<'r> {
                 }
                 let admitted = match (&topic, predecessor) {
                     (Err(code), _) => Err(Refused::new(*code, "")),
-                    (Ok(_), Err(code)) => Err(Refused::new(code, PREDECESSOR_FAILED)),
+                    (Ok(_), Err(code)) => Err(Refused::new(code, PREDECESSOR_FAILED_MESSAGE)),
                     (Ok(topic), Ok(())) => self.admit_batch(topic, &partition).await,
                 };
                 partition_responses.push(match admitted {
@@ -137,7 +137,7 @@ impl<'r> Admission<'r> {
         partition: &PartitionProduceData<'_>,
     ) -> Result<AdmittedBatch, Refused> {
         match self.check_batch(topic, partition) {
-            Err(refused) if refused.registry_may_lag && self.catch_up == CatchUp::NotTried => {}
+            Err(refused) if refused.registry_may_lag && self.catch_up == RegistryCatchUp::NotTried => {}
             checked => return checked,
         }
         self.catch_up = Box::pin(catch_up_with_registry(self.incoming)).await;
@@ -190,7 +190,7 @@ impl<'r> Admission<'r> {
         records: &Bytes,
     ) -> Result<ValidBatch, Refused> {
         let (incoming, arrived) = (self.incoming, self.arrived);
-        let is_current = self.catch_up == CatchUp::Succeeded;
+        let is_current = self.catch_up == RegistryCatchUp::Succeeded;
         let broker = &incoming.broker;
         let (cache, clock) = (&broker.schemas, &*broker.env.clock);
         let now_ms = clock.wall_ms();
@@ -222,7 +222,7 @@ impl<'r> Admission<'r> {
 }
 
 /// As in Kafka, merges the entries of a repeated topic, and keeps only the last batch of a repeated partition.
-fn deduplicate(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduceData<'_>> {
+fn merge_duplicate_entries(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduceData<'_>> {
     let mut distinct = IndexMap::with_capacity(topics.len());
     for mut topic in topics {
         match distinct.entry((topic.name.clone(), topic.topic_id)) {
@@ -259,7 +259,7 @@ fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> R
 /// Finds a partition that this broker leads and that accepts writes.
 fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<LocatedPartition, Refused> {
     let located = broker.locate(Arc::clone(topic), index).map_err(|code| Refused::new(code, ""))?;
-    broker.require_writable(topic).map_err(|(code, message)| Refused::new(code, message))?;
+    broker.require_not_mirrored(topic).map_err(|(code, message)| Refused::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
     // the partition's creation.
     if located.shard.view.get(located.id).is_none() {
@@ -281,9 +281,9 @@ fn count_traffic(broker: &Broker, topic: &Topic, bytes: usize, validated: &Resul
     broker.traffic.count(topic.id, direction, bytes, records);
 }
 
-async fn catch_up_with_registry(incoming: &Incoming) -> CatchUp {
-    match timeout(CATCH_UP_TIMEOUT, incoming.broker.catch_up_with_registry()).await {
-        Ok(Ok(())) => CatchUp::Succeeded,
-        _ => CatchUp::Failed,
+async fn catch_up_with_registry(incoming: &Incoming) -> RegistryCatchUp {
+    match timeout(REGISTRY_CATCH_UP_TIMEOUT, incoming.broker.catch_up_with_registry()).await {
+        Ok(Ok(())) => RegistryCatchUp::Succeeded,
+        _ => RegistryCatchUp::Failed,
     }
 }

@@ -18,10 +18,10 @@ use tokio::time::timeout;
 use crate::{
     PartitionShard,
     produce::{
-        failed_batches::{BatchSequence, PREDECESSOR_FAILED},
+        failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         order::EnqueueGuard,
         plan::{AppendPlan, ShardBatches},
-        reservation::{is_reservation_due, reserve_in_background},
+        reservation::{is_reservation_due, reserve_offsets_in_background},
         response::ResponseIndex,
         window::InFlightGuard,
     },
@@ -39,7 +39,7 @@ struct SubmitOptions {
 }
 
 /// The outcome of one shard's batches.
-struct ShardResult {
+struct ShardAppendResult {
     targets: Vec<(ResponseIndex, PartitionId)>,
     /// A reply for each target, in the same order.
     replies: Result<Vec<Reply>, ShardError>,
@@ -58,9 +58,9 @@ pub(crate) async fn append<'a>(
 ) -> Vec<TopicProduceResponse<'a>> {
     let AppendPlan { shards, idempotent, mut responses } = plan_restored_topic;
     let is_idempotent = !idempotent.is_empty();
-    let completion = is_idempotent.then(|| enqueue_guard.reserve_completion());
-    let blocks_next_request = can_be_overtaken(incoming, &shards);
-    let in_flight = if is_idempotent { enter_window(incoming, &shards) } else { None };
+    let completion = is_idempotent.then(|| enqueue_guard.reserve_completion_position());
+    let blocks_next_request = has_reorderable_first_batch(incoming, &shards);
+    let in_flight = if is_idempotent { track_in_flight_request(incoming, &shards) } else { None };
     let options = SubmitOptions {
         ack: if acks == -1 { Ack::Durable } else { Ack::Written },
         pinned_bytes: incoming.frame.len() / shards.len().max(1),
@@ -90,7 +90,7 @@ pub(crate) async fn append<'a>(
     // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
     if let Some(mut completion) = completion {
         completion.wait_for_previous().await;
-        record_outcomes(incoming, &idempotent, &mut responses);
+        record_idempotent_outcomes(incoming, &idempotent, &mut responses);
     }
     drop((enqueue_guard, in_flight));
     responses
@@ -98,7 +98,7 @@ pub(crate) async fn append<'a>(
 
 /// Whether the request has a producer's first batch for a partition that may accept any sequence number from that producer (ADR 0010).
 /// If the shard refused that batch, it would append the next one in its place.
-fn can_be_overtaken(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches>) -> bool {
+fn has_reorderable_first_batch(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches>) -> bool {
     shards.values().flat_map(|batches| &batches.commands).any(|command| {
         let Command::Produce(produce) = command else { return false };
         let header = produce.batch.header();
@@ -108,7 +108,7 @@ fn can_be_overtaken(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches
 }
 
 /// Counts the request in its connection's window of in-flight requests, if it writes to a remote store.
-fn enter_window<'r>(
+fn track_in_flight_request<'r>(
     incoming: &'r Incoming,
     shards: &BTreeMap<ShardId, ShardBatches>,
 ) -> Option<InFlightGuard<'r>> {
@@ -127,7 +127,7 @@ fn expedite_stalled_shards(incoming: &Incoming, in_flight: &InFlightGuard<'_>) {
 }
 
 /// Submits the batches of one shard, and waits for its replies and the required replicas.
-fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output = ShardResult> {
+fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output = ShardAppendResult> {
     // Drop the shard's view here, so that the future does not keep it alive.
     let ShardBatches {
         shard: PartitionShard { shard, replication, .. },
@@ -143,12 +143,12 @@ fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output =
             }
             _ => true,
         };
-        ShardResult { targets, replies, is_replicated }
+        ShardAppendResult { targets, replies, is_replicated }
     }
 }
 
 /// Fills in the responses of one shard's partitions.
-fn apply_shard_result(incoming: &Incoming, result: ShardResult, responses: &mut [TopicProduceResponse<'_>]) {
+fn apply_shard_result(incoming: &Incoming, result: ShardAppendResult, responses: &mut [TopicProduceResponse<'_>]) {
     let mut replies = result.replies.map(Vec::into_iter);
     for (at, partition) in result.targets {
         let response = at.get_mut(responses);
@@ -175,13 +175,13 @@ fn apply_reply(
             response.log_append_time_ms = produced.append_time_ms;
             response.log_start_offset = produced.log_start_offset;
             if is_reservation_due(&produced) {
-                reserve_in_background(&incoming.broker, partition);
+                reserve_offsets_in_background(&incoming.broker, partition);
             }
         }
         Some(Reply::Produced(Err(error))) => {
             if error == ProduceError::Unreserved {
                 // An earlier reservation failed or has not finished.
-                reserve_in_background(&incoming.broker, partition);
+                reserve_offsets_in_background(&incoming.broker, partition);
             }
             let (error_code, message) = errors::produce_error(error);
             response.error_code = error_code;
@@ -192,7 +192,7 @@ fn apply_reply(
 }
 
 /// Records the outcome of each idempotent batch. A sequence gap that an earlier retriable error caused gets that error instead.
-fn record_outcomes(
+fn record_idempotent_outcomes(
     incoming: &Incoming,
     idempotent: &[(ResponseIndex, BatchSequence)],
     responses: &mut [TopicProduceResponse<'_>],
@@ -204,7 +204,7 @@ fn record_outcomes(
         let code = failed_batches.record_outcome(sequence, response.error_code, now);
         if code != response.error_code {
             response.error_code = code;
-            response.error_message = Some(PREDECESSOR_FAILED.into());
+            response.error_message = Some(PREDECESSOR_FAILED_MESSAGE.into());
         }
     }
 }

@@ -14,14 +14,14 @@ use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{BatchHeader, next_sequence};
 
 /// The error message of a batch that fails because its predecessor did.
-pub(super) const PREDECESSOR_FAILED: &str = "an earlier batch of this producer has to be sent again first";
+pub(super) const PREDECESSOR_FAILED_MESSAGE: &str = "an earlier batch of this producer has to be sent again first";
 
 /// A failed batch that is not retried within this time was sent to another broker, or abandoned.
 const FAILURE_TTL: Duration = Duration::from_secs(30);
 /// The maximum number of failures that are tracked for one producer and partition. Clients have at most five batches in flight.
-const FAILURES_PER_KEY_MAX: usize = 8;
+const FAILURES_PER_PRODUCER_PARTITION_MAX: usize = 8;
 /// The maximum number of pairs of producer and partition that one connection tracks.
-const KEYS_MAX: usize = 16_384;
+const PRODUCER_PARTITIONS_MAX: usize = 16_384;
 
 /// The sequence numbers of an idempotent batch, with its producer and partition.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +50,7 @@ impl BatchSequence {
     }
 }
 
-struct Failure {
+struct FailedBatch {
     batch: BatchSequence,
     code: ErrorCode,
     expires: Duration,
@@ -62,7 +62,7 @@ struct Failure {
 /// The batches that failed with a retriable error and have no final outcome yet. All times are monotonic.
 #[derive(Default)]
 pub(super) struct FailedBatches {
-    by_key: BTreeMap<u64, Vec<Failure>>,
+    by_key: BTreeMap<u64, Vec<FailedBatch>>,
     next_sweep: Duration,
 }
 
@@ -85,16 +85,16 @@ impl FailedBatches {
 
     /// Records a batch's error if the producer will retry the batch.
     pub(super) fn record_failure(&mut self, batch: BatchSequence, code: ErrorCode, now: Duration) {
-        let is_full = self.by_key.len() >= KEYS_MAX && !self.by_key.contains_key(&batch.key);
+        let is_full = self.by_key.len() >= PRODUCER_PARTITIONS_MAX && !self.by_key.contains_key(&batch.key);
         if !is_transient(code) || is_full {
             return;
         }
         let failures = self.by_key.entry(batch.key).or_default();
         failures.retain(|failure| failure.batch.first != batch.first);
-        if failures.len() == FAILURES_PER_KEY_MAX {
+        if failures.len() == FAILURES_PER_PRODUCER_PARTITION_MAX {
             failures.remove(0);
         }
-        failures.push(Failure { batch, code, expires: now + FAILURE_TTL, blocks_successor: true });
+        failures.push(FailedBatch { batch, code, expires: now + FAILURE_TTL, blocks_successor: true });
     }
 
     /// Records a batch's outcome and returns the error code for its response. Calls must follow the order of the requests.

@@ -14,27 +14,27 @@ use std::sync::{
 use bytes::Bytes;
 use klamm_records::{BatchError, Codec, DecompressCap, decompress};
 
-use self::scan::ScanBudget;
-pub(crate) use self::scan::SerialLane;
+use self::scan::StreamingValidationBudget;
+pub(crate) use self::scan::SerialValidationQueue;
 
 /// The maximum number of invalid records that one Produce response reports individually. Kafka reports all of them.
-const RECORDS_REPORTED_MAX: usize = 5000;
+const RECORD_ERRORS_MAX: usize = 5000;
 
 /// Counts the bytes that a connection's in-flight requests hold in memory outside their frames.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ExtraMemory(Arc<AtomicUsize>);
+pub(crate) struct OutOfFrameMemory(Arc<AtomicUsize>);
 
-impl ExtraMemory {
+impl OutOfFrameMemory {
     pub(crate) fn bytes(&self) -> usize {
         self.0.load(Ordering::Relaxed)
     }
 
     /// Creates the budget for one request, which may decompress up to `bytes_max` bytes.
-    pub(crate) fn budget(&self, bytes_max: usize) -> InflateBudget {
-        InflateBudget {
-            streaming: ScanBudget::default(),
+    pub(crate) fn budget(&self, bytes_max: usize) -> DecompressionBudget {
+        DecompressionBudget {
+            streaming: StreamingValidationBudget::default(),
             left_bytes: bytes_max,
-            record_errors_left: RECORDS_REPORTED_MAX,
+            record_errors_left: RECORD_ERRORS_MAX,
             held_bytes: 0,
             extra_memory: self.clone(),
         }
@@ -43,16 +43,16 @@ impl ExtraMemory {
 
 /// One request's remaining allowance for decompression and for record errors, and the memory that it holds until it completes.
 #[derive(Debug)]
-pub(crate) struct InflateBudget {
+pub(crate) struct DecompressionBudget {
     /// The budget for streaming validation, which does not retain the decompressed data.
-    pub(crate) streaming: ScanBudget,
+    pub(crate) streaming: StreamingValidationBudget,
     left_bytes: usize,
     record_errors_left: usize,
     held_bytes: usize,
-    extra_memory: ExtraMemory,
+    extra_memory: OutOfFrameMemory,
 }
 
-impl InflateBudget {
+impl DecompressionBudget {
     /// Decompresses a payload and charges its size to the budget. Fails if it would exceed the budget.
     pub(crate) fn decompress(&mut self, codec: Codec, payload: &Bytes) -> Result<Bytes, BatchError> {
         if codec == Codec::None {
@@ -72,7 +72,7 @@ impl InflateBudget {
         if codec == Codec::None {
             return Some(payload.clone());
         }
-        let bytes_max = self.streaming.take_inline(payload.len())?.min(self.left_bytes);
+        let bytes_max = self.streaming.charge_inline_validation(payload.len())?.min(self.left_bytes);
         let plain = decompress(codec, payload, DecompressCap::of_bytes(bytes_max)).ok()?;
         self.left_bytes -= plain.len();
         Some(plain)
@@ -92,7 +92,7 @@ impl InflateBudget {
     }
 }
 
-impl Drop for InflateBudget {
+impl Drop for DecompressionBudget {
     fn drop(&mut self) {
         self.extra_memory.0.fetch_sub(self.held_bytes, Ordering::Relaxed);
     }

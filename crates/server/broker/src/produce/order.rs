@@ -1,7 +1,7 @@
 //! Keeps the concurrent Produce requests of one connection in order, at two points:
 //!
 //! - Requests queue their batches in order. Each holds an [`EnqueueGuard`] until its batches are queued.
-//! - Requests with idempotent batches record their outcomes in order. Each waits in a [`CompletionSlot`] for the previous one.
+//! - Requests with idempotent batches record their outcomes in order. Each waits in a [`CompletionPosition`] for the previous one.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ pub(crate) struct ProduceOrder {
 pub(crate) struct EnqueueGuard<'a>(tokio::sync::MutexGuard<'a, Option<oneshot::Receiver<()>>>);
 
 /// A request's position in the order of completion. Dropping it lets the next request complete.
-pub(super) struct CompletionSlot {
+pub(super) struct CompletionPosition {
     previous: Option<oneshot::Receiver<()>>,
     _done: oneshot::Sender<()>,
 }
@@ -40,13 +40,13 @@ impl ProduceOrder {
 
 impl EnqueueGuard<'_> {
     /// Takes the next position in the order of completion.
-    pub(super) fn reserve_completion(&mut self) -> CompletionSlot {
+    pub(super) fn reserve_completion_position(&mut self) -> CompletionPosition {
         let (_done, completed) = oneshot::channel();
-        CompletionSlot { previous: self.0.replace(completed), _done }
+        CompletionPosition { previous: self.0.replace(completed), _done }
     }
 }
 
-impl CompletionSlot {
+impl CompletionPosition {
     /// Waits until the previous request has completed or was dropped.
     pub(super) async fn wait_for_previous(&mut self) {
         if let Some(previous) = self.previous.take() {

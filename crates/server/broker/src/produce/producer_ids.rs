@@ -19,7 +19,7 @@ pub(crate) struct ProducerIds(Mutex<Range<ProducerId>>);
 
 impl ProducerIds {
     /// Returns an id such that no producer has it or a higher one, provided that this broker is the only one that hands out ids.
-    pub(crate) async fn first_unused(&self, image: &Cluster) -> ProducerId {
+    pub(crate) async fn first_unused_id(&self, image: &Cluster) -> ProducerId {
         let block = self.0.lock().await;
         if block.is_empty() { image.next_producer_id() } else { block.start }
     }

@@ -24,7 +24,7 @@ impl Refused {
     }
 
     /// Creates the retriable refusal for a record whose schema this broker may not have received from the registry yet.
-    pub(crate) fn lagging() -> Self {
+    pub(crate) fn registry_lagging() -> Self {
         let message = "a record names a schema that this broker does not know, and the controller does not respond; retry";
         Self { registry_may_lag: true, ..Self::new(ErrorCode::REQUEST_TIMED_OUT, message) }
     }

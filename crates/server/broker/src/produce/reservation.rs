@@ -11,19 +11,19 @@ use crate::Broker;
 /// The `tracing` target that users' log filters use for these lines.
 const LOG_TARGET: &str = "klamm_broker::handlers::produce";
 /// The next block is reserved when fewer offsets than this are left.
-const RESERVE_BEFORE: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
+const RESERVED_OFFSETS_LEFT_MIN: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
 
 /// Whether an appended batch triggers the next reservation. The batch that crosses the threshold does, and so does any batch very near
 /// the end of the block.
 pub(super) fn is_reservation_due(produced: &Produced) -> bool {
-    let threshold = produced.reserved_end.saturating_sub(RESERVE_BEFORE);
+    let threshold = produced.reserved_end.saturating_sub(RESERVED_OFFSETS_LEFT_MIN);
     let crosses_threshold = produced.base_offset < threshold && produced.next_offset >= threshold;
-    let is_urgent = produced.next_offset >= produced.reserved_end.saturating_sub(RESERVE_BEFORE / 4);
+    let is_urgent = produced.next_offset >= produced.reserved_end.saturating_sub(RESERVED_OFFSETS_LEFT_MIN / 4);
     produced.reserved_end != i64::MAX && (crosses_threshold || is_urgent)
 }
 
 /// Starts a task that reserves the next block. It does not retry, because each batch that is refused for lack of offsets starts another.
-pub(super) fn reserve_in_background(broker: &Arc<Broker>, id: PartitionId) {
+pub(super) fn reserve_offsets_in_background(broker: &Arc<Broker>, id: PartitionId) {
     let broker = Arc::clone(broker);
     tokio::spawn(async move {
         if let Err(error) = broker.local_shards.reserve_offsets(id).await

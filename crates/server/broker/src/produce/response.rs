@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The first version whose errors name the partition's current leader (KIP-951).
-const HINTS_SINCE: i16 = 10;
+const LEADER_HINTS_SINCE: i16 = 10;
 
 /// The position of a partition's response among the topics' responses.
 #[derive(Clone, Copy)]
@@ -72,7 +72,7 @@ pub(crate) async fn with_leader_hints<'a>(
         topic.partition_responses.iter().map(error_entry)
     });
     hints.await_leaders(errors).await;
-    for topic in responses.iter_mut().filter(|_| incoming.version >= HINTS_SINCE) {
+    for topic in responses.iter_mut().filter(|_| incoming.version >= LEADER_HINTS_SINCE) {
         for partition in &mut topic.partition_responses {
             let leader = hints.leader(partition.error_code, &topic.name, topic.topic_id, partition.index);
             if let Some((leader_id, leader_epoch)) = leader {

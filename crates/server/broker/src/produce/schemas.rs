@@ -2,7 +2,7 @@
 //! pass.
 //!
 //! Contract: a record is refused for an unregistered schema only if this broker's image has caught up with the registry since the request
-//! arrived. An image that may lag gives [`Refused::lagging`] instead. Each schema is looked up once per batch, not once per record.
+//! arrived. An image that may lag gives [`Refused::registry_lagging`] instead. Each schema is looked up once per batch, not once per record.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,13 +15,13 @@ use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
     LogConfig, SchemaRule, SchemaValidation, SubjectStrategy,
-    produce::{inflate_budget::InflateBudget, refusal::Refused},
+    produce::{inflate_budget::DecompressionBudget, refusal::Refused},
 };
 
 /// The check of a batch stops after this many invalid records.
 const BAD_RECORDS_MAX: usize = 1000;
 /// A record's error message is truncated to this many characters.
-const REASON_CHARS_MAX: usize = 500;
+const RECORD_ERROR_CHARS_MAX: usize = 500;
 /// The maximum number of schemas that are cached for one batch's keys, and separately for its values.
 const CACHED_SCHEMAS_MAX: usize = 32;
 /// The deadline for a request's schema checks, from its arrival. With some schemas a few bytes take milliseconds to validate, and a request
@@ -70,7 +70,7 @@ struct RegisteredSchema {
 }
 
 /// The state of the schema validation for either the keys or the values of a batch.
-struct SideCheck<'a> {
+struct KeyOrValueCheck<'a> {
     view: RegistryView<'a>,
     topic: &'a str,
     side: Side,
@@ -81,9 +81,9 @@ struct SideCheck<'a> {
 }
 
 /// The schema validation of one batch.
-pub(crate) struct SchemaCheck<'a> {
-    keys: Option<SideCheck<'a>>,
-    values: Option<SideCheck<'a>>,
+pub(crate) struct BatchSchemaCheck<'a> {
+    keys: Option<KeyOrValueCheck<'a>>,
+    values: Option<KeyOrValueCheck<'a>>,
     /// The index and the error message of each invalid record.
     record_errors: Vec<(i32, String)>,
     may_lag: bool,
@@ -92,10 +92,10 @@ pub(crate) struct SchemaCheck<'a> {
     is_timed_out: bool,
 }
 
-impl<'a> SchemaCheck<'a> {
+impl<'a> BatchSchemaCheck<'a> {
     pub(crate) fn new(view: RegistryView<'a>, topic: &'a str, log: &LogConfig) -> Self {
         let side_check = |side, rule: SchemaRule| {
-            let check = SideCheck { view, topic, side, rule, valid_prefix: None, registered: Vec::new() };
+            let check = KeyOrValueCheck { view, topic, side, rule, valid_prefix: None, registered: Vec::new() };
             (rule.validation != SchemaValidation::Off).then_some(check)
         };
         let (keys, values) =
@@ -114,8 +114,8 @@ impl<'a> SchemaCheck<'a> {
     /// Validates the next record. In a batch from a client, a record's offset delta is its index.
     #[inline]
     pub(crate) fn add(&mut self, record: &Record<'_>) {
-        let passes = |check: &Option<SideCheck<'_>>, payload: Option<&[u8]>| match (check, payload) {
-            (Some(check), Some(payload)) => check.has_valid_prefix(record, payload),
+        let passes = |check: &Option<KeyOrValueCheck<'_>>, payload: Option<&[u8]>| match (check, payload) {
+            (Some(check), Some(payload)) => check.has_validated_schema_prefix(record, payload),
             _ => true,
         };
         if !(passes(&self.keys, record.key) && passes(&self.values, record.value)) {
@@ -141,7 +141,7 @@ impl<'a> SchemaCheck<'a> {
                 self.may_lag =
                     matches!(violation, SchemaViolation::Unregistered(_)) && !check.view.is_current;
                 self.record_errors
-                    .push((record.offset_delta, format!("{:.REASON_CHARS_MAX$}", check.reason(&violation))));
+                    .push((record.offset_delta, format!("{:.RECORD_ERROR_CHARS_MAX$}", check.reason(&violation))));
                 return;
             }
         }
@@ -156,9 +156,9 @@ impl<'a> SchemaCheck<'a> {
     }
 
     /// Returns an error if any record was invalid, if the registry may lag, or if the deadline has passed.
-    pub(crate) fn finish(mut self, budget: &mut InflateBudget) -> Result<(), Refused> {
+    pub(crate) fn finish(mut self, budget: &mut DecompressionBudget) -> Result<(), Refused> {
         if self.may_lag {
-            return Err(Refused::lagging());
+            return Err(Refused::registry_lagging());
         }
         if self.is_timed_out && self.record_errors.is_empty() {
             let message = format!(
@@ -180,9 +180,9 @@ impl<'a> SchemaCheck<'a> {
     }
 }
 
-impl SideCheck<'_> {
+impl KeyOrValueCheck<'_> {
     #[inline]
-    fn has_valid_prefix(&self, record: &Record<'_>, payload: &[u8]) -> bool {
+    fn has_validated_schema_prefix(&self, record: &Record<'_>, payload: &[u8]) -> bool {
         self.valid_prefix.as_ref().is_some_and(|good| payload.first_chunk() == Some(good))
             && (record.headers.len() == 0 || self.header(record).is_none())
     }
@@ -195,11 +195,11 @@ impl SideCheck<'_> {
 
     fn examine(&mut self, header: Option<&[u8]>, payload: &[u8]) -> Result<(), SchemaViolation> {
         let framed = Framed::parse(payload, header).map_err(SchemaViolation::Unframed)?;
-        let known = self.registered.iter().position(|known| known.covers(&framed));
+        let known = self.registered.iter().position(|known| known.matches_payload(&framed));
         let at = match known {
             Some(at) => at,
             None => {
-                let found = self.look_up(&framed)?;
+                let found = self.look_up_schema(&framed)?;
                 self.registered.truncate(CACHED_SCHEMAS_MAX - 1);
                 self.registered.push(found);
                 self.registered.len() - 1
@@ -225,7 +225,7 @@ impl SideCheck<'_> {
         Ok(())
     }
 
-    fn look_up(&self, framed: &Framed<'_>) -> Result<RegisteredSchema, SchemaViolation> {
+    fn look_up_schema(&self, framed: &Framed<'_>) -> Result<RegisteredSchema, SchemaViolation> {
         let (RegistryView { registry, cache, .. }, id) = (self.view, framed.id);
         let by_topic = self.side.subject(self.topic);
         if self.rule.strategy == SubjectStrategy::Topic {
@@ -285,7 +285,7 @@ impl SideCheck<'_> {
 
 impl RegisteredSchema {
     /// Returns true if the payload has this schema id and, for Protobuf, the message type that this subject was derived from.
-    fn covers(&self, framed: &Framed<'_>) -> bool {
+    fn matches_payload(&self, framed: &Framed<'_>) -> bool {
         let name = || self.schema.as_ref().and_then(|schema| schema.record_name(&framed.body()));
         self.id == framed.id && (self.message.is_none() || name() == self.message)
     }
@@ -296,7 +296,7 @@ mod tests {
     use klamm_records::{BatchBuilder, Compression, Limits, RecordIter, single, validate};
 
     use super::*;
-    use crate::produce::inflate_budget::ExtraMemory;
+    use crate::produce::inflate_budget::OutOfFrameMemory;
 
     struct FixedClock(Duration);
 
@@ -329,9 +329,9 @@ mod tests {
                 arrived: Duration::ZERO,
                 may_read: &|_| true,
             };
-            let mut check = SchemaCheck::new(view, "t", &log);
+            let mut check = BatchSchemaCheck::new(view, "t", &log);
             RecordIter::new(&plain, 1).for_each(|record| check.add(&record.unwrap()));
-            let refused = check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err();
+            let refused = check.finish(&mut OutOfFrameMemory::default().budget(0)).unwrap_err();
             assert!(!refused.registry_may_lag, "catching up with the registry would not help");
             refused.code
         });
@@ -350,9 +350,9 @@ mod tests {
         let (clock, arrived) = (&FixedClock(Duration::ZERO), Duration::ZERO);
         let refusals = [false, true].map(|is_current| {
             let view = RegistryView { registry, cache, is_current, clock, arrived, may_read: &|_| true };
-            let mut check = SchemaCheck::new(view, "t", &log);
+            let mut check = BatchSchemaCheck::new(view, "t", &log);
             RecordIter::new(&plain, 1).for_each(|record| check.add(&record.unwrap()));
-            let refused = check.finish(&mut ExtraMemory::default().budget(0)).unwrap_err();
+            let refused = check.finish(&mut OutOfFrameMemory::default().budget(0)).unwrap_err();
             (refused.code, refused.registry_may_lag)
         });
         assert_eq!(refusals, [(ErrorCode::REQUEST_TIMED_OUT, true), (ErrorCode::INVALID_RECORD, false)]);

@@ -20,9 +20,9 @@ use klamm_records::{
 use crate::{
     LogConfig, SchemaValidation,
     produce::{
-        inflate_budget::{InflateBudget, SerialLane},
+        inflate_budget::{DecompressionBudget, SerialValidationQueue},
         refusal::Refused,
-        schemas::{RegistryView, SchemaCheck},
+        schemas::{RegistryView, BatchSchemaCheck},
     },
 };
 
@@ -39,7 +39,7 @@ pub(crate) struct LogValidator<'a> {
     pub(crate) now_ms: i64,
     /// The schema registry; None unless the topic validates schemas.
     pub(crate) registry: Option<RegistryView<'a>>,
-    pub(crate) serial_lane: &'a SerialLane,
+    pub(crate) serial_lane: &'a SerialValidationQueue,
 }
 
 impl LogValidator<'_> {
@@ -47,7 +47,7 @@ impl LogValidator<'_> {
     pub(crate) fn validate(
         &self,
         records: &Bytes,
-        budget: &mut InflateBudget,
+        budget: &mut DecompressionBudget,
     ) -> Result<ValidBatch, Refused> {
         let batch = self.check(records, budget)?;
         if batch.bytes().as_ptr() != records.as_ptr() {
@@ -56,7 +56,7 @@ impl LogValidator<'_> {
         Ok(batch)
     }
 
-    fn check(&self, records: &Bytes, budget: &mut InflateBudget) -> Result<ValidBatch, Refused> {
+    fn check(&self, records: &Bytes, budget: &mut DecompressionBudget) -> Result<ValidBatch, Refused> {
         let batch = validate(single(records)?, &Limits::client(self.log.message_bytes_max))?;
         let target_codec = self.log.compression.unwrap_or(batch.codec());
         if self.registry.is_some() {
@@ -97,7 +97,7 @@ impl LogValidator<'_> {
         &self,
         batch: ValidBatch,
         target_codec: Codec,
-        budget: &mut InflateBudget,
+        budget: &mut DecompressionBudget,
     ) -> Result<ValidBatch, Refused> {
         let plain = budget.decompress(batch.codec(), &batch.payload())?;
         self.check_decompressed(batch, &plain, target_codec, budget)
@@ -108,9 +108,9 @@ impl LogValidator<'_> {
         batch: ValidBatch,
         plain: &Bytes,
         target_codec: Codec,
-        budget: &mut InflateBudget,
+        budget: &mut DecompressionBudget,
     ) -> Result<ValidBatch, Refused> {
-        let mut schemas = self.registry.map(|view| SchemaCheck::new(view, self.topic, self.log));
+        let mut schemas = self.registry.map(|view| BatchSchemaCheck::new(view, self.topic, self.log));
         let info = match &mut schemas {
             Some(schemas) => walk_with(batch.header(), plain, |record| schemas.add(record))?,
             None => walk(batch.header(), plain)?,
@@ -201,7 +201,7 @@ impl LogValidator<'_> {
         &self,
         header: &BatchHeader,
         plain: &Bytes,
-        budget: &mut InflateBudget,
+        budget: &mut DecompressionBudget,
     ) -> Result<(), Refused> {
         let (mut records, mut first_errors, mut count, mut bad_time) =
             (Vec::new(), Vec::new(), 0usize, false);
@@ -258,7 +258,7 @@ mod tests {
     use klamm_records::BatchBuilder;
 
     use super::*;
-    use crate::produce::inflate_budget::ExtraMemory;
+    use crate::produce::inflate_budget::OutOfFrameMemory;
 
     const NOW_MS: i64 = 1_000_000_000;
 
@@ -270,13 +270,13 @@ mod tests {
         builder.build().unwrap()
     }
 
-    fn validator<'a>(log: &'a LogConfig, serial_lane: &'a SerialLane) -> LogValidator<'a> {
+    fn validator<'a>(log: &'a LogConfig, serial_lane: &'a SerialValidationQueue) -> LogValidator<'a> {
         LogValidator { log, topic: "t", index: 7, now_ms: NOW_MS, registry: None, serial_lane }
     }
 
     fn admit(log: &LogConfig, batch: &Bytes) -> Result<ValidBatch, Refused> {
-        let mut budget = ExtraMemory::default().budget(100 << 20);
-        validator(log, &SerialLane::default()).validate(batch, &mut budget)
+        let mut budget = OutOfFrameMemory::default().budget(100 << 20);
+        validator(log, &SerialValidationQueue::default()).validate(batch, &mut budget)
     }
 
     #[test]
@@ -346,8 +346,8 @@ mod tests {
         assert_eq!((refused.code, refused.records.len()), (ErrorCode::INVALID_RECORD, RECORD_ERRORS_MAX));
         assert!(refused.message.contains("due to 5000 record errors"), "{}", refused.message);
         // The record errors of all batches in a request are limited too.
-        let mut budget = ExtraMemory::default().budget(100 << 20);
-        let serial_lane = SerialLane::default();
+        let mut budget = OutOfFrameMemory::default().budget(100 << 20);
+        let serial_lane = SerialValidationQueue::default();
         let validator = validator(&log, &serial_lane);
         let batch = build_batch(Codec::Gzip, &[(1, None); 5000]);
         let reported = (0..20).map(|_| validator.validate(&batch, &mut budget).unwrap_err().records.len());
@@ -375,14 +375,14 @@ mod tests {
     #[test]
     fn the_batches_of_a_request_inflate_within_its_budget() {
         let log = LogConfig { compression: Some(Codec::None), ..LogConfig::default() };
-        let serial_lane = SerialLane::default();
+        let serial_lane = SerialValidationQueue::default();
         let validator = validator(&log, &serial_lane);
         let of = |bytes: usize| {
             let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
             builder.push(1, None, Some(&vec![0; bytes]), &[]);
             builder.build().unwrap()
         };
-        let memory = ExtraMemory::default();
+        let memory = OutOfFrameMemory::default();
         let mut budget = memory.budget(3_500_000);
         let mut admit =
             |batch: &Bytes| validator.validate(batch, &mut budget).map(|batch| batch.bytes().len());

@@ -22,8 +22,8 @@ use crate::{
         authorizer::{Operation, Resource},
         sasl::Login,
     },
-    observability::{access_log::Requester, outside_commits::OutsideCommits},
-    produce::inflate_budget::{ExtraMemory, InflateBudget},
+    observability::{access_log::DeniedCaller, outside_commits::NonMemberCommitTracker},
+    produce::inflate_budget::{OutOfFrameMemory, DecompressionBudget},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
     share::sessions::ConnectionShareSessions,
@@ -74,11 +74,11 @@ pub(crate) struct Incoming {
     pub(crate) api: ApiKey,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
-    pub(crate) extra_memory: ExtraMemory,
+    pub(crate) extra_memory: OutOfFrameMemory,
     /// Keeps the connection's Produce requests in order.
     pub(crate) produce_order: Arc<ProduceOrder>,
     pub(crate) share_sessions: Arc<ConnectionShareSessions>,
-    pub(crate) outside_commits: Arc<OutsideCommits>,
+    pub(crate) outside_commits: Arc<NonMemberCommitTracker>,
     pub(crate) waited_us: AtomicU64,
     /// The time until which the connection is throttled for exceeding a quota.
     pub(crate) muted: Arc<MutedUntil>,
@@ -103,7 +103,7 @@ impl Incoming {
     }
 
     /// Creates the budget that limits the decompression of the request's batches.
-    pub(crate) fn budget(&self) -> InflateBudget {
+    pub(crate) fn budget(&self) -> DecompressionBudget {
         self.extra_memory.budget(self.broker.config.request_bytes_max)
     }
 
@@ -181,7 +181,7 @@ impl Incoming {
         let is_allowed = self.may(operation, resource);
         if !is_allowed {
             let request = Some((&*self.client.name, self.api));
-            let requester = Requester { principal: &self.principal, address: self.peer, request };
+            let requester = DeniedCaller { principal: &self.principal, address: self.peer, request };
             self.broker.log_denial(&requester, operation, resource);
         }
         is_allowed

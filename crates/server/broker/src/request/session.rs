@@ -28,8 +28,8 @@ use crate::{
     backup,
     cluster::calls::ForwardedRequest,
     handlers, mirror,
-    observability::outside_commits::OutsideCommits,
-    produce::{inflate_budget::ExtraMemory, order::ProduceOrder},
+    observability::outside_commits::NonMemberCommitTracker,
+    produce::{inflate_budget::OutOfFrameMemory, order::ProduceOrder},
     registry,
     request::{
         apis::{self, APIS_ALLOWED_BEFORE_LOGIN},
@@ -172,11 +172,11 @@ pub struct Session {
     login: Arc<Login>,
     /// The parsed client id of the last request. It is cached because clients send the same id with every request.
     client: Arc<ClientId>,
-    extra_memory: ExtraMemory,
+    extra_memory: OutOfFrameMemory,
     muted: Arc<MutedUntil>,
     produce_order: Arc<ProduceOrder>,
     share_sessions: Arc<ConnectionShareSessions>,
-    outside_commits: Arc<OutsideCommits>,
+    outside_commits: Arc<NonMemberCommitTracker>,
     /// True if the requests come from an in-process client, such as the REST API, or are forwarded by another broker.
     is_proxied: bool,
 }
@@ -190,7 +190,7 @@ impl Session {
             endpoint: Endpoint { listener, local },
             peer,
             client: Arc::new(ClientId::new("")),
-            extra_memory: ExtraMemory::default(),
+            extra_memory: OutOfFrameMemory::default(),
             muted: Arc::default(),
             produce_order: Arc::default(),
             share_sessions: Arc::default(),
@@ -355,7 +355,7 @@ impl Session {
 
     /// Logs a request that is rejected before it reaches a handler, and returns the action that closes the connection.
     fn refuse(&self, reason: String) -> ResponseAction {
-        self.broker.request_log.log_unhandled(
+        self.broker.request_log.log_rejected_before_handler(
             self.broker.env.clock.monotonic(),
             &reason,
             &self.client.name,

@@ -22,7 +22,7 @@ use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
     fetch::batches::{StoredBatch, batches},
-    produce::schemas::{RegistryView, SchemaCheck},
+    produce::schemas::{RegistryView, BatchSchemaCheck},
     request::errors,
 };
 
@@ -141,7 +141,7 @@ fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, 
         return Err(DestinationError::Unauthorized);
     }
     let topic = broker.topic(&config.name, Uuid::ZERO).map_err(|_| DestinationError::UnknownTopic)?;
-    broker.require_writable(&topic).map_err(|_| DestinationError::ReadOnly)?;
+    broker.require_not_mirrored(&topic).map_err(|_| DestinationError::ReadOnly)?;
     match broker.tunables().log.with(&topic.configs).accepts_dead_letters {
         true => Ok(topic),
         false => Err(DestinationError::NotEnabled),
@@ -252,7 +252,7 @@ impl DeadLetterBatch<'_> {
             arrived: broker.env.clock.monotonic(),
             may_read: &|_| false,
         };
-        let mut schemas = SchemaCheck::new(view, destination.name.as_str(), &log);
+        let mut schemas = BatchSchemaCheck::new(view, destination.name.as_str(), &log);
         for record in RecordIter::new(&payload, header.record_count) {
             let record = record?;
             let offset = record.offset(header);

@@ -61,7 +61,7 @@ pub(crate) fn log_refused_end_txn(
     raises_epoch: bool,
     error: ErrorCode,
 ) {
-    let limit = incoming.broker.request_log.end_txn_lines(error);
+    let limit = incoming.broker.request_log.end_txn_log_limit(error);
     let Some(count) = limit.count(incoming.broker.env.clock.monotonic()) else { return };
     let id = &*request.transactional_id;
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };

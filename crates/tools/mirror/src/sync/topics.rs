@@ -199,7 +199,7 @@ impl SyncRound<'_> {
             if image.topic_named(name).is_some() {
                 return Err(TopicSyncError::Exists);
             }
-            self.host.check_topic(name, count, configs.clone()).map_err(TopicSyncError::Rejected)?;
+            self.host.check_topic_creatable(name, count, configs.clone()).map_err(TopicSyncError::Rejected)?;
             if self.is_dry_run() {
                 return Ok(());
             }

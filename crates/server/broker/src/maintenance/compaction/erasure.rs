@@ -9,13 +9,13 @@ use tokio::time::sleep;
 use crate::Broker;
 
 /// The longest delay before the first pass. Without it, a broker that restarts more often than the interval would never erase.
-const FIRST_DELAY_MAX: Duration = Duration::from_secs(3600);
+const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
 /// The delay before the erasure of a shard is retried after a failure.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(300));
 
 pub(super) async fn run(broker: Arc<Broker>, interval: Duration) {
     let clock = &broker.env.clock;
-    let (mut next, mut pending) = (clock.monotonic() + interval.min(FIRST_DELAY_MAX), Vec::new());
+    let (mut next, mut pending) = (clock.monotonic() + interval.min(FIRST_PASS_DELAY_MAX), Vec::new());
     loop {
         let wait = next.saturating_sub(clock.monotonic());
         if pending.is_empty() || wait <= BACKOFF.initial() {

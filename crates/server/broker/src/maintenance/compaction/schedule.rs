@@ -16,7 +16,7 @@ const DEFAULT_SEGMENT_MS: i64 = 7 * 86_400_000;
 
 /// The reason why a partition is due for compaction. The most urgent reason sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum DueReason {
+pub(super) enum CompactionTrigger {
     /// The oldest uncompacted record has this timestamp, which is older than `max.compaction.lag.ms` allows.
     Lag(i64),
     /// The partition's dirty ratio, in thousandths, exceeds the configured minimum.
@@ -26,7 +26,7 @@ pub(super) enum DueReason {
 }
 
 /// The compaction deadlines of one partition. All times are wall-clock milliseconds.
-pub(super) struct Schedule {
+pub(super) struct CompactionSchedule {
     pub(super) view: Arc<PartitionView>,
     pub(super) log: LogConfig,
     /// The time at which the first tombstone expires; `i64::MIN` until the log has been searched for tombstones.
@@ -39,9 +39,9 @@ pub(super) struct Schedule {
     fork_is_reported: bool,
 }
 
-impl Schedule {
+impl CompactionSchedule {
     /// Returns the schedule for the next round. It inherits the deadlines of `previous`, unless the shard has been reloaded since.
-    pub(super) fn renew(
+    pub(super) fn for_next_round(
         previous: Option<Self>,
         view: Arc<PartitionView>,
         topic: Arc<Topic>,
@@ -88,7 +88,7 @@ impl Schedule {
     }
 
     /// Returns true if the journal's active file must be sealed, because only segments can be compacted.
-    pub(super) fn needs_roll(&self, now_ms: i64) -> bool {
+    pub(super) fn needs_journal_roll(&self, now_ms: i64) -> bool {
         let Some((_, since_ms)) = self.first_unsealed else { return false };
         let segment_ms = self.topic.configs.get("segment.ms").and_then(|value| value.trim().parse().ok());
         now_ms.saturating_sub(since_ms) >= segment_ms.unwrap_or(DEFAULT_SEGMENT_MS)
@@ -100,19 +100,19 @@ impl Schedule {
         now_ms >= self.horizon_ms && self.view.dirty_stats().compacted > self.view.watermarks().log_start
     }
 
-    pub(super) fn due(&self, now_ms: i64) -> Option<DueReason> {
+    pub(super) fn due(&self, now_ms: i64) -> Option<CompactionTrigger> {
         let dirt = self.view.dirty_stats();
         match self.overdue_since(now_ms) {
-            Some(since_ms) if dirt.dirty_bytes > 0 => Some(DueReason::Lag(since_ms)),
+            Some(since_ms) if dirt.dirty_bytes > 0 => Some(CompactionTrigger::Lag(since_ms)),
             _ if dirt.ratio() > self.log.dirty_ratio_min => {
-                Some(DueReason::Ratio(Reverse((dirt.ratio() * 1000.0) as u32)))
+                Some(CompactionTrigger::Ratio(Reverse((dirt.ratio() * 1000.0) as u32)))
             }
-            _ => self.has_expired_tombstones(now_ms).then_some(DueReason::Tombstones),
+            _ => self.has_expired_tombstones(now_ms).then_some(CompactionTrigger::Tombstones),
         }
     }
 
     /// Warns, once per schedule, that the partition is due for compaction but can't be compacted because a fork shares its records.
-    pub(super) fn report_fork(&mut self) {
+    pub(super) fn warn_blocked_by_fork(&mut self) {
         if !std::mem::replace(&mut self.fork_is_reported, true) {
             tracing::warn!(topic = %self.topic.name, partition = self.view.id.index,
                 "a partition is not compacted while a fork shares its records; delete or move the fork or its source");

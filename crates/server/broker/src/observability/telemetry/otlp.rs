@@ -79,7 +79,7 @@ struct AnyValue {
 const NAME_BYTES_MAX: usize = 1000;
 const LABELS_MAX: usize = 20;
 /// The memory limit for one client's data points. Further data points are dropped.
-const RETAINED_BYTES_MAX: usize = 256 << 10;
+const BYTES_PER_CLIENT_MAX: usize = 256 << 10;
 
 /// Decodes up to `count_max` data points from an OTLP `MetricsData` message. Returns None if the message is malformed.
 pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientMetric>> {
@@ -111,7 +111,7 @@ pub(super) fn read(bytes: &[u8], count_max: usize) -> Option<Vec<ClientMetric>> 
                 let text_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
                 retained_bytes +=
                     size_of::<ClientMetric>() + metric.name.len() + size_of_val(&*labels) + text_bytes;
-                if retained_bytes > RETAINED_BYTES_MAX {
+                if retained_bytes > BYTES_PER_CLIENT_MAX {
                     return Some(samples);
                 }
                 samples.push(ClientMetric { name: metric.name.clone(), labels, value });
@@ -156,6 +156,6 @@ fn retained_metrics_are_bounded_in_bytes() {
     let metrics = vec![Metric { name: "n".repeat(1000), data: Some(Data::Gauge(points)) }];
     let data = MetricsData { resources: vec![ResourceMetrics { scopes: vec![ScopeMetrics { metrics }] }] };
     let samples = read(&data.encode_to_vec(), 500).expect("the message is valid");
-    assert!((100..=RETAINED_BYTES_MAX / 2000).contains(&samples.len()), "{}", samples.len());
+    assert!((100..=BYTES_PER_CLIENT_MAX / 2000).contains(&samples.len()), "{}", samples.len());
     assert!(samples.iter().all(|sample| sample.labels.capacity() == 1));
 }

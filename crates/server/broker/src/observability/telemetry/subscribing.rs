@@ -9,23 +9,23 @@ use crate::config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT};
 /// The largest push, in bytes (Kafka's `telemetry.max.bytes`).
 pub(crate) const PUSH_BYTES_MAX: i32 = 1 << 20;
 /// Kafka's `ConfigSource` id for a value that is set on a client metrics subscription.
-const SOURCE_METRICS: i8 = 7;
-const DEFAULT_INTERVAL_MS: i32 = 300_000;
+const CONFIG_SOURCE_CLIENT_METRICS: i8 = 7;
+const DEFAULT_PUSH_INTERVAL_MS: i32 = 300_000;
 /// The size limit of a compiled selector pattern. It is small because each telemetry request compiles the patterns again.
 const PATTERN_BYTES_MAX: usize = 64 << 10;
-const METRICS: &str = "metrics";
-const INTERVAL: &str = "interval.ms";
-const MATCH: &str = "match";
+const METRICS_KEY: &str = "metrics";
+const INTERVAL_KEY: &str = "interval.ms";
+const MATCH_KEY: &str = "match";
 
 /// The configuration keys of a subscription, each with its name, default, type and documentation.
-const CONFIGS: [(&str, &str, ConfigType, &str); 3] = [
-    (INTERVAL, "300000", ConfigType::Int, "The push interval of clients, in milliseconds."),
-    (MATCH, "", ConfigType::List, "Client selectors, such as client_id=PATTERN; all must match."),
-    (METRICS, "", ConfigType::List, "Metric name prefixes; * for all."),
+const SUBSCRIPTION_CONFIG_KEYS: [(&str, &str, ConfigType, &str); 3] = [
+    (INTERVAL_KEY, "300000", ConfigType::Int, "The push interval of clients, in milliseconds."),
+    (MATCH_KEY, "", ConfigType::List, "Client selectors, such as client_id=PATTERN; all must match."),
+    (METRICS_KEY, "", ConfigType::List, "Metric name prefixes; * for all."),
 ];
 
 /// The client properties that a subscription's `match` selectors can refer to.
-const SELECTORS: [&str; 6] = [
+const MATCH_PROPERTIES: [&str; 6] = [
     "client_instance_id",
     "client_id",
     "client_software_name",
@@ -63,29 +63,29 @@ fn parse_selector(text: &str) -> Option<(&str, Regex)> {
     let (name, pattern) = text.split_once('=')?;
     let pattern =
         RegexBuilder::new(&format!("^(?:{})$", pattern.trim())).size_limit(PATTERN_BYTES_MAX).build().ok()?;
-    SELECTORS.contains(&name.trim()).then_some((name.trim(), pattern))
+    MATCH_PROPERTIES.contains(&name.trim()).then_some((name.trim(), pattern))
 }
 
 /// Validates one configuration entry of a subscription. The error messages are Kafka's.
 pub(crate) fn check(name: &str, value: &str) -> Result<(), Refusal> {
     let refused = |code, message| Err((code, message));
     match name {
-        INTERVAL => match value.trim().parse::<i32>() {
+        INTERVAL_KEY => match value.trim().parse::<i32>() {
             Ok(100..=3_600_000) => Ok(()),
             _ => refused(
                 ErrorCode::INVALID_REQUEST,
                 format!(
-                    "Invalid value {value} for {INTERVAL}, interval must be between 100 and 3600000 (1 hour)"
+                    "Invalid value {value} for {INTERVAL_KEY}, interval must be between 100 and 3600000 (1 hour)"
                 ),
             ),
         },
-        MATCH => match split_list(value).find(|item| parse_selector(item).is_none()) {
+        MATCH_KEY => match split_list(value).find(|item| parse_selector(item).is_none()) {
             Some(bad) => {
                 refused(ErrorCode::INVALID_CONFIG, format!("Illegal client matching pattern: {bad}"))
             }
             None => Ok(()),
         },
-        METRICS => Ok(()),
+        METRICS_KEY => Ok(()),
         other => {
             refused(ErrorCode::INVALID_REQUEST, format!("Unknown client metrics configuration: {other}"))
         }
@@ -102,7 +102,7 @@ impl Client<'_> {
             "client_source_address" => self.address.ip().to_canonical().to_string(),
             _ => self.address.port().to_string(),
         };
-        let selectors = configs.get(MATCH).map_or("", String::as_str);
+        let selectors = configs.get(MATCH_KEY).map_or("", String::as_str);
         split_list(selectors)
             .all(|item| parse_selector(item).is_some_and(|(name, pattern)| pattern.is_match(&value(name))))
     }
@@ -116,12 +116,12 @@ impl Subscription {
             if !matches!(owner, ConfigOwner::ClientMetrics(_)) || !client.matches(configs) {
                 continue;
             }
-            let prefixes = split_list(configs.get(METRICS).map_or("", String::as_str)).map(str::to_owned);
+            let prefixes = split_list(configs.get(METRICS_KEY).map_or("", String::as_str)).map(str::to_owned);
             metrics.extend(prefixes);
             let subscription_interval_ms = configs
-                .get(INTERVAL)
+                .get(INTERVAL_KEY)
                 .and_then(|value| value.trim().parse().ok())
-                .unwrap_or(DEFAULT_INTERVAL_MS);
+                .unwrap_or(DEFAULT_PUSH_INTERVAL_MS);
             interval_ms = Some(
                 interval_ms
                     .map_or(subscription_interval_ms, |shortest| shortest.min(subscription_interval_ms)),
@@ -133,7 +133,7 @@ impl Subscription {
         }
         metrics.sort_unstable();
         metrics.dedup();
-        let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS);
+        let interval_ms = interval_ms.unwrap_or(DEFAULT_PUSH_INTERVAL_MS);
         // FNV-1a is enough, because the id only has to change when the subscription does.
         let text = format!("{interval_ms} {}", metrics.join(","));
         let id =
@@ -146,11 +146,11 @@ impl Subscription {
 pub(crate) fn rows(configs: &Configs) -> Vec<ConfigRow> {
     let row = |(name, default, kind, doc): (&'static str, &str, ConfigType, &'static str)| {
         let set = configs.get(name).cloned();
-        let source = if set.is_some() { SOURCE_METRICS } else { SOURCE_DEFAULT };
+        let source = if set.is_some() { CONFIG_SOURCE_CLIENT_METRICS } else { SOURCE_DEFAULT };
         let value = Some(set.unwrap_or_else(|| default.to_owned()));
         ConfigRow { name, value, source, read_only: false, sensitive: false, synonyms: Vec::new(), kind, doc }
     };
-    CONFIGS.map(row).into()
+    SUBSCRIPTION_CONFIG_KEYS.map(row).into()
 }
 
 #[cfg(test)]
@@ -169,11 +169,11 @@ fn selectors_match_client_properties() {
         ("client_software_name=apache.*, client_source_address=10\\.0\\.0\\.1", true),
         ("client_id=.*,client_source_port=6", false),
     ] {
-        assert_eq!(client.matches(&[(MATCH.to_owned(), selectors.to_owned())].into()), fits, "{selectors}");
+        assert_eq!(client.matches(&[(MATCH_KEY.to_owned(), selectors.to_owned())].into()), fits, "{selectors}");
     }
     assert!(
-        check(MATCH, "client_id=[").is_err()
-            && check(MATCH, "color=red").is_err()
-            && check(INTERVAL, "5").is_err()
+        check(MATCH_KEY, "client_id=[").is_err()
+            && check(MATCH_KEY, "color=red").is_err()
+            && check(INTERVAL_KEY, "5").is_err()
     );
 }
