@@ -80,7 +80,7 @@ impl SegmentCleaner {
             return;
         }
         let pressure = self.segments.pressure();
-        view.adapt(pressure);
+        view.adapt_to_pressure(pressure);
         // A local store streams the result of a merge to a file. A remote store builds it in memory.
         let is_in_memory = self.checkpoints.is_some();
         let merged_bytes = if is_in_memory { file_bytes.min(view.unsealed_bytes_max()) } else { file_bytes };

@@ -103,7 +103,7 @@ pub(crate) async fn recover<M: Machine, V: View<M>>(
     permit: &TakeoverPermit,
     view: &mut V,
 ) -> Result<Loaded<M>, RecoverError> {
-    let ownership = acquire_when(&*store.journal, claim, || permit.granted()).await?;
+    let ownership = acquire_when(&*store.journal, claim, || permit.wait_until_granted()).await?;
     let mut start = None;
     if let Some(head) = &ownership.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(LoadError::from)?;

@@ -27,8 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 pub use self::gathering::RecentWrites;
 use self::{
     background::{JobOutput, sweep_snapshots},
-    backlog::Backlog,
-    gathering::Gathering,
+    backlog::BacklogThrottle,
+    gathering::BatchLinger,
     group_commit::GroupCommit,
 };
 use crate::{
@@ -42,11 +42,11 @@ use crate::{
 };
 
 /// The most requests that one iteration of the event loop receives from the queue.
-const RECEIVE_MAX: usize = 256;
+const REQUESTS_PER_RECEIVE_MAX: usize = 256;
 /// The shard stops receiving while this many requests are pending.
-const PENDING_MAX: usize = 8192;
+const PENDING_REQUESTS_MAX: usize = 8192;
 /// How often the loop checks whether [`GroupCommit`] still holds the pending requests, if no other event wakes it.
-const HOLD_POLL_INTERVAL: Duration = Duration::from_millis(2);
+const GROUP_COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The backoff between failed loads. It grows, because each attempt costs a Takeover entry and a scan. The cap lets the shard serve within
 /// a minute of the store's recovery.
 const LOAD_BACKOFF: Backoff = Backoff::exponential(Duration::from_secs(1), Duration::from_secs(30));
@@ -117,7 +117,7 @@ async fn run<M: Machine, V: View<M>>(
     mut view: V,
 ) {
     let shard = context.config.shard;
-    let mut pending = Vec::with_capacity(RECEIVE_MAX);
+    let mut pending = Vec::with_capacity(REQUESTS_PER_RECEIVE_MAX);
     let mut only_at = context.config.only_at;
     loop {
         let loaded = match take_over(&mut context, only_at.take(), &mut view).await {
@@ -239,8 +239,8 @@ struct Owner<'a, M: Machine, V> {
     file_start: Slot,
     /// When the active file received its first records, by the monotonic clock.
     file_first_write: Option<Duration>,
-    backlog: Backlog,
-    gathering: Gathering,
+    backlog: BacklogThrottle,
+    gathering: BatchLinger,
     group_commit: GroupCommit,
     /// The wall time of the last entry of an earlier owner, in milliseconds.
     inherited_time_ms: i64,
@@ -258,7 +258,7 @@ struct Owner<'a, M: Machine, V> {
 }
 
 /// The branches that one iteration of the event loop enables. A timer of None is disabled.
-struct Schedule {
+struct LoopSchedule {
     /// True if more requests may be received from the queue.
     can_receive: bool,
     /// The time until the pending requests are decided and appended.
@@ -302,9 +302,9 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_start,
             // Replayed entries count as written now, so they are sealed even if the shard stays idle.
             file_first_write: Some(context.env.clock.monotonic()),
-            gathering: Gathering::new(context.store.pace, context.config.recent_writes.clone()),
+            gathering: BatchLinger::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
-            backlog: Backlog::default(),
+            backlog: BacklogThrottle::default(),
             inherited_time_ms: last_time_ms,
             trimmed,
             checkpoint: None,
@@ -339,7 +339,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 return Ok(());
             }
 
-            let Schedule { can_receive, flush_in, polls_hold, roll_in, throttle, abandon_in } =
+            let LoopSchedule { can_receive, flush_in, polls_hold, roll_in, throttle, abandon_in } =
                 self.schedule(pending.len(), is_stopping);
             // The branches are in order of priority: work in progress completes before new requests are received. All are cancel
             // safe, because appends and jobs are stored in `self` and only polled here.
@@ -363,12 +363,12 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 () = sleep_unless_zero(flush_in.unwrap_or_default()), if flush_in.is_some() => {
                     self.decide_and_append(pending).await?;
                 }
-                () = hold_timer.as_mut(), if polls_hold => hold_timer.set(tokio::time::sleep(HOLD_POLL_INTERVAL)),
+                () = hold_timer.as_mut(), if polls_hold => hold_timer.set(tokio::time::sleep(GROUP_COMMIT_POLL_INTERVAL)),
                 () = sleep_unless_zero(roll_in.unwrap_or_default()), if roll_in.is_some() => {
                     self.roll_aged_file().await?;
                 }
                 () = sleep_unless_zero(throttle), if !throttle.is_zero() => {}
-                count = requests.recv_many(pending, RECEIVE_MAX), if can_receive => {
+                count = requests.recv_many(pending, REQUESTS_PER_RECEIVE_MAX), if can_receive => {
                     // The queue closes when the last handle is dropped.
                     is_stopping = count == 0;
                     self.on_requests_received(&pending[pending.len() - count..]);
@@ -378,23 +378,23 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
     }
 
     /// Decides which branches the next iteration of the event loop enables, and when its timers fire.
-    fn schedule(&mut self, pending_count: usize, is_stopping: bool) -> Schedule {
+    fn schedule(&mut self, pending_count: usize, is_stopping: bool) -> LoopSchedule {
         let now = self.now();
         let can_append = self.in_flight.len() < self.context.store.pace.in_flight_max;
         let is_idle = self.in_flight.is_empty();
         let has_pending = pending_count > 0;
 
         let throttle = self.backlog.delay(now, self.unsealed_excess_bytes());
-        let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_MAX;
+        let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_REQUESTS_MAX;
         let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
 
         let linger = if is_stopping { Duration::ZERO } else { self.gathering.remaining_linger(now, is_idle) };
         // Group commit waits for more requests, which is pointless unless they can be received.
         let is_held = can_receive
             && !self.context.store.is_shared
-            && self.group_commit.holds(now, pending_count, self.gathering.bytes(), is_idle);
+            && self.group_commit.should_hold_batch(now, pending_count, self.gathering.bytes(), is_idle);
 
-        Schedule {
+        LoopSchedule {
             can_receive,
             flush_in: (has_pending && can_append && !is_held).then_some(linger),
             polls_hold: has_pending && is_held && is_idle,

@@ -18,7 +18,7 @@ impl TakeoverPermit {
         Self(Some(Arc::new(is_permitted)))
     }
 
-    pub(crate) async fn granted(&self) {
+    pub(crate) async fn wait_until_granted(&self) {
         while self.0.as_ref().is_some_and(|is_permitted| !is_permitted()) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

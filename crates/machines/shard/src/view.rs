@@ -70,7 +70,7 @@ pub trait View<M: Machine>: Send + 'static {
     }
 
     /// Adapts to the free disk space and the free memory. It is called before each round of cleaning.
-    fn adapt(&mut self, pressure: Option<SpacePressure>) {
+    fn adapt_to_pressure(&mut self, pressure: Option<SpacePressure>) {
         let _ = pressure;
     }
 

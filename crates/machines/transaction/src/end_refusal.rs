@@ -75,7 +75,7 @@ impl Transaction {
                 return Err(opposite_result);
             }
             // An abort after a timeout can exhaust the epochs. The new producer id must wait for the markers.
-            let must_wait = !self.producer.can_write() && self.stage.is_ending();
+            let must_wait = !self.producer.can_write() && self.stage.awaits_markers();
             return if must_wait { Err(EndRefusal::MarkersPending) } else { Ok(()) };
         }
         if producer.id != self.producer.id {

@@ -99,7 +99,7 @@ impl Transaction {
         if let Err(error) = self.check_producer(producer) {
             return refuse(error);
         }
-        if self.stage.is_ending() {
+        if self.stage.awaits_markers() {
             return refuse(TransactionError::ConcurrentTransactions);
         }
         let is_open = self.stage == Stage::Ongoing;
@@ -117,7 +117,7 @@ impl Transaction {
     fn verify(&self, producer: Producer, participants: &Participants) -> TransactionDecision {
         match self.check_producer(producer) {
             Err(error) => refuse(error),
-            Ok(()) if self.stage.is_ending() => refuse(TransactionError::ConcurrentTransactions),
+            Ok(()) if self.stage.awaits_markers() => refuse(TransactionError::ConcurrentTransactions),
             Ok(()) if self.stage == Stage::Ongoing && self.participants.includes(participants) => {
                 Decision::proven(Reply::Joined(self.number))
             }
@@ -222,7 +222,7 @@ impl Machine for Transactions {
             Request::End { producer, commit, raises_epoch, new_producer_id } => {
                 transaction.end(id, producer, commit, raises_epoch, new_producer_id)
             }
-            Request::Complete { number } if transaction.number == number && transaction.stage.is_ending() => {
+            Request::Complete { number } if transaction.number == number && transaction.stage.awaits_markers() => {
                 Decision::record(TransactionRecord::Completed(id), Reply::Done)
             }
             Request::TimeOut { number }
@@ -234,7 +234,7 @@ impl Machine for Transactions {
             Request::Expire { unchanged_since_ms }
                 if transaction.changed_ms < unchanged_since_ms
                     && transaction.stage != Stage::Ongoing
-                    && !transaction.stage.is_ending() =>
+                    && !transaction.stage.awaits_markers() =>
             {
                 Decision::record(TransactionRecord::Expired(id), Reply::Done)
             }
@@ -285,7 +285,7 @@ impl Machine for Transactions {
             TransactionRecord::ParticipantsAdded { id, participants } => self.update(id, at, |transaction| {
                 if transaction.stage != Stage::Ongoing {
                     assert!(
-                        !transaction.stage.is_ending(),
+                        !transaction.stage.awaits_markers(),
                         "no participant is added to a transaction that is ending"
                     );
                     transaction.stage = Stage::Ongoing;

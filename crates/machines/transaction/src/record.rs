@@ -9,11 +9,11 @@ use crate::{Participants, Producer, TransactionalId};
 
 /// The lowest tag of a transaction record. Group records, which share the journal, have lower tags.
 pub const RECORD_TAG_MIN: u8 = 0x40;
-const PRODUCER_INITIALIZED: u8 = RECORD_TAG_MIN;
-const PARTICIPANTS_ADDED: u8 = 0x41;
-const END_DECIDED: u8 = 0x42;
-const COMPLETED: u8 = 0x43;
-const EXPIRED: u8 = 0x44;
+const PRODUCER_INITIALIZED_TAG: u8 = RECORD_TAG_MIN;
+const PARTICIPANTS_ADDED_TAG: u8 = 0x41;
+const END_DECIDED_TAG: u8 = 0x42;
+const COMPLETED_TAG: u8 = 0x43;
+const EXPIRED_TAG: u8 = 0x44;
 
 /// A journal record: one change of a transactional id's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,19 +116,19 @@ impl Record for TransactionRecord {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::ProducerInitialized { id, producer, previous_producer, timeout_ms } => {
-                out.u8(PRODUCER_INITIALIZED);
+                out.u8(PRODUCER_INITIALIZED_TAG);
                 put_id(out, id);
                 put_producer(out, *producer);
                 put_optional_producer(out, *previous_producer);
                 out.i32(*timeout_ms);
             }
             Self::ParticipantsAdded { id, participants } => {
-                out.u8(PARTICIPANTS_ADDED);
+                out.u8(PARTICIPANTS_ADDED_TAG);
                 put_id(out, id);
                 participants.encode(out);
             }
             Self::EndDecided { id, commit, producer, previous_producer, marker } => {
-                out.u8(END_DECIDED);
+                out.u8(END_DECIDED_TAG);
                 put_id(out, id);
                 out.u8((*commit).into());
                 put_producer(out, *producer);
@@ -136,11 +136,11 @@ impl Record for TransactionRecord {
                 put_producer(out, *marker);
             }
             Self::Completed(id) => {
-                out.u8(COMPLETED);
+                out.u8(COMPLETED_TAG);
                 put_id(out, id);
             }
             Self::Expired(id) => {
-                out.u8(EXPIRED);
+                out.u8(EXPIRED_TAG);
                 put_id(out, id);
             }
         }
@@ -148,24 +148,24 @@ impl Record for TransactionRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Ok(match input.u8()? {
-            PRODUCER_INITIALIZED => Self::ProducerInitialized {
+            PRODUCER_INITIALIZED_TAG => Self::ProducerInitialized {
                 id: read_id(input)?,
                 producer: read_producer(input)?,
                 previous_producer: read_optional_producer(input)?,
                 timeout_ms: input.i32()?,
             },
-            PARTICIPANTS_ADDED => {
+            PARTICIPANTS_ADDED_TAG => {
                 Self::ParticipantsAdded { id: read_id(input)?, participants: Participants::decode(input)? }
             }
-            END_DECIDED => Self::EndDecided {
+            END_DECIDED_TAG => Self::EndDecided {
                 id: read_id(input)?,
                 commit: read_flag(input)?,
                 producer: read_producer(input)?,
                 previous_producer: read_optional_producer(input)?,
                 marker: read_producer(input)?,
             },
-            COMPLETED => Self::Completed(read_id(input)?),
-            EXPIRED => Self::Expired(read_id(input)?),
+            COMPLETED_TAG => Self::Completed(read_id(input)?),
+            EXPIRED_TAG => Self::Expired(read_id(input)?),
             _ => return Err(Corrupt::Unknown("an unknown kind of transaction record")),
         })
     }

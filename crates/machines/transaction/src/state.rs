@@ -108,7 +108,7 @@ impl Stage {
     }
 
     /// Returns true if the outcome is decided, and the markers are still being sent.
-    pub fn is_ending(self) -> bool {
+    pub fn awaits_markers(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
@@ -192,7 +192,7 @@ impl Transactions {
     }
 
     /// Returns the ids that are ending in this state, but were not in `earlier`. The cost is proportional to the changes between the two.
-    pub fn newly_ending<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TransactionalId> {
+    pub fn newly_awaiting_markers<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TransactionalId> {
         earlier.ending.diff(&self.ending).filter_map(|change| match change {
             DiffItem::Add(id) => Some(id),
             DiffItem::Remove(_) => None,
@@ -207,7 +207,7 @@ impl Transactions {
     pub(crate) fn put(&mut self, id: &TransactionalId, transaction: Transaction) {
         let sets = [
             (&mut self.open, transaction.stage == Stage::Ongoing),
-            (&mut self.ending, transaction.stage.is_ending()),
+            (&mut self.ending, transaction.stage.awaits_markers()),
         ];
         for (set, is_in) in sets {
             match is_in {

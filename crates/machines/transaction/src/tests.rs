@@ -331,7 +331,7 @@ fn newly_ending_names_only_the_changes() {
         if number % 3 == 2 {
             state.remove(&((number - 1) * 7919 % 3001).to_string().as_str().into());
         }
-        assert_eq!(Vec::from_iter(state.newly_ending(&before).map(|id| id.as_str())), [id]);
+        assert_eq!(Vec::from_iter(state.newly_awaiting_markers(&before).map(|id| id.as_str())), [id]);
     }
-    assert_eq!(state.newly_ending(&Transactions::default()).count(), 2000);
+    assert_eq!(state.newly_awaiting_markers(&Transactions::default()).count(), 2000);
 }

@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 
 use crate::error::{Code, Result};
 
-pub(crate) struct Body<'a>(BTreeMap<String, &'a RawValue>);
+pub(crate) struct JsonBody<'a>(BTreeMap<String, &'a RawValue>);
 
-impl<'a> Body<'a> {
+impl<'a> JsonBody<'a> {
     pub(crate) fn parse(bytes: &'a [u8]) -> Result<Self> {
         if bytes.trim_ascii().is_empty() {
             return Err(Code::Unprocessable.with("the request needs a JSON object as its body"));
@@ -22,7 +22,7 @@ impl<'a> Body<'a> {
 
     /// Takes the field `name`. Returns `None` if it is absent, and `Some(None)` if it is null. A value of the wrong type is an error with
     /// `code`.
-    pub(crate) fn nullable<T: Deserialize<'a>>(
+    pub(crate) fn take_nullable<T: Deserialize<'a>>(
         &mut self,
         name: &str,
         code: Code,
@@ -35,7 +35,7 @@ impl<'a> Body<'a> {
 
     /// Takes the field `name`. Returns `None` if it is absent or null.
     pub(crate) fn take<T: Deserialize<'a>>(&mut self, name: &str, code: Code) -> Result<Option<T>> {
-        self.nullable(name, code).map(Option::flatten)
+        self.take_nullable(name, code).map(Option::flatten)
     }
 
     /// Rejects any field that was not taken, unless its value is empty, null or false, or it is listed in `ignored`. That list names the

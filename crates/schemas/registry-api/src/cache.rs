@@ -16,10 +16,10 @@ use quick_cache::{OptionsBuilder, Weighter, sync::Cache};
 /// The limit on the estimated memory of all cache entries.
 const CAPACITY_BYTES: u64 = 128 << 20;
 /// The estimated memory of a parsed schema for each byte of its text and of its references' texts. The total estimate adds
-/// `BYTES_PER_ENTRY` and the size of the schema's compiled patterns.
-const BYTES_PER_TEXT_BYTE: u64 = 10;
-const BYTES_PER_ENTRY: u64 = 4096;
-const _: () = assert!(CLOSURE_BYTES_MAX as u64 * BYTES_PER_TEXT_BYTE < CAPACITY_BYTES * 3 / 4);
+/// `ENTRY_OVERHEAD_BYTES` and the size of the schema's compiled patterns.
+const MEMORY_BYTES_PER_TEXT_BYTE: u64 = 10;
+const ENTRY_OVERHEAD_BYTES: u64 = 4096;
+const _: () = assert!(CLOSURE_BYTES_MAX as u64 * MEMORY_BYTES_PER_TEXT_BYTE < CAPACITY_BYTES * 3 / 4);
 
 /// A parsed schema, and the total size in bytes of its text and its references' texts.
 type CacheEntry = (Arc<Schema>, usize);
@@ -30,7 +30,7 @@ struct TextSizeWeighter;
 impl Weighter<[u8; 32], CacheEntry> for TextSizeWeighter {
     fn weight(&self, _: &[u8; 32], (schema, text_bytes): &CacheEntry) -> u64 {
         let bytes =
-            BYTES_PER_ENTRY + *text_bytes as u64 * BYTES_PER_TEXT_BYTE + schema.pattern_bytes() as u64;
+            ENTRY_OVERHEAD_BYTES + *text_bytes as u64 * MEMORY_BYTES_PER_TEXT_BYTE + schema.pattern_bytes() as u64;
         // Cap the weight: the cache would not admit a heavier entry, so the schema would be parsed on every use.
         bytes.min(CAPACITY_BYTES * 3 / 4)
     }
@@ -83,7 +83,7 @@ impl SchemaCache {
     pub fn get(&self, registry: &Registry, subject: &str, id: SchemaId) -> Result<Arc<Schema>, LoadError> {
         let context = names::split(strip_default_context(subject)).0;
         let guid = match id {
-            SchemaId::Guid(guid) => Some(registry.own_guid(guid.0)),
+            SchemaId::Guid(guid) => Some(registry.resolve_guid(guid.0)),
             SchemaId::Id(id) => {
                 let guid = registry.guid_of(context, id);
                 guid.filter(|guid| registry.uses_in_context(*guid, context).any(|found| found.id == id))
@@ -180,11 +180,11 @@ fn transitive_references<'a>(
 }
 
 /// Returns whether a version of `subject` that is not soft-deleted uses the schema `id`. No schema is parsed.
-pub fn has_schema(registry: &Registry, subject: &str, id: SchemaId) -> bool {
+pub fn subject_has_schema(registry: &Registry, subject: &str, id: SchemaId) -> bool {
     let subject = strip_default_context(subject);
     match id {
         SchemaId::Guid(guid) => {
-            registry.uses_in_subject(registry.own_guid(guid.0), subject).any(|found| !found.deleted)
+            registry.uses_in_subject(registry.resolve_guid(guid.0), subject).any(|found| !found.deleted)
         }
         SchemaId::Id(id) => registry.guid_of(names::split(subject).0, id).is_some_and(|guid| {
             registry.uses_in_subject(guid, subject).any(|found| found.id == id && !found.deleted)
@@ -194,7 +194,7 @@ pub fn has_schema(registry: &Registry, subject: &str, id: SchemaId) -> bool {
 
 /// Strips the explicit prefix of the default context (`:.:`) from a subject.
 fn strip_default_context(subject: &str) -> &str {
-    subject.strip_prefix(names::DEFAULT).unwrap_or(subject)
+    subject.strip_prefix(names::DEFAULT_CONTEXT_PREFIX).unwrap_or(subject)
 }
 
 pub(crate) fn schema_type(format: Format) -> SchemaType {

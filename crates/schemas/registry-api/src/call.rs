@@ -13,7 +13,7 @@ use crate::{
     references::find_unreadable_subject,
 };
 
-pub(crate) struct Call<'a> {
+pub(crate) struct RequestContext<'a> {
     pub(crate) host: &'a dyn Host,
     /// The schema context that the path prefix `/contexts/NAME` selects, if the path has one.
     pub(crate) prefix: Option<String>,
@@ -21,7 +21,7 @@ pub(crate) struct Call<'a> {
     pub(crate) body: &'a [u8],
 }
 
-impl Call<'_> {
+impl RequestContext<'_> {
     /// Returns the schema context for names that do not specify one.
     pub(crate) fn context(&self) -> &str {
         self.prefix.as_deref().unwrap_or_default()
@@ -80,7 +80,7 @@ impl Call<'_> {
     ) -> Result<()> {
         match self.host.submit(command).await? {
             Outcome::Done => {
-                self.host.audit(description, if scope.is_empty() { names::DEFAULT } else { scope });
+                self.host.audit(description, if scope.is_empty() { names::DEFAULT_CONTEXT_PREFIX } else { scope });
                 Ok(())
             }
             other => Err(outcome_error(other, scope)),
@@ -88,7 +88,7 @@ impl Call<'_> {
     }
 
     /// Denies the request unless the caller may read every schema that `references` lead to, directly or indirectly.
-    pub(crate) fn require_references(&self, registry: &Registry, references: &[Reference]) -> Result<()> {
+    pub(crate) fn require_readable_references(&self, registry: &Registry, references: &[Reference]) -> Result<()> {
         let may_read = |subject: &str| self.may_read(subject);
         let Some(hidden) = find_unreadable_subject(registry, references, &may_read) else { return Ok(()) };
         // Discard the denial reason that the host returns: it names the hidden subject, which only the audit log may show.
@@ -99,13 +99,13 @@ impl Call<'_> {
     /// Parses a stored schema for a compatibility check. The caller must be allowed to read the schema's references, because the reasons
     /// for an incompatibility quote them.
     pub(crate) fn parse_authorized(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
-        self.require_references(registry, &content.references)?;
-        self.parse_unchecked(registry, content)
+        self.require_readable_references(registry, &content.references)?;
+        self.parse_without_authorization(registry, content)
     }
 
     /// Parses a stored schema without authorizing its references. Use it only for a response that reveals nothing about the referenced
     /// schemas.
-    pub(crate) fn parse_unchecked(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
+    pub(crate) fn parse_without_authorization(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
         let parsed = self.host.schemas().get_or_parse(registry, content);
         parsed.map_err(|error| Code::Store.with(format!("a stored schema can't be parsed: {error}")))
     }

@@ -18,18 +18,18 @@ use serde_json::{Value, value::RawValue};
 use sha2::{Digest as _, Sha256};
 
 use crate::{
-    body::Body,
+    body::JsonBody,
     cache::schema_type,
-    call::{Call, find_version},
+    call::{RequestContext, find_version},
     error::{Code, Result},
     host::Action,
 };
 
 const REFERENCE_NAME_BYTES_MAX: usize = 1024;
 /// The size limit in bytes of each of the fields `metadata` and `ruleSet`.
-const OPAQUE_BYTES_MAX: usize = 128 << 10;
+const METADATA_OR_RULE_SET_BYTES_MAX: usize = 128 << 10;
 /// The maximum number of a subject's newest versions that are compared by their stored text when no fingerprint matches.
-const TEXT_COMPARISONS_MAX: usize = 1000;
+const TEXT_COMPARED_VERSIONS_MAX: usize = 1000;
 
 #[derive(Deserialize)]
 struct SubmittedReference {
@@ -53,7 +53,7 @@ pub(crate) struct SubmittedSchema {
 }
 
 /// A submitted schema after it was parsed and its references were resolved against an image.
-pub(crate) struct Candidate {
+pub(crate) struct CandidateSchema {
     pub(crate) schema: Schema,
     /// The content that would be stored if the schema became a new version.
     pub(crate) content: Arc<Content>,
@@ -62,7 +62,7 @@ pub(crate) struct Candidate {
     pub(crate) matches: Vec<Guid>,
 }
 
-impl Candidate {
+impl CandidateSchema {
     /// Applies the stricter validation for new schemas, which imports skip.
     pub(crate) fn check_as_new(&self) -> Result<()> {
         self.schema
@@ -74,7 +74,7 @@ impl Candidate {
 impl SubmittedSchema {
     pub(crate) fn parse(body: &[u8]) -> Result<Self> {
         let invalid = Code::InvalidSchema;
-        let mut body = Body::parse(body)?;
+        let mut body = JsonBody::parse(body)?;
         let kind = body.take::<String>("schemaType", invalid)?.filter(|name| !name.is_empty());
         let format = match kind.map(|name| name.parse()).transpose() {
             Ok(None | Some(SchemaType::Avro)) => Format::Avro,
@@ -124,12 +124,12 @@ impl SubmittedSchema {
     }
 
     /// Returns whether the metadata and the rule set, respectively, are inherited from the latest version.
-    pub(crate) fn inherits(&self) -> (bool, bool) {
+    pub(crate) fn inherits_metadata_and_rule_set(&self) -> (bool, bool) {
         (self.metadata.is_none(), self.rule_set.is_none())
     }
 
     /// Returns whether this is a JSON Schema and `subject` has a version with the same JSON value, ignoring formatting.
-    fn is_json_version_of(&self, registry: &Registry, subject: &str) -> bool {
+    fn has_equal_json_version_in(&self, registry: &Registry, subject: &str) -> bool {
         let json = |text: &str| serde_json::from_str::<Value>(text).ok();
         let own = json(&self.text).filter(|_| self.format == Format::Json);
         own.is_some() && registry.versions(subject).any(|version| json(&version.content.text) == own)
@@ -139,22 +139,22 @@ impl SubmittedSchema {
     /// point to soft-deleted versions if `include_deleted` is true.
     pub(crate) fn to_candidate(
         &self,
-        call: &Call,
+        call: &RequestContext,
         registry: &Registry,
         subject: &str,
         latest: Option<&Version>,
         include_deleted: bool,
-    ) -> Result<Candidate> {
+    ) -> Result<CandidateSchema> {
         let invalid = |reason: String| Code::InvalidSchema.with(format!("Invalid schema: {reason}"));
-        let mut references = self.resolve(call, registry, names::split(subject).0, include_deleted)?;
+        let mut references = self.resolve_references(call, registry, names::split(subject).0, include_deleted)?;
         let imports =
             call.host.schemas().imports(registry, &references).map_err(|error| invalid(error.to_string()))?;
-        call.require_references(registry, &references)?;
+        call.require_readable_references(registry, &references)?;
         let parse = |text: &str, imports: Vec<Import>| {
             let kind = schema_type(self.format);
             let parsed = match Schema::parse_new(kind, text, imports.clone()) {
                 // The limits for new schemas must not reject a schema that was registered before those limits existed.
-                Err(_) if self.is_json_version_of(registry, subject) => Schema::parse(kind, text, imports),
+                Err(_) if self.has_equal_json_version_in(registry, subject) => Schema::parse(kind, text, imports),
                 parsed => parsed,
             };
             parsed.map_err(|error| invalid(error.0))
@@ -189,12 +189,12 @@ impl SubmittedSchema {
             content.bytes(),
             CONTENT_BYTES_MAX,
         )?;
-        Ok(Candidate { schema, content: Arc::new(content), matches })
+        Ok(CandidateSchema { schema, content: Arc::new(content), matches })
     }
 
-    fn resolve(
+    fn resolve_references(
         &self,
-        call: &Call,
+        call: &RequestContext,
         registry: &Registry,
         context: &str,
         include_deleted: bool,
@@ -275,7 +275,7 @@ fn stored_guid(registry: &Registry, subject: &str, content: &Content) -> Guid {
         return content.guid();
     }
     let mut stored =
-        registry.versions(subject).rev().take(TEXT_COMPARISONS_MAX).map(|version| &*version.content);
+        registry.versions(subject).rev().take(TEXT_COMPARED_VERSIONS_MAX).map(|version| &*version.content);
     stored.find(|stored| equal_except_fingerprint(stored, content)).unwrap_or(content).guid()
 }
 
@@ -287,9 +287,9 @@ pub(crate) fn equal_except_fingerprint(a: &Content, b: &Content) -> bool {
 
 /// Takes a field that holds a JSON object, and returns its text unchanged. Returns `None` if the field is absent or null, and `Some(None)`
 /// if the object is empty.
-fn take_json_object(body: &mut Body, name: &str) -> Result<Option<Option<String>>> {
+fn take_json_object(body: &mut JsonBody, name: &str) -> Result<Option<Option<String>>> {
     let Some(raw) = body.take::<&RawValue>(name, Code::InvalidSchema)? else { return Ok(None) };
-    check_size(&format!("the field '{name}'"), raw.get().len(), OPAQUE_BYTES_MAX)?;
+    check_size(&format!("the field '{name}'"), raw.get().len(), METADATA_OR_RULE_SET_BYTES_MAX)?;
     match serde_json::from_str(raw.get()) {
         Ok(Value::Object(fields)) => Ok(Some((!fields.is_empty()).then(|| raw.get().to_owned()))),
         Ok(_) => Err(Code::InvalidSchema.with(format!("the field '{name}' is not a JSON object"))),

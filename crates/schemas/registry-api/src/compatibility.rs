@@ -5,7 +5,7 @@ use klamm_schema::{Schema, limits::REASONS_MAX};
 use serde_json::json;
 
 use crate::{
-    call::{Call, parse_version_number},
+    call::{RequestContext, parse_version_number},
     candidate::SubmittedSchema,
     error::{Code, Result},
     host::{Action, offload},
@@ -14,10 +14,10 @@ use crate::{
 
 /// The time budget of one compatibility check; no further version is compared once it is used up. Time spent waiting behind other clients'
 /// jobs does not count.
-const COMPARE_MS_MAX: i64 = 30_000;
+const CHECK_DURATION_MS_MAX: i64 = 30_000;
 
 /// Handles `POST /compatibility/subjects/{subject}/versions` and `POST /compatibility/subjects/{subject}/versions/{version}`.
-pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -> Result {
+pub(crate) async fn test(call: &RequestContext<'_>, subject: &str, number: Option<&str>) -> Result {
     let (subject, number) =
         (call.authorize_subject(subject, Action::Read)?, number.map(parse_version_number).transpose()?);
     let submitted = SubmittedSchema::parse(call.body)?;
@@ -51,7 +51,7 @@ pub(crate) async fn test(call: &Call<'_>, subject: &str, number: Option<&str>) -
 /// names the version, and which of the two schemas is the reader. Each version is compared in a separate offloaded job, so that a long
 /// history does not delay other clients' jobs.
 pub(crate) async fn incompatibilities(
-    call: &Call<'_>,
+    call: &RequestContext<'_>,
     registry: &Registry,
     new: &Schema,
     subject: &str,
@@ -67,10 +67,10 @@ pub(crate) async fn incompatibilities(
     }
     let mut spent_ms = 0;
     for (compared, Version { number, content, .. }) in versions.iter().enumerate() {
-        if spent_ms > COMPARE_MS_MAX {
+        if spent_ms > CHECK_DURATION_MS_MAX {
             return Err(Code::Unprocessable.with(format!(
                 "the compatibility check reached its limit of {} s after {compared} of {} versions; delete old versions, or use a level that is not transitive",
-                COMPARE_MS_MAX / 1000,
+                CHECK_DURATION_MS_MAX / 1000,
                 versions.len()
             )));
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use klamm_registry::names;
 
 use crate::{
-    call::Call,
+    call::RequestContext,
     error::{Code, Result},
     host::Action,
     message::Response,
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// GET /contexts
-pub(crate) async fn list(call: &Call<'_>) -> Result {
+pub(crate) async fn list(call: &RequestContext<'_>) -> Result {
     let registry = call.caught_up_image().await?;
     let is_listed = |context: &&str| {
         !context.is_empty() && registry.subjects_in(context).any(|(name, _)| call.may_read(name))
@@ -23,7 +23,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
 }
 
 /// DELETE /contexts/{context}
-pub(crate) async fn delete(call: &Call<'_>, raw_name: &str) -> Result {
+pub(crate) async fn delete(call: &RequestContext<'_>, raw_name: &str) -> Result {
     let context = parse(raw_name)?;
     call.require(Action::Delete, &context)?;
     if call.caught_up_image().await?.subjects_in(&context).next().is_some() {

@@ -23,7 +23,7 @@ mod settings;
 mod subjects;
 mod view;
 
-pub use cache::{LoadError, SchemaCache, has_schema};
+pub use cache::{LoadError, SchemaCache, subject_has_schema};
 pub use host::{Action, Host, HostError};
 pub use message::{BODY_BYTES_MAX, CONTENT_TYPE, Request, Response};
 pub use references::may_read_references;

@@ -35,7 +35,7 @@ pub(crate) fn find_unreadable_subject<'a>(
 /// the default context. `may_read` receives qualified subject names.
 pub fn may_read_references(registry: &Registry, id: SchemaId, may_read: &dyn Fn(&str) -> bool) -> bool {
     let guid = match id {
-        SchemaId::Guid(guid) => Some(registry.own_guid(guid.0)),
+        SchemaId::Guid(guid) => Some(registry.resolve_guid(guid.0)),
         SchemaId::Id(id) => registry.guid_of("", id),
     };
     let content = guid.and_then(|guid| registry.content(&guid));

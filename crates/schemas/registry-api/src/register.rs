@@ -6,7 +6,7 @@ use klamm_registry::{Command, Content, Mode, Outcome, Preconditions, Registratio
 use serde_json::json;
 
 use crate::{
-    call::{Call, outcome_error},
+    call::{RequestContext, outcome_error},
     candidate::{SubmittedSchema, equal_except_fingerprint},
     compatibility,
     error::{Code, Error, Result},
@@ -30,7 +30,7 @@ enum RegistrationPlan {
     Submit(Registration),
 }
 
-pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
+pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result {
     let subject = call.authorize_subject(subject, Action::Write)?;
     if call.query.force {
         return Err(Code::BadRequest.with("the parameter 'force' is not supported here; set the level NONE"));
@@ -39,7 +39,7 @@ pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
     call.host.catch_up().await?;
     for _ in 0..ATTEMPTS_MAX {
         let registry = call.host.registry();
-        let (id, version, content) = match Box::pin(plan(call, &registry, &subject, &submitted)).await? {
+        let (id, version, content) = match Box::pin(plan_registration(call, &registry, &subject, &submitted)).await? {
             RegistrationPlan::Found { id, version, content } => (id, version, content),
             RegistrationPlan::Submit(registration) => {
                 let content = registration.content.clone();
@@ -73,8 +73,8 @@ pub(crate) async fn register(call: &Call<'_>, subject: &str) -> Result {
         .with(format!("subject '{subject}' changed during each of {ATTEMPTS_MAX} attempts; try again")))
 }
 
-async fn plan(
-    call: &Call<'_>,
+async fn plan_registration(
+    call: &RequestContext<'_>,
     registry: &Registry,
     subject: &str,
     submitted: &SubmittedSchema,
@@ -87,7 +87,7 @@ async fn plan(
         offload(call.host, || submitted.to_candidate(call, registry, subject, latest, is_importing)).await?;
     let (context, guid) = (names::split(subject).0, submitted.guid.filter(|_| is_importing && id.is_some()));
     let found = candidate.matches.iter().find_map(|own| {
-        registry.find_registered(subject, *own, id, submitted.version).zip(registry.content(own))
+        registry.find_registered_version(subject, *own, id, submitted.version).zip(registry.content(own))
     });
     if let Some((found, content)) = found
         && guid.is_none_or(|guid| {
@@ -124,7 +124,7 @@ async fn plan(
             let prefix = format!("The schema is incompatible with an earlier schema of subject '{subject}'");
             return Err(Code::Incompatible.with(format!("{prefix} at the level {}: {details}", level.name())));
         }
-        let (inherits_metadata, inherits_rule_set) = submitted.inherits();
+        let (inherits_metadata, inherits_rule_set) = submitted.inherits_metadata_and_rule_set();
         let checked = versions.iter().map(|version| version.content.guid()).collect();
         Preconditions {
             level,

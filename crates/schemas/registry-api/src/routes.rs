@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::{
-    call::Call,
+    call::RequestContext,
     compatibility, contexts, delete,
     error::{Code, Error, Result},
     host::Host,
@@ -17,9 +17,9 @@ pub const ROOTS: [&str; 9] =
     ["associations", "compatibility", "config", "contexts", "exporters", "mode", "schemas", "subjects", "v1"];
 
 /// The number of segments in the longest route, including the `/contexts/NAME` prefix.
-const SEGMENTS_MAX: usize = 7;
+const PATH_SEGMENTS_MAX: usize = 7;
 /// The maximum size of a path with its query string, in bytes.
-const TARGET_BYTES_MAX: usize = 64 << 10;
+const PATH_AND_QUERY_BYTES_MAX: usize = 64 << 10;
 
 /// Responds to a request.
 #[klamm_env::boxed]
@@ -31,13 +31,13 @@ async fn route(host: &dyn Host, Request { method, target, body }: &Request) -> R
     if body.len() > BODY_BYTES_MAX {
         return Err(Code::BodyTooLarge.with(format!("the body has more than {BODY_BYTES_MAX} bytes")));
     }
-    if target.len() > TARGET_BYTES_MAX {
-        return Err(Code::TargetTooLong.with(format!("the URL has more than {TARGET_BYTES_MAX} bytes")));
+    if target.len() > PATH_AND_QUERY_BYTES_MAX {
+        return Err(Code::TargetTooLong.with(format!("the URL has more than {PATH_AND_QUERY_BYTES_MAX} bytes")));
     }
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let (mut decoded, mut count) = ([const { std::borrow::Cow::Borrowed("") }; SEGMENTS_MAX], 0);
+    let (mut decoded, mut count) = ([const { std::borrow::Cow::Borrowed("") }; PATH_SEGMENTS_MAX], 0);
     for segment in path.trim_matches('/').split_terminator('/') {
-        *decoded.get_mut(count).ok_or_else(no_route)? = decode(segment)?;
+        *decoded.get_mut(count).ok_or_else(no_route_error)? = decode(segment)?;
         count += 1;
     }
     let segments = decoded.each_ref().map(|segment| &**segment);
@@ -46,12 +46,12 @@ async fn route(host: &dyn Host, Request { method, target, body }: &Request) -> R
         path => (None, path),
     };
     if let [root @ ("associations" | "exporters"), rest @ ..] = path {
-        return unsupported(method, root, rest);
+        return handle_unimplemented_route(method, root, rest);
     }
-    dispatch(&Call { host, prefix, query: Query::parse(query)?, body }, method, path).await
+    dispatch(&RequestContext { host, prefix, query: Query::parse(query)?, body }, method, path).await
 }
 
-async fn dispatch(call: &Call<'_>, method: &str, path: &[&str]) -> Result {
+async fn dispatch(call: &RequestContext<'_>, method: &str, path: &[&str]) -> Result {
     /// Selects the handler of a path by HTTP method, and returns a 405 error for any other method.
     macro_rules! on {
         ($($method:pat => $handler:expr),*) => {
@@ -63,20 +63,20 @@ async fn dispatch(call: &Call<'_>, method: &str, path: &[&str]) -> Result {
     }
     let scope = path.get(1).copied().unwrap_or_default();
     match *path {
-        ["schemas", "ids", id] => on!("GET" => schemas::by_id(call, id, false).await),
-        ["schemas", "ids", id, "schema"] => on!("GET" => schemas::by_id(call, id, true).await),
+        ["schemas", "ids", id] => on!("GET" => schemas::get_by_id(call, id, false).await),
+        ["schemas", "ids", id, "schema"] => on!("GET" => schemas::get_by_id(call, id, true).await),
         ["schemas", "ids", id, "subjects"] => on!("GET" => schemas::uses(call, id, true).await),
         ["schemas", "ids", id, "versions"] => on!("GET" => schemas::uses(call, id, false).await),
-        ["schemas", "guids", guid] => on!("GET" => schemas::by_guid(call, guid).await),
+        ["schemas", "guids", guid] => on!("GET" => schemas::get_by_guid(call, guid).await),
         ["schemas", "guids", guid, "ids"] => on!("GET" => schemas::ids_of_guid(call, guid).await),
         ["schemas", "types"] => on!("GET" => Ok(Response::json(&["AVRO", "JSON", "PROTOBUF"]))),
         ["schemas"] => on!("GET" => schemas::list(call).await),
         ["subjects"] => on!("GET" => subjects::list(call).await),
         ["subjects", subject] => on!(
-            "POST" => subjects::look_up(call, subject).await,
+            "POST" => subjects::look_up_schema(call, subject).await,
             "DELETE" => delete::subject(call, subject).await
         ),
-        ["subjects", subject, "metadata"] => on!("GET" => subjects::with_metadata(call, subject).await),
+        ["subjects", subject, "metadata"] => on!("GET" => subjects::get_version_by_metadata(call, subject).await),
         ["subjects", subject, "versions"] => on!(
             "GET" => subjects::versions(call, subject).await,
             "POST" => register::register(call, subject).await
@@ -112,24 +112,24 @@ async fn dispatch(call: &Call<'_>, method: &str, path: &[&str]) -> Result {
         ["v1", "metadata", "id"] => on!("GET" => cluster_id(call.host)),
         ["v1", "metadata", "version"] => on!("GET" => Ok(version())),
         [] => on!("GET" | "POST" => Ok(Response::json(&json!({})))),
-        _ => Err(no_route()),
+        _ => Err(no_route_error()),
     }
 }
 
 /// Handles `/associations` and `/exporters`, which are not implemented: listings are empty, and changes are rejected. The listings must
 /// succeed, because serializers query the associations before they choose a subject.
-fn unsupported(method: &str, root: &str, rest: &[&str]) -> Result {
+fn handle_unimplemented_route(method: &str, root: &str, rest: &[&str]) -> Result {
     match (method, root, rest) {
         ("GET", "associations", ["resources" | "subjects", _, ..]) | ("GET", "exporters", []) => {
             Ok(Response::json(&json!([])))
         }
-        ("GET", ..) => Err(no_route()),
+        ("GET", ..) => Err(no_route_error()),
         _ => Err(Code::NotPermitted.with(format!("{root} are not supported"))),
     }
 }
 
 fn cluster_id(host: &dyn Host) -> Result {
-    let id = host.cluster_id().ok_or_else(no_route)?;
+    let id = host.cluster_id().ok_or_else(no_route_error)?;
     let clusters = json!({"kafka-cluster": id, "schema-registry-cluster": "schema-registry"});
     Ok(Response::json(&json!({"id": "", "scope": {"path": [], "clusters": clusters}})))
 }
@@ -138,6 +138,6 @@ fn version() -> Response {
     Response::json(&json!({"version": env!("CARGO_PKG_VERSION"), "commitId": ""}))
 }
 
-fn no_route() -> Error {
+fn no_route_error() -> Error {
     Code::NoRoute.with("HTTP 404 Not Found")
 }

@@ -8,7 +8,7 @@ use klamm_registry::{Guid, Registry, SchemaUse, names};
 use serde_json::json;
 
 use crate::{
-    call::Call,
+    call::RequestContext,
     error::{Code, Error, Result},
     host::Action,
     message::Response,
@@ -20,7 +20,7 @@ use crate::{
 const LISTING_BYTES_MAX: u64 = 256 << 20;
 
 /// GET /schemas
-pub(crate) async fn list(call: &Call<'_>) -> Result {
+pub(crate) async fn list(call: &RequestContext<'_>) -> Result {
     let registry = call.caught_up_image().await?;
     klamm_env::busy(|| {
         let subjects = call.list_subjects(&registry, "");
@@ -43,7 +43,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
 }
 
 /// Handles `GET /schemas/ids/{id}`, or `GET /schemas/ids/{id}/schema` if `only_text` is true.
-pub(crate) async fn by_id(call: &Call<'_>, id: &str, only_text: bool) -> Result {
+pub(crate) async fn get_by_id(call: &RequestContext<'_>, id: &str, only_text: bool) -> Result {
     let (scope, id) = (lookup_scope(call), parse_id(id)?);
     let (context, name) = names::split(&scope);
     let searches_all_contexts =
@@ -98,7 +98,7 @@ pub(crate) async fn by_id(call: &Call<'_>, id: &str, only_text: bool) -> Result 
 }
 
 /// GET /schemas/ids/{id}/subjects and /schemas/ids/{id}/versions
-pub(crate) async fn uses(call: &Call<'_>, id: &str, only_subjects: bool) -> Result {
+pub(crate) async fn uses(call: &RequestContext<'_>, id: &str, only_subjects: bool) -> Result {
     let (scope, id) = (lookup_scope(call), parse_id(id)?);
     let registry = call.caught_up_image().await?;
     let all = || uses_of_id(&registry, names::split(&scope).0, id);
@@ -116,10 +116,10 @@ pub(crate) async fn uses(call: &Call<'_>, id: &str, only_subjects: bool) -> Resu
 }
 
 /// GET /schemas/guids/{guid}
-pub(crate) async fn by_guid(call: &Call<'_>, text: &str) -> Result {
+pub(crate) async fn get_by_guid(call: &RequestContext<'_>, text: &str) -> Result {
     let guid = parse_guid(text)?;
     let find = |registry: &Registry| {
-        let own = registry.own_guid(guid);
+        let own = registry.resolve_guid(guid);
         let found = registry.uses(own).find(|found| call.may_read(found.subject))?;
         let view = SchemaResponse::from_content(
             call,
@@ -138,15 +138,15 @@ pub(crate) async fn by_guid(call: &Call<'_>, text: &str) -> Result {
     }
     let registry = call.caught_up_image().await?;
     find(&registry).unwrap_or_else(|| {
-        Err(not_found_or_denied(call, registry.uses(registry.own_guid(guid)).next(), text))
+        Err(not_found_or_denied(call, registry.uses(registry.resolve_guid(guid)).next(), text))
     })
 }
 
 /// GET /schemas/guids/{guid}/ids
-pub(crate) async fn ids_of_guid(call: &Call<'_>, text: &str) -> Result {
+pub(crate) async fn ids_of_guid(call: &RequestContext<'_>, text: &str) -> Result {
     let guid = parse_guid(text)?;
     let registry = call.caught_up_image().await?;
-    let guid = registry.own_guid(guid);
+    let guid = registry.resolve_guid(guid);
     let readable = registry.uses(guid).filter(|found| call.may_read(found.subject));
     let ids: BTreeSet<_> =
         readable.map(|found| (context_name(names::split(found.subject).0), found.id)).collect();
@@ -163,7 +163,7 @@ pub(crate) fn context_name(context: &str) -> &str {
     if context.is_empty() { "." } else { context.trim_matches(':') }
 }
 
-fn lookup_scope(call: &Call) -> String {
+fn lookup_scope(call: &RequestContext) -> String {
     match &call.query.subject {
         Some(subject) => names::qualify(call.context(), subject),
         None => call.context().to_owned(),
@@ -188,7 +188,7 @@ fn parse_guid(text: &str) -> Result<Guid> {
 
 /// Returns the error for a schema that cannot be served. It is a denial if `hidden` holds a version that uses the schema and that the
 /// caller may not read, and "not found" otherwise.
-fn not_found_or_denied(call: &Call, hidden: Option<SchemaUse>, id: impl std::fmt::Display) -> Error {
+fn not_found_or_denied(call: &RequestContext, hidden: Option<SchemaUse>, id: impl std::fmt::Display) -> Error {
     let Some(hidden) = hidden else { return Code::NoSchema.with(format!("Schema {id} not found")) };
     // Discard the denial reason that the host returns: it names the hidden subject, which only the audit log may show.
     call.host.deny(Action::Read, Some(names::split(hidden.subject).1));

@@ -5,34 +5,34 @@ use klamm_registry::{Command, Level, Mode, Registry, names};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    body::Body,
-    call::Call,
+    body::JsonBody,
+    call::RequestContext,
     error::{Code, Error, Result},
     host::Action,
     message::Response,
 };
 
 /// GET /config[/{scope}]
-pub(crate) async fn config(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn config(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Read)?;
     let registry = call.caught_up_image().await?;
-    if !has_config(&registry, &scope) && !is_top_level(&scope) && !call.query.default_to_global {
+    if !has_config(&registry, &scope) && !is_default_or_global_context(&scope) && !call.query.default_to_global {
         return Err(Code::NoLevel.with(format!("'{scope}' has no compatibility level of its own")));
     }
     Ok(config_response(&registry, &scope))
 }
 
 /// PUT /config[/{scope}]
-pub(crate) async fn set_config(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn set_config(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
-    let mut body = Body::parse(call.body)?;
+    let mut body = JsonBody::parse(call.body)?;
     // `compatibilityLevel` is the field's name in responses, which some clients send back as a request.
-    let level_name = body.nullable::<String>("compatibility", Code::InvalidLevel)?;
-    let level_name = level_name.or(body.nullable("compatibilityLevel", Code::InvalidLevel)?);
+    let level_name = body.take_nullable::<String>("compatibility", Code::InvalidLevel)?;
+    let level_name = level_name.or(body.take_nullable("compatibilityLevel", Code::InvalidLevel)?);
     let choose_level = |name: String| parse_choice(&name, &Level::ALL, Level::name, Code::InvalidLevel);
     let level = level_name.map(|name| name.map(choose_level).transpose()).transpose()?;
-    let normalize = body.nullable("normalize", Code::Unprocessable)?;
-    let policy = body.nullable::<String>("compatibilityPolicy", Code::Unprocessable)?;
+    let normalize = body.take_nullable("normalize", Code::Unprocessable)?;
+    let policy = body.take_nullable::<String>("compatibilityPolicy", Code::Unprocessable)?;
     let choose_policy = |name: String| parse_choice(&name, &[false, true], policy_name, Code::Unprocessable);
     let policy = policy.filter(|name| name.as_deref() != Some(""));
     let lenient = policy.map(|name| name.map(choose_policy).transpose()).transpose()?;
@@ -62,10 +62,10 @@ pub(crate) async fn set_config(call: &Call<'_>, scope: &str) -> Result {
 }
 
 /// DELETE /config[/{scope}]
-pub(crate) async fn delete_config(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn delete_config(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
     let before = call.caught_up_image().await?;
-    if !has_config(&before, &scope) && !is_top_level(&scope) {
+    if !has_config(&before, &scope) && !is_default_or_global_context(&scope) {
         return Err(Error::no_subject(&scope));
     }
     let command = Command::Configure {
@@ -79,18 +79,18 @@ pub(crate) async fn delete_config(call: &Call<'_>, scope: &str) -> Result {
 }
 
 /// GET /mode[/{scope}]
-pub(crate) async fn mode(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Read)?;
     let registry = call.caught_up_image().await?;
     let mode =
-        if call.query.default_to_global { Some(registry.mode(&scope)) } else { own_mode(&registry, &scope) };
+        if call.query.default_to_global { Some(registry.mode(&scope)) } else { explicit_mode(&registry, &scope) };
     mode.map(mode_response).ok_or_else(|| Code::NoMode.with(format!("'{scope}' has no mode of its own")))
 }
 
 /// PUT /mode[/{scope}]
-pub(crate) async fn set_mode(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn set_mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
-    let mut body = Body::parse(call.body)?;
+    let mut body = JsonBody::parse(call.body)?;
     let name = body.take::<String>("mode", Code::InvalidMode)?.unwrap_or_default();
     let mode = parse_choice(&name, &Mode::ALL, Mode::name, Code::InvalidMode)?;
     body.finish(&[])?;
@@ -100,9 +100,9 @@ pub(crate) async fn set_mode(call: &Call<'_>, scope: &str) -> Result {
 }
 
 /// DELETE /mode[/{scope}]
-pub(crate) async fn delete_mode(call: &Call<'_>, scope: &str) -> Result {
+pub(crate) async fn delete_mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
-    let before = own_mode(&call.caught_up_image().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
+    let before = explicit_mode(&call.caught_up_image().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
     call.submit_and_audit(
         Command::SetMode { scope: scope.clone(), mode: None, force: false },
         &scope,
@@ -113,8 +113,8 @@ pub(crate) async fn delete_mode(call: &Call<'_>, scope: &str) -> Result {
 }
 
 /// Returns whether `scope` is the default or the global context, which report settings even if none were set.
-fn is_top_level(scope: &str) -> bool {
-    scope.is_empty() || scope == names::GLOBAL
+fn is_default_or_global_context(scope: &str) -> bool {
+    scope.is_empty() || scope == names::GLOBAL_CONTEXT
 }
 
 fn has_config(registry: &Registry, scope: &str) -> bool {
@@ -122,8 +122,8 @@ fn has_config(registry: &Registry, scope: &str) -> bool {
     settings.level.is_some() || settings.normalize.is_some() || settings.lenient.is_some()
 }
 
-fn own_mode(registry: &Registry, scope: &str) -> Option<Mode> {
-    registry.settings(scope).mode.or_else(|| is_top_level(scope).then(|| registry.mode(scope)))
+fn explicit_mode(registry: &Registry, scope: &str) -> Option<Mode> {
+    registry.settings(scope).mode.or_else(|| is_default_or_global_context(scope).then(|| registry.mode(scope)))
 }
 
 fn config_response(registry: &Registry, scope: &str) -> Response {

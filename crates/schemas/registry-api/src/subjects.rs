@@ -6,7 +6,7 @@ use klamm_registry::{Registry, Version};
 use serde_json::Value;
 
 use crate::{
-    call::{Call, find_version, parse_version_number},
+    call::{RequestContext, find_version, parse_version_number},
     candidate::SubmittedSchema,
     error::{Code, Error, Result},
     host::{Action, offload},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// GET /subjects
-pub(crate) async fn list(call: &Call<'_>) -> Result {
+pub(crate) async fn list(call: &RequestContext<'_>) -> Result {
     let registry = call.caught_up_image().await?;
     klamm_env::busy(|| {
         let subjects = call
@@ -27,7 +27,7 @@ pub(crate) async fn list(call: &Call<'_>) -> Result {
 }
 
 /// GET /subjects/{subject}/versions
-pub(crate) async fn versions(call: &Call<'_>, subject: &str) -> Result {
+pub(crate) async fn versions(call: &RequestContext<'_>, subject: &str) -> Result {
     let (subject, query) = (call.authorize_subject(subject, Action::Read)?, &call.query);
     let registry = call.caught_up_image().await?;
     require_subject(&registry, &subject, query.deleted || query.deleted_only || query.deleted_as_negative)?;
@@ -39,7 +39,7 @@ pub(crate) async fn versions(call: &Call<'_>, subject: &str) -> Result {
 }
 
 /// Handles `GET /subjects/{subject}/versions/{version}`, or its `/schema` route if `only_text` is true.
-pub(crate) async fn version(call: &Call<'_>, subject: &str, number: &str, only_text: bool) -> Result {
+pub(crate) async fn version(call: &RequestContext<'_>, subject: &str, number: &str, only_text: bool) -> Result {
     let (subject, number) = (call.authorize_subject(subject, Action::Read)?, parse_version_number(number)?);
     let registry = call.caught_up_image().await?;
     let version = find_version(&registry, &subject, number, call.query.deleted)?;
@@ -47,7 +47,7 @@ pub(crate) async fn version(call: &Call<'_>, subject: &str, number: &str, only_t
 }
 
 /// GET /subjects/{subject}/versions/{version}/referencedby
-pub(crate) async fn referenced_by(call: &Call<'_>, subject: &str, number: &str) -> Result {
+pub(crate) async fn referenced_by(call: &RequestContext<'_>, subject: &str, number: &str) -> Result {
     let (subject, number) = (call.authorize_subject(subject, Action::Read)?, parse_version_number(number)?);
     let registry = call.caught_up_image().await?;
     let referrers = registry.referrers(&subject, find_version(&registry, &subject, number, true)?.number);
@@ -57,7 +57,7 @@ pub(crate) async fn referenced_by(call: &Call<'_>, subject: &str, number: &str) 
 }
 
 /// POST /subjects/{subject}
-pub(crate) async fn look_up(call: &Call<'_>, subject: &str) -> Result {
+pub(crate) async fn look_up_schema(call: &RequestContext<'_>, subject: &str) -> Result {
     let (subject, deleted) = (call.authorize_subject(subject, Action::Read)?, call.query.deleted);
     let submitted = SubmittedSchema::parse(call.body)?;
     let registry = call.caught_up_image().await?;
@@ -76,7 +76,7 @@ pub(crate) async fn look_up(call: &Call<'_>, subject: &str) -> Result {
 }
 
 /// Handles `GET /subjects/{subject}/metadata`, which returns the newest version whose metadata has all the given properties.
-pub(crate) async fn with_metadata(call: &Call<'_>, subject: &str) -> Result {
+pub(crate) async fn get_version_by_metadata(call: &RequestContext<'_>, subject: &str) -> Result {
     let (subject, query) = (call.authorize_subject(subject, Action::Read)?, &call.query);
     if query.keys.len() != query.values.len() {
         return Err(Code::BadRequest.with("each parameter 'key' needs a parameter 'value'"));
@@ -99,7 +99,7 @@ fn require_subject(registry: &Registry, subject: &str, include_deleted: bool) ->
     if registry.has_subject(subject, include_deleted) { Ok(()) } else { Err(Error::no_subject(subject)) }
 }
 
-fn respond(call: &Call, registry: &Registry, subject: &str, found: Option<&Version>) -> Result {
+fn respond(call: &RequestContext, registry: &Registry, subject: &str, found: Option<&Version>) -> Result {
     let version = found.ok_or_else(|| Code::NoSchema.with("Schema not found"))?;
     Ok(SchemaResponse::from_version(call, registry, subject, version)?.respond(false))
 }

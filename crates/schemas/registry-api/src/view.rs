@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 
 use crate::{
     cache::schema_type,
-    call::Call,
+    call::RequestContext,
     error::{Code, Result},
     message::Response,
     query::OutputFormat,
@@ -51,7 +51,7 @@ struct ReferenceView<'a> {
 impl<'a> SchemaResponse<'a> {
     /// Builds the response for a schema that has `id` in `context`, in the format that the request selects.
     pub(crate) fn from_content(
-        call: &Call,
+        call: &RequestContext,
         registry: &Registry,
         context: &str,
         id: i32,
@@ -59,7 +59,7 @@ impl<'a> SchemaResponse<'a> {
     ) -> Result<Self> {
         let schema = match call.query.form {
             OutputFormat::Serialized if content.format == Format::Protobuf => {
-                let parsed = call.parse_unchecked(registry, content)?;
+                let parsed = call.parse_without_authorization(registry, content)?;
                 parsed.serialized().map_or(Cow::Borrowed(&*content.text), Cow::Owned)
             }
             OutputFormat::Resolved if content.format == Format::Avro && !content.references.is_empty() => {
@@ -98,7 +98,7 @@ impl<'a> SchemaResponse<'a> {
     }
 
     pub(crate) fn from_version(
-        call: &Call,
+        call: &RequestContext,
         registry: &Registry,
         subject: &'a str,
         version: &'a Version,

@@ -16,12 +16,12 @@ use tokio::task::JoinSet;
 use crate::{
     error::{Error, none_if_missing_or_unsupported, none_if_not_found},
     rights::Permissions,
-    subject::{context_prefix, escaped},
+    subject::{context_prefix, percent_encoded},
     transport::Transport,
     wire::{CompatibilityResponse, Definition, ListedSchema, Registered, SubjectVersion},
 };
 
-const IN_FLIGHT_MAX: usize = 8;
+const REQUESTS_IN_FLIGHT_MAX: usize = 8;
 /// The maximum number of pages in one listing, in case a registry never stops returning new items.
 const PAGES_MAX: usize = 1000;
 /// The page size for listings that include schema texts.
@@ -42,7 +42,7 @@ impl Setting {
             Self::Config => "/config",
             Self::Mode => "/mode",
         };
-        subject.map_or(root.to_owned(), |subject| format!("{root}/{}", escaped(subject)))
+        subject.map_or(root.to_owned(), |subject| format!("{root}/{}", percent_encoded(subject)))
     }
 }
 
@@ -63,9 +63,9 @@ struct IdInContext {
     id: i32,
 }
 
-fn version_target(subject: &str, version: Option<i32>) -> String {
+fn version_path(subject: &str, version: Option<i32>) -> String {
     let version = version.map_or("latest".to_owned(), |version| version.to_string());
-    format!("/subjects/{}/versions/{version}", escaped(subject))
+    format!("/subjects/{}/versions/{version}", percent_encoded(subject))
 }
 
 impl Api {
@@ -110,7 +110,7 @@ impl Api {
         let (mut waiting, mut running, mut results) =
             (subjects.iter().enumerate(), JoinSet::new(), Vec::new());
         loop {
-            for (index, subject) in waiting.by_ref().take(IN_FLIGHT_MAX - running.len()) {
+            for (index, subject) in waiting.by_ref().take(REQUESTS_IN_FLIGHT_MAX - running.len()) {
                 let called = call(self.clone(), subject.clone());
                 running.spawn(async move { called.await.map(|result| (index, result)) });
             }
@@ -165,18 +165,18 @@ impl Api {
                 none_if_not_found(self.get(&format!("/schemas/ids/{id}")).await)
             }
             SchemaId::Id(id) => {
-                none_if_not_found(self.get(&format!("/schemas/ids/{id}?subject={}", escaped(context))).await)
+                none_if_not_found(self.get(&format!("/schemas/ids/{id}?subject={}", percent_encoded(context))).await)
             }
         }?;
         if let (Some(rights), true) = (&self.1, definition.is_some()) {
-            rights.require_schema(id, &self.subjects_of(context, id).await?)?;
+            rights.require_readable_schema(id, &self.subjects_using_schema(context, id).await?)?;
         }
         Ok(definition)
     }
 
     /// Returns the subjects that use the schema `id`. For a GUID, these may be in any context.
     #[klamm_env::boxed]
-    async fn subjects_of(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
+    async fn subjects_using_schema(&self, context: &str, id: SchemaId) -> Result<Vec<String>, Error> {
         let ids: Vec<IdInContext> = match id {
             SchemaId::Id(id) => vec![IdInContext { context: context.to_owned(), id }],
             SchemaId::Guid(guid) => {
@@ -189,7 +189,7 @@ impl Api {
             let (context, mut target) =
                 (context_prefix(&context), format!("/schemas/ids/{id}/versions?deleted=true"));
             if !context.is_empty() {
-                target = format!("{target}&subject={}", escaped(&context));
+                target = format!("{target}&subject={}", percent_encoded(&context));
             }
             let uses: Vec<SchemaUse> =
                 none_if_missing_or_unsupported(self.get(&target).await)?.unwrap_or_default();
@@ -212,15 +212,15 @@ impl Api {
         include_deleted: bool,
     ) -> Result<Option<SubjectVersion>, Error> {
         if let Some(rights) = &self.1 {
-            rights.require_subject(subject)?;
+            rights.require_readable_subject(subject)?;
         }
         none_if_not_found(
-            self.get(&format!("{}?deleted={include_deleted}", version_target(subject, version))).await,
+            self.get(&format!("{}?deleted={include_deleted}", version_path(subject, version))).await,
         )
     }
 
     async fn version_numbers(&self, subject: &str, include_deleted: bool) -> Result<BTreeSet<i32>, Error> {
-        let target = format!("/subjects/{}/versions?deleted={include_deleted}", escaped(subject));
+        let target = format!("/subjects/{}/versions?deleted={include_deleted}", percent_encoded(subject));
         Ok(none_if_not_found(self.get(&target).await)?.unwrap_or_default())
     }
 
@@ -247,7 +247,7 @@ impl Api {
         normalize: bool,
     ) -> Result<Registered, Error> {
         // Omit the parameter instead of sending `false`, so that the subject's configuration decides.
-        let (subject, query) = (escaped(subject).to_string(), if normalize { "?normalize=true" } else { "" });
+        let (subject, query) = (percent_encoded(subject).to_string(), if normalize { "?normalize=true" } else { "" });
         let registered: Registered =
             self.post(&format!("/subjects/{subject}/versions{query}"), json!(definition)).await?;
         if registered.version.is_some() {
@@ -264,7 +264,7 @@ impl Api {
         if let Some(guid) = &version.guid {
             body["guid"] = guid.as_str().into();
         }
-        let target = format!("/subjects/{}/versions", escaped(&version.subject));
+        let target = format!("/subjects/{}/versions", percent_encoded(&version.subject));
         self.post::<IgnoredAny>(&target, body).await.map(drop)
     }
 
@@ -276,9 +276,9 @@ impl Api {
         version: Option<i32>,
         definition: &Definition,
     ) -> Result<Vec<String>, Error> {
-        let one_version_target = format!("/compatibility{}?verbose=true", version_target(subject, version));
+        let one_version_target = format!("/compatibility{}?verbose=true", version_path(subject, version));
         let all_versions_target =
-            format!("/compatibility/subjects/{}/versions?verbose=true", escaped(subject));
+            format!("/compatibility/subjects/{}/versions?verbose=true", percent_encoded(subject));
         let verdict = match version {
             Some(_) => None,
             None => none_if_missing_or_unsupported(self.post(&all_versions_target, json!(definition)).await)?,
@@ -300,8 +300,8 @@ impl Api {
     /// if it was already soft-deleted.
     pub async fn delete(&self, subject: &str, version: Option<i32>, permanent: bool) -> Result<(), Error> {
         let target = match version {
-            Some(_) => version_target(subject, version),
-            None => format!("/subjects/{}", escaped(subject)),
+            Some(_) => version_path(subject, version),
+            None => format!("/subjects/{}", percent_encoded(subject)),
         };
         let soft = self.remove(&target).await;
         if !permanent {

@@ -1,7 +1,7 @@
 //! A memory-bounded cache of schemas by id. It does no I/O.
 //!
 //! An id always identifies the same schema, so an entry stays valid until it is evicted. A failed lookup is cached for [`FAILURE_TTL`].
-//! That does not help if every record appears to have a different id, as with arbitrary binary data. So after [`MISSES_MAX`] misses, the
+//! That does not help if every record appears to have a different id, as with arbitrary binary data. So after [`MISSES_PER_WINDOW_MAX`] misses, the
 //! client lists the ids that exist, and requests no other ids while that listing is fresh.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
@@ -12,14 +12,14 @@ use quick_cache::{Equivalent, Weighter, unsync};
 use crate::error::Error;
 
 /// The cache's capacity in bytes. It counts the schemas' texts, their references' texts and their compiled patterns.
-const BYTES_MAX: u64 = 32 << 20;
+const CAPACITY_BYTES: u64 = 32 << 20;
 /// The estimated overhead of a cache entry in addition to its texts.
-const ENTRY_BYTES: usize = 2 << 10;
-const FAILURES_MAX: usize = 4096;
+const ENTRY_OVERHEAD_BYTES: usize = 2 << 10;
+const CACHED_FAILURES_MAX: usize = 4096;
 const FAILURE_TTL: Duration = Duration::from_secs(10);
-const MISSES_MAX: usize = 50;
+const MISSES_PER_WINDOW_MAX: usize = 50;
 /// The number of ids above the highest listed id that are still looked up, because they may have been registered after the listing.
-const NEW_IDS_MAX: i32 = 100;
+const IDS_ABOVE_LISTING_MAX: i32 = 100;
 
 /// A context prefix and a schema id.
 type Key = (String, SchemaId);
@@ -40,7 +40,7 @@ struct SizeWeighter;
 impl Weighter<Key, (Arc<Schema>, usize)> for SizeWeighter {
     fn weight(&self, _: &Key, (schema, bytes): &(Arc<Schema>, usize)) -> u64 {
         // Cap the weight: the cache would not admit a heavier entry, so the schema would be fetched for every record.
-        ((bytes + ENTRY_BYTES + schema.pattern_bytes()) as u64).min(BYTES_MAX * 3 / 4)
+        ((bytes + ENTRY_OVERHEAD_BYTES + schema.pattern_bytes()) as u64).min(CAPACITY_BYTES * 3 / 4)
     }
 }
 
@@ -66,8 +66,8 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) fn new() -> Self {
         Self {
-            schemas: unsync::Cache::with_weighter(256, BYTES_MAX, SizeWeighter),
-            failures: unsync::Cache::new(FAILURES_MAX),
+            schemas: unsync::Cache::with_weighter(256, CAPACITY_BYTES, SizeWeighter),
+            failures: unsync::Cache::new(CACHED_FAILURES_MAX),
             misses: 0,
             window_start: Duration::ZERO,
             listing: None,
@@ -99,10 +99,10 @@ impl Cache {
             (self.misses, self.window_start) = (0, now);
         }
         self.misses += 1;
-        if self.misses == MISSES_MAX {
+        if self.misses == MISSES_PER_WINDOW_MAX {
             self.window_start = now;
         }
-        self.misses == MISSES_MAX
+        self.misses == MISSES_PER_WINDOW_MAX
     }
 
     pub(crate) fn set_listing(&mut self, ids: Vec<SchemaId>, now: Duration) {
@@ -113,9 +113,9 @@ impl Cache {
     }
 
     /// Returns true if a fresh listing shows that `id` does not exist.
-    pub(crate) fn rules_out(&self, id: SchemaId, now: Duration) -> bool {
+    pub(crate) fn is_known_missing(&self, id: SchemaId, now: Duration) -> bool {
         self.listing.as_ref().filter(|listing| now < listing.expires).is_some_and(|listing| {
-            let new = listing.highest..=listing.highest.saturating_add(NEW_IDS_MAX);
+            let new = listing.highest..=listing.highest.saturating_add(IDS_ABOVE_LISTING_MAX);
             !(listing.ids.contains(&id) || matches!(id, SchemaId::Id(id) if new.contains(&id)))
         })
     }
@@ -133,12 +133,12 @@ mod tests {
         assert!(cache.failure(":.east:", SchemaId::Id(7), now).is_none());
         assert!(cache.failure("", SchemaId::Id(7), now + FAILURE_TTL).is_none());
 
-        assert_eq!((0..3 * MISSES_MAX).filter(|_| cache.count_miss(now)).count(), 1);
+        assert_eq!((0..3 * MISSES_PER_WINDOW_MAX).filter(|_| cache.count_miss(now)).count(), 1);
         cache.set_listing(vec![SchemaId::Id(3), SchemaId::Id(9)], now);
         assert_eq!(
-            [3, 4, 10, 5000].map(|id| cache.rules_out(SchemaId::Id(id), now)),
+            [3, 4, 10, 5000].map(|id| cache.is_known_missing(SchemaId::Id(id), now)),
             [false, true, false, true]
         );
-        assert!(!cache.rules_out(SchemaId::Id(4), now + FAILURE_TTL));
+        assert!(!cache.is_known_missing(SchemaId::Id(4), now + FAILURE_TTL));
     }
 }

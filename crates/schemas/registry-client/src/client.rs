@@ -13,7 +13,7 @@ use crate::{
     error::Error,
     http::Endpoint,
     references,
-    rights::{MayReadAny, Permissions},
+    rights::{SubjectReadCheck, Permissions},
     subject::context_of,
     transport::Transport,
     wire::{Definition, SubjectVersion},
@@ -67,7 +67,7 @@ impl RegistryClient {
     /// Returns a client that reads only the schemas that `rights` allows, or a plain clone if `rights` is `None`. A restricted client
     /// shares the connections but not the cache, because the cached schemas were authorized for other callers.
     #[must_use]
-    pub fn restricted_to(&self, rights: Option<MayReadAny>) -> Self {
+    pub fn restricted_to(&self, rights: Option<SubjectReadCheck>) -> Self {
         let Some(rights) = rights else { return self.clone() };
         Self {
             api: Api(Arc::clone(&self.api.0), Some(Permissions(rights))),
@@ -160,7 +160,7 @@ impl RegistryClient {
             let now = self.clock.monotonic();
             cache
                 .failure(context, id, now)
-                .or_else(|| cache.rules_out(id, now).then(|| unknown_schema_error(id)))
+                .or_else(|| cache.is_known_missing(id, now).then(|| unknown_schema_error(id)))
                 .map(Err)
         })
     }

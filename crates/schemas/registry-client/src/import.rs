@@ -11,7 +11,7 @@ mod plan;
 use std::sync::atomic::AtomicBool;
 
 pub use self::apply::Report;
-use self::{contents::Contents, plan::Plan};
+use self::{contents::RegistryContents, plan::Plan};
 use crate::{client::RegistryClient, error::Error};
 
 /// A planned import of one registry into another, ready to be previewed or run.
@@ -28,11 +28,11 @@ impl Import {
     /// If either registry is unavailable or rejects a read.
     #[klamm_env::boxed]
     pub async fn prepare(source: &RegistryClient, target: &RegistryClient) -> Result<Self, Error> {
-        let source_contents = Contents::read(source.api()).await?;
-        let target_contents = Contents::read(target.api()).await?;
+        let source_contents = RegistryContents::read(source.api()).await?;
+        let target_contents = RegistryContents::read(target.api()).await?;
         let modes = contents::read_target_modes(target.api(), &source_contents).await?;
         let mut plan = Plan::new(&source_contents, &target_contents, modes);
-        for (source_version, target_version) in plan::shared_ids(&source_contents, &target_contents) {
+        for (source_version, target_version) in plan::version_pairs_with_same_id(&source_contents, &target_contents) {
             if !contents::is_same_schema((source, source_version), (target, target_version)).await? {
                 plan.conflicts.push(format!(
                     "id {} is version {} of subject {} in the source, and another schema here: version {} of subject {}",

@@ -27,5 +27,5 @@ pub use encoder::{EncodeError, Encoders, SchemaChoice};
 pub use error::Error;
 pub use http::{UrlError, check_url};
 pub use import::{Import, Report};
-pub use rights::MayReadAny;
+pub use rights::SubjectReadCheck;
 pub use wire::{Definition, Reference, Registered, SubjectVersion};

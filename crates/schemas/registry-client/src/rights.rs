@@ -13,13 +13,13 @@ const DENIED_ERROR_CODE: u32 = 40301;
 
 /// A callback that returns whether the caller may read at least one of the given subjects. The list is empty if the registry reports no
 /// subject for a schema.
-pub type MayReadAny = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
+pub type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 #[derive(Clone)]
-pub(crate) struct Permissions(pub(crate) MayReadAny);
+pub(crate) struct Permissions(pub(crate) SubjectReadCheck);
 
 impl Permissions {
-    pub(crate) fn require_subject(&self, subject: &str) -> Result<(), Error> {
+    pub(crate) fn require_readable_subject(&self, subject: &str) -> Result<(), Error> {
         if (self.0)(&[subject.to_owned()]) {
             return Ok(());
         }
@@ -27,7 +27,7 @@ impl Permissions {
         Err(Error::Refused { code: DENIED_ERROR_CODE, message })
     }
 
-    pub(crate) fn require_schema(&self, id: SchemaId, subjects: &[String]) -> Result<(), Error> {
+    pub(crate) fn require_readable_schema(&self, id: SchemaId, subjects: &[String]) -> Result<(), Error> {
         if (self.0)(subjects) {
             return Ok(());
         }

@@ -2,11 +2,11 @@
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const PERCENT_ENCODED_CHARACTERS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
 /// Percent-encodes a subject for a URL path segment or query value. The subjects of Protobuf imports contain slashes.
-pub(crate) fn escaped(subject: &str) -> PercentEncode<'_> {
-    utf8_percent_encode(subject, RESERVED)
+pub(crate) fn percent_encoded(subject: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(subject, PERCENT_ENCODED_CHARACTERS)
 }
 
 /// Returns a subject's context prefix, such as `:.east:`, or an empty string for the default context.
@@ -48,6 +48,6 @@ mod tests {
         );
         let referred = ["a", ":.:a", ":.west:a"].map(|subject| qualified(":.east:", subject));
         assert_eq!(referred, [":.east:a", "a", ":.west:a"]);
-        assert_eq!(escaped("shop/a b+c.proto").to_string(), "shop%2Fa%20b%2Bc.proto");
+        assert_eq!(percent_encoded("shop/a b+c.proto").to_string(), "shop%2Fa%20b%2Bc.proto");
     }
 }

@@ -11,7 +11,7 @@ use klamm_machine::{Corrupt, PayloadReader};
 
 use crate::{
     change::Edit,
-    codec::{Coded, to_bytes},
+    codec::{BinaryCodec, to_bytes},
     content::CONTENT_BYTES_MAX,
     guids::GuidConflict,
     names::{InvalidName, check_scope, check_subject, qualify, split},
@@ -19,8 +19,8 @@ use crate::{
     state::Registry,
 };
 
-const PIECE_BYTES_MAX: usize = 2 << 20;
-const _: () = assert!(CONTENT_BYTES_MAX + (64 << 10) <= PIECE_BYTES_MAX);
+const BACKUP_PIECE_BYTES_MAX: usize = 2 << 20;
+const _: () = assert!(CONTENT_BYTES_MAX + (64 << 10) <= BACKUP_PIECE_BYTES_MAX);
 
 /// Why a piece of a backup is rejected.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub(crate) enum RestoreError {
     Name(#[from] InvalidName),
     #[error(transparent)]
     Guid(#[from] GuidConflict),
-    #[error("a piece has more than {PIECE_BYTES_MAX} bytes")]
+    #[error("a piece has more than {BACKUP_PIECE_BYTES_MAX} bytes")]
     PieceTooLarge,
     #[error("a schema has no version")]
     UnusedSchema,
@@ -61,7 +61,7 @@ impl Registry {
     pub fn export(&self) -> Vec<Bytes> {
         let mut pieces: Vec<Vec<u8>> = Vec::new();
         let mut add = |edits: Vec<u8>| match pieces.last_mut() {
-            Some(piece) if piece.len() + edits.len() <= PIECE_BYTES_MAX => piece.extend(edits),
+            Some(piece) if piece.len() + edits.len() <= BACKUP_PIECE_BYTES_MAX => piece.extend(edits),
             _ => pieces.push(edits),
         };
         self.id_edits().rev().chain(self.guid_edits()).for_each(|edit| add(to_bytes(&edit)));
@@ -91,7 +91,7 @@ impl Registry {
 
     /// Decodes and validates a backup piece, and returns the edits that the state does not contain yet.
     pub(crate) fn edits_to_restore(&self, piece: Bytes) -> Result<Vec<Edit>, RestoreError> {
-        if piece.len() > PIECE_BYTES_MAX {
+        if piece.len() > BACKUP_PIECE_BYTES_MAX {
             return Err(RestoreError::PieceTooLarge);
         }
         let (mut input, mut restored, mut edits) = (PayloadReader::new(piece), self.clone(), Vec::new());
@@ -114,7 +114,7 @@ impl Registry {
             Edit::Content(ref content) => match self.content(&content.guid()) {
                 Some(existing) if existing.fingerprint == content.fingerprint => Ok(false),
                 None if content.bytes() <= CONTENT_BYTES_MAX
-                    && self.own_guid(content.guid()) == content.guid() =>
+                    && self.resolve_guid(content.guid()) == content.guid() =>
                 {
                     Ok(true)
                 }

@@ -7,7 +7,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, use_format_level};
 
 use crate::{
-    codec::{Coded, coded_enum},
+    codec::{BinaryCodec, coded_enum},
     content::{Content, Guid, Version},
     settings::Settings,
 };
@@ -63,6 +63,6 @@ impl Change {
     /// # Errors
     /// If the bytes are not a valid change.
     pub fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
-        Coded::get(input).map(Self)
+        BinaryCodec::get(input).map(Self)
     }
 }

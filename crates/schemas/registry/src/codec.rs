@@ -4,44 +4,44 @@
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 
 /// A value that has a binary encoding: `put` writes it, and `get` reads it.
-pub(crate) trait Coded: Sized {
+pub(crate) trait BinaryCodec: Sized {
     fn put(&self, out: &mut PayloadWriter);
     fn get(input: &mut PayloadReader) -> Result<Self, Corrupt>;
 }
 
-/// Implements `Coded` for a struct by encoding the listed fields in order.
+/// Implements `BinaryCodec` for a struct by encoding the listed fields in order.
 macro_rules! coded_struct {
     ($name:ident { $($field:ident),* }) => {
-        impl $crate::codec::Coded for $name {
+        impl $crate::codec::BinaryCodec for $name {
             fn put(&self, out: &mut klamm_machine::PayloadWriter) {
-                $($crate::codec::Coded::put(&self.$field, out);)*
+                $($crate::codec::BinaryCodec::put(&self.$field, out);)*
             }
             fn get(input: &mut klamm_machine::PayloadReader) -> Result<Self, klamm_machine::Corrupt> {
-                Ok(Self { $($field: $crate::codec::Coded::get(input)?),* })
+                Ok(Self { $($field: $crate::codec::BinaryCodec::get(input)?),* })
             }
         }
     };
 }
 
-/// Implements `Coded` for an enum by encoding a one-byte tag, then the variant's fields in the listed order. `$unknown` is the error
+/// Implements `BinaryCodec` for an enum by encoding a one-byte tag, then the variant's fields in the listed order. `$unknown` is the error
 /// message for any other tag.
 macro_rules! coded_enum {
     ($name:ident, $unknown:literal, $($tag:literal => $variant:ident $(($only:ident))? $({ $($field:ident),* })?),* $(,)?) => {
-        impl $crate::codec::Coded for $name {
+        impl $crate::codec::BinaryCodec for $name {
             fn put(&self, out: &mut klamm_machine::PayloadWriter) {
                 match self {
                     $(Self::$variant $(($only))? $({ $($field),* })? => {
                         out.u8($tag);
-                        $($crate::codec::Coded::put($only, out);)?
-                        $($($crate::codec::Coded::put($field, out);)*)?
+                        $($crate::codec::BinaryCodec::put($only, out);)?
+                        $($($crate::codec::BinaryCodec::put($field, out);)*)?
                     })*
                 }
             }
             fn get(input: &mut klamm_machine::PayloadReader) -> Result<Self, klamm_machine::Corrupt> {
                 match input.u8()? {
                     $($tag => {
-                        $(let $only = $crate::codec::Coded::get(input)?;)?
-                        $($(let $field = $crate::codec::Coded::get(input)?;)*)?
+                        $(let $only = $crate::codec::BinaryCodec::get(input)?;)?
+                        $($(let $field = $crate::codec::BinaryCodec::get(input)?;)*)?
                         Ok(Self::$variant $(($only))? $({ $($field),* })?)
                     })*
                     _ => Err(klamm_machine::Corrupt::Unknown($unknown)),
@@ -54,20 +54,20 @@ macro_rules! coded_enum {
 pub(crate) use {coded_enum, coded_struct};
 
 /// Encodes `value` into one contiguous buffer.
-pub(crate) fn to_bytes(value: &impl Coded) -> Vec<u8> {
+pub(crate) fn to_bytes(value: &impl BinaryCodec) -> Vec<u8> {
     let mut out = PayloadWriter::default();
     value.put(&mut out);
     out.finish().concat()
 }
 
 /// Decodes one value, and fails if any bytes are left over.
-pub(crate) fn from_bytes<T: Coded>(bytes: bytes::Bytes) -> Result<T, Corrupt> {
+pub(crate) fn from_bytes<T: BinaryCodec>(bytes: bytes::Bytes) -> Result<T, Corrupt> {
     let mut input = PayloadReader::new(bytes);
     let value = T::get(&mut input)?;
     input.finish().map(|()| value)
 }
 
-impl Coded for bool {
+impl BinaryCodec for bool {
     fn put(&self, out: &mut PayloadWriter) {
         out.u8(u8::from(*self));
     }
@@ -82,7 +82,7 @@ impl Coded for bool {
 
 macro_rules! coded_number {
     ($($number:ident),*) => {$(
-        impl Coded for $number {
+        impl BinaryCodec for $number {
             fn put(&self, out: &mut PayloadWriter) {
                 out.$number(*self);
             }
@@ -95,7 +95,7 @@ macro_rules! coded_number {
 
 coded_number!(i32, i64, u64);
 
-impl<const N: usize> Coded for [u8; N] {
+impl<const N: usize> BinaryCodec for [u8; N] {
     fn put(&self, out: &mut PayloadWriter) {
         out.raw(self);
     }
@@ -104,7 +104,7 @@ impl<const N: usize> Coded for [u8; N] {
     }
 }
 
-impl Coded for String {
+impl BinaryCodec for String {
     fn put(&self, out: &mut PayloadWriter) {
         out.bytes(self.as_bytes());
     }
@@ -113,7 +113,7 @@ impl Coded for String {
     }
 }
 
-impl Coded for bytes::Bytes {
+impl BinaryCodec for bytes::Bytes {
     fn put(&self, out: &mut PayloadWriter) {
         out.bytes(self);
     }
@@ -122,7 +122,7 @@ impl Coded for bytes::Bytes {
     }
 }
 
-impl<T: Coded> Coded for std::sync::Arc<T> {
+impl<T: BinaryCodec> BinaryCodec for std::sync::Arc<T> {
     fn put(&self, out: &mut PayloadWriter) {
         T::put(self, out);
     }
@@ -131,7 +131,7 @@ impl<T: Coded> Coded for std::sync::Arc<T> {
     }
 }
 
-impl<A: Coded, B: Coded> Coded for (A, B) {
+impl<A: BinaryCodec, B: BinaryCodec> BinaryCodec for (A, B) {
     fn put(&self, out: &mut PayloadWriter) {
         self.0.put(out);
         self.1.put(out);
@@ -141,7 +141,7 @@ impl<A: Coded, B: Coded> Coded for (A, B) {
     }
 }
 
-impl<T: Coded> Coded for Option<T> {
+impl<T: BinaryCodec> BinaryCodec for Option<T> {
     fn put(&self, out: &mut PayloadWriter) {
         self.is_some().put(out);
         if let Some(value) = self {
@@ -153,7 +153,7 @@ impl<T: Coded> Coded for Option<T> {
     }
 }
 
-impl<T: Coded> Coded for Vec<T> {
+impl<T: BinaryCodec> BinaryCodec for Vec<T> {
     fn put(&self, out: &mut PayloadWriter) {
         out.u32(u32::try_from(self.len()).expect("a list has fewer than 2^32 items"));
         self.iter().for_each(|item| item.put(out));

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 
 use crate::{
-    codec::{Coded, coded_enum, coded_struct},
+    codec::{BinaryCodec, coded_enum, coded_struct},
     content::{Content, Guid},
     settings::{Level, Mode},
 };

@@ -7,7 +7,7 @@ use crate::{
     change::{Change, Edit},
     command::{Command, Deletion, Outcome, REPLACED_VERSIONS_MAX, Refusal, Registration, RequestedVersion},
     content::{CONTENT_BYTES_MAX, Guid},
-    names::{GLOBAL, check_scope, check_subject, split},
+    names::{GLOBAL_CONTEXT, check_scope, check_subject, split},
     settings::{Mode, Settings},
     state::{Registry, SchemaUse},
 };
@@ -46,7 +46,7 @@ impl Registry {
 
     /// Returns the newest live version of `subject` that already satisfies a registration: it has the schema `guid`, and matches the
     /// requested id and version.
-    pub fn find_registered<'a>(
+    pub fn find_registered_version<'a>(
         &'a self,
         subject: &'a str,
         guid: Guid,
@@ -82,7 +82,7 @@ impl Registry {
         check_subject(subject).map_err(|error| Refusal::Invalid(error.to_string()))?;
         let stored = self.content(&guid);
         if stored.is_some_and(|stored| stored.fingerprint != registration.content.fingerprint)
-            || self.own_guid(guid) != guid
+            || self.resolve_guid(guid) != guid
         {
             return Err(Refusal::Invalid("another schema has the same GUID".into()));
         }
@@ -90,7 +90,7 @@ impl Registry {
             return Err(Refusal::Invalid(format!("the schema has more than {CONTENT_BYTES_MAX} bytes")));
         }
         if let Some(SchemaUse { id, version, .. }) =
-            self.find_registered(subject, guid, registration.id, registration.version)
+            self.find_registered_version(subject, guid, registration.id, registration.version)
         {
             let edit = self.imported_guid_edit(&registration)?;
             if edit.is_some() {
@@ -104,8 +104,8 @@ impl Registry {
         {
             return Ok((Vec::new(), Outcome::Stale));
         }
-        let id = self.choose_id(context, guid, registration.id)?;
-        let number = self.choose_number(&registration, id)?;
+        let id = self.choose_schema_id(context, guid, registration.id)?;
+        let number = self.choose_version_number(&registration, id)?;
         let mut edits = Vec::new();
         if stored.is_none() {
             edits.push(Edit::Content(registration.content.clone()));
@@ -158,7 +158,7 @@ impl Registry {
                 || latest.and_then(|latest| latest.rule_set.as_ref()) == content.rule_set.as_ref())
     }
 
-    fn choose_id(&self, context: &str, guid: Guid, requested: Option<i32>) -> Result<i32, Refusal> {
+    fn choose_schema_id(&self, context: &str, guid: Guid, requested: Option<i32>) -> Result<i32, Refusal> {
         match requested {
             Some(..0) => Err(Refusal::Invalid("an id can't be negative".into())),
             Some(id) if self.guid_of(context, id).is_some_and(|bound| bound != guid) => {
@@ -174,7 +174,7 @@ impl Registry {
 
     /// Chooses the number of a new version. Soft-deleted versions keep their numbers; the numbers of permanently deleted versions can be
     /// reused.
-    fn choose_number(&self, registration: &Registration, id: i32) -> Result<i32, Refusal> {
+    fn choose_version_number(&self, registration: &Registration, id: i32) -> Result<i32, Refusal> {
         let last = self.versions(&registration.subject).next_back().map_or(0, |last| last.number);
         let next = last.checked_add(1).ok_or(Refusal::Exhausted);
         match registration.version {
@@ -234,7 +234,7 @@ impl Registry {
     /// Returns whether a subject or a context has a version that is not soft-deleted.
     fn has_live_versions(&self, scope: &str) -> bool {
         match split(scope) {
-            (GLOBAL, _) => self.counts().subjects > 0,
+            (GLOBAL_CONTEXT, _) => self.counts().subjects > 0,
             (context, "") => self.subjects_in(context).any(|(_, is_live)| is_live),
             _ => self.has_subject(scope, false),
         }

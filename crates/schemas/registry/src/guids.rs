@@ -27,7 +27,7 @@ pub enum GuidConflict {
 
 impl Registry {
     /// Resolves a GUID from a client to the one under which the schema is stored. A GUID that was not imported is returned unchanged.
-    pub fn own_guid(&self, guid: Guid) -> Guid {
+    pub fn resolve_guid(&self, guid: Guid) -> Guid {
         self.0.own_guids.get(&guid).copied().unwrap_or(guid)
     }
 

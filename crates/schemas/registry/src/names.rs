@@ -8,9 +8,9 @@ pub const SUBJECT_BYTES_MAX: usize = 1024;
 /// The maximum length of a context's name without its dot and colons, in bytes.
 pub const CONTEXT_BYTES_MAX: usize = 255;
 /// The global context, whose settings all other contexts inherit. It has no subjects.
-pub const GLOBAL: &str = ":.__GLOBAL:";
+pub const GLOBAL_CONTEXT: &str = ":.__GLOBAL:";
 /// The prefix with which a client explicitly names the default context.
-pub const DEFAULT: &str = ":.:";
+pub const DEFAULT_CONTEXT_PREFIX: &str = ":.:";
 
 /// Splits a qualified name into its context prefix and the subject's own name. Either part may be empty.
 pub fn split(name: &str) -> (&str, &str) {
@@ -21,7 +21,7 @@ pub fn split(name: &str) -> (&str, &str) {
 /// Returns the qualified form of a name from a client. A name without a context prefix is placed in `context`.
 pub fn qualify(context: &str, raw_name: &str) -> String {
     match split(raw_name) {
-        (DEFAULT, name) => name.to_owned(),
+        (DEFAULT_CONTEXT_PREFIX, name) => name.to_owned(),
         ("", unclosed) if unclosed.starts_with(":.") => qualify(context, &format!("{unclosed}:")),
         ("", name) => format!("{context}{name}"),
         _ => raw_name.to_owned(),
@@ -59,13 +59,13 @@ pub fn check_scope(scope: &str) -> Result<(), InvalidName> {
     let (context, name) = split(scope);
     if scope.contains(char::is_control) {
         Err(InvalidName::ControlCharacter)
-    } else if context.len() > CONTEXT_BYTES_MAX + DEFAULT.len() {
+    } else if context.len() > CONTEXT_BYTES_MAX + DEFAULT_CONTEXT_PREFIX.len() {
         Err(InvalidName::ContextTooLong)
     } else if name.len() > SUBJECT_BYTES_MAX {
         Err(InvalidName::SubjectTooLong)
-    } else if context == DEFAULT || name.starts_with(":.") || name.starts_with(":*:") {
+    } else if context == DEFAULT_CONTEXT_PREFIX || name.starts_with(":.") || name.starts_with(":*:") {
         Err(InvalidName::AmbiguousContext)
-    } else if matches!(name, "__GLOBAL" | "__EMPTY") || context == GLOBAL && !name.is_empty() {
+    } else if matches!(name, "__GLOBAL" | "__EMPTY") || context == GLOBAL_CONTEXT && !name.is_empty() {
         Err(InvalidName::Reserved)
     } else {
         Ok(())

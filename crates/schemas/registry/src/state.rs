@@ -9,7 +9,7 @@ use klamm_machine::Corrupt;
 use crate::{
     change::{Change, Edit},
     content::{Content, Guid, Version},
-    names::{GLOBAL, qualify, split},
+    names::{GLOBAL_CONTEXT, qualify, split},
     settings::{Level, Mode, Settings},
 };
 
@@ -231,7 +231,7 @@ impl Registry {
 
     /// Returns the settings of the scope itself, of its context, and of the global context, in that order.
     fn settings_chain(&self, scope: &str) -> [Settings; 3] {
-        [scope, split(scope).0, GLOBAL].map(|scope| self.settings(scope))
+        [scope, split(scope).0, GLOBAL_CONTEXT].map(|scope| self.settings(scope))
     }
 }
 

@@ -124,7 +124,7 @@ impl LenientReplay for Coordinators {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
                 let is_join =
                     matches!(record, GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { .. }));
-                if is_join && known.stage.is_ending() {
+                if is_join && known.stage.awaits_markers() {
                     self.transactions.replay(&TransactionRecord::Completed(id.clone()), context);
                 }
             }

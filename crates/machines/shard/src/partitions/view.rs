@@ -419,7 +419,7 @@ impl View<Machine> for PartitionsView {
         self.memory.as_ref().map(|(memory, _)| Arc::clone(&memory.merges))
     }
 
-    fn adapt(&mut self, pressure: Option<SpacePressure>) {
+    fn adapt_to_pressure(&mut self, pressure: Option<SpacePressure>) {
         // Evict here too, because an idle shard's share of the memory shrinks when other shards become busy.
         self.evict();
         self.segments.set_merge_bytes_max(pressure.map(|pressure| pressure.rewrite_bytes_max()));

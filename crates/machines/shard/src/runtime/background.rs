@@ -106,7 +106,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     pub(super) async fn roll_aged_file(&mut self) -> Result<(), AppendError> {
         self.file_first_write = None;
         self.roll().await?;
-        self.append_empty().await;
+        self.append_empty_entry().await;
         Ok(())
     }
 
@@ -130,12 +130,12 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             }
         }
         if self.file_start == self.next.slot {
-            self.append_empty().await;
+            self.append_empty_entry().await;
         }
         Ok(())
     }
 
-    async fn append_empty(&mut self) {
+    async fn append_empty_entry(&mut self) {
         let time_ms = self.entry_time_ms();
         self.append(EntryKind::Records, Vec::new(), EntryContent::Records(Vec::new()), Vec::new(), time_ms)
             .await;

@@ -20,12 +20,12 @@ use crate::{
 /// The initial capacity of an entry's buffer.
 const DRAFT_CAPACITY_BYTES: usize = 256;
 /// A retained slice pins its request's whole frame. So records are copied if the frame is more than this many times their size.
-const PINNED_RATIO_MAX: usize = 2;
+const PINNED_TO_RETAINED_RATIO_MAX: usize = 2;
 /// The largest record. It still fits into an entry that is just below its target size.
 const RECORD_BYTES_MAX: usize = PAYLOAD_BYTES_MAX - Pace::ENTRY_BYTES_MAX;
 
 /// The entries that are being built from one batch of requests.
-struct Batch<M: Machine> {
+struct DraftBatch<M: Machine> {
     /// The entry that receives the next record.
     draft: DraftEntry<M>,
     /// The entries that the current request has filled, and that are not appended yet.
@@ -41,7 +41,7 @@ struct Batch<M: Machine> {
     can_be_fenced: bool,
 }
 
-impl<M: Machine> Batch<M> {
+impl<M: Machine> DraftBatch<M> {
     fn is_draft_full(&self) -> bool {
         self.draft.bytes() >= self.entry_bytes
     }
@@ -73,7 +73,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
         let is_disk_full = M::STORES_RECORDS
             && !planted(Bug::IgnoreFreeSpace)
             && segments.pressure().is_some_and(|pressure| pressure.is_full);
-        let needed_bytes = if is_disk_full { 0 } else { estimate_bytes(pending) };
+        let needed_bytes = if is_disk_full { 0 } else { estimate_disk_bytes(pending) };
         if let Some(reservation) = segments.make_room(needed_bytes) {
             reservation.await;
         }
@@ -82,7 +82,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             budget.restrict_to_reserve();
         }
 
-        let mut batch = Batch {
+        let mut batch = DraftBatch {
             draft: DraftEntry::with_capacity(DRAFT_CAPACITY_BYTES),
             filled: Vec::new(),
             waiting: Vec::new(),
@@ -108,7 +108,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     }
 
     /// Decides a request's commands in order, and returns their replies.
-    fn decide_request(&mut self, request: Request<M>, batch: &mut Batch<M>) -> Waiting<M> {
+    fn decide_request(&mut self, request: Request<M>, batch: &mut DraftBatch<M>) -> Waiting<M> {
         batch.draft.begin_request();
         batch.draft.proves_ownership |= request.ack == Ack::Proven && batch.can_be_fenced;
         let mut replies = Vec::with_capacity(request.commands.len());
@@ -118,14 +118,14 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
             replies.push(reply);
             request_bytes += record_bytes;
         }
-        if request_bytes < request.pinned_bytes / PINNED_RATIO_MAX {
+        if request_bytes < request.pinned_bytes / PINNED_TO_RETAINED_RATIO_MAX {
             batch.filled.iter_mut().chain([&mut batch.draft]).for_each(DraftEntry::copy_out_of_request_frame);
         }
         Waiting { reply: request.reply, replies, ack: request.ack }
     }
 
     /// Decides a command, adds its record to the draft and replays it. Returns the reply and the bytes that were added.
-    fn decide_command(&mut self, command: M::Command, batch: &mut Batch<M>) -> (M::Reply, usize) {
+    fn decide_command(&mut self, command: M::Command, batch: &mut DraftBatch<M>) -> (M::Reply, usize) {
         let space = M::space_bytes(&command);
         let Decision { record, reply, needs_ownership_proof } = self.machine.decide(command, batch.now);
         batch.draft.proves_ownership |= needs_ownership_proof && batch.can_be_fenced;
@@ -149,7 +149,7 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 }
 
 /// Estimates the disk space that the records of these requests need.
-fn estimate_bytes<M: Machine>(requests: &[Request<M>]) -> u64 {
+fn estimate_disk_bytes<M: Machine>(requests: &[Request<M>]) -> u64 {
     let commands = requests.iter().flat_map(|request| &request.commands);
     commands.filter_map(M::space_bytes).map(room::bytes_to_reserve).sum()
 }

@@ -37,7 +37,7 @@ impl RecentWrites {
 }
 
 /// Tracks the size of the pending batch of requests, and decides how long it lingers before it becomes the next entry.
-pub(super) struct Gathering {
+pub(super) struct BatchLinger {
     pace: Pace,
     bytes: usize,
     /// The monotonic time at which the last entry was written.
@@ -47,7 +47,7 @@ pub(super) struct Gathering {
     is_expedited: bool,
 }
 
-impl Gathering {
+impl BatchLinger {
     pub(super) fn new(pace: Pace, recent: RecentWrites) -> Self {
         Self { pace, bytes: 0, last_write: Duration::ZERO, recent, is_expedited: false }
     }
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn local_journal_never_lingers() {
-        let mut gathering = Gathering::new(Pace::LOCAL, RecentWrites::default());
+        let mut gathering = BatchLinger::new(Pace::LOCAL, RecentWrites::default());
         for bytes in [1, 10 << 20] {
             gathering.add(bytes);
             assert_eq!(gathering.remaining_linger(ms(5), false), ms(0));
@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn idle_shard_does_not_linger_under_light_load() {
-        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
+        let mut gathering = BatchLinger::new(Pace::OBJECT, RecentWrites::default());
         for now in (1000..5000).step_by(60) {
             gathering.add(16 << 10);
             assert_eq!(gathering.remaining_linger(ms(now), true), ms(0));
@@ -127,8 +127,8 @@ mod tests {
     #[test]
     fn shards_linger_when_their_broker_is_under_load() {
         let recent = RecentWrites::default();
-        let mut shards = [(); 3].map(|()| Gathering::new(Pace::OBJECT, recent.clone()));
-        let mut local = Gathering::new(Pace::LOCAL, recent);
+        let mut shards = [(); 3].map(|()| BatchLinger::new(Pace::OBJECT, recent.clone()));
+        let mut local = BatchLinger::new(Pace::LOCAL, recent);
         local.add(10 << 20);
         local.on_batch_written(ms(1000));
         let waits = [0, 1, 2].map(|shard| {
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn an_expedited_entry_waits_only_for_the_one_in_flight() {
-        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
+        let mut gathering = BatchLinger::new(Pace::OBJECT, RecentWrites::default());
         gathering.add(3 << 20);
         gathering.on_batch_written(ms(1000));
         gathering.expedite();
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn lingers_under_load_until_the_batch_is_full() {
-        let mut gathering = Gathering::new(Pace::OBJECT, RecentWrites::default());
+        let mut gathering = BatchLinger::new(Pace::OBJECT, RecentWrites::default());
         gathering.add(3 << 20);
         gathering.on_batch_written(ms(1000));
         gathering.add(1 << 20);

@@ -8,18 +8,18 @@
 use std::time::Duration;
 
 /// A batch of this size outweighs the fixed cost of an entry, and is never held.
-const HELD_BYTES_MAX: usize = 256 << 10;
+const HELD_BATCH_BYTES_MAX: usize = 256 << 10;
 /// The longest wait, however slow the last append was.
-const WAIT_MAX: Duration = Duration::from_millis(10);
+const HOLD_TIME_MAX: Duration = Duration::from_millis(10);
 /// After this long without a request, the state is reset.
-const IDLE_RESET: Duration = Duration::from_millis(100);
+const IDLE_RESET_TIMEOUT: Duration = Duration::from_millis(100);
 /// The number of entries in close succession after which waiting starts. The number doubles whenever the credit runs out.
-const WARM_UP_MIN: u32 = 64;
-const WARM_UP_MAX: u32 = 8192;
+const WARM_UP_ENTRIES_MIN: u32 = 64;
+const WARM_UP_ENTRIES_MAX: u32 = 8192;
 /// The credit that an expired wait costs. A wait that ends in time earns one credit.
-const EXPIRY_COST: u32 = 4;
-const CREDIT_INITIAL: u32 = 2 * EXPIRY_COST;
-const CREDIT_MAX: u32 = 16 * EXPIRY_COST;
+const EXPIRED_WAIT_CREDIT_COST: u32 = 4;
+const WAIT_CREDIT_INITIAL: u32 = 2 * EXPIRED_WAIT_CREDIT_COST;
+const WAIT_CREDIT_MAX: u32 = 16 * EXPIRED_WAIT_CREDIT_COST;
 
 /// Decides whether the pending requests are held until more arrive.
 #[derive(Debug)]
@@ -36,42 +36,42 @@ pub(super) struct GroupCommit {
 
 impl Default for GroupCommit {
     fn default() -> Self {
-        Self { expected: 0, deadline: Duration::ZERO, credit: 0, streak: 0, warm_up: WARM_UP_MIN }
+        Self { expected: 0, deadline: Duration::ZERO, credit: 0, streak: 0, warm_up: WARM_UP_ENTRIES_MIN }
     }
 }
 
 impl GroupCommit {
     /// True if a batch of this many `requests` and `bytes` is held back. `is_idle` is true if no entry is in flight.
-    pub(super) fn holds(&self, now: Duration, requests: usize, bytes: usize, is_idle: bool) -> bool {
+    pub(super) fn should_hold_batch(&self, now: Duration, requests: usize, bytes: usize, is_idle: bool) -> bool {
         self.credit > 0
-            && bytes < HELD_BYTES_MAX
+            && bytes < HELD_BATCH_BYTES_MAX
             && (!is_idle || requests < self.expected && now < self.deadline)
     }
 
     /// Records that an append completed in `took`. `requests` counts those that it acknowledged and those that are pending.
     pub(super) fn on_entry_durable(&mut self, now: Duration, took: Duration, requests: usize) {
-        (self.expected, self.deadline) = (requests, now + (2 * took).min(WAIT_MAX));
+        (self.expected, self.deadline) = (requests, now + (2 * took).min(HOLD_TIME_MAX));
     }
 
     /// Records that the batch was written, and adjusts the credit by whether the wait expired.
     pub(super) fn on_batch_written(&mut self, now: Duration, is_idle: bool) {
         let is_in_time = !is_idle || now < self.deadline;
-        if !is_in_time && now >= self.deadline + IDLE_RESET {
+        if !is_in_time && now >= self.deadline + IDLE_RESET_TIMEOUT {
             *self = Self::default();
         } else if self.credit == 0 {
-            self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRY_COST) };
+            self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRED_WAIT_CREDIT_COST) };
             if self.streak >= self.warm_up {
-                (self.streak, self.credit) = (0, CREDIT_INITIAL);
+                (self.streak, self.credit) = (0, WAIT_CREDIT_INITIAL);
             }
         } else if is_in_time {
-            self.credit = (self.credit + 1).min(CREDIT_MAX);
-            if self.credit == CREDIT_MAX {
-                self.warm_up = WARM_UP_MIN;
+            self.credit = (self.credit + 1).min(WAIT_CREDIT_MAX);
+            if self.credit == WAIT_CREDIT_MAX {
+                self.warm_up = WARM_UP_ENTRIES_MIN;
             }
         } else {
-            self.credit = self.credit.saturating_sub(EXPIRY_COST);
+            self.credit = self.credit.saturating_sub(EXPIRED_WAIT_CREDIT_COST);
             if self.credit == 0 {
-                self.warm_up = (self.warm_up * 2).min(WARM_UP_MAX);
+                self.warm_up = (self.warm_up * 2).min(WARM_UP_ENTRIES_MAX);
             }
         }
     }
@@ -125,7 +125,7 @@ mod tests {
             if pending == 0 || syncing.is_some() {
                 continue;
             }
-            if commit.holds(now, pending, pending * request_bytes, true) {
+            if commit.should_hold_batch(now, pending, pending * request_bytes, true) {
                 delayed = pending;
             } else {
                 commit.on_batch_written(now, true);
@@ -168,10 +168,10 @@ mod tests {
     #[test]
     fn idle_period_resets_group_commit() {
         let (mut commit, now) = (GroupCommit::default(), Duration::from_secs(1));
-        (0..WARM_UP_MIN).for_each(|_| commit.on_batch_written(now, false));
+        (0..WARM_UP_ENTRIES_MIN).for_each(|_| commit.on_batch_written(now, false));
         commit.on_entry_durable(now, Duration::from_secs(5), 2);
-        assert!(commit.holds(now, 1, 100, true) && !commit.holds(now + WAIT_MAX, 1, 100, true));
-        commit.on_batch_written(now + WAIT_MAX + IDLE_RESET, true);
-        assert!(!commit.holds(now + WAIT_MAX + IDLE_RESET, 1, 100, false));
+        assert!(commit.should_hold_batch(now, 1, 100, true) && !commit.should_hold_batch(now + HOLD_TIME_MAX, 1, 100, true));
+        commit.on_batch_written(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, true);
+        assert!(!commit.should_hold_batch(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, 1, 100, false));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use klamm_registry::{Command, Content, Preconditions, Registration, RequestedVersion};
-use klamm_registry_api::has_schema;
+use klamm_registry_api::subject_has_schema;
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ fn an_import_keeps_its_guid() {
                     assert_eq!(b.ok(&line, &record("x"))["guid"], guid, "{line}");
                 }
                 let named = SchemaId::Guid(guid.parse().unwrap());
-                assert!(has_schema(&b.state(), subject, named) && !has_schema(&b.state(), "c", named));
+                assert!(subject_has_schema(&b.state(), subject, named) && !subject_has_schema(&b.state(), "c", named));
                 assert_eq!(
                     b.cache.get(&b.state(), subject, named).unwrap().decode(&[2], None).unwrap(),
                     r#"{"x":1}"#

@@ -1,6 +1,6 @@
 //! Tests of registering, reading and looking up schemas.
 
-use klamm_registry_api::{HostError, has_schema};
+use klamm_registry_api::{HostError, subject_has_schema};
 use klamm_schema::SchemaId;
 use serde_json::{Value, json};
 
@@ -211,14 +211,14 @@ fn record_schema_ids_resolve_to_schemas() {
         b.register("t-value2", &record("y"));
         b.register(":.dev:t-value", &record("z"));
         for id in [SchemaId::Id(1), SchemaId::Guid(guid)] {
-            assert!(has_schema(&b.state(), "t-value", id));
-            assert!(!has_schema(&b.state(), "t-val", id) && !has_schema(&b.state(), "t-value2", id));
+            assert!(subject_has_schema(&b.state(), "t-value", id));
+            assert!(!subject_has_schema(&b.state(), "t-val", id) && !subject_has_schema(&b.state(), "t-value2", id));
             assert!(b.cache.get(&b.state(), "any", id).unwrap().text().contains("\"x\""));
         }
-        assert!(!has_schema(&b.state(), "t-value", SchemaId::Id(2)));
+        assert!(!subject_has_schema(&b.state(), "t-value", SchemaId::Id(2)));
         assert!(b.cache.get(&b.state(), ":.dev:t-value", SchemaId::Id(1)).unwrap().text().contains("\"z\""));
         b.delete("/subjects/t-value");
-        assert!(!has_schema(&b.state(), "t-value", SchemaId::Id(1)));
+        assert!(!subject_has_schema(&b.state(), "t-value", SchemaId::Id(1)));
         assert!(b.cache.get(&b.state(), "t-value", SchemaId::Id(1)).is_ok());
         b.delete("/subjects/t-value?permanent=true");
         assert_eq!(

@@ -56,15 +56,15 @@ impl Report {
         }
     }
 
-    /// Records that `action` failed. Returns `Aborted` if the target is unavailable, so that no later step could succeed.
-    fn record_failure(&mut self, action: &str, error: &Error) -> Result<(), Aborted> {
+    /// Records that `action` failed. Returns `ImportAborted` if the target is unavailable, so that no later step could succeed.
+    fn record_failure(&mut self, action: &str, error: &Error) -> Result<(), ImportAborted> {
         self.failures.push(format!("can't {action}: {error}"));
-        if matches!(error, Error::Unavailable(_) | Error::NoRegistry) { Err(Aborted) } else { Ok(()) }
+        if matches!(error, Error::Unavailable(_) | Error::NoRegistry) { Err(ImportAborted) } else { Ok(()) }
     }
 }
 
 /// The error that stops an import before its last step.
-struct Aborted;
+struct ImportAborted;
 
 pub(super) fn preview(plan: &Plan) -> Report {
     let mut report = Report::new(plan);
@@ -97,7 +97,7 @@ struct ImportRun<'a> {
 }
 
 impl ImportRun<'_> {
-    async fn run_all(&mut self) -> Result<(), Aborted> {
+    async fn run_all(&mut self) -> Result<(), ImportAborted> {
         for subject in &self.plan.left_in_import {
             if self.restore_mode(subject).await? {
                 self.report
@@ -131,7 +131,7 @@ impl ImportRun<'_> {
     }
 
     /// Restores the mode that `subject` had before the import, and returns whether that succeeded.
-    async fn restore_mode(&mut self, subject: &str) -> Result<bool, Aborted> {
+    async fn restore_mode(&mut self, subject: &str) -> Result<bool, ImportAborted> {
         let mode = self.plan.modes.get(subject);
         let restored = match mode {
             Some(mode) => self.target.set(Setting::Mode, Some(subject), &json!({"mode": mode}), false).await,
@@ -144,10 +144,10 @@ impl ImportRun<'_> {
         Ok(restored.is_ok())
     }
 
-    async fn run_steps(&mut self, steps: &[Step]) -> Result<(), Aborted> {
+    async fn run_steps(&mut self, steps: &[Step]) -> Result<(), ImportAborted> {
         for step in steps {
             if self.stop.load(Ordering::Relaxed) {
-                return Err(Aborted);
+                return Err(ImportAborted);
             }
             let (action, result) = match step {
                 Step::Copy(source_version) => (

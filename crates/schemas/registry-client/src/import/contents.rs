@@ -14,14 +14,14 @@ use crate::{
 
 /// The subject versions and configurations of one registry.
 #[derive(Debug, Default)]
-pub(super) struct Contents {
+pub(super) struct RegistryContents {
     /// All versions, including soft-deleted ones, sorted by subject and version.
     pub(super) versions: Vec<SubjectVersion>,
     /// The configurations, keyed by subject or context. The key `None` holds the registry's global configuration.
     pub(super) configs: BTreeMap<Option<String>, Map<String, Value>>,
 }
 
-impl Contents {
+impl RegistryContents {
     pub(super) async fn read(api: &Api) -> Result<Self, Error> {
         let mut names = api.subjects(true).await?;
         let versions =
@@ -53,7 +53,7 @@ async fn read_settings(
 /// version.
 pub(super) async fn read_target_modes(
     target: &Api,
-    source: &Contents,
+    source: &RegistryContents,
 ) -> Result<BTreeMap<String, String>, Error> {
     let subjects: BTreeSet<_> = source.versions.iter().map(|version| version.subject.clone()).collect();
     let all = read_settings(target, Setting::Mode, subjects.into_iter().collect()).await?;

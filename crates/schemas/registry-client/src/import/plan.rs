@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::{Map, Value};
 
-use super::contents::Contents;
+use super::contents::RegistryContents;
 use crate::{
     subject::{context_of, qualified},
     wire::SubjectVersion,
@@ -51,7 +51,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Plans the import of `source` into `target`. `modes` holds the target's subject-level modes for the source's subjects.
-    pub(super) fn new(source: &Contents, target: &Contents, mut modes: BTreeMap<String, String>) -> Self {
+    pub(super) fn new(source: &RegistryContents, target: &RegistryContents, mut modes: BTreeMap<String, String>) -> Self {
         let left_in_import =
             modes.extract_if(.., |_, mode| mode == "IMPORT").map(|(subject, _)| subject).collect();
         let mut plan = Self { modes, left_in_import, ..Self::default() };
@@ -108,9 +108,9 @@ impl Plan {
 }
 
 /// Returns a source version and a target version for each schema id that both registries use in the same context.
-pub(super) fn shared_ids<'a>(
-    source: &'a Contents,
-    target: &'a Contents,
+pub(super) fn version_pairs_with_same_id<'a>(
+    source: &'a RegistryContents,
+    target: &'a RegistryContents,
 ) -> Vec<(&'a SubjectVersion, &'a SubjectVersion)> {
     let key = |version: &'a SubjectVersion| (context_of(&version.subject), version.id);
     let mut target_by_id: HashMap<_, _> =

@@ -10,7 +10,7 @@ use klamm_env::Clock;
 use klamm_protocol::ErrorCode;
 use klamm_records::Record;
 use klamm_registry::Registry;
-use klamm_registry_api::{LoadError, SchemaCache, has_schema, may_read_references};
+use klamm_registry_api::{LoadError, SchemaCache, subject_has_schema, may_read_references};
 use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
@@ -229,7 +229,7 @@ impl KeyOrValueCheck<'_> {
         let (RegistryView { registry, cache, .. }, id) = (self.view, framed.id);
         let by_topic = self.side.subject(self.topic);
         if self.rule.strategy == SubjectStrategy::Topic {
-            if !has_schema(registry, &by_topic, id) {
+            if !subject_has_schema(registry, &by_topic, id) {
                 return Err(SchemaViolation::Unregistered(id));
             }
             let is_needed = self.rule.validation == SchemaValidation::Payload;
@@ -246,7 +246,7 @@ impl KeyOrValueCheck<'_> {
             SubjectStrategy::TopicRecord => format!("{}-{name}", self.topic),
             _ => name.clone(),
         };
-        if !has_schema(registry, &subject, id) {
+        if !subject_has_schema(registry, &subject, id) {
             return Err(SchemaViolation::Unregistered(id));
         }
         let message = (schema.kind() == SchemaType::Protobuf).then_some(name);

@@ -77,10 +77,10 @@ impl MarkerSender {
             drop(changes.borrow_and_see());
             let state = image.load();
             // An id that was just completed may already have its next transaction ending, which the diff between the states does not show.
-            for id in state.transactions.newly_ending(&previous.transactions).chain(completed.take().as_ref())
+            for id in state.transactions.newly_awaiting_markers(&previous.transactions).chain(completed.take().as_ref())
             {
                 if let Some(transaction) = state.transactions.get(id.as_str())
-                    && transaction.stage.is_ending()
+                    && transaction.stage.awaits_markers()
                     && in_flight.insert((id.clone(), transaction.number))
                 {
                     finishing.push(self.finish(id.clone(), Arc::clone(transaction)));
