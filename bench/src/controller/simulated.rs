@@ -95,7 +95,7 @@ impl Controller {
     /// All brokers report the load of their shards, and the controller looks at the cluster. Returns how many shards moved.
     pub(super) fn heartbeat_round(&mut self) -> usize {
         self.now += ROUND;
-        for shard in self.cluster.shards_for(self.class) {
+        for shard in self.cluster.unhomed_shards(self.class) {
             let Some((owner, epoch)) = self.cluster.owner(shard) else { continue };
             let rate = if owner == FIRST_BROKER { BUSY_ROUND_BYTES } else { ROUND_BYTES };
             let (rate, bytes) = self.counters.entry(shard).or_insert((rate, 0));
@@ -165,7 +165,7 @@ impl Controller {
 
     fn add_shards(&mut self, class: StorageClass, per_broker: usize) {
         let wanted = self.cluster.shards_needed(class) * per_broker;
-        for _ in self.cluster.shards_for(class).count()..wanted {
+        for _ in self.cluster.unhomed_shards(class).count()..wanted {
             self.apply(Command::EnsureShards(class, wanted));
         }
         if class == StorageClass::Replicated {
@@ -176,7 +176,7 @@ impl Controller {
     /// Gives each new shard replicas on three neighbouring brokers. They stay there.
     fn place_replicas(&mut self) {
         let mut placed = Vec::new();
-        for (number, shard) in self.cluster.shards_for(self.class).enumerate() {
+        for (number, shard) in self.cluster.unhomed_shards(self.class).enumerate() {
             if self.cluster.replicas(shard).is_empty() {
                 let first = FIRST_BROKER + (number % self.size.brokers as usize) as BrokerId;
                 let brokers = self.cluster.live_brokers_from(first).take(3);

@@ -18,7 +18,7 @@ async fn partitions_stay_led_and_metadata_stays_small() {
         let controller = Box::pin(controller::run(size, |_| {})).await;
         let cluster = controller.published();
         let counts: Vec<u32> =
-            cluster.shards_for(class).map(|id| cluster.shard(id).unwrap().partitions).collect();
+            cluster.unhomed_shards(class).map(|id| cluster.shard(id).unwrap().partitions).collect();
         assert_eq!(counts, [10; 24]);
 
         let asked = MetadataRequest { topics: None, ..Default::default() };

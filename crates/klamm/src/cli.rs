@@ -59,7 +59,7 @@ use clap::{
 use klamm::config::ConfigError;
 
 use invalid_value::InvalidValue;
-pub(crate) use remote::Remote;
+pub(crate) use remote::ConnectionArgs;
 pub(crate) use serve::ServeArgs;
 
 /// A Kafka-compatible broker in one binary, and its tools. Without a command: serve.
@@ -69,7 +69,7 @@ struct Cli {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    remote: Remote,
+    remote: ConnectionArgs,
     #[command(flatten)]
     serve: ServeArgs,
 }
@@ -172,7 +172,7 @@ pub(crate) struct Invocation {
     /// The command to run.
     pub(crate) command: Command,
     /// The connection settings, for commands that connect to a broker.
-    pub(crate) remote: Remote,
+    pub(crate) remote: ConnectionArgs,
 }
 
 fn parse_key_value(text: &str) -> Result<(String, String), InvalidValue> {

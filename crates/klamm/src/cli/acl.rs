@@ -6,7 +6,7 @@ use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, OutputFormat, print, print_json},
 };
 
@@ -111,7 +111,7 @@ pub(super) fn principal(user: &str) -> String {
 }
 
 /// Runs `klamm acl`.
-pub(super) async fn run(command: AclCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     let add = async |rule: &Rule, permission| {
         let acls = rule.acls(permission)?;

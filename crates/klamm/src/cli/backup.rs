@@ -19,7 +19,7 @@ use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    CliError, InvalidValue, Remote, datetime,
+    CliError, InvalidValue, ConnectionArgs, datetime,
     listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     text, units,
@@ -203,7 +203,7 @@ fn parse_restore_time(text: &str) -> Result<i64, InvalidValue> {
 }
 
 /// Runs `klamm backup`.
-pub(super) async fn run(command: BackupCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let (env, progress) = (Env::os(), Progress::default());
     match command {
         BackupCommand::Create(args) => {
@@ -247,7 +247,7 @@ async fn prune(env: &Env, args: PruneArgs) -> Result<(), CliError> {
 }
 
 /// Runs `klamm restore`.
-pub(super) async fn restore(args: RestoreArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn restore(args: RestoreArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let RestoreArgs { archive: args, backup, topic: topics, until, without_sql, no_retention, no_verify } =
         args;
     let restore_options = RestoreOptions { backup, without_sql, no_retention, no_verify };

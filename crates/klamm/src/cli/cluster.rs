@@ -12,7 +12,7 @@ use serde_json::json;
 
 use self::served::{ServedShard, served_shards};
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, print},
     say::print_stderr,
 };
@@ -107,7 +107,7 @@ pub(crate) struct BalanceArgs {
 }
 
 /// Runs `klamm cluster`.
-pub(super) async fn run(command: ClusterCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: ClusterCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let command = match command {
         ClusterCommand::Change(change) => return change::run(change).await,
         command => command,

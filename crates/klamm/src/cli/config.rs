@@ -12,7 +12,7 @@ use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{
-    CliError, Remote, ServeArgs, parse_key_value,
+    CliError, ConnectionArgs, ServeArgs, parse_key_value,
     listing::{OutputArgs, Listing, print},
     say::{plural, print_stderr},
 };
@@ -95,7 +95,7 @@ pub(crate) struct CheckArgs {
 }
 
 /// Runs `klamm config`.
-pub(super) async fn run(command: ConfigCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: ConfigCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     match command {
         ConfigCommand::Print(args) => {
             let config = load(&args.serve).await?;
@@ -163,7 +163,7 @@ impl ResourceArgs {
     }
 }
 
-async fn alter(remote: &Remote, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), CliError> {
+async fn alter(remote: &ConnectionArgs, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), CliError> {
     let (owner, resource) = resource.owner();
     remote.client().await?.alter_configs(&owner, &changes).await?;
     print(&format!("{resource}: {} changed\n", plural(changes.len(), "configuration")))

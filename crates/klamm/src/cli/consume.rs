@@ -15,10 +15,10 @@ use tokio::time::timeout;
 
 use self::{printer::Printer, start::StartPosition};
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     escape::Delimiter,
     format::Format,
-    registry::{RegistryArgs, Sides},
+    registry::{RegistryArgs, RecordPartsArg},
     say::plural,
     signals::Signals,
 };
@@ -99,7 +99,7 @@ pub(crate) struct ConsumeArgs {
     read_uncommitted: bool,
     /// Print as JSON what was written with a schema of the registry [without a word: value]
     #[arg(long, value_enum, value_name = "PART", num_args = 0..=1, default_missing_value = "value")]
-    decode: Option<Sides>,
+    decode: Option<RecordPartsArg>,
     /// The registry's context that the records' schema ids belong to [default: the default context]
     #[arg(long, value_name = "NAME", requires = "decode")]
     schema_context: Option<String>,
@@ -124,7 +124,7 @@ impl ConsumeArgs {
         if self.read_uncommitted { Isolation::ReadUncommitted } else { Isolation::ReadCommitted }
     }
 
-    async fn decoder(&self, remote: &Remote) -> Result<Option<Decoder>, CliError> {
+    async fn decoder(&self, remote: &ConnectionArgs) -> Result<Option<Decoder>, CliError> {
         let Some(sides) = self.decode else {
             let has_unused_flags = self.registry.is_given();
             return if has_unused_flags {
@@ -159,7 +159,7 @@ const FLUSH_GRACE_PERIOD: Duration = Duration::from_secs(1);
 const LEAVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `klamm consume`.
-pub(super) async fn run(args: ConsumeArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: ConsumeArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     let mut printer = args.printer(args.decoder(remote).await?)?;
     match (consume_without_group(args, client, &mut printer).await, printer.undecoded()) {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, print},
 };
 
@@ -43,7 +43,7 @@ Examples:
     },
 }
 
-/// The saved connection settings of a cluster. The fields match those of [`Remote`].
+/// The saved connection settings of a cluster. The fields match those of [`ConnectionArgs`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Context {
@@ -122,7 +122,7 @@ pub(super) async fn find(env: &Env, name: Option<&str>) -> Result<Option<Context
 }
 
 /// Runs `klamm context`.
-pub(super) async fn run(command: ContextCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let env = Env::os();
     let mut saved = ContextsFile::read(&env).await?;
     let message = match command {

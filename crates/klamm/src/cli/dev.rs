@@ -13,7 +13,7 @@ use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
     CliError, InvalidValue, ServeArgs, parse_key_value, log, serve,
-    signals::{HANG_UP, Signals},
+    signals::{SIGHUP_NAME, Signals},
 };
 
 const EPHEMERAL_LOOPBACK_ADDRESS: &str = "127.0.0.1:0";
@@ -113,7 +113,7 @@ pub(super) async fn run(args: &DevArgs) -> Result<(), CliError> {
     let parent = args.parent.and_then(Pid::from_raw).map(ParentProcess::new).transpose()?;
     let (config, fit) = serve.configure(&*env.disk).await?;
     let cluster = Box::pin(run_cluster(args, &serve, env, config.clone(), fit, parent));
-    serve::with_log(&config, cluster).await
+    serve::run_with_logging(&config, cluster).await
 }
 
 async fn run_cluster(
@@ -127,7 +127,7 @@ async fn run_cluster(
     serve::warn_about_settings(serve, &env, &config, &fit).await;
     let (config, options) = (without_rebalance_delays(config), args.options());
     let (cluster, mut signals) = tokio::select! {
-        started = Signals::during_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
+        started = Signals::run_interruptible_startup(Box::pin(DevCluster::start(&config, &options, env.clone()))) => started?,
         () = ParentProcess::wait_for_exit(parent) => return Ok(()),
     };
     let mut cluster = cluster.map_err(CliError::failed)?;
@@ -144,7 +144,7 @@ async fn run_cluster(
     loop {
         let event = tokio::select! { biased;
             event = cluster.next_event() => event,
-            signal = signals.next() => if signal == HANG_UP { DevEvent::ReloadAsked } else { break },
+            signal = signals.next() => if signal == SIGHUP_NAME { DevEvent::ReloadAsked } else { break },
             () = ParentProcess::wait_for_exit(parent) => break,
         };
         match event {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use self::config::GroupConfigCommand;
 use super::{
-    CliError, InvalidValue, Remote,
+    CliError, InvalidValue, ConnectionArgs,
     listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
@@ -90,7 +90,7 @@ pub(crate) struct GroupArgs {
 }
 
 /// Runs `klamm group`.
-pub(super) async fn run(command: GroupCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: GroupCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         GroupCommand::List { group_type, list } => self::list(&client, group_type, &list).await,

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::{progress::Progress, report::printable};
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     units,
@@ -117,7 +117,7 @@ fn name(text: &str) -> Result<String, InvalidName> {
 }
 
 /// Runs `klamm mirror`.
-pub(super) async fn run(args: MirrorArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let (env, list) = (Env::os(), OutputArgs { output: args.output });
     let mirrors = Mirrors::of(&remote.client().await?);
     let name = args.name.as_deref().unwrap_or(DEFAULT_NAME);

@@ -11,7 +11,7 @@ use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, 
 
 use self::{encode::EncodeArgs, failures::FailureReporter, feed::InputFeeder};
 use super::{
-    CliError, InvalidValue, Remote,
+    CliError, InvalidValue, ConnectionArgs,
     escape::Delimiter,
     say::{plural, print_stderr},
     signals::Signals,
@@ -100,7 +100,7 @@ fn parse_codec(text: &str) -> Result<Codec, InvalidValue> {
 }
 
 /// Runs `klamm produce`.
-pub(super) async fn run(args: ProduceArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: ProduceArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     let has_keys = args.json || args.key_separator.is_some();
     let encoders = args.schemas.encoders(&args.topic, has_keys, remote).await?;

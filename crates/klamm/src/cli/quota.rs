@@ -5,7 +5,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, print},
 };
 
@@ -25,7 +25,7 @@ Examples:
 Clients that exceed a quota are throttled.")]
     Set {
         #[command(flatten)]
-        owner: Owner,
+        owner: QuotaEntityArgs,
         /// Bytes produced per second
         #[arg(long, value_name = "BYTES")]
         produce: Option<u64>,
@@ -45,14 +45,14 @@ Clients that exceed a quota are throttled.")]
     /// Remove all quotas of a user, a client id or an IP address
     Delete {
         #[command(flatten)]
-        owner: Owner,
+        owner: QuotaEntityArgs,
     },
 }
 
 /// The flags that choose the user, client id or IP address that a quota applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
-pub(crate) struct Owner {
+pub(crate) struct QuotaEntityArgs {
     /// The user; * for the default quota
     #[arg(long)]
     user: Option<String>,
@@ -64,7 +64,7 @@ pub(crate) struct Owner {
     address: Option<String>,
 }
 
-impl Owner {
+impl QuotaEntityArgs {
     fn owner(&self) -> QuotaOwner {
         let named = |name: &Option<String>| match name.as_deref()? {
             "*" => Some(Named::Default),
@@ -75,7 +75,7 @@ impl Owner {
 }
 
 /// Runs `klamm quota`.
-pub(super) async fn run(command: QuotaCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: QuotaCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         QuotaCommand::List(args) => {

@@ -7,7 +7,7 @@ use klamm::Env;
 use klamm_registry_client::{Error, RegistryClient};
 use klamm_schema::Side;
 
-use super::{CliError, Remote};
+use super::{CliError, ConnectionArgs};
 
 /// The environment variable with the registry's URL. A broker reads it as `registry.url`.
 const URL_VARIABLE: &str = "KLAMM_REGISTRY_URL";
@@ -32,7 +32,7 @@ impl RegistryArgs {
     }
 
     /// Returns a client of the registry that the flag or the variable names, if any. It does not connect yet.
-    pub(super) async fn by_url(&self) -> Result<Option<RegistryClient>, CliError> {
+    pub(super) async fn external_client(&self) -> Result<Option<RegistryClient>, CliError> {
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let url = self
             .registry_url
@@ -52,8 +52,8 @@ impl RegistryArgs {
     }
 
     /// Returns a client of the named registry, or else of the cluster's own.
-    pub(super) async fn client(&self, remote: &Remote) -> Result<RegistryClient, CliError> {
-        match self.by_url().await? {
+    pub(super) async fn client(&self, remote: &ConnectionArgs) -> Result<RegistryClient, CliError> {
+        match self.external_client().await? {
             Some(registry) => Ok(registry),
             None => Ok(RegistryClient::of_cluster(remote.client().await?)),
         }
@@ -75,13 +75,13 @@ pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryCli
 
 /// The parts of a record that have a schema.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Sides {
+pub(super) enum RecordPartsArg {
     Value,
     Key,
     Both,
 }
 
-impl Sides {
+impl RecordPartsArg {
     pub(super) fn list(self) -> &'static [Side] {
         match self {
             Self::Value => &[Side::Value],

@@ -26,7 +26,7 @@ const TLS_CA_VARIABLE: &str = "KLAMM_TLS_CA";
 
 /// The global flags that choose the broker, the credentials and the TLS settings.
 #[derive(Debug, Clone, Default, Args)]
-pub(crate) struct Remote {
+pub(crate) struct ConnectionArgs {
     /// The broker that commands talk to; also KLAMM_BOOTSTRAP [default: 127.0.0.1:9092]
     #[arg(short = 'b', long, value_name = "HOST:PORT", global = true)]
     pub(super) bootstrap: Option<String>,
@@ -53,7 +53,7 @@ pub(crate) struct Remote {
     tls_key: Option<PathBuf>,
 }
 
-impl Remote {
+impl ConnectionArgs {
     /// Creates a Kafka client. It does not connect yet.
     pub(super) async fn client(&self) -> Result<Client, CliError> {
         let (options, token) = self.settings().await?;

@@ -48,7 +48,7 @@ pub(crate) struct ResetArgs {
 
 /// The parsed value of `--to`: a position to look up in each partition, or an absolute offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Target {
+enum ResetTarget {
     Position(At),
     Offset(i64),
 }
@@ -64,17 +64,17 @@ enum InvalidTarget {
     Unknown(String),
 }
 
-fn target(words: &[String]) -> Result<Target, InvalidTarget> {
+fn parse_reset_target(words: &[String]) -> Result<ResetTarget, InvalidTarget> {
     let words: Vec<_> = words.iter().map(String::as_str).collect();
     match words[..] {
-        ["earliest"] => Ok(Target::Position(At::Earliest)),
-        ["latest"] => Ok(Target::Position(At::Latest)),
+        ["earliest"] => Ok(ResetTarget::Position(At::Earliest)),
+        ["latest"] => Ok(ResetTarget::Position(At::Latest)),
         ["offset", text] => match text.parse() {
-            Ok(offset) if offset >= 0 => Ok(Target::Offset(offset)),
+            Ok(offset) if offset >= 0 => Ok(ResetTarget::Offset(offset)),
             _ => Err(InvalidTarget::Offset(text.to_owned())),
         },
         ["datetime", text] => match datetime::parse(text) {
-            Some(ms) if ms >= 0 => Ok(Target::Position(At::Time(ms))),
+            Some(ms) if ms >= 0 => Ok(ResetTarget::Position(At::Time(ms))),
             _ => Err(InvalidTarget::Datetime(text.to_owned())),
         },
         _ => Err(InvalidTarget::Unknown(words.join(" "))),
@@ -83,13 +83,13 @@ fn target(words: &[String]) -> Result<Target, InvalidTarget> {
 
 /// Runs `klamm group reset`.
 pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), CliError> {
-    let target = target(&args.to).map_err(CliError::failed)?;
+    let target = parse_reset_target(&args.to).map_err(CliError::failed)?;
     let partitions = client.partitions(&args.topic, args.partition).await?;
     // Setting the offsets of a group that does not exist creates the group.
     let reset = Box::pin(client.prepare_reset(&args.group, &partitions, args.share)).await?;
     let new = match target {
-        Target::Position(at) => client.offsets(&partitions, at, false).await?,
-        Target::Offset(offset) => clamp_offset(client, &partitions, offset).await?,
+        ResetTarget::Position(at) => client.offsets(&partitions, at, false).await?,
+        ResetTarget::Offset(offset) => clamp_offset(client, &partitions, offset).await?,
     };
     let mut listing = Listing::new(&["topic", "partition", "current", "new"]);
     for (of, offset) in &new {
@@ -132,14 +132,14 @@ mod tests {
 
     #[test]
     fn parses_targets() {
-        let check = |text: &str, expected: Option<Target>| {
+        let check = |text: &str, expected: Option<ResetTarget>| {
             let words: Vec<_> = text.split_whitespace().map(str::to_owned).collect();
-            assert_eq!(target(&words).ok(), expected, "{text}");
+            assert_eq!(parse_reset_target(&words).ok(), expected, "{text}");
         };
-        check("earliest", Some(Target::Position(At::Earliest)));
-        check("latest", Some(Target::Position(At::Latest)));
-        check("offset 12", Some(Target::Offset(12)));
-        check("datetime 1970-01-01T00:00:01Z", Some(Target::Position(At::Time(1000))));
+        check("earliest", Some(ResetTarget::Position(At::Earliest)));
+        check("latest", Some(ResetTarget::Position(At::Latest)));
+        check("offset 12", Some(ResetTarget::Offset(12)));
+        check("datetime 1970-01-01T00:00:01Z", Some(ResetTarget::Position(At::Time(1000))));
         for bad in ["", "offset", "offset -1", "datetime", "datetime now", "earliest 3", "soon"] {
             check(bad, None);
         }

@@ -5,7 +5,7 @@ use klamm_access_api::Access;
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     acl::principal,
     listing::{OutputArgs, Listing, print},
 };
@@ -20,9 +20,9 @@ pub(crate) enum RoleCommand {
 Examples:
   klamm role add analysts alice Group:finance    a user, and a group of the identity provider
   klamm acl allow Role:analysts read 'topic:*'   what the role may do")]
-    Add(Members),
+    Add(MembersArgs),
     /// Remove users and groups from a role
-    Remove(Members),
+    Remove(MembersArgs),
     /// Delete a role: its members, ACLs and quotas
     Delete {
         /// The role
@@ -32,7 +32,7 @@ Examples:
 
 /// The arguments of `klamm role add` and `klamm role remove`.
 #[derive(Debug, Args)]
-pub(crate) struct Members {
+pub(crate) struct MembersArgs {
     /// The role
     role: String,
     /// Users, and groups as Group:NAME
@@ -40,14 +40,14 @@ pub(crate) struct Members {
     members: Vec<String>,
 }
 
-impl Members {
+impl MembersArgs {
     fn principals(&self) -> Vec<String> {
         self.members.iter().map(|member| principal(member)).collect()
     }
 }
 
 /// Runs `klamm role`.
-pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: RoleCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let access = Access::of(&remote.client().await?);
     match command {
         RoleCommand::List(args) => {
@@ -59,7 +59,7 @@ pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Cli
         }
         RoleCommand::Add(members) => {
             let added = access.add_members(&members.role, members.principals()).await?;
-            print(&format!("added {} to role {}\n", count(added), members.role))
+            print(&format!("added {} to role {}\n", format_member_count(added), members.role))
         }
         RoleCommand::Remove(members) => {
             let mut principals = members.principals();
@@ -67,7 +67,7 @@ pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Cli
             principals.dedup();
             let named = principals.len();
             let removed = access.remove_members(&members.role, principals).await?;
-            print(&format!("removed {} from role {}\n", count(removed), members.role))?;
+            print(&format!("removed {} from role {}\n", format_member_count(removed), members.role))?;
             // Fail if a name was not a member, so that a typo is not mistaken for a revocation.
             match named - removed {
                 0 => Ok(()),
@@ -84,6 +84,6 @@ pub(super) async fn run(command: RoleCommand, remote: &Remote) -> Result<(), Cli
     }
 }
 
-fn count(members: usize) -> String {
+fn format_member_count(members: usize) -> String {
     format!("{members} member{}", if members == 1 { "" } else { "s" })
 }

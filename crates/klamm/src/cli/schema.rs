@@ -11,7 +11,7 @@ use serde_json::json;
 
 use self::file::SchemaFile;
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, OutputFormat, print, print_json},
     registry::RegistryArgs,
 };
@@ -79,7 +79,7 @@ Examples:
         permanent: bool,
     },
     /// Show or set the compatibility level of a subject, or of the registry
-    Config(settings::LevelArgs),
+    Config(settings::CompatibilityArgs),
     /// Show or set the mode of a subject, or of the registry
     Mode(settings::ModeArgs),
     /// Copy another registry into this one, with its ids and versions
@@ -87,7 +87,7 @@ Examples:
 }
 
 /// Runs `klamm schema`.
-pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let registry = args.registry.client(remote).await?;
     let api = registry.api();
     match args.command {
@@ -102,7 +102,7 @@ pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), CliErro
                 format!("version {version} of subject {subject}")
             });
             let deleted = api.delete(&subject, version, permanent).await;
-            deleted.map_err(|error| failure(&format!("delete {target}"), error))?;
+            deleted.map_err(|error| registry_failure(&format!("delete {target}"), error))?;
             print(&format!("deleted {target}{}\n", if permanent { " permanently" } else { "" }))
         }
         SchemaCommand::Config(args) => settings::level(args, api).await,
@@ -112,7 +112,7 @@ pub(super) async fn run(args: SchemaArgs, remote: &Remote) -> Result<(), CliErro
 }
 
 /// Converts a registry error. If the request was refused or invalid, the message starts with the failed `action`.
-fn failure(action: &str, error: Error) -> CliError {
+fn registry_failure(action: &str, error: Error) -> CliError {
     match error {
         Error::Refused { .. } | Error::Invalid(_) => CliError::failed(format!("can't {action}: {error}")),
         other => other.into(),
@@ -127,7 +127,7 @@ async fn register(
 ) -> Result<(), CliError> {
     let subject = &file.subject;
     let registered = registry.api().register(subject, &file.read().await?, normalize).await;
-    let registered = registered.map_err(|error| failure(&format!("register {}", file.name()), error))?;
+    let registered = registered.map_err(|error| registry_failure(&format!("register {}", file.name()), error))?;
     let id = registered.id;
     match (list.output, registered.version) {
         (OutputFormat::Json, version) => {
@@ -147,7 +147,7 @@ async fn check(
     registry: &RegistryClient,
 ) -> Result<(), CliError> {
     let (subject, name, definition) = (&file.subject, file.name(), file.read().await?);
-    let failed = |error| failure(&format!("check {name}"), error);
+    let failed = |error| registry_failure(&format!("check {name}"), error);
     let exists = registry.api().version(subject, version, false).await.map_err(failed)?.is_some();
     let reasons = match (exists, version) {
         (true, _) => registry.api().check(subject, version, &definition).await.map_err(failed)?,

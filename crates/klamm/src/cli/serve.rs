@@ -11,7 +11,7 @@ use klamm_env::Disk;
 
 use super::{
     CliError, parse_key_value, container, log,
-    signals::{HANG_UP, Signals},
+    signals::{SIGHUP_NAME, Signals},
 };
 
 /// The time limit of a graceful shutdown. Without it, a write could wait for disk space forever.
@@ -169,11 +169,11 @@ pub(crate) async fn run(args: &ServeArgs) -> Result<(), CliError> {
     let env = Env::os();
     let (config, fit) = args.configure(&*env.disk).await?;
     let broker = Box::pin(run_broker(env, args, config.clone(), fit));
-    with_log(&config, broker).await
+    run_with_logging(&config, broker).await
 }
 
 /// Starts the log that `config` specifies, and then runs the brokers' future.
-pub(super) async fn with_log(
+pub(super) async fn run_with_logging(
     config: &Config,
     brokers: impl Future<Output = Result<(), CliError>>,
 ) -> Result<(), CliError> {
@@ -214,7 +214,7 @@ async fn run_seed(config: &Config, env: &Env) -> Result<(), CliError> {
         "Klamm is ready on {} (a seed for brokers; it serves no clients)",
         seed.address()
     );
-    while signals.next().await == HANG_UP {}
+    while signals.next().await == SIGHUP_NAME {}
     seed.stop().await;
     Ok(())
 }
@@ -244,7 +244,7 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
         return run_seed(&config, &env).await;
     }
     let (klamm, mut signals) =
-        Signals::during_startup(Box::pin(Klamm::start(with_machine_defaults(config), env.clone()))).await?;
+        Signals::run_interruptible_startup(Box::pin(Klamm::start(with_machine_defaults(config), env.clone()))).await?;
     let klamm = klamm.map_err(CliError::failed)?;
     if let Fit::GaveWay(message) = &fit {
         tracing::info!("{message}"); // Logged only after a successful start, to keep startup errors free of noise.
@@ -270,13 +270,13 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
             loop {
                 let signal = tokio::select! { biased;
                     signal = signals.next() => signal,
-                    () = klamm.reload_asked() => HANG_UP,
+                    () = klamm.reload_asked() => SIGHUP_NAME,
                     Ok(()) = filter.changed() => {
                         log::set_filter(&filter.borrow_and_see());
                         continue;
                     }
                 };
-                if signal != HANG_UP {
+                if signal != SIGHUP_NAME {
                     break signal;
                 }
                 match args.configure(&*env.disk).await {

@@ -11,9 +11,9 @@ use tokio::{
 use super::CliError;
 
 /// The name of the signal that reloads a broker's configuration instead of stopping it.
-pub(super) const HANG_UP: &str = "SIGHUP";
+pub(super) const SIGHUP_NAME: &str = "SIGHUP";
 /// The time for which a broker's startup may continue after SIGTERM.
-const START_GRACE: Duration = Duration::from_secs(5);
+const STARTUP_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Listeners for SIGTERM, SIGINT and SIGHUP. Once this is created, these signals no longer terminate the process, even after it is dropped.
 pub(super) struct Signals {
@@ -38,19 +38,19 @@ impl Signals {
         tokio::select! { biased;
             _ = self.term.recv() => "SIGTERM",
             _ = self.int.recv() => "SIGINT",
-            _ = self.hang_up.recv() => HANG_UP,
+            _ = self.hang_up.recv() => SIGHUP_NAME,
         }
     }
 
-    /// Runs a broker's startup, which SIGINT aborts immediately and SIGTERM after `START_GRACE`. Clients are already served near the end of
+    /// Runs a broker's startup, which SIGINT aborts immediately and SIGTERM after `STARTUP_GRACE_PERIOD`. Clients are already served near the end of
     /// the startup, so the returned listeners retain the signals that arrived during it.
-    pub(super) async fn during_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), CliError> {
+    pub(super) async fn run_interruptible_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), CliError> {
         let (retained, mut watched) = (Self::new()?, Self::new()?);
         let aborted = async {
             tokio::select! { biased;
                 _ = watched.int.recv() => {}
                 _ = watched.term.recv() => {
-                    let _ = timeout(START_GRACE, watched.int.recv()).await;
+                    let _ = timeout(STARTUP_GRACE_PERIOD, watched.int.recv()).await;
                 }
             }
         };

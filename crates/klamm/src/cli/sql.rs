@@ -21,7 +21,7 @@ use tokio::{io::AsyncReadExt as _, time::timeout};
 use url::Url;
 
 use self::{screen::TerminalWriter, server::Server};
-use super::{CliError, Remote, registry::RegistryArgs, say::print_stderr, signals::Signals};
+use super::{CliError, ConnectionArgs, registry::RegistryArgs, say::print_stderr, signals::Signals};
 
 /// The interval between progress updates of a long query on a terminal.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,14 +62,14 @@ pub(crate) struct SqlArgs {
 }
 
 /// Runs `klamm sql`, and escapes control characters in its error.
-pub(super) async fn run(args: SqlArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     run_statements(args, remote).await.map_err(|error| match error {
         CliError::Failed(reason) => CliError::failed(terminal::escaped(&reason)),
         other => other,
     })
 }
 
-async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), CliError> {
+async fn run_statements(args: SqlArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let engine = match args.server {
         Some(_) if args.registry.is_given() => {
             return Err(CliError::failed(
@@ -85,7 +85,7 @@ async fn run_statements(args: SqlArgs, remote: &Remote) -> Result<(), CliError> 
             let config =
                 DbConfig { store: args.db, client: Some(remote.client().await?), runs_views: false, limits };
             let database =
-                DatabaseEngine::with_registry(config, args.registry.by_url().await?).map_err(failed)?;
+                DatabaseEngine::with_registry(config, args.registry.external_client().await?).map_err(failed)?;
             Engine::InProcess { session: database.session(), _database: database }
         }
     };

@@ -8,10 +8,10 @@ use klamm_security::{
     ResourceType, role_principal,
 };
 
-use super::{CliError, Remote, acl::principal, listing::print};
+use super::{CliError, ConnectionArgs, acl::principal, listing::print};
 
 /// The resource types that a team owns. Permissions on a topic also cover its schema subjects.
-const RESOURCES: [ResourceType; 3] =
+const TEAM_RESOURCE_TYPES: [ResourceType; 3] =
     [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
 
 /// The subcommands of `klamm team`.
@@ -50,7 +50,7 @@ pub(crate) struct Team {
 }
 
 /// Runs `klamm team`.
-pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let role = role_principal(&team.name).map_err(CliError::failed)?;
     let prefix = team.prefix.unwrap_or_else(|| format!("{}.", team.name));
     if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -97,7 +97,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
         operation: Operation::All,
         permission: Permission::Allow,
     };
-    client.add_acls(&RESOURCES.map(acl)).await?;
+    client.add_acls(&TEAM_RESOURCE_TYPES.map(acl)).await?;
     print(&format!(
         "team {} owns the topics, groups, transactional ids and subjects that begin with {prefix}\n",
         team.name
@@ -107,7 +107,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Remote)
 /// Returns true if the ACL gives another role all permissions on a prefix that overlaps this one.
 fn is_overlapping_team(acl: &Acl, role: &str, prefix: &str) -> bool {
     let is_team = acl.principal.starts_with(ROLE_PREFIX)
-        && RESOURCES.contains(&acl.resource)
+        && TEAM_RESOURCE_TYPES.contains(&acl.resource)
         && (acl.pattern, acl.operation, acl.permission)
             == (Pattern::Prefixed, Operation::All, Permission::Allow);
     // Topic names that differ only in '.' and '_' collide.

@@ -16,8 +16,8 @@ pub(super) enum EncodingError {
 /// Decodes the text, and removes its byte order mark.
 pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         [0, ..] | [_, 0, ..] => Err(EncodingError::MissingByteOrderMark),
         _ => String::from_utf8(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes).to_vec()).map_err(
             |error| {
@@ -28,7 +28,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
     let (pairs, rest) = bytes.as_chunks();
     let text = char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok();
     text.filter(|text| rest.is_empty() && !text.starts_with('\0')).ok_or(EncodingError::InvalidUtf16)

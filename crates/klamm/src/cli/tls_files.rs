@@ -33,7 +33,7 @@ impl PasswordVariables {
     /// Reads a trust store, and returns its certificates as PEM.
     pub(super) async fn roots(&self, env: &Env, file: Option<&Path>) -> Result<Option<Vec<u8>>, CliError> {
         let Some(file) = file else { return Ok(None) };
-        let roots = open_trust_store(&read(env, file).await?, &password(self.trust_store));
+        let roots = open_trust_store(&read_nonempty_file(env, file).await?, &password_from_env(self.trust_store));
         roots.map(Some).map_err(|error| self.store_error(file, &error, self.trust_store))
     }
 
@@ -45,10 +45,10 @@ impl PasswordVariables {
         key: Option<&Path>,
     ) -> Result<Option<KeyPair>, CliError> {
         let Some(certificate) = certificate else { return Ok(None) };
-        let bytes = read(env, certificate).await?;
-        let passwords = Passwords { store: &password(self.key_store), key: &password(self.key) };
+        let bytes = read_nonempty_file(env, certificate).await?;
+        let passwords = Passwords { store: &password_from_env(self.key_store), key: &password_from_env(self.key) };
         let opened = match key {
-            Some(file) => decrypt_key(&read(env, file).await?, passwords.key).map(|key| KeyPair {
+            Some(file) => decrypt_key(&read_nonempty_file(env, file).await?, passwords.key).map(|key| KeyPair {
                 certificates: bytes,
                 key,
                 selected_alias: None,
@@ -66,7 +66,7 @@ impl PasswordVariables {
 }
 
 /// Reads a file that must not be empty. PEM with a byte order mark is converted to plain UTF-8.
-async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, CliError> {
+async fn read_nonempty_file(env: &Env, file: &Path) -> Result<Vec<u8>, CliError> {
     let bytes = env.disk.read_input(file).await;
     let bytes = bytes.map_err(|error| CliError::failed(format!("can't read {}: {error}", file.display())))?;
     match bytes[..] {
@@ -80,6 +80,6 @@ async fn read(env: &Env, file: &Path) -> Result<Vec<u8>, CliError> {
     }
 }
 
-fn password(variable: &str) -> String {
+fn password_from_env(variable: &str) -> String {
     std::env::var(variable).unwrap_or_default()
 }

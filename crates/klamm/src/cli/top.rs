@@ -8,7 +8,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{Listing, print},
     signals::Signals,
 };
@@ -33,10 +33,10 @@ pub(crate) struct TopArgs {
 }
 
 /// The escape sequence that clears the terminal and moves the cursor to the top.
-const CLEAR: &str = "\x1b[2J\x1b[H";
+const CLEAR_SCREEN: &str = "\x1b[2J\x1b[H";
 
 /// The end offsets and the groups' progress at one point in time.
-struct Sample {
+struct OffsetsSample {
     at: Duration,
     ends: BTreeMap<TopicPartition, i64>,
     /// For each group, the sum of its committed offsets and its total lag.
@@ -45,19 +45,19 @@ struct Sample {
 }
 
 /// Runs `klamm top`.
-pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(args: &TopArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     let mut signals = Signals::new()?;
     let sampling = async {
-        let mut previous = Sample::take(&client).await?;
+        let mut previous = OffsetsSample::take(&client).await?;
         loop {
             sleep(Duration::from_secs(args.every)).await;
-            let now = Sample::take(&client).await?;
+            let now = OffsetsSample::take(&client).await?;
             let text = now.text(&previous, args.rows);
             if args.once {
                 return print(&text);
             }
-            print(&format!("{CLEAR}{text}\nCtrl-C ends it.\n"))?;
+            print(&format!("{CLEAR_SCREEN}{text}\nCtrl-C ends it.\n"))?;
             previous = now;
         }
     };
@@ -67,7 +67,7 @@ pub(super) async fn run(args: &TopArgs, remote: &Remote) -> Result<(), CliError>
     }
 }
 
-impl Sample {
+impl OffsetsSample {
     async fn take(client: &Client) -> Result<Self, CliError> {
         let mut topics = client.topics().await?;
         topics.retain(|topic| !topic.internal);
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn lists_the_busiest_topics_first() {
-        let sample = |seconds, ends: [i64; 3], committed| Sample {
+        let sample = |seconds, ends: [i64; 3], committed| OffsetsSample {
             at: Duration::from_secs(seconds),
             ends: [("a", 0), ("b", 0), ("b", 1)]
                 .map(|(topic, partition)| TopicPartition::new(topic, partition))

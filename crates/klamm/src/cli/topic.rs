@@ -10,7 +10,7 @@ use klamm_client::{
 use serde_json::{Value, json};
 
 use super::{
-    CliError, Remote, parse_key_value,
+    CliError, ConnectionArgs, parse_key_value,
     listing::{OutputArgs, Listing, OutputFormat, print, print_json},
     say::plural,
 };
@@ -153,7 +153,7 @@ pub(crate) struct ForkArgs {
 }
 
 /// Runs `klamm topic`.
-pub(super) async fn run(command: TopicCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: TopicCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         TopicCommand::Create(args) => create(&client, args).await,
@@ -203,7 +203,7 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), CliError> 
     let configs_served = client.serves(ApiKey::DescribeConfigs).await?;
     let (mut text, mut all) = (String::new(), Vec::new());
     for topic in &topics {
-        let listing = partitions(client, topic).await?;
+        let listing = partitions_table(client, topic).await?;
         let configs = if configs_served {
             Some(client.configs(&ConfigOwner::Topic(topic.name.clone())).await?)
         } else {
@@ -240,7 +240,7 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), CliError> 
     }
 }
 
-async fn partitions(client: &Client, topic: &Topic) -> Result<Listing, Error> {
+async fn partitions_table(client: &Client, topic: &Topic) -> Result<Listing, Error> {
     let topic_partition = |index| TopicPartition::new(topic.name.clone(), index);
     let led: Vec<_> = topic
         .partitions

@@ -5,7 +5,7 @@ use klamm_client::{Client, OpenTransaction};
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, OutputFormat, print, print_json},
 };
 
@@ -62,11 +62,11 @@ pub(crate) struct AbortArgs {
 }
 
 /// Runs `klamm txn`.
-pub(super) async fn run(command: TxnCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: TxnCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         TxnCommand::List { topic: None, list } => self::list(&client, &list).await,
-        TxnCommand::List { topic: Some(topic), list } => open(&client, &topic, &list).await,
+        TxnCommand::List { topic: Some(topic), list } => list_open_transactions(&client, &topic, &list).await,
         TxnCommand::Describe { id, list } => describe(&client, &id, &list).await,
         TxnCommand::Abort(args) => abort(&client, &args).await,
     }
@@ -84,7 +84,7 @@ fn seconds_since(client: &Client, time_ms: i64) -> i64 {
     (client.env().clock.wall_ms() - time_ms).max(0) / 1000
 }
 
-async fn open(client: &Client, topic: &str, args: &OutputArgs) -> Result<(), CliError> {
+async fn list_open_transactions(client: &Client, topic: &str, args: &OutputArgs) -> Result<(), CliError> {
     let open = client.open_transactions(topic).await?;
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
     let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);

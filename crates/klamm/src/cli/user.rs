@@ -6,7 +6,7 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::{
-    CliError, Remote,
+    CliError, ConnectionArgs,
     listing::{OutputArgs, Listing, print},
 };
 
@@ -37,7 +37,7 @@ The user can authenticate with SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. `klamm ac
 }
 
 /// Runs `klamm user`.
-pub(super) async fn run(command: UserCommand, remote: &Remote) -> Result<(), CliError> {
+pub(super) async fn run(command: UserCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
     match command {
         UserCommand::List(args) => {

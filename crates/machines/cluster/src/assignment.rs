@@ -6,7 +6,7 @@
 //! - Among brokers with about the same load, one in a less loaded rack is preferred, so that even a few shards are spread over the racks. A
 //!   shard also moves to balance the racks, if its new broker ends up with no more load than its old broker had.
 //! - A shard's preference breaks ties between brokers that are about equally good. It never causes a move.
-//! - [`Preference::OneOf`] is a constraint: the shard is assigned only to those brokers, as long as one of them accepts shards.
+//! - [`OwnerPreference::OneOf`] is a constraint: the shard is assigned only to those brokers, as long as one of them accepts shards.
 //!
 //! Loads should be averages over minutes, because a fluctuating load moves shards.
 
@@ -18,7 +18,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 use klamm_model::{BrokerId, ShardId};
 
 /// Brokers count as equally loaded if their loads differ by less than the mean load divided by this number.
-const TOLERANCE_DIVISOR: i128 = 10;
+const LOAD_TOLERANCE_DIVISOR: i128 = 10;
 /// A shard weighs at least the mean shard load divided by this number, because an idle shard may become busy.
 const IDLE_WEIGHT_DIVISOR: i128 = 4;
 /// Loads are capped at this value, so that their sums and products can't overflow.
@@ -45,12 +45,12 @@ pub struct Shard {
     /// The shard's current owner, which may no longer be live.
     pub owner: Option<BrokerId>,
     /// The rack or brokers that the shard prefers.
-    pub prefers: Option<Preference>,
+    pub prefers: Option<OwnerPreference>,
 }
 
 /// A shard's preference for, or constraint on, its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Preference {
+pub enum OwnerPreference {
     /// Prefers any broker in this rack.
     Rack(Arc<str>),
     /// Prefers this broker, which owned the shard before.
@@ -78,7 +78,7 @@ pub fn assign(brokers: &[Broker], shards: &[Shard], moves_max: usize) -> Vec<(Sh
 }
 
 /// A broker that can own shards, with the index of its rack and its load in the plan.
-struct Node<'a> {
+struct PlannedBroker<'a> {
     broker: &'a Broker,
     rack: usize,
     load: i128,
@@ -105,7 +105,7 @@ impl WeightedShard<'_> {
 }
 
 struct Plan<'a> {
-    nodes: Vec<Node<'a>>,
+    nodes: Vec<PlannedBroker<'a>>,
     racks: Vec<Rack>,
     items: Vec<WeightedShard<'a>>,
     /// The largest difference in load at which two brokers still count as equally loaded.
@@ -117,21 +117,21 @@ impl<'a> Plan<'a> {
         brokers.sort_by_key(|broker| broker.id);
         let mut rack_indexes = BTreeMap::new();
         let mut racks = Vec::new();
-        let mut nodes: Vec<Node<'a>> = Vec::new();
+        let mut nodes: Vec<PlannedBroker<'a>> = Vec::new();
         for broker in brokers {
             let rack = *rack_indexes.entry(&broker.rack).or_insert_with(|| {
                 racks.push(Rack::default());
                 racks.len() - 1
             });
             racks[rack].brokers += 1;
-            nodes.push(Node { broker, rack, load: 0 });
+            nodes.push(PlannedBroker { broker, rack, load: 0 });
         }
         let load = |shard: &Shard| i128::from(shard.load.min(LOAD_MAX));
         let weight_min =
             shards.iter().map(load).sum::<i128>() / (shards.len().max(1) as i128 * IDLE_WEIGHT_DIVISOR);
         let item = |shard: &'a Shard| {
             let allowed = match &shard.prefers {
-                Some(Preference::OneOf(ids)) if !ids.is_empty() => {
+                Some(OwnerPreference::OneOf(ids)) if !ids.is_empty() => {
                     (0..nodes.len()).filter(|node| ids.contains(&nodes[*node].broker.id)).collect()
                 }
                 _ => Vec::new(),
@@ -141,7 +141,7 @@ impl<'a> Plan<'a> {
         let mut items: Vec<_> = shards.iter().map(item).collect();
         items.sort_by_key(|item| item.shard.id);
         let slack =
-            items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * TOLERANCE_DIVISOR);
+            items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * LOAD_TOLERANCE_DIVISOR);
         let mut plan = Self { nodes, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;
@@ -166,9 +166,9 @@ impl<'a> Plan<'a> {
     fn prefers(&self, item: usize, node: usize) -> bool {
         let broker = self.nodes[node].broker;
         match &self.items[item].shard.prefers {
-            Some(Preference::Rack(rack)) => broker.rack.as_ref() == Some(rack),
-            Some(Preference::Broker(id)) => broker.id == *id,
-            Some(Preference::OneOf(_)) | None => false,
+            Some(OwnerPreference::Rack(rack)) => broker.rack.as_ref() == Some(rack),
+            Some(OwnerPreference::Broker(id)) => broker.id == *id,
+            Some(OwnerPreference::OneOf(_)) | None => false,
         }
     }
 
@@ -185,7 +185,7 @@ impl<'a> Plan<'a> {
                 allowed.iter().map(|node| self.nodes[*node].load).min().expect("there are brokers");
             let is_near_min = |node: &usize| self.nodes[*node].load <= load_min + self.slack;
             let rank = |node: &usize| {
-                let Node { rack, load, .. } = self.nodes[*node];
+                let PlannedBroker { rack, load, .. } = self.nodes[*node];
                 let Rack { brokers, load: rack_load } = self.racks[rack];
                 (!self.prefers(item, *node), rack_load / brokers, load)
             };
@@ -210,7 +210,7 @@ impl<'a> Plan<'a> {
         let mut best = None;
         for item in (0..self.items.len()).filter(|item| self.may_move(*item)) {
             for to in 0..self.nodes.len() {
-                let gain = self.gain(item, to);
+                let gain = self.move_gain(item, to);
                 if gain.is_some() && best.is_none_or(|(best_gain, _)| gain > best_gain) {
                     best = Some((gain, (item, to)));
                 }
@@ -221,7 +221,7 @@ impl<'a> Plan<'a> {
 
     /// Returns the rank of a move, or None if the move is not worthwhile. Moves that balance brokers (`true`) rank above those that only
     /// balance racks. Each move lowers the sum of the squared loads, of the brokers or else of the racks, so balancing terminates.
-    fn gain(&self, item: usize, to: usize) -> Option<(bool, i128)> {
+    fn move_gain(&self, item: usize, to: usize) -> Option<(bool, i128)> {
         let WeightedShard { weight, node, .. } = self.items[item];
         let from = node?;
         let [a, b] = [from, to].map(|node| &self.nodes[node]);

@@ -18,17 +18,17 @@ use std::{collections::BTreeSet, time::Duration};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 pub use meter::CounterReading;
 
-use self::{meter::Meter, relief::Candidate};
+use self::{meter::WriteRateMeter, relief::Candidate};
 use crate::{
     BrokerStatus, Cluster, ShardRole,
-    assignment::{self, Preference, assign},
+    assignment::{self, OwnerPreference, assign},
 };
 
 /// The number of consecutive measurement windows in which a move must be worthwhile.
-const WINDOWS: usize = 4;
+const MEASUREMENT_WINDOWS: usize = 4;
 
 /// The write rate of a shard or a broker in each window, in bytes per second. The newest window is last.
-type WindowRates = [u64; WINDOWS];
+type WindowRates = [u64; MEASUREMENT_WINDOWS];
 
 /// The settings of load-based balancing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,7 @@ impl Default for Policy {
 
 /// A unit of the cluster's capacity for shards. When a new one appears, the shards are spread again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Capacity {
+enum CapacityUnit {
     /// A broker that accepts shards.
     Broker(BrokerId),
     /// A broker that accepts shards, but owns no shard of durable partitions.
@@ -61,9 +61,9 @@ enum Capacity {
 /// The state that the controller keeps between two balancing rounds.
 #[derive(Debug, Default)]
 pub struct Balancer {
-    meter: Meter,
+    meter: WriteRateMeter,
     /// The cluster's capacity in the previous round. None before the first round.
-    capacity: Option<BTreeSet<Capacity>>,
+    capacity: Option<BTreeSet<CapacityUnit>>,
     is_spreading: bool,
     /// Until this time, a replica that becomes in-sync does not count as new capacity. After a move for load, replicas appear to fall
     /// behind and catch up again while the new leader first contacts them.
@@ -74,16 +74,16 @@ fn is_durable(role: ShardRole) -> bool {
     matches!(role, ShardRole::Partitions(class) if class.is_durable())
 }
 
-fn capacity(cluster: &Cluster) -> BTreeSet<Capacity> {
+fn capacity(cluster: &Cluster) -> BTreeSet<CapacityUnit> {
     let (mut capacity, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for (id, shard) in cluster.shards().filter(|(id, shard)| is_durable(shard.role) && !id.is_homed()) {
         owners.insert(shard.owner);
-        capacity.extend(cluster.eligible_owners(id).into_iter().map(|broker| Capacity::Replica(id, broker)));
+        capacity.extend(cluster.eligible_owners(id).into_iter().map(|broker| CapacityUnit::Replica(id, broker)));
     }
     for broker in accepting_brokers(cluster) {
-        capacity.insert(Capacity::Broker(broker));
+        capacity.insert(CapacityUnit::Broker(broker));
         if !owners.contains(&Some(broker)) {
-            capacity.insert(Capacity::Idle(broker));
+            capacity.insert(CapacityUnit::Idle(broker));
         }
     }
     capacity
@@ -118,7 +118,7 @@ impl Balancer {
                 is_leaving: broker.status == BrokerStatus::Leaving,
             })
             .collect();
-        let is_weighted = policy.is_enabled && self.meter.total() >= policy.bytes_per_s_min;
+        let is_weighted = policy.is_enabled && self.meter.total_rate() >= policy.bytes_per_s_min;
         let of_kind = |is_of_kind: &dyn Fn(ShardRole) -> bool| -> Vec<assignment::Shard> {
             let shards = cluster.shards().filter(|(id, shard)| is_of_kind(shard.role) && !id.is_homed());
             shards
@@ -128,7 +128,7 @@ impl Balancer {
                     owner: shard
                         .owner
                         .filter(|owner| brokers.binary_search_by_key(owner, |broker| broker.id).is_ok()),
-                    prefers: Some(Preference::OneOf(cluster.allowed_owners(id))),
+                    prefers: Some(OwnerPreference::OneOf(cluster.allowed_owners(id))),
                 })
                 .collect()
         };
@@ -152,12 +152,12 @@ impl Balancer {
     fn detect_new_capacity(&mut self, cluster: &Cluster, now: Duration) {
         let current = capacity(cluster);
         let counts_replicas = now >= self.ignores_replicas_until;
-        let is_new = |unit: &Capacity| match &self.capacity {
+        let is_new = |unit: &CapacityUnit| match &self.capacity {
             Some(previous) => {
-                !previous.contains(unit) && (counts_replicas || !matches!(unit, Capacity::Replica(..)))
+                !previous.contains(unit) && (counts_replicas || !matches!(unit, CapacityUnit::Replica(..)))
             }
             // In the first round, only idle brokers count. The previous controller has already reacted to the other capacity.
-            None => matches!(unit, Capacity::Idle(_)),
+            None => matches!(unit, CapacityUnit::Idle(_)),
         };
         let has_new_capacity = current.iter().any(is_new);
         self.is_spreading |= has_new_capacity;

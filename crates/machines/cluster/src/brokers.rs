@@ -161,7 +161,7 @@ pub(crate) fn broker_status_tag(status: BrokerStatus) -> u8 {
     }
 }
 
-pub(crate) fn broker_status_of(tag: u8) -> Result<BrokerStatus, Corrupt> {
+pub(crate) fn broker_status_from_tag(tag: u8) -> Result<BrokerStatus, Corrupt> {
     match tag {
         0 => Ok(BrokerStatus::Live),
         1 => Ok(BrokerStatus::Leaving),
@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     pub(crate) fn decide_register(&self, mut new: Registration) -> Decision<ClusterRecord, Reply> {
-        if let Err(unsupported) = self.check_support(&new) {
+        if let Err(unsupported) = self.check_level_support(&new) {
             return Decision::reply(Reply::Unsupported(unsupported));
         }
         // Two brokers can't listen on the same address. If a live broker has this peer address, it has stopped and is now restarting.

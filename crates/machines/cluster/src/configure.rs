@@ -24,7 +24,7 @@ impl Cluster {
         let (configs, class) = apply_to_topic(topic, change).map_err(ConfigError::Invalid)?;
         let allowed = self.check_config_levels(&topic.configs, &configs);
         allowed.map_err(|error| ConfigError::Invalid(error.into()))?;
-        if class != topic.class && self.shard_for(class).is_none() {
+        if class != topic.class && self.first_unhomed_shard(class).is_none() {
             return Err(ConfigError::Invalid(InvalidConfigs::StorageClassUnavailable(class)));
         }
         Ok((configs, class))

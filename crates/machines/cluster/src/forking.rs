@@ -22,7 +22,7 @@ impl Cluster {
         if let Err(error) = self.check_name(&new.name) {
             return refuse(error);
         }
-        if self.shard_for(new.class).is_none() {
+        if self.first_unhomed_shard(new.class).is_none() {
             return refuse(CreateError::NoStore(new.class));
         }
         let Some(existing) =

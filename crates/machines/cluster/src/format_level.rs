@@ -78,7 +78,7 @@ impl fmt::Display for UnsupportedLevel {
 
 /// A broker that prevents the format level from being raised.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Blocker {
+pub struct BlockingBroker {
     /// The broker's id.
     pub broker: BrokerId,
     /// Whether the broker is live.
@@ -87,7 +87,7 @@ pub struct Blocker {
     pub level_max: Option<FormatLevel>,
 }
 
-impl fmt::Display for Blocker {
+impl fmt::Display for BlockingBroker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let broker = self.broker;
         match self.level_max {
@@ -106,7 +106,7 @@ pub enum RaiseError {
     /// This release does not know the requested level.
     Unknown,
     /// These brokers do not support the requested level, or are not known to.
-    Blocked(Vec<Blocker>),
+    Blocked(Vec<BlockingBroker>),
 }
 
 impl fmt::Display for RaiseError {
@@ -120,7 +120,7 @@ impl fmt::Display for RaiseError {
             }
             Self::Blocked(blockers) => {
                 let mut listed: Vec<_> =
-                    blockers.iter().take(BLOCKERS_LISTED_MAX).map(Blocker::to_string).collect();
+                    blockers.iter().take(BLOCKERS_LISTED_MAX).map(BlockingBroker::to_string).collect();
                 if blockers.len() > BLOCKERS_LISTED_MAX {
                     listed.push(format!("and {} more", blockers.len() - BLOCKERS_LISTED_MAX));
                 }
@@ -160,7 +160,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the level is outside the broker's range.
-    pub fn check_support(&self, broker: &Registration) -> Result<(), UnsupportedLevel> {
+    pub fn check_level_support(&self, broker: &Registration) -> Result<(), UnsupportedLevel> {
         let (level, supported) = (self.format_level, broker.format_levels());
         if supported.contains(&level) { Ok(()) } else { Err(UnsupportedLevel { level, supported }) }
     }
@@ -169,7 +169,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the level is unknown or lower than the cluster's, or a broker is not known to support it.
-    pub fn check_raise(&self, level: FormatLevel) -> Result<(), RaiseError> {
+    pub fn check_level_raise(&self, level: FormatLevel) -> Result<(), RaiseError> {
         if level <= self.format_level {
             return if level == self.format_level {
                 Ok(())
@@ -182,7 +182,7 @@ impl Cluster {
         }
         let outdated =
             self.brokers().filter(|existing| !existing.registration.format_levels().contains(&level));
-        let outdated = outdated.map(|existing| Blocker {
+        let outdated = outdated.map(|existing| BlockingBroker {
             broker: existing.registration.id,
             is_live: existing.is_live(),
             level_max: Some(*existing.registration.format_levels().end()),
@@ -191,7 +191,7 @@ impl Cluster {
         // depends on its disk.
         let voters = self.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker);
         let unregistered = voters.filter(|broker| self.broker(*broker).is_none());
-        let unregistered = unregistered.map(|broker| Blocker { broker, is_live: false, level_max: None });
+        let unregistered = unregistered.map(|broker| BlockingBroker { broker, is_live: false, level_max: None });
         let blockers: Vec<_> = outdated.chain(unregistered).collect();
         if blockers.is_empty() { Ok(()) } else { Err(RaiseError::Blocked(blockers)) }
     }
@@ -207,8 +207,8 @@ impl Cluster {
         gained.try_for_each(|(name, needed)| self.format_level.require(needed, name))
     }
 
-    pub(crate) fn decide_raise(&self, level: FormatLevel) -> Decision<ClusterRecord, Reply> {
-        match self.check_raise(level) {
+    pub(crate) fn decide_raise_format_level(&self, level: FormatLevel) -> Decision<ClusterRecord, Reply> {
+        match self.check_level_raise(level) {
             Ok(()) if level > self.format_level => {
                 Decision::record(ClusterRecord::FormatLevelRaised(level), Reply::FormatLevelRaised(Ok(())))
             }

@@ -24,7 +24,7 @@ impl Cluster {
             let home = || leaders.iter().copied().find(|leader| id.has_home(*leader));
             if let Some(owner) = self.pin_of(*id).or(self.shards[id].owner).or_else(home)
                 && leaders.contains(&owner)
-                && self.may_own(*id, owner)
+                && self.may_own_shard(*id, owner)
             {
                 chosen.entry(owner).or_insert(*id);
             }
@@ -34,7 +34,7 @@ impl Cluster {
                 self.is_pinnable(*id)
                     && !id.is_homed()
                     && self.pin_of(*id).is_none()
-                    && self.may_own(*id, *leader)
+                    && self.may_own_shard(*id, *leader)
                     && chosen.values().all(|taken| taken != id)
             };
             let found = chosen.get(leader).copied().or_else(|| shards.iter().copied().find(is_free));

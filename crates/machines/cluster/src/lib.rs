@@ -38,8 +38,8 @@ pub use command::{
     AddPartitionsError, Command, ConfigChange, ConfigError, ConfigsChange, CreateError, ListItems, NewTopic,
     Reply, UnregisterError,
 };
-pub use format_level::{Blocker, RaiseError, UnsupportedLevel, version_with_levels};
-pub use machine::OFFSETS_RESERVED;
+pub use format_level::{BlockingBroker, RaiseError, UnsupportedLevel, version_with_levels};
+pub use machine::OFFSETS_PER_RESERVATION;
 pub use mirrors::{Mirror, MirrorChange, MirrorPhase, MirrorSettings, MirroredTopic};
 pub use moving::PartitionMove;
 pub use owners::ConfigOwner;

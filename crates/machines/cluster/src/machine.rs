@@ -17,12 +17,12 @@ use crate::{
 };
 
 /// The number of offsets that are reserved at a time for an in-memory partition. A restart skips the unused ones.
-pub const OFFSETS_RESERVED: Offset = 1_000_000;
+pub const OFFSETS_PER_RESERVATION: Offset = 1_000_000;
 
-type Decided = Decision<ClusterRecord, Reply>;
+type ClusterDecision = Decision<ClusterRecord, Reply>;
 
 impl Cluster {
-    fn decide_create_topic(&self, new: NewTopic, chosen: &[Option<ShardId>]) -> Decided {
+    fn decide_create_topic(&self, new: NewTopic, chosen: &[Option<ShardId>]) -> ClusterDecision {
         if let Err(error) = self.check_name(&new.name) {
             return Decision::reply(Reply::Created(Err(error)));
         }
@@ -30,18 +30,18 @@ impl Cluster {
         if self.shards_in(new.pool()).next().is_none() {
             return Decision::reply(Reply::Created(Err(CreateError::NoStore(new.class))));
         }
-        let partitions = self.place_partitions_in_chosen(new.pool(), new.partitions, chosen);
+        let partitions = self.place_partitions_in_chosen_shards(new.pool(), new.partitions, chosen);
         let topic = Topic { name: new.name, id: new.id, class: new.class, partitions, configs: new.configs };
         Decision::record(ClusterRecord::TopicCreated(topic), Reply::Created(Ok(())))
     }
 
     /// Returns the first shard of a storage class that is not homed. None if the class has no such shard.
-    pub fn shard_for(&self, class: StorageClass) -> Option<ShardId> {
-        self.shards_for(class).next()
+    pub fn first_unhomed_shard(&self, class: StorageClass) -> Option<ShardId> {
+        self.unhomed_shards(class).next()
     }
 
     /// Returns the shards of a storage class, except homed shards.
-    pub fn shards_for(&self, class: StorageClass) -> impl Iterator<Item = ShardId> {
+    pub fn unhomed_shards(&self, class: StorageClass) -> impl Iterator<Item = ShardId> {
         let role = ShardRole::Partitions(class);
         self.shards.iter().filter(move |(id, shard)| shard.role == role && !id.is_homed()).map(|(id, _)| *id)
     }
@@ -53,32 +53,32 @@ impl Cluster {
 
     /// Adds a topic to the state and its indexes. Both replay and the restore of a snapshot use it.
     pub(crate) fn insert_topic(&mut self, topic: Topic) {
-        topic.partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));
-        self.register_name(&topic.name, topic.id);
+        topic.partitions.iter().for_each(|partition| self.increment_partition_count(partition.shard));
+        self.register_topic_name(&topic.name, topic.id);
         let id = topic.id;
         self.topics.insert(id, Arc::new(topic));
         self.update_misplaced(id);
     }
 
-    pub(crate) fn next_number(&mut self) -> u64 {
+    pub(crate) fn take_sequence_number(&mut self) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
         number
     }
 
     pub(crate) fn enqueue_effect(&mut self, effect: Effect) {
-        let number = self.next_number();
+        let number = self.take_sequence_number();
         self.outbox.insert(number, Arc::new(effect));
     }
 
     /// Counts one more partition in a shard.
-    pub(crate) fn increment_partitions(&mut self, shard: ShardId) {
+    pub(crate) fn increment_partition_count(&mut self, shard: ShardId) {
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.partitions += 1;
         }
     }
 
-    pub(crate) fn decrement_partitions(&mut self, shard: ShardId) {
+    pub(crate) fn decrement_partition_count(&mut self, shard: ShardId) {
         if let Some(shard) = self.shards.get_mut(&shard) {
             shard.partitions -= 1;
         }
@@ -124,13 +124,13 @@ impl Cluster {
         id: TopicId,
         total: i32,
         assigned: Option<Vec<Option<ShardId>>>,
-    ) -> Decided {
+    ) -> ClusterDecision {
         if let Err(error) = self.check_add_partitions(id, total, assigned.as_ref().map(Vec::len)) {
             return Decision::reply(Reply::PartitionsAdded(Err(error)));
         }
         let topic = &self.topics[&id];
         let added = total - topic.partitions.len() as i32;
-        let partitions = self.place_partitions_in_chosen(topic.pool(), added, &assigned.unwrap_or_default());
+        let partitions = self.place_partitions_in_chosen_shards(topic.pool(), added, &assigned.unwrap_or_default());
         Decision::record(
             ClusterRecord::PartitionsAdded { topic: id, partitions },
             Reply::PartitionsAdded(Ok(())),
@@ -139,7 +139,7 @@ impl Cluster {
 
     fn remove_topic(&mut self, id: TopicId) {
         let topic = self.topics.remove(&id).expect("the deleted topic exists");
-        self.release_name(&topic.name);
+        self.release_topic_name(&topic.name);
         self.misplaced.remove(&id);
         self.remove_replica_orders(id);
         let all = PartitionId { topic: id, index: 0 }..=PartitionId { topic: id, index: i32::MAX };
@@ -153,7 +153,7 @@ impl Cluster {
         }
         let current_shards = topic.partitions.iter().map(|partition| partition.shard);
         let mut shards: Vec<ShardId> = current_shards.chain(moves.into_iter().map(|(_, to)| to)).collect();
-        shards.iter().for_each(|shard| self.decrement_partitions(*shard));
+        shards.iter().for_each(|shard| self.decrement_partition_count(*shard));
         shards.sort_unstable();
         shards.dedup();
         shards
@@ -178,7 +178,7 @@ impl Machine for Cluster {
     type Reply = Reply;
     type Record = ClusterRecord;
 
-    fn decide(&self, command: Command, _: DecideContext) -> Decided {
+    fn decide(&self, command: Command, _: DecideContext) -> ClusterDecision {
         match command {
             Command::Initialize { .. } if self.id.is_some() => Decision::reply(Reply::Done),
             Command::Initialize { id, classes, groups } => {
@@ -187,7 +187,7 @@ impl Machine for Cluster {
                 let shards = (1..).map(ShardId).zip(roles).collect();
                 Decision::record(ClusterRecord::Initialized { id, shards }, Reply::Done)
             }
-            Command::EnsureShards(class, count) if self.shards_for(class).count() >= count => {
+            Command::EnsureShards(class, count) if self.unhomed_shards(class).count() >= count => {
                 Decision::reply(Reply::Done)
             }
             Command::EnsureShards(class, _) => {
@@ -196,8 +196,8 @@ impl Machine for Cluster {
                 Decision::record(ClusterRecord::ShardAdded(ShardId(next), role), Reply::Done)
             }
             Command::EnsureHomedShard(pool, home) => self.decide_homed_shard(pool, home),
-            Command::RemoveShard { shard, is_lost } => self.decide_removal(shard, is_lost),
-            Command::RaiseFormatLevel(level) => self.decide_raise(level),
+            Command::RemoveShard { shard, is_lost } => self.decide_shard_removal(shard, is_lost),
+            Command::RaiseFormatLevel(level) => self.decide_raise_format_level(level),
             Command::Register(new) => self.decide_register(new),
             Command::SetController { controller, secret } => {
                 let secret = self.secret.unwrap_or(secret);
@@ -341,7 +341,7 @@ impl Machine for Cluster {
             ClusterRecord::ShardAdded(id, role) => {
                 self.shards.insert(*id, Shard::new(*role));
             }
-            ClusterRecord::ShardRemoved { shard, successor } => self.replay_removal(*shard, *successor),
+            ClusterRecord::ShardRemoved { shard, successor } => self.replay_shard_removal(*shard, *successor),
             ClusterRecord::FormatLevelRaised(level) => self.format_level = *level,
             ClusterRecord::Registered(new) => self.replay_registration(new),
             ClusterRecord::ControllerSet { controller, secret } => {
@@ -398,7 +398,7 @@ impl Machine for Cluster {
                 );
                 let first = existing.partitions.len() as i32;
                 existing.partitions.extend_from_slice(partitions);
-                partitions.iter().for_each(|partition| self.increment_partitions(partition.shard));
+                partitions.iter().for_each(|partition| self.increment_partition_count(partition.shard));
                 self.enqueue_create_effects(*topic, first, partitions);
             }
             ClusterRecord::ConfigsSet { topic, class, configs } => {

@@ -12,10 +12,10 @@ use klamm_model::{FormatLevel, TopicId, use_format_level};
 
 use crate::{Cluster, ClusterRecord, Reply, Topic};
 
-const SET: u8 = 1;
-const REMOVE: u8 = 2;
-const TOPIC: u8 = 3;
-const IMPORTED: u8 = 4;
+const SET_MIRROR_TAG: u8 = 1;
+const REMOVE_MIRROR_TAG: u8 = 2;
+const MIRRORED_TOPIC_TAG: u8 = 3;
+const IMPORTED_TAG: u8 = 4;
 
 /// A mirror's source and the data that it copies, in an encoding that is opaque to this crate. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub enum MirrorPhase {
 }
 
 impl MirrorPhase {
-    fn rank(&self) -> u8 {
+    fn lifecycle_order(&self) -> u8 {
         match self {
             Self::Mirroring | Self::Failed(_) => 0,
             Self::Promoting => 1,
@@ -91,12 +91,12 @@ impl MirrorChange {
         out.bytes(mirror.as_bytes());
         match self {
             Self::Set(settings) => {
-                out.u8(SET);
+                out.u8(SET_MIRROR_TAG);
                 out.bytes(&settings.0);
             }
-            Self::Remove => out.u8(REMOVE),
+            Self::Remove => out.u8(REMOVE_MIRROR_TAG),
             Self::Topic(name, topic) => {
-                out.u8(TOPIC);
+                out.u8(MIRRORED_TOPIC_TAG);
                 out.bytes(name.as_bytes());
                 out.raw(&topic.id.0);
                 out.raw(&topic.source_id);
@@ -111,7 +111,7 @@ impl MirrorChange {
                 }
             }
             Self::Imported(key, is_imported) => {
-                out.u8(IMPORTED);
+                out.u8(IMPORTED_TAG);
                 out.bytes(key.as_bytes());
                 out.u8((*is_imported).into());
             }
@@ -123,9 +123,9 @@ impl MirrorChange {
         let mirror = input.text()?;
         let change = match input.u8()? {
             // Copy the bytes, so that they do not pin the whole journal entry in memory.
-            SET => Self::Set(MirrorSettings(Bytes::copy_from_slice(&input.bytes()?))),
-            REMOVE => Self::Remove,
-            TOPIC => {
+            SET_MIRROR_TAG => Self::Set(MirrorSettings(Bytes::copy_from_slice(&input.bytes()?))),
+            REMOVE_MIRROR_TAG => Self::Remove,
+            MIRRORED_TOPIC_TAG => {
                 let (name, id, source_id) = (input.text()?, TopicId(input.array()?), input.array()?);
                 let phase = match input.u8()? {
                     0 => MirrorPhase::Mirroring,
@@ -136,7 +136,7 @@ impl MirrorChange {
                 };
                 Self::Topic(name, MirroredTopic { id, source_id, phase })
             }
-            IMPORTED => Self::Imported(input.text()?, input.u8()? == 1),
+            IMPORTED_TAG => Self::Imported(input.text()?, input.u8()? == 1),
             _ => return Err(Corrupt::Unknown("an unknown change of a mirror")),
         };
         Ok((mirror, change))
@@ -162,11 +162,11 @@ impl Mirror {
         let key = |kind: u8, name: &str| [&[kind], name.as_bytes()].concat();
         let topics = self.topics.iter();
         let topics = topics
-            .map(move |(name, topic)| (key(TOPIC, name), MirrorChange::Topic(name.clone(), topic.clone())));
+            .map(move |(name, topic)| (key(MIRRORED_TOPIC_TAG, name), MirrorChange::Topic(name.clone(), topic.clone())));
         let imported = self.imported.iter();
         let imported =
-            imported.map(move |name| (key(IMPORTED, name), MirrorChange::Imported(name.clone(), true)));
-        [(vec![SET], MirrorChange::Set(self.settings.clone()))].into_iter().chain(topics).chain(imported)
+            imported.map(move |name| (key(IMPORTED_TAG, name), MirrorChange::Imported(name.clone(), true)));
+        [(vec![SET_MIRROR_TAG], MirrorChange::Set(self.settings.clone()))].into_iter().chain(topics).chain(imported)
     }
 }
 
@@ -198,7 +198,7 @@ impl Cluster {
                 topics.all(|topic| topic.phase == MirrorPhase::Promoted || self.topic(topic.id).is_none())
             }
             (Some(mirror), MirrorChange::Topic(topic, new)) => match mirror.topics.get(topic) {
-                Some(old) if old.id == new.id => old.phase.rank() <= new.phase.rank(),
+                Some(old) if old.id == new.id => old.phase.lifecycle_order() <= new.phase.lifecycle_order(),
                 Some(old) => self.topic(old.id).is_none(),
                 None => true,
             },

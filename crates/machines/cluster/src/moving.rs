@@ -78,12 +78,12 @@ impl Cluster {
     /// canceled.
     fn misplaced_partitions(&self, topic: &Topic) -> impl Iterator<Item = (i32, bool)> {
         (0..).zip(&topic.partitions).filter_map(move |(index, partition)| {
-            self.misplacement(topic, index, partition.shard).map(|must_move| (index, must_move))
+            self.must_move_if_misplaced(topic, index, partition.shard).map(|must_move| (index, must_move))
         })
     }
 
     /// Returns whether a misplaced partition must move out of `shard`, its current shard. None if the partition is not misplaced.
-    fn misplacement(&self, topic: &Topic, index: i32, shard: ShardId) -> Option<bool> {
+    fn must_move_if_misplaced(&self, topic: &Topic, index: i32, shard: ShardId) -> Option<bool> {
         let to = self.moves.get(&PartitionId { topic: topic.id, index }).map(|pending| pending.to);
         let pool = topic.pool();
         let is_in_pool = |shard| self.pool_of(shard) == Some(pool);
@@ -98,7 +98,7 @@ impl Cluster {
         let Some(topic) = self.topics.get(&id.topic) else { return };
         let is_misplaced = |index: i32| {
             let partition = topic.partitions.get(index as usize);
-            partition.is_some_and(|partition| self.misplacement(topic, index, partition.shard).is_some())
+            partition.is_some_and(|partition| self.must_move_if_misplaced(topic, index, partition.shard).is_some())
         };
         if is_misplaced(id.index) || is_misplaced(id.index + 1) {
             self.misplaced.insert(id.topic);
@@ -167,7 +167,7 @@ impl Cluster {
             let (id, shard) =
                 (PartitionId { topic, index: *index }, existing.partitions[*index as usize].shard);
             if let Some(old) = self.moves.remove(&id) {
-                self.decrement_partitions(old.to);
+                self.decrement_partition_count(old.to);
                 dropped.entry(old.to).or_default().push(*index);
                 canceled.entry(shard).or_default().push(*index);
             }
@@ -179,7 +179,7 @@ impl Cluster {
         canceled.chain(dropped).for_each(|(shard, kind)| self.enqueue_effect(Effect { shard, topic, kind }));
         for (index, to) in places {
             if *to != existing.partitions[*index as usize].shard {
-                let number = self.next_number();
+                let number = self.take_sequence_number();
                 self.start_move(PartitionId { topic, index: *index }, PartitionMove { to: *to, number });
             }
         }
@@ -187,12 +187,12 @@ impl Cluster {
     }
 
     pub(crate) fn start_move(&mut self, id: PartitionId, pending: PartitionMove) {
-        self.increment_partitions(pending.to);
+        self.increment_partition_count(pending.to);
         self.moves.insert(id, pending);
     }
 
     pub(crate) fn replay_move_attempt(&mut self, id: PartitionId) {
-        let number = self.next_number();
+        let number = self.take_sequence_number();
         if let Some(pending) = self.moves.get_mut(&id) {
             pending.number = number;
         }
@@ -244,7 +244,7 @@ impl Cluster {
         partition.reserved_end = reserved_end;
         // The new shard has counted the partition since the move started, so only the old shard's count changes.
         let from = std::mem::replace(&mut partition.shard, to);
-        self.decrement_partitions(from);
+        self.decrement_partition_count(from);
         self.enqueue_effect(Effect {
             shard: from,
             topic: id.topic,

@@ -24,13 +24,13 @@ impl Cluster {
         other.map_or(Ok(()), |other| Err(CreateError::Collides(other.name.clone())))
     }
 
-    pub(crate) fn register_name(&mut self, name: &TopicName, id: TopicId) {
+    pub(crate) fn register_topic_name(&mut self, name: &TopicName, id: TopicId) {
         let old = self.names.insert(name.clone(), id);
         assert!(old.is_none(), "topic names are unique");
         self.metric_names.insert(metric_name(name), id);
     }
 
-    pub(crate) fn release_name(&mut self, name: &TopicName) {
+    pub(crate) fn release_topic_name(&mut self, name: &TopicName) {
         self.names.remove(name);
         self.metric_names.remove(&metric_name(name));
     }

@@ -12,15 +12,15 @@ use crate::{
     topic_config::{CONFIGS_BYTES_MAX, Configs, InvalidConfigs, configs_bytes},
 };
 
-const BROKERS: u8 = 1;
-const BROKER: u8 = 2;
-const CLIENT_METRICS: u8 = 3;
-const FEATURES: u8 = 4;
+const ALL_BROKERS_TAG: u8 = 1;
+const BROKER_TAG: u8 = 2;
+const CLIENT_METRICS_TAG: u8 = 3;
+const FEATURES_TAG: u8 = 4;
 /// Since format level 2.
-const GROUP: u8 = 5;
+const GROUP_TAG: u8 = 5;
 
 /// The feature that makes a cluster check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
-const AUDIENCE_CHECK: &str = "klamm.audience.check";
+const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
 
 /// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,19 +40,19 @@ pub enum ConfigOwner {
 impl ConfigOwner {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         match self {
-            Self::Brokers => out.u8(BROKERS),
-            Self::Features => out.u8(FEATURES),
+            Self::Brokers => out.u8(ALL_BROKERS_TAG),
+            Self::Features => out.u8(FEATURES_TAG),
             Self::Broker(id) => {
-                out.u8(BROKER);
+                out.u8(BROKER_TAG);
                 out.i32(*id);
             }
             Self::ClientMetrics(name) => {
-                out.u8(CLIENT_METRICS);
+                out.u8(CLIENT_METRICS_TAG);
                 out.bytes(name.as_bytes());
             }
             Self::Group(id) => {
                 use_format_level(FormatLevel::CONSUMER_GROUPS);
-                out.u8(GROUP);
+                out.u8(GROUP_TAG);
                 out.bytes(id.as_bytes());
             }
         }
@@ -60,11 +60,11 @@ impl ConfigOwner {
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            BROKERS => Ok(Self::Brokers),
-            FEATURES => Ok(Self::Features),
-            BROKER => input.i32().map(Self::Broker),
-            CLIENT_METRICS => input.text().map(Self::ClientMetrics),
-            GROUP => input.text().map(Self::Group),
+            ALL_BROKERS_TAG => Ok(Self::Brokers),
+            FEATURES_TAG => Ok(Self::Features),
+            BROKER_TAG => input.i32().map(Self::Broker),
+            CLIENT_METRICS_TAG => input.text().map(Self::ClientMetrics),
+            GROUP_TAG => input.text().map(Self::Group),
             _ => Err(Corrupt::Unknown("an unknown owner of a configuration")),
         }
     }
@@ -75,13 +75,13 @@ impl Cluster {
     /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
         let change =
-            ConfigsChange::Incremental(vec![(AUDIENCE_CHECK.to_owned(), ConfigChange::Set("1".to_owned()))]);
+            ConfigsChange::Incremental(vec![(AUDIENCE_CHECK_FEATURE.to_owned(), ConfigChange::Set("1".to_owned()))]);
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
     /// Whether the cluster was created by a version that accepted tokens for any audience when none was configured.
     pub fn predates_audience_check(&self) -> bool {
-        self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK)
+        self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK_FEATURE)
     }
 
     /// Returns the configurations that are set for this owner itself, without inherited values.

@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, use
 use crate::{Cluster, ClusterRecord, Reply};
 
 /// Shards with the broker that each is pinned to; None removes a pin.
-pub(crate) type Pins = Vec<(ShardId, Option<BrokerId>)>;
+pub(crate) type PinChanges = Vec<(ShardId, Option<BrokerId>)>;
 
 pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>)]) {
     use_format_level(FormatLevel::SCALE_OUT);
@@ -20,7 +20,7 @@ pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>
     }
 }
 
-pub(crate) fn decode(input: &mut PayloadReader) -> Result<Pins, Corrupt> {
+pub(crate) fn decode(input: &mut PayloadReader) -> Result<PinChanges, Corrupt> {
     let count = input.count(8)?;
     (0..count).map(|_| Ok((ShardId(input.u32()?), Some(input.i32()?).filter(|id| *id >= 0)))).collect()
 }
@@ -43,7 +43,7 @@ impl Cluster {
 
     /// Returns the number of shards that a storage class needs so that each live broker can own one, given the pins.
     pub fn shards_needed(&self, class: StorageClass) -> usize {
-        let pins: Vec<_> = self.shards_for(class).filter_map(|shard| self.pin_of(shard)).collect();
+        let pins: Vec<_> = self.unhomed_shards(class).filter_map(|shard| self.pin_of(shard)).collect();
         let live = self.brokers().filter(|broker| broker.is_live());
         pins.len() + live.filter(|broker| !pins.contains(&broker.registration.id)).count()
     }
@@ -94,7 +94,7 @@ impl Cluster {
     fn may_pin(&self, shard: ShardId, broker: BrokerId) -> bool {
         self.is_pinnable(shard)
             && self.shards.get(&shard).is_some_and(|existing| existing.partitions > 0)
-            && self.may_own(shard, broker)
+            && self.may_own_shard(shard, broker)
     }
 
     /// Returns true if a shard can be pinned once it has partitions.
@@ -103,7 +103,7 @@ impl Cluster {
             && self.class_of(shard).is_some_and(StorageClass::is_durable)
     }
 
-    pub(crate) fn may_own(&self, shard: ShardId, broker: BrokerId) -> bool {
+    pub(crate) fn may_own_shard(&self, shard: ShardId, broker: BrokerId) -> bool {
         self.accepts_shards(broker)
             && (self.replicas(shard).is_empty() || self.eligible_owners(shard).contains(&broker))
     }
@@ -130,7 +130,7 @@ impl Cluster {
     }
 }
 
-fn pins_decision(pins: Pins) -> Decision<ClusterRecord, Reply> {
+fn pins_decision(pins: PinChanges) -> Decision<ClusterRecord, Reply> {
     match pins.is_empty() {
         true => Decision::reply(Reply::Done),
         false => Decision::record(ClusterRecord::Pinned(pins), Reply::Done),

@@ -7,7 +7,7 @@ use std::{
 
 use klamm_model::{BrokerId, Offset, ShardId};
 
-use crate::{Cluster, OFFSETS_RESERVED, Pool, TopicPartition};
+use crate::{Cluster, OFFSETS_PER_RESERVATION, Pool, TopicPartition};
 
 /// The shards of one owner with their partition counts, as a min-heap.
 type ShardHeap = BinaryHeap<Reverse<(u32, ShardId)>>;
@@ -18,7 +18,7 @@ impl Cluster {
     fn candidate_shards(&self, pool: Pool) -> Vec<ShardId> {
         let all: Vec<ShardId> = self.shards_in(pool).collect();
         if all.is_empty() {
-            return self.shards_for(pool.class).collect();
+            return self.unhomed_shards(pool.class).collect();
         }
         let open: Vec<ShardId> = all.iter().copied().filter(|id| self.accepts_partitions(*id)).collect();
         if open.is_empty() { all } else { open }
@@ -27,7 +27,7 @@ impl Cluster {
     /// Chooses shards for new partitions. Each goes to the pool's shard with the fewest partitions. Ties go to the owner that has received
     /// the fewest of the new partitions, so that a small topic does not end up on one broker.
     pub(crate) fn place_partitions(&self, pool: Pool, count: i32) -> Vec<TopicPartition> {
-        let reserved_end = if pool.class.is_durable() { Offset::MAX } else { OFFSETS_RESERVED };
+        let reserved_end = if pool.class.is_durable() { Offset::MAX } else { OFFSETS_PER_RESERVATION };
         let mut by_owner = BTreeMap::<Option<BrokerId>, ShardHeap>::new();
         for id in self.candidate_shards(pool) {
             let shard = self.shards[&id];
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Does the same as [`Self::place_partitions`], but puts the first partitions in the `chosen` shards, where those belong to the pool.
-    pub(crate) fn place_partitions_in_chosen(
+    pub(crate) fn place_partitions_in_chosen_shards(
         &self,
         pool: Pool,
         count: i32,

@@ -78,7 +78,7 @@ impl Cluster {
 
     /// Returns the brokers that should get a homed shard of this pool.
     pub fn brokers_without_shard(&self, pool: Pool) -> Vec<BrokerId> {
-        if pool.replicas == ShardId::REPLICAS_DEFAULT || self.shard_for(pool.class).is_none() {
+        if pool.replicas == ShardId::REPLICAS_DEFAULT || self.first_unhomed_shard(pool.class).is_none() {
             return Vec::new();
         }
         let shards: Vec<ShardId> = self.shards_in(pool).collect();
@@ -147,7 +147,7 @@ impl Cluster {
     }
 
     /// Returns an id for a new homed shard that no current or removed shard has.
-    pub(crate) fn unused_homed_id(&self, replicas: usize, home: BrokerId) -> Option<ShardId> {
+    pub(crate) fn unused_homed_shard_id(&self, replicas: usize, home: BrokerId) -> Option<ShardId> {
         ShardId::homed(replicas, home)
             .find(|id| !self.shards.contains_key(id) && !self.removed.contains_key(id))
     }
@@ -157,7 +157,7 @@ impl Cluster {
         if !is_possible || self.shards_in(pool).any(|shard| self.is_homed_on(shard, home)) {
             return Decision::reply(Reply::Done);
         }
-        match self.unused_homed_id(pool.replicas, home) {
+        match self.unused_homed_shard_id(pool.replicas, home) {
             Some(id) => Decision::record(
                 ClusterRecord::ShardAdded(id, ShardRole::Partitions(pool.class)),
                 Reply::Done,

@@ -13,46 +13,46 @@ use crate::{
     brokers, format_level, pins, replica_order,
 };
 
-const INITIALIZED: u8 = 1;
-const TOPIC_CREATED: u8 = 2;
-const TOPIC_DELETED: u8 = 3;
-const PRODUCER_IDS: u8 = 4;
-const OFFSETS: u8 = 5;
-const EFFECT_DONE: u8 = 6;
-const PARTITIONS_ADDED: u8 = 7;
-const CONFIGS_SET: u8 = 8;
-const SHARD_ADDED: u8 = 9;
-const CLASS_AND_CONFIGS_SET: u8 = 10;
-const TOPIC_FORKED: u8 = 11;
-const PARTITIONS_PLACED: u8 = 12;
-const MOVED: u8 = 13;
-const REGISTERED: u8 = 14;
-const CONTROLLER_SET: u8 = 15;
-const BROKER_STATUS_SET: u8 = 16;
-const ASSIGNED: u8 = 17;
-const SERVING: u8 = 18;
-const CONTROLLER_HEARTBEAT: u8 = 19;
-const UNREGISTERED: u8 = 20;
-const MOVE_ATTEMPT_STARTED: u8 = 21;
-const REPLICAS: u8 = 22;
-const SECURITY_CHANGED: u8 = 23;
-const REGISTERED_WITH_LISTENERS: u8 = 24;
-const CONFIGURED: u8 = 25;
+const INITIALIZED_TAG: u8 = 1;
+const TOPIC_CREATED_TAG: u8 = 2;
+const TOPIC_DELETED_TAG: u8 = 3;
+const PRODUCER_IDS_RESERVED_TAG: u8 = 4;
+const OFFSETS_RESERVED_TAG: u8 = 5;
+const EFFECT_DONE_TAG: u8 = 6;
+const PARTITIONS_ADDED_TAG: u8 = 7;
+const CONFIGS_SET_TAG: u8 = 8;
+const SHARD_ADDED_TAG: u8 = 9;
+const CLASS_AND_CONFIGS_SET_TAG: u8 = 10;
+const TOPIC_FORKED_TAG: u8 = 11;
+const PARTITIONS_PLACED_TAG: u8 = 12;
+const PARTITION_MOVED_TAG: u8 = 13;
+const BROKER_REGISTERED_TAG: u8 = 14;
+const CONTROLLER_SET_TAG: u8 = 15;
+const BROKER_STATUS_SET_TAG: u8 = 16;
+const SHARDS_ASSIGNED_TAG: u8 = 17;
+const SHARD_SERVING_TAG: u8 = 18;
+const CONTROLLER_HEARTBEAT_TAG: u8 = 19;
+const BROKER_UNREGISTERED_TAG: u8 = 20;
+const MOVE_ATTEMPT_STARTED_TAG: u8 = 21;
+const REPLICAS_SET_TAG: u8 = 22;
+const SECURITY_CHANGED_TAG: u8 = 23;
+const REGISTERED_WITH_LISTENERS_TAG: u8 = 24;
+const CONFIGURED_TAG: u8 = 25;
 /// Since format level 2.
-const FORMAT_LEVEL_RAISED: u8 = 26;
+const FORMAT_LEVEL_RAISED_TAG: u8 = 26;
 /// Since format level 2.
-const PINNED: u8 = 27;
+const SHARDS_PINNED_TAG: u8 = 27;
 /// Since format level 2.
-const REPLICAS_ORDERED: u8 = 28;
+const REPLICAS_ORDERED_TAG: u8 = 28;
 /// Since format level 2.
-const SHARD_REMOVED: u8 = 29;
+const SHARD_REMOVED_TAG: u8 = 29;
 /// Since format level 2.
-const REGISTRY: u8 = 30;
+const REGISTRY_CHANGED_TAG: u8 = 30;
 /// Since format level 2.
-const MIRROR: u8 = 31;
+const MIRROR_CHANGED_TAG: u8 = 31;
 
 /// The tag of the role of a group shard. A partition shard's role is encoded as the tag of its storage class.
-const GROUPS: u8 = 3;
+const GROUPS_ROLE_TAG: u8 = 3;
 
 /// A change of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -180,14 +180,14 @@ pub enum ClusterRecord {
 fn encode_role(out: &mut PayloadWriter, role: ShardRole) {
     match role {
         ShardRole::Partitions(class) => encode_class(out, class),
-        ShardRole::Groups => out.u8(GROUPS),
+        ShardRole::Groups => out.u8(GROUPS_ROLE_TAG),
     }
 }
 
 fn decode_role(input: &mut PayloadReader) -> Result<ShardRole, Corrupt> {
     match input.u8()? {
-        GROUPS => Ok(ShardRole::Groups),
-        class => class_of(class).map(ShardRole::Partitions),
+        GROUPS_ROLE_TAG => Ok(ShardRole::Groups),
+        class => class_from_tag(class).map(ShardRole::Partitions),
     }
 }
 
@@ -223,10 +223,10 @@ fn encode_class(out: &mut PayloadWriter, class: StorageClass) {
 }
 
 fn decode_class(input: &mut PayloadReader) -> Result<StorageClass, Corrupt> {
-    class_of(input.u8()?)
+    class_from_tag(input.u8()?)
 }
 
-fn class_of(tag: u8) -> Result<StorageClass, Corrupt> {
+fn class_from_tag(tag: u8) -> Result<StorageClass, Corrupt> {
     match tag {
         1 => Ok(StorageClass::Disk),
         2 => Ok(StorageClass::Memory),
@@ -302,57 +302,57 @@ impl Record for ClusterRecord {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::Initialized { id, shards } => {
-                out.u8(INITIALIZED);
+                out.u8(INITIALIZED_TAG);
                 out.raw(id);
                 encode_shards(out, shards.iter().copied());
             }
             Self::FormatLevelRaised(level) => {
-                out.u8(FORMAT_LEVEL_RAISED);
+                out.u8(FORMAT_LEVEL_RAISED_TAG);
                 format_level::encode(out, *level);
             }
             Self::ShardAdded(id, role) => {
                 if id.is_homed() {
                     use_format_level(FormatLevel::REPLICATION_FACTORS);
                 }
-                out.u8(SHARD_ADDED);
+                out.u8(SHARD_ADDED_TAG);
                 out.u32(id.0);
                 encode_role(out, *role);
             }
             Self::ShardRemoved { shard, successor } => {
                 use_format_level(FormatLevel::REPLICATION_FACTORS);
-                out.u8(SHARD_REMOVED);
+                out.u8(SHARD_REMOVED_TAG);
                 out.u32(shard.0);
                 out.u32(successor.unwrap_or(ShardId::CLUSTER).0);
             }
             Self::Registered(registration) => {
                 let has_listeners = !registration.listeners.is_empty();
-                out.u8(if has_listeners { REGISTERED_WITH_LISTENERS } else { REGISTERED });
+                out.u8(if has_listeners { REGISTERED_WITH_LISTENERS_TAG } else { BROKER_REGISTERED_TAG });
                 registration.encode(out);
                 if has_listeners {
                     brokers::encode_listeners(out, &registration.listeners);
                 }
             }
             Self::SecurityChanged(changes) => {
-                out.u8(SECURITY_CHANGED);
+                out.u8(SECURITY_CHANGED_TAG);
                 out.u32(changes.len() as u32);
                 changes.iter().for_each(|change| change.encode(out));
             }
             Self::ControllerSet { controller, secret } => {
-                out.u8(CONTROLLER_SET);
+                out.u8(CONTROLLER_SET_TAG);
                 out.i32(*controller);
                 out.raw(secret);
             }
             Self::BrokerStatusSet(id, status) => {
-                out.u8(BROKER_STATUS_SET);
+                out.u8(BROKER_STATUS_SET_TAG);
                 out.i32(*id);
                 out.u8(brokers::broker_status_tag(*status));
             }
             Self::Unregistered(id) => {
-                out.u8(UNREGISTERED);
+                out.u8(BROKER_UNREGISTERED_TAG);
                 out.i32(*id);
             }
             Self::Assigned(owners) => {
-                out.u8(ASSIGNED);
+                out.u8(SHARDS_ASSIGNED_TAG);
                 out.u32(owners.len() as u32);
                 for (shard, owner) in owners {
                     out.u32(shard.0);
@@ -360,12 +360,12 @@ impl Record for ClusterRecord {
                 }
             }
             Self::Serving(shard, epoch) => {
-                out.u8(SERVING);
+                out.u8(SHARD_SERVING_TAG);
                 out.u32(shard.0);
                 out.u32(epoch.0);
             }
             Self::ReplicasSet(shards) => {
-                out.u8(REPLICAS);
+                out.u8(REPLICAS_SET_TAG);
                 out.u32(shards.len() as u32);
                 for (shard, replicas) in shards {
                     out.u32(shard.0);
@@ -374,36 +374,36 @@ impl Record for ClusterRecord {
             }
             Self::Registry(change) => {
                 use_format_level(FormatLevel::SCHEMA_REGISTRY);
-                out.u8(REGISTRY);
+                out.u8(REGISTRY_CHANGED_TAG);
                 change.encode(out);
             }
             Self::Mirror(name, change) => {
-                out.u8(MIRROR);
+                out.u8(MIRROR_CHANGED_TAG);
                 change.encode(name, out);
             }
-            Self::ControllerHeartbeat => out.u8(CONTROLLER_HEARTBEAT),
+            Self::ControllerHeartbeat => out.u8(CONTROLLER_HEARTBEAT_TAG),
             Self::TopicCreated(topic) => {
-                out.u8(TOPIC_CREATED);
+                out.u8(TOPIC_CREATED_TAG);
                 encode_topic(out, topic);
             }
             Self::TopicDeleted(id) => {
-                out.u8(TOPIC_DELETED);
+                out.u8(TOPIC_DELETED_TAG);
                 out.raw(&id.0);
             }
             Self::PartitionsAdded { topic, partitions } => {
-                out.u8(PARTITIONS_ADDED);
+                out.u8(PARTITIONS_ADDED_TAG);
                 out.raw(&topic.0);
                 encode_partitions(out, partitions);
             }
             Self::TopicForked { topic, source, end_offsets } => {
-                out.u8(TOPIC_FORKED);
+                out.u8(TOPIC_FORKED_TAG);
                 encode_topic(out, topic);
                 out.raw(&source.0);
                 out.u32(end_offsets.len() as u32);
                 end_offsets.iter().for_each(|end| out.i64(*end));
             }
             Self::PartitionsPlaced { topic, placements } => {
-                out.u8(PARTITIONS_PLACED);
+                out.u8(PARTITIONS_PLACED_TAG);
                 out.raw(&topic.0);
                 out.u32(placements.len() as u32);
                 for (index, shard) in placements {
@@ -412,45 +412,45 @@ impl Record for ClusterRecord {
                 }
             }
             Self::Pinned(shards) => {
-                out.u8(PINNED);
+                out.u8(SHARDS_PINNED_TAG);
                 pins::encode(out, shards);
             }
             Self::ReplicasOrdered(orders) => {
-                out.u8(REPLICAS_ORDERED);
+                out.u8(REPLICAS_ORDERED_TAG);
                 replica_order::encode(out, orders);
             }
             Self::MoveAttemptStarted(partition) => {
-                out.u8(MOVE_ATTEMPT_STARTED);
+                out.u8(MOVE_ATTEMPT_STARTED_TAG);
                 out.raw(&partition.to_bytes());
             }
             Self::Moved { partition, reserved_end, leader_epoch } => {
-                out.u8(MOVED);
+                out.u8(PARTITION_MOVED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*reserved_end);
                 out.u32(leader_epoch.0);
             }
             Self::ConfigsSet { topic, class, configs } => {
-                out.u8(if class.is_some() { CLASS_AND_CONFIGS_SET } else { CONFIGS_SET });
+                out.u8(if class.is_some() { CLASS_AND_CONFIGS_SET_TAG } else { CONFIGS_SET_TAG });
                 out.raw(&topic.0);
                 class.iter().for_each(|class| encode_class(out, *class));
                 encode_configs(out, configs);
             }
             Self::Configured { owner, configs } => {
-                out.u8(CONFIGURED);
+                out.u8(CONFIGURED_TAG);
                 owner.encode(out);
                 encode_configs(out, configs);
             }
             Self::ProducerIdsReserved(end) => {
-                out.u8(PRODUCER_IDS);
+                out.u8(PRODUCER_IDS_RESERVED_TAG);
                 out.i64(*end);
             }
             Self::OffsetsReserved { partition, end } => {
-                out.u8(OFFSETS);
+                out.u8(OFFSETS_RESERVED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*end);
             }
             Self::EffectDone { sequence } => {
-                out.u8(EFFECT_DONE);
+                out.u8(EFFECT_DONE_TAG);
                 out.u64(*sequence);
             }
         }
@@ -458,60 +458,60 @@ impl Record for ClusterRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            INITIALIZED => Ok(Self::Initialized { id: input.array()?, shards: decode_shards(input)? }),
-            FORMAT_LEVEL_RAISED => format_level::decode(input).map(Self::FormatLevelRaised),
-            SHARD_ADDED => Ok(Self::ShardAdded(ShardId(input.u32()?), decode_role(input)?)),
-            SHARD_REMOVED => Ok(Self::ShardRemoved {
+            INITIALIZED_TAG => Ok(Self::Initialized { id: input.array()?, shards: decode_shards(input)? }),
+            FORMAT_LEVEL_RAISED_TAG => format_level::decode(input).map(Self::FormatLevelRaised),
+            SHARD_ADDED_TAG => Ok(Self::ShardAdded(ShardId(input.u32()?), decode_role(input)?)),
+            SHARD_REMOVED_TAG => Ok(Self::ShardRemoved {
                 shard: ShardId(input.u32()?),
                 successor: Some(ShardId(input.u32()?)).filter(|id| *id != ShardId::CLUSTER),
             }),
-            REGISTERED => Registration::decode(input).map(Self::Registered),
-            REGISTERED_WITH_LISTENERS => {
+            BROKER_REGISTERED_TAG => Registration::decode(input).map(Self::Registered),
+            REGISTERED_WITH_LISTENERS_TAG => {
                 let mut registration = Registration::decode(input)?;
                 registration.listeners = brokers::decode_listeners(input)?;
                 Ok(Self::Registered(registration))
             }
-            SECURITY_CHANGED => {
+            SECURITY_CHANGED_TAG => {
                 let changes = (0..input.count(5)?).map(|_| SecurityChange::decode(input));
                 Ok(Self::SecurityChanged(changes.collect::<Result<_, _>>()?))
             }
-            CONTROLLER_SET => Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? }),
-            BROKER_STATUS_SET => {
-                Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_of(input.u8()?)?))
+            CONTROLLER_SET_TAG => Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? }),
+            BROKER_STATUS_SET_TAG => {
+                Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_from_tag(input.u8()?)?))
             }
-            UNREGISTERED => Ok(Self::Unregistered(input.i32()?)),
-            ASSIGNED => {
+            BROKER_UNREGISTERED_TAG => Ok(Self::Unregistered(input.i32()?)),
+            SHARDS_ASSIGNED_TAG => {
                 let count = input.count(8)?;
                 let owner = |_| Ok((ShardId(input.u32()?), input.i32()?));
                 Ok(Self::Assigned((0..count).map(owner).collect::<Result<_, Corrupt>>()?))
             }
-            SERVING => Ok(Self::Serving(ShardId(input.u32()?), Epoch(input.u32()?))),
-            REPLICAS => {
+            SHARD_SERVING_TAG => Ok(Self::Serving(ShardId(input.u32()?), Epoch(input.u32()?))),
+            REPLICAS_SET_TAG => {
                 let shards =
                     (0..input.count(8)?).map(|_| Ok((ShardId(input.u32()?), decode_replicas(input)?)));
                 Ok(Self::ReplicasSet(shards.collect::<Result<_, Corrupt>>()?))
             }
-            REGISTRY => klamm_registry::Change::decode(input).map(Self::Registry),
-            MIRROR => MirrorChange::decode(input).map(|(name, change)| Self::Mirror(name, change)),
-            CONTROLLER_HEARTBEAT => Ok(Self::ControllerHeartbeat),
-            TOPIC_CREATED => decode_topic(input).map(Self::TopicCreated),
-            TOPIC_DELETED => Ok(Self::TopicDeleted(TopicId(input.array()?))),
-            PARTITIONS_ADDED => Ok(Self::PartitionsAdded {
+            REGISTRY_CHANGED_TAG => klamm_registry::Change::decode(input).map(Self::Registry),
+            MIRROR_CHANGED_TAG => MirrorChange::decode(input).map(|(name, change)| Self::Mirror(name, change)),
+            CONTROLLER_HEARTBEAT_TAG => Ok(Self::ControllerHeartbeat),
+            TOPIC_CREATED_TAG => decode_topic(input).map(Self::TopicCreated),
+            TOPIC_DELETED_TAG => Ok(Self::TopicDeleted(TopicId(input.array()?))),
+            PARTITIONS_ADDED_TAG => Ok(Self::PartitionsAdded {
                 topic: TopicId(input.array()?),
                 partitions: decode_partitions(input)?,
             }),
-            tag @ (CONFIGS_SET | CLASS_AND_CONFIGS_SET) => Ok(Self::ConfigsSet {
+            tag @ (CONFIGS_SET_TAG | CLASS_AND_CONFIGS_SET_TAG) => Ok(Self::ConfigsSet {
                 topic: TopicId(input.array()?),
-                class: if tag == CONFIGS_SET { None } else { Some(decode_class(input)?) },
+                class: if tag == CONFIGS_SET_TAG { None } else { Some(decode_class(input)?) },
                 configs: decode_configs(input)?,
             }),
-            TOPIC_FORKED => {
+            TOPIC_FORKED_TAG => {
                 let (topic, source) = (decode_topic(input)?, TopicId(input.array()?));
                 let count = input.count(8)?;
                 let end_offsets = (0..count).map(|_| input.i64()).collect::<Result<_, Corrupt>>()?;
                 Ok(Self::TopicForked { topic, source, end_offsets })
             }
-            PARTITIONS_PLACED => {
+            PARTITIONS_PLACED_TAG => {
                 let (topic, count) = (TopicId(input.array()?), input.count(8)?);
                 let placement = |_| Ok((input.i32()?, ShardId(input.u32()?)));
                 Ok(Self::PartitionsPlaced {
@@ -519,23 +519,23 @@ impl Record for ClusterRecord {
                     placements: (0..count).map(placement).collect::<Result<_, Corrupt>>()?,
                 })
             }
-            PINNED => pins::decode(input).map(Self::Pinned),
-            REPLICAS_ORDERED => replica_order::decode(input).map(Self::ReplicasOrdered),
-            MOVE_ATTEMPT_STARTED => Ok(Self::MoveAttemptStarted(PartitionId::from_bytes(input.array()?))),
-            MOVED => Ok(Self::Moved {
+            SHARDS_PINNED_TAG => pins::decode(input).map(Self::Pinned),
+            REPLICAS_ORDERED_TAG => replica_order::decode(input).map(Self::ReplicasOrdered),
+            MOVE_ATTEMPT_STARTED_TAG => Ok(Self::MoveAttemptStarted(PartitionId::from_bytes(input.array()?))),
+            PARTITION_MOVED_TAG => Ok(Self::Moved {
                 partition: PartitionId::from_bytes(input.array()?),
                 reserved_end: input.i64()?,
                 leader_epoch: Epoch(input.u32()?),
             }),
-            CONFIGURED => {
+            CONFIGURED_TAG => {
                 Ok(Self::Configured { owner: ConfigOwner::decode(input)?, configs: decode_configs(input)? })
             }
-            PRODUCER_IDS => Ok(Self::ProducerIdsReserved(input.i64()?)),
-            OFFSETS => Ok(Self::OffsetsReserved {
+            PRODUCER_IDS_RESERVED_TAG => Ok(Self::ProducerIdsReserved(input.i64()?)),
+            OFFSETS_RESERVED_TAG => Ok(Self::OffsetsReserved {
                 partition: PartitionId::from_bytes(input.array()?),
                 end: input.i64()?,
             }),
-            EFFECT_DONE => Ok(Self::EffectDone { sequence: input.u64()? }),
+            EFFECT_DONE_TAG => Ok(Self::EffectDone { sequence: input.u64()? }),
             _ => Err(Corrupt::Unknown("an unknown kind of cluster record")),
         }
     }

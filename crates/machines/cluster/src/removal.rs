@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A margin added to a lost shard's epoch, to cover takeovers that were never reported to shard 0.
-const EPOCH_MARGIN: u32 = 1000;
+const LOST_SHARD_EPOCH_MARGIN: u32 = 1000;
 
 impl Cluster {
     /// Returns the ids of the removed shards.
@@ -40,7 +40,7 @@ impl Cluster {
         }
         // Skip topics of other pools: they are misplaced in this shard, so they move anyway.
         for topic in self.topics.values().filter(|topic| topic.pool() == pool) {
-            let mut indexes = self.indexes_in(topic.id, id);
+            let mut indexes = self.partition_indexes_in_shard(topic.id, id);
             indexes.retain(|index| self.move_of(PartitionId { topic: topic.id, index: *index }).is_none());
             indexes.truncate(PLACEMENTS_PER_RECORD_MAX);
             if !indexes.is_empty() {
@@ -56,12 +56,12 @@ impl Cluster {
     }
 
     /// Returns the indexes of a topic's partitions that are in a shard.
-    fn indexes_in(&self, topic: TopicId, shard: ShardId) -> Vec<i32> {
+    fn partition_indexes_in_shard(&self, topic: TopicId, shard: ShardId) -> Vec<i32> {
         let partitions = (0i32..).zip(&self.topics[&topic].partitions);
         partitions.filter(|(_, partition)| partition.shard == shard).map(|(index, _)| index).collect()
     }
 
-    pub(crate) fn decide_removal(&self, id: ShardId, is_lost: bool) -> Decision<ClusterRecord, Reply> {
+    pub(crate) fn decide_shard_removal(&self, id: ShardId, is_lost: bool) -> Decision<ClusterRecord, Reply> {
         let removed =
             |successor| Decision::record(ClusterRecord::ShardRemoved { shard: id, successor }, Reply::Done);
         match self.shard(id).filter(|_| id.is_single()) {
@@ -72,7 +72,7 @@ impl Cluster {
                 let home = self
                     .live_brokers_from(holder.saturating_add(1))
                     .find(|broker| self.accepts_shards(*broker));
-                match home.and_then(|home| self.unused_homed_id(1, home)) {
+                match home.and_then(|home| self.unused_homed_shard_id(1, home)) {
                     Some(successor) => removed(Some(successor)),
                     None => Decision::reply(Reply::Done),
                 }
@@ -81,7 +81,7 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn replay_removal(&mut self, id: ShardId, successor: Option<ShardId>) {
+    pub(crate) fn replay_shard_removal(&mut self, id: ShardId, successor: Option<ShardId>) {
         let Some(shard) = self.shard(id) else { return };
         self.cancel_moves(id);
         let obsolete = self.outbox().filter(|(_, effect)| effect.shard == id);
@@ -92,7 +92,7 @@ impl Cluster {
         let mut floor = Epoch(0);
         if let Some(successor) = successor {
             let lead = self.epoch_leads.values().copied().max().unwrap_or_default();
-            floor = Epoch(self.epoch_floor().max(shard.epoch).0 + lead + EPOCH_MARGIN);
+            floor = Epoch(self.epoch_floor().max(shard.epoch).0 + lead + LOST_SHARD_EPOCH_MARGIN);
             self.shards.insert(successor, Shard::new(shard.role));
             let topics: Vec<TopicId> = self.topics.keys().copied().collect();
             for topic in topics {
@@ -124,7 +124,7 @@ impl Cluster {
 
     /// Recreates a topic's partitions of a lost shard in the successor shard, starting at offset 0.
     fn recreate_partitions(&mut self, topic: TopicId, lost: ShardId, successor: ShardId) {
-        let indexes = self.indexes_in(topic, lost);
+        let indexes = self.partition_indexes_in_shard(topic, lost);
         if indexes.is_empty() {
             return;
         }
@@ -132,7 +132,7 @@ impl Cluster {
             let existing = self.topics.get_mut(&topic).expect("it has these partitions");
             Arc::make_mut(existing).partitions[index as usize].shard = successor;
             self.set_epoch_lead(PartitionId { topic, index }, 0);
-            self.increment_partitions(successor);
+            self.increment_partition_count(successor);
         }
         let partitions = indexes.into_iter().map(|index| (index, 0, Offset::MAX)).collect();
         self.enqueue_effect(Effect { shard: successor, topic, kind: EffectKind::Create(partitions) });

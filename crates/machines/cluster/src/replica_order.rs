@@ -10,10 +10,10 @@ use crate::{Cluster, ClusterRecord, Reply};
 pub(crate) type ReplicaOrders = Vec<(PartitionId, Vec<BrokerId>)>;
 
 /// The bytes that [`encode`] writes for one partition, without its brokers.
-const PARTITION_BYTES: usize = 24;
+const ENCODED_PARTITION_BYTES: usize = 24;
 
 pub(crate) fn space_bytes(orders: &[(PartitionId, Vec<BrokerId>)]) -> u64 {
-    64 + orders.iter().map(|(_, brokers)| (PARTITION_BYTES + 4 * brokers.len()) as u64).sum::<u64>()
+    64 + orders.iter().map(|(_, brokers)| (ENCODED_PARTITION_BYTES + 4 * brokers.len()) as u64).sum::<u64>()
 }
 
 pub(crate) fn encode(out: &mut PayloadWriter, orders: &[(PartitionId, Vec<BrokerId>)]) {
@@ -25,7 +25,7 @@ pub(crate) fn encode(out: &mut PayloadWriter, orders: &[(PartitionId, Vec<Broker
 }
 
 pub(crate) fn decode(input: &mut PayloadReader) -> Result<ReplicaOrders, Corrupt> {
-    let count = input.count(PARTITION_BYTES)?;
+    let count = input.count(ENCODED_PARTITION_BYTES)?;
     (0..count).map(|_| Ok((PartitionId::from_bytes(input.array()?), decode_brokers(input)?))).collect()
 }
 

@@ -14,20 +14,20 @@ use klamm_security::{
 
 use crate::{Cluster, ClusterRecord, Reply};
 
-const ACL_ADDED: u8 = 1;
-const ACL_REMOVED: u8 = 2;
-const CREDENTIAL_SET: u8 = 3;
-const CREDENTIAL_REMOVED: u8 = 4;
-const QUOTA_SET: u8 = 5;
-const TOKEN_SET: u8 = 6;
-const TOKEN_REMOVED: u8 = 7;
-const TOKEN_RENEWED: u8 = 8;
+const ACL_ADDED_TAG: u8 = 1;
+const ACL_REMOVED_TAG: u8 = 2;
+const CREDENTIAL_SET_TAG: u8 = 3;
+const CREDENTIAL_REMOVED_TAG: u8 = 4;
+const QUOTA_SET_TAG: u8 = 5;
+const TOKEN_SET_TAG: u8 = 6;
+const TOKEN_REMOVED_TAG: u8 = 7;
+const TOKEN_RENEWED_TAG: u8 = 8;
 /// Since format level 3.
-const MEMBER_ADDED: u8 = 9;
+const ROLE_MEMBER_ADDED_TAG: u8 = 9;
 /// Since format level 3.
-const MEMBER_REMOVED: u8 = 10;
+const ROLE_MEMBER_REMOVED_TAG: u8 = 10;
 /// Since format level 3.
-const SESSION_ENDED: u8 = 11;
+const SESSION_ENDED_TAG: u8 = 11;
 
 /// A change to users' permissions, quotas, credentials or sessions.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,9 +89,9 @@ pub enum SecurityChange {
 
 /// The SCRAM credentials, by user and mechanism.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Users(OrdMap<(Arc<str>, Mechanism), Arc<Credential>>);
+pub(crate) struct ScramCredentials(OrdMap<(Arc<str>, Mechanism), Arc<Credential>>);
 
-fn mechanism_of(code: u8) -> Result<Mechanism, Corrupt> {
+fn mechanism_from_code(code: u8) -> Result<Mechanism, Corrupt> {
     i8::try_from(code).ok().and_then(Mechanism::of).ok_or(Corrupt::Unknown("an unknown SCRAM mechanism"))
 }
 
@@ -160,15 +160,15 @@ impl SecurityChange {
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::AddAcl(acl) => {
-                out.u8(ACL_ADDED);
+                out.u8(ACL_ADDED_TAG);
                 encode_acl(out, acl);
             }
             Self::RemoveAcl(acl) => {
-                out.u8(ACL_REMOVED);
+                out.u8(ACL_REMOVED_TAG);
                 encode_acl(out, acl);
             }
             Self::SetCredential { user, mechanism, credential } => {
-                out.u8(CREDENTIAL_SET);
+                out.u8(CREDENTIAL_SET_TAG);
                 out.bytes(user.as_bytes());
                 out.u8(mechanism.code().unsigned_abs());
                 out.u32(credential.iterations.get());
@@ -177,12 +177,12 @@ impl SecurityChange {
                     .for_each(|bytes| out.bytes(bytes));
             }
             Self::RemoveCredential { user, mechanism } => {
-                out.u8(CREDENTIAL_REMOVED);
+                out.u8(CREDENTIAL_REMOVED_TAG);
                 out.bytes(user.as_bytes());
                 out.u8(mechanism.code().unsigned_abs());
             }
             Self::SetToken(token) => {
-                out.u8(TOKEN_SET);
+                out.u8(TOKEN_SET_TAG);
                 [&token.id, &token.owner, &token.requester]
                     .iter()
                     .for_each(|text| out.bytes(text.as_bytes()));
@@ -191,35 +191,35 @@ impl SecurityChange {
                 [token.issued_ms, token.expires_ms, token.max_expires_ms].iter().for_each(|ms| out.i64(*ms));
             }
             Self::RenewToken { id, expires_ms } => {
-                out.u8(TOKEN_RENEWED);
+                out.u8(TOKEN_RENEWED_TAG);
                 out.bytes(id.as_bytes());
                 out.i64(*expires_ms);
             }
             Self::RemoveToken(id) => {
-                out.u8(TOKEN_REMOVED);
+                out.u8(TOKEN_REMOVED_TAG);
                 out.bytes(id.as_bytes());
             }
             Self::SetQuota { owner, quota, rate } => {
-                out.u8(QUOTA_SET);
+                out.u8(QUOTA_SET_TAG);
                 match &owner.address {
                     Some(address) => {
-                        out.u8(ADDRESS_OWNER);
-                        encode_name(out, Some(address));
+                        out.u8(IP_QUOTA_OWNER_TAG);
+                        encode_quota_entity_name(out, Some(address));
                     }
                     None => {
-                        encode_name(out, owner.user.as_ref());
-                        encode_name(out, owner.client.as_ref());
+                        encode_quota_entity_name(out, owner.user.as_ref());
+                        encode_quota_entity_name(out, owner.client.as_ref());
                     }
                 }
                 out.bytes(quota.name().as_bytes());
                 out.u8(rate.is_some().into());
                 out.u64(rate.map_or(0.0, Rate::get).to_bits());
             }
-            Self::AddMember(membership) => encode_membership(out, MEMBER_ADDED, membership),
-            Self::RemoveMember(membership) => encode_membership(out, MEMBER_REMOVED, membership),
+            Self::AddMember(membership) => encode_membership(out, ROLE_MEMBER_ADDED_TAG, membership),
+            Self::RemoveMember(membership) => encode_membership(out, ROLE_MEMBER_REMOVED_TAG, membership),
             Self::EndSession { user, id, expired_before_ms } => {
                 use_format_level(FormatLevel::SHARED_SESSIONS);
-                out.u8(SESSION_ENDED);
+                out.u8(SESSION_ENDED_TAG);
                 out.bytes(user.as_bytes());
                 out.i64(id.issued_ms);
                 out.u64(id.nonce);
@@ -230,10 +230,10 @@ impl SecurityChange {
 
     pub(crate) fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            ACL_ADDED => decode_acl(input).map(Self::AddAcl),
-            ACL_REMOVED => decode_acl(input).map(Self::RemoveAcl),
-            CREDENTIAL_SET => {
-                let (user, mechanism) = (input.text()?, mechanism_of(input.u8()?)?);
+            ACL_ADDED_TAG => decode_acl(input).map(Self::AddAcl),
+            ACL_REMOVED_TAG => decode_acl(input).map(Self::RemoveAcl),
+            CREDENTIAL_SET_TAG => {
+                let (user, mechanism) = (input.text()?, mechanism_from_code(input.u8()?)?);
                 let iterations = NonZeroU32::new(input.u32()?)
                     .ok_or(Corrupt::Malformed("a password without iterations"))?;
                 let (salt, stored_key, server_key) =
@@ -241,10 +241,10 @@ impl SecurityChange {
                 let credential = Credential { salt, iterations, stored_key, server_key };
                 Ok(Self::SetCredential { user, mechanism, credential })
             }
-            CREDENTIAL_REMOVED => {
-                Ok(Self::RemoveCredential { user: input.text()?, mechanism: mechanism_of(input.u8()?)? })
+            CREDENTIAL_REMOVED_TAG => {
+                Ok(Self::RemoveCredential { user: input.text()?, mechanism: mechanism_from_code(input.u8()?)? })
             }
-            TOKEN_SET => {
+            TOKEN_SET_TAG => {
                 let (id, owner, requester) = (input.text()?, input.text()?, input.text()?);
                 let renewers = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
                 let (issued_ms, expires_ms, max_expires_ms) = (input.i64()?, input.i64()?, input.i64()?);
@@ -252,14 +252,14 @@ impl SecurityChange {
                     DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_expires_ms };
                 Ok(Self::SetToken(token))
             }
-            TOKEN_RENEWED => Ok(Self::RenewToken { id: input.text()?, expires_ms: input.i64()? }),
-            TOKEN_REMOVED => input.text().map(Self::RemoveToken),
-            QUOTA_SET => {
+            TOKEN_RENEWED_TAG => Ok(Self::RenewToken { id: input.text()?, expires_ms: input.i64()? }),
+            TOKEN_REMOVED_TAG => input.text().map(Self::RemoveToken),
+            QUOTA_SET_TAG => {
                 let owner = match input.u8()? {
-                    ADDRESS_OWNER => QuotaOwner { address: decode_name(input)?, ..QuotaOwner::default() },
+                    IP_QUOTA_OWNER_TAG => QuotaOwner { address: decode_quota_entity_name(input)?, ..QuotaOwner::default() },
                     kind => QuotaOwner {
-                        user: decode_named(kind, input)?,
-                        client: decode_name(input)?,
+                        user: decode_entity_name_of_kind(kind, input)?,
+                        client: decode_quota_entity_name(input)?,
                         address: None,
                     },
                 };
@@ -268,9 +268,9 @@ impl SecurityChange {
                 let rate = rate.ok_or(Corrupt::Malformed("a quota that is not a number"))?;
                 Ok(Self::SetQuota { owner, quota, rate: is_set.then_some(rate) })
             }
-            MEMBER_ADDED => decode_membership(input).map(Self::AddMember),
-            MEMBER_REMOVED => decode_membership(input).map(Self::RemoveMember),
-            SESSION_ENDED => Ok(Self::EndSession {
+            ROLE_MEMBER_ADDED_TAG => decode_membership(input).map(Self::AddMember),
+            ROLE_MEMBER_REMOVED_TAG => decode_membership(input).map(Self::RemoveMember),
+            SESSION_ENDED_TAG => Ok(Self::EndSession {
                 user: input.text()?,
                 id: SessionId { issued_ms: input.i64()?, nonce: input.u64()? },
                 expired_before_ms: input.i64()?,
@@ -292,9 +292,9 @@ fn decode_membership(input: &mut PayloadReader) -> Result<Membership, Corrupt> {
 }
 
 /// The first byte of a quota owner that is an IP address. For other owners, this byte is the tag of the user's name.
-const ADDRESS_OWNER: u8 = 3;
+const IP_QUOTA_OWNER_TAG: u8 = 3;
 
-fn encode_name(out: &mut PayloadWriter, name: Option<&Named>) {
+fn encode_quota_entity_name(out: &mut PayloadWriter, name: Option<&Named>) {
     match name {
         None => out.u8(0),
         Some(Named::Default) => out.u8(1),
@@ -305,12 +305,12 @@ fn encode_name(out: &mut PayloadWriter, name: Option<&Named>) {
     }
 }
 
-fn decode_name(input: &mut PayloadReader) -> Result<Option<Named>, Corrupt> {
+fn decode_quota_entity_name(input: &mut PayloadReader) -> Result<Option<Named>, Corrupt> {
     let kind = input.u8()?;
-    decode_named(kind, input)
+    decode_entity_name_of_kind(kind, input)
 }
 
-fn decode_named(kind: u8, input: &mut PayloadReader) -> Result<Option<Named>, Corrupt> {
+fn decode_entity_name_of_kind(kind: u8, input: &mut PayloadReader) -> Result<Option<Named>, Corrupt> {
     match kind {
         0 => Ok(None),
         1 => Ok(Some(Named::Default)),

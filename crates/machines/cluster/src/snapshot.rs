@@ -1,6 +1,6 @@
 //! The codec of the cluster's snapshots, version 1. A snapshot is a list of key-value pairs: one for the counters, and one for each topic,
 //! effect, pending move, broker and so on. The first byte of a key is its kind, and the first byte of a value is the version. The
-//! `FORGOTTEN` pair exists only if there are producers whose state may have been deleted.
+//! `FORGOTTEN_PRODUCERS_KEY_TAG` pair exists only if there are producers whose state may have been deleted.
 
 use std::sync::Arc;
 
@@ -13,45 +13,45 @@ use crate::{
     SecurityChange, Shard, brokers, format_level, pins, record, replica_order, security,
 };
 
-const VERSION: u8 = 1;
-const COUNTERS: u8 = 0;
-const TOPIC: u8 = 1;
-const EFFECT: u8 = 2;
-const FORGOTTEN: u8 = 3;
-const MOVE: u8 = 4;
-const MEMORY_EPOCH: u8 = 5;
-const BROKER: u8 = 6;
-const OWNER: u8 = 7;
-const CONTROLLER: u8 = 8;
-const EPOCH_LEAD: u8 = 9;
-const HIGHEST_BROKER_ID: u8 = 10;
-const REPLICAS: u8 = 11;
-const ACL: u8 = 12;
-const CREDENTIAL: u8 = 13;
-const LISTENERS: u8 = 14;
-const QUOTA: u8 = 15;
-const CONFIGS: u8 = 16;
-const TOKEN: u8 = 17;
+const VALUE_VERSION: u8 = 1;
+const COUNTERS_KEY_TAG: u8 = 0;
+const TOPIC_KEY_TAG: u8 = 1;
+const EFFECT_KEY_TAG: u8 = 2;
+const FORGOTTEN_PRODUCERS_KEY_TAG: u8 = 3;
+const MOVE_KEY_TAG: u8 = 4;
+const MEMORY_EPOCH_KEY_TAG: u8 = 5;
+const BROKER_KEY_TAG: u8 = 6;
+const SHARD_OWNER_KEY_TAG: u8 = 7;
+const CONTROLLER_KEY_TAG: u8 = 8;
+const EPOCH_LEAD_KEY_TAG: u8 = 9;
+const HIGHEST_BROKER_ID_KEY_TAG: u8 = 10;
+const REPLICAS_KEY_TAG: u8 = 11;
+const ACL_KEY_TAG: u8 = 12;
+const CREDENTIAL_KEY_TAG: u8 = 13;
+const LISTENERS_KEY_TAG: u8 = 14;
+const QUOTA_KEY_TAG: u8 = 15;
+const CONFIGS_KEY_TAG: u8 = 16;
+const TOKEN_KEY_TAG: u8 = 17;
 /// Since format level 2.
-const FORMAT_LEVEL: u8 = 18;
+const FORMAT_LEVEL_KEY_TAG: u8 = 18;
 /// Since format level 2.
-const PINS: u8 = 19;
+const PINS_KEY_TAG: u8 = 19;
 /// Since format level 2.
-const REPLICA_ORDER: u8 = 20;
+const REPLICA_ORDER_KEY_TAG: u8 = 20;
 /// Since format level 2.
-const REMOVED_SHARD: u8 = 21;
+const REMOVED_SHARD_KEY_TAG: u8 = 21;
 /// Since format level 2. The registry's own key and value follow the kind and the version.
-const REGISTRY: u8 = 22;
+const REGISTRY_KEY_TAG: u8 = 22;
 /// Since format level 2.
-const MIRROR: u8 = 23;
+const MIRROR_KEY_TAG: u8 = 23;
 /// Since format level 3.
-const MEMBERSHIP: u8 = 24;
+const ROLE_MEMBERSHIP_KEY_TAG: u8 = 24;
 /// Since format level 3.
-const ENDED_SESSION: u8 = 25;
+const ENDED_SESSION_KEY_TAG: u8 = 25;
 
 fn pair(kind: u8, id: &[u8], write: impl FnOnce(&mut PayloadWriter)) -> SnapshotPair {
     let mut out = PayloadWriter::default();
-    out.u8(VERSION);
+    out.u8(VALUE_VERSION);
     write(&mut out);
     (Bytes::from([&[kind], id].concat()), Bytes::from(out.finish().concat()))
 }
@@ -60,9 +60,9 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     let mut pairs = Vec::new();
     // The format level comes first, so that an earlier release stops before it reads any pair whose layout has changed.
     if cluster.format_level > FormatLevel::FIRST {
-        pairs.push(pair(FORMAT_LEVEL, &[], |out| format_level::encode(out, cluster.format_level)));
+        pairs.push(pair(FORMAT_LEVEL_KEY_TAG, &[], |out| format_level::encode(out, cluster.format_level)));
     }
-    pairs.push(pair(COUNTERS, &[], |out| {
+    pairs.push(pair(COUNTERS_KEY_TAG, &[], |out| {
         out.bytes(cluster.id.as_ref().map_or(&[], |id| &id[..]));
         out.i64(cluster.next_producer_id);
         out.u64(cluster.next_number);
@@ -72,25 +72,25 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         );
     }));
     for (id, topic) in &cluster.topics {
-        pairs.push(pair(TOPIC, &id.0, |out| record::encode_topic(out, topic)));
+        pairs.push(pair(TOPIC_KEY_TAG, &id.0, |out| record::encode_topic(out, topic)));
     }
     for (sequence, effect) in &cluster.outbox {
-        pairs.push(pair(EFFECT, &sequence.to_be_bytes(), |out| encode_effect(out, effect)));
+        pairs.push(pair(EFFECT_KEY_TAG, &sequence.to_be_bytes(), |out| encode_effect(out, effect)));
     }
     if cluster.forgotten_below > 0 {
-        pairs.push(pair(FORGOTTEN, &[], |out| out.i64(cluster.forgotten_below)));
+        pairs.push(pair(FORGOTTEN_PRODUCERS_KEY_TAG, &[], |out| out.i64(cluster.forgotten_below)));
     }
     for (partition, pending) in &cluster.moves {
-        pairs.push(pair(MOVE, &partition.to_bytes(), |out| {
+        pairs.push(pair(MOVE_KEY_TAG, &partition.to_bytes(), |out| {
             out.u32(pending.to.0);
             out.u64(pending.number);
         }));
     }
     if cluster.memory_epoch > Epoch(0) {
-        pairs.push(pair(MEMORY_EPOCH, &[], |out| out.u32(cluster.memory_epoch.0)));
+        pairs.push(pair(MEMORY_EPOCH_KEY_TAG, &[], |out| out.u32(cluster.memory_epoch.0)));
     }
     for (id, broker) in &cluster.brokers {
-        pairs.push(pair(BROKER, &id.to_be_bytes(), |out| {
+        pairs.push(pair(BROKER_KEY_TAG, &id.to_be_bytes(), |out| {
             out.u8(brokers::broker_status_tag(broker.status));
             broker.registration.encode(out);
         }));
@@ -98,42 +98,42 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     for (id, broker) in cluster.brokers.iter().filter(|(_, broker)| !broker.registration.listeners.is_empty())
     {
         let listeners = &broker.registration.listeners;
-        pairs.push(pair(LISTENERS, &id.to_be_bytes(), |out| brokers::encode_listeners(out, listeners)));
+        pairs.push(pair(LISTENERS_KEY_TAG, &id.to_be_bytes(), |out| brokers::encode_listeners(out, listeners)));
     }
     for acl in cluster.acls.iter() {
         let mut key = PayloadWriter::default();
         security::encode_acl(&mut key, acl);
-        pairs.push(pair(ACL, &key.finish().concat(), |_| {}));
+        pairs.push(pair(ACL_KEY_TAG, &key.finish().concat(), |_| {}));
     }
     for (user, mechanism, credential) in cluster.credentials() {
         let key = [&[mechanism.code().unsigned_abs()], user.as_bytes()].concat();
         let (user, credential) = (user.to_string(), credential.as_ref().clone());
         let change = SecurityChange::SetCredential { user, mechanism, credential };
-        pairs.push(pair(CREDENTIAL, &key, |out| change.encode(out)));
+        pairs.push(pair(CREDENTIAL_KEY_TAG, &key, |out| change.encode(out)));
     }
     for (owner, rates) in cluster.quotas.iter() {
         for (quota, rate) in rates {
             let change = SecurityChange::SetQuota { owner: owner.clone(), quota: *quota, rate: Some(*rate) };
             let mut key = PayloadWriter::default();
             change.encode(&mut key);
-            pairs.push(pair(QUOTA, &key.finish().concat(), |_| {}));
+            pairs.push(pair(QUOTA_KEY_TAG, &key.finish().concat(), |_| {}));
         }
     }
     for (id, token) in &cluster.tokens {
         let change = SecurityChange::SetToken(token.as_ref().clone());
-        pairs.push(pair(TOKEN, id.as_bytes(), |out| change.encode(out)));
+        pairs.push(pair(TOKEN_KEY_TAG, id.as_bytes(), |out| change.encode(out)));
     }
     for (owner, configs) in &cluster.configs {
         let mut key = PayloadWriter::default();
         owner.encode(&mut key);
-        pairs.push(pair(CONFIGS, &key.finish().concat(), |out| record::encode_configs(out, configs)));
+        pairs.push(pair(CONFIGS_KEY_TAG, &key.finish().concat(), |out| record::encode_configs(out, configs)));
     }
     if cluster.brokers.keys().next_back().is_none_or(|last| *last < cluster.highest_broker_id) {
-        pairs.push(pair(HIGHEST_BROKER_ID, &[], |out| out.i32(cluster.highest_broker_id)));
+        pairs.push(pair(HIGHEST_BROKER_ID_KEY_TAG, &[], |out| out.i32(cluster.highest_broker_id)));
     }
     for (id, shard) in &cluster.shards {
         if let Some(owner) = shard.owner {
-            pairs.push(pair(OWNER, &id.0.to_be_bytes(), |out| {
+            pairs.push(pair(SHARD_OWNER_KEY_TAG, &id.0.to_be_bytes(), |out| {
                 out.i32(owner);
                 out.u32(shard.epoch.0);
                 out.u32(shard.handovers);
@@ -141,57 +141,57 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         }
     }
     if let (Some(controller), Some(secret)) = (cluster.controller, cluster.secret) {
-        pairs.push(pair(CONTROLLER, &[], |out| {
+        pairs.push(pair(CONTROLLER_KEY_TAG, &[], |out| {
             out.i32(controller);
             out.raw(&secret);
         }));
     }
     for (shard, replicas) in &cluster.replicas {
-        pairs.push(pair(REPLICAS, &shard.0.to_be_bytes(), |out| record::encode_replicas(out, replicas)));
+        pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), |out| record::encode_replicas(out, replicas)));
     }
     if !cluster.pins.is_empty() {
         let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, Some(*broker))).collect();
-        pairs.push(pair(PINS, &[], |out| pins::encode(out, &all)));
+        pairs.push(pair(PINS_KEY_TAG, &[], |out| pins::encode(out, &all)));
     }
     for (partition, brokers) in &cluster.replica_orders {
-        pairs.push(pair(REPLICA_ORDER, &partition.to_bytes(), |out| {
+        pairs.push(pair(REPLICA_ORDER_KEY_TAG, &partition.to_bytes(), |out| {
             replica_order::encode_brokers(out, brokers)
         }));
     }
     for (shard, floor) in &cluster.removed {
         use_format_level(FormatLevel::REPLICATION_FACTORS);
-        pairs.push(pair(REMOVED_SHARD, &shard.0.to_be_bytes(), |out| out.u32(floor.0)));
+        pairs.push(pair(REMOVED_SHARD_KEY_TAG, &shard.0.to_be_bytes(), |out| out.u32(floor.0)));
     }
     for (partition, lead) in &cluster.epoch_leads {
-        pairs.push(pair(EPOCH_LEAD, &partition.to_bytes(), |out| out.u32(*lead)));
+        pairs.push(pair(EPOCH_LEAD_KEY_TAG, &partition.to_bytes(), |out| out.u32(*lead)));
     }
     for (key, value) in cluster.registry.snapshot() {
         use_format_level(FormatLevel::SCHEMA_REGISTRY);
-        pairs.push(([&[REGISTRY], &key[..]].concat().into(), [&[VERSION], &value[..]].concat().into()));
+        pairs.push(([&[REGISTRY_KEY_TAG], &key[..]].concat().into(), [&[VALUE_VERSION], &value[..]].concat().into()));
     }
     for (name, mirror) in &cluster.mirrors {
         for (key, change) in mirror.changes() {
-            pairs.push(pair(MIRROR, &[name.as_bytes(), &[0], &key].concat(), |out| change.encode(name, out)));
+            pairs.push(pair(MIRROR_KEY_TAG, &[name.as_bytes(), &[0], &key].concat(), |out| change.encode(name, out)));
         }
     }
     for membership in cluster.roles.iter() {
-        pairs.push(pair(MEMBERSHIP, &SecurityChange::AddMember(membership).to_bytes(), |_| {}));
+        pairs.push(pair(ROLE_MEMBERSHIP_KEY_TAG, &SecurityChange::AddMember(membership).to_bytes(), |_| {}));
     }
     for (user, id) in cluster.ended_sessions.iter() {
         let change = SecurityChange::EndSession { user: user.to_owned(), id, expired_before_ms: i64::MIN };
-        pairs.push(pair(ENDED_SESSION, &change.to_bytes(), |_| {}));
+        pairs.push(pair(ENDED_SESSION_KEY_TAG, &change.to_bytes(), |_| {}));
     }
     pairs
 }
 
 pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
-    if input.u8()? != VERSION {
+    if input.u8()? != VALUE_VERSION {
         return Err(Corrupt::Unknown("a cluster snapshot of an unknown version"));
     }
     match key.u8()? {
-        FORMAT_LEVEL => cluster.format_level = format_level::decode(&mut input)?,
-        COUNTERS => {
+        FORMAT_LEVEL_KEY_TAG => cluster.format_level = format_level::decode(&mut input)?,
+        COUNTERS_KEY_TAG => {
             let id = input.bytes()?;
             cluster.id = if id.is_empty() { None } else { Some(PayloadReader::new(id).array()?) };
             cluster.next_producer_id = input.i64()?;
@@ -200,14 +200,14 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
                 cluster.shards.entry(id).or_insert(Shard::new(role)).role = role;
             }
         }
-        TOPIC => {
+        TOPIC_KEY_TAG => {
             let topic = record::decode_topic(&mut input)?;
             if cluster.names.contains_key(&topic.name) || cluster.topics.contains_key(&topic.id) {
                 return Err(Corrupt::Duplicate("a duplicate topic in a cluster snapshot"));
             }
             cluster.insert_topic(topic);
         }
-        MOVE => {
+        MOVE_KEY_TAG => {
             let partition = PartitionId::from_bytes(key.array()?);
             if cluster.partition(partition).is_none() {
                 return Err(Corrupt::MissingReferent("a move of an unknown partition"));
@@ -216,75 +216,75 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
             cluster.start_move(partition, PartitionMove { to, number });
             cluster.update_misplaced_for_partition(partition);
         }
-        MEMORY_EPOCH => cluster.memory_epoch = Epoch(input.u32()?),
-        BROKER => {
-            let status = brokers::broker_status_of(input.u8()?)?;
+        MEMORY_EPOCH_KEY_TAG => cluster.memory_epoch = Epoch(input.u32()?),
+        BROKER_KEY_TAG => {
+            let status = brokers::broker_status_from_tag(input.u8()?)?;
             let registration = Registration::decode(&mut input)?;
             cluster.highest_broker_id = cluster.highest_broker_id.max(registration.id);
             cluster.brokers.insert(registration.id, Arc::new(Broker { registration, status }));
         }
-        LISTENERS => {
+        LISTENERS_KEY_TAG => {
             let broker = cluster.brokers.get_mut(&key.i32()?);
             let broker = broker.ok_or(Corrupt::MissingReferent("listeners of an unknown broker"))?;
             Arc::make_mut(broker).registration.listeners = brokers::decode_listeners(&mut input)?;
         }
-        ACL => cluster.acls.add(security::decode_acl(&mut key)?),
-        QUOTA => match SecurityChange::decode(&mut key)? {
+        ACL_KEY_TAG => cluster.acls.add(security::decode_acl(&mut key)?),
+        QUOTA_KEY_TAG => match SecurityChange::decode(&mut key)? {
             change @ SecurityChange::SetQuota { .. } => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a quota")),
         },
-        CONFIGS => {
+        CONFIGS_KEY_TAG => {
             let owner = ConfigOwner::decode(&mut key)?;
             cluster.configs.insert(owner, Arc::new(record::decode_configs(&mut input)?));
         }
-        TOKEN => match SecurityChange::decode(&mut input)? {
+        TOKEN_KEY_TAG => match SecurityChange::decode(&mut input)? {
             change @ SecurityChange::SetToken(_) => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a delegation token")),
         },
-        CREDENTIAL => match SecurityChange::decode(&mut input)? {
+        CREDENTIAL_KEY_TAG => match SecurityChange::decode(&mut input)? {
             change @ SecurityChange::SetCredential { .. } => cluster.replay_security(&change),
             _ => return Err(Corrupt::Malformed("a change instead of a password")),
         },
-        OWNER => {
+        SHARD_OWNER_KEY_TAG => {
             let shard = cluster.shards.get_mut(&ShardId(key.u32()?));
             let shard = shard.ok_or(Corrupt::MissingReferent("an owner of an unknown shard"))?;
             (shard.owner, shard.epoch) = (Some(input.i32()?), Epoch(input.u32()?));
             shard.handovers = input.u32()?;
         }
-        CONTROLLER => {
+        CONTROLLER_KEY_TAG => {
             (cluster.controller, cluster.secret) = (Some(input.i32()?), Some(input.array()?));
         }
-        EPOCH_LEAD => {
+        EPOCH_LEAD_KEY_TAG => {
             cluster.epoch_leads.insert(PartitionId::from_bytes(key.array()?), input.u32()?);
         }
-        REPLICAS => {
+        REPLICAS_KEY_TAG => {
             let (shard, replicas) = (ShardId(key.u32()?), record::decode_replicas(&mut input)?);
             cluster.replicas.insert(shard, replicas.into());
         }
-        PINS => cluster.replay_pins(&pins::decode(&mut input)?),
-        REPLICA_ORDER => {
+        PINS_KEY_TAG => cluster.replay_pins(&pins::decode(&mut input)?),
+        REPLICA_ORDER_KEY_TAG => {
             let partition = PartitionId::from_bytes(key.array()?);
             cluster.replica_orders.insert(partition, replica_order::decode_brokers(&mut input)?.into());
         }
-        REMOVED_SHARD => {
+        REMOVED_SHARD_KEY_TAG => {
             cluster.removed.insert(ShardId(key.u32()?), Epoch(input.u32()?));
         }
-        REGISTRY => cluster.registry.restore(key.take(key.remaining())?, input.take(input.remaining())?)?,
-        MIRROR => {
+        REGISTRY_KEY_TAG => cluster.registry.restore(key.take(key.remaining())?, input.take(input.remaining())?)?,
+        MIRROR_KEY_TAG => {
             let (name, change) = MirrorChange::decode(&mut input)?;
             cluster.replay_mirror(&name, &change);
         }
-        MEMBERSHIP => match SecurityChange::decode(&mut key)? {
+        ROLE_MEMBERSHIP_KEY_TAG => match SecurityChange::decode(&mut key)? {
             SecurityChange::AddMember(membership) => cluster.roles.add(&membership),
             _ => return Err(Corrupt::Malformed("a change instead of a role's member")),
         },
-        ENDED_SESSION => match SecurityChange::decode(&mut key)? {
+        ENDED_SESSION_KEY_TAG => match SecurityChange::decode(&mut key)? {
             SecurityChange::EndSession { user, id, .. } => cluster.ended_sessions.insert(&user, id),
             _ => return Err(Corrupt::Malformed("a change instead of an ended session")),
         },
-        HIGHEST_BROKER_ID => cluster.highest_broker_id = input.i32()?,
-        FORGOTTEN => cluster.forgotten_below = input.i64()?,
-        EFFECT => {
+        HIGHEST_BROKER_ID_KEY_TAG => cluster.highest_broker_id = input.i32()?,
+        FORGOTTEN_PRODUCERS_KEY_TAG => cluster.forgotten_below = input.i64()?,
+        EFFECT_KEY_TAG => {
             cluster.outbox.insert(key.u64()?, Arc::new(decode_effect(&mut input)?));
         }
         _ => return Err(Corrupt::Unknown("an unknown kind of cluster snapshot")),

@@ -12,7 +12,7 @@ use klamm_model::{
 use klamm_registry::Registry;
 use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
-use crate::{Broker, ConfigOwner, Mirror, PartitionMove, security::Users, snapshot, topic_config::Configs};
+use crate::{Broker, ConfigOwner, Mirror, PartitionMove, security::ScramCredentials, snapshot, topic_config::Configs};
 
 /// The kind of state that a shard holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,7 +169,7 @@ pub struct Cluster {
     /// The replicas of partitions, in the order that their last reassignment listed them.
     pub(crate) replica_orders: OrdMap<PartitionId, Arc<[BrokerId]>>,
     pub(crate) acls: Acls,
-    pub(crate) users: Users,
+    pub(crate) users: ScramCredentials,
     pub(crate) roles: Roles,
     pub(crate) ended_sessions: EndedSessions,
     pub(crate) quotas: Quotas,

@@ -35,8 +35,8 @@ pub(crate) fn list(value: &str) -> Vec<&str> {
     form::items(value).into_iter().filter(|item| !item.is_empty()).collect()
 }
 
-const COMPACTION_LAG_MIN: &str = "min.compaction.lag.ms";
-const COMPACTION_LAG_MAX: &str = "max.compaction.lag.ms";
+const MIN_COMPACTION_LAG_CONFIG: &str = "min.compaction.lag.ms";
+const MAX_COMPACTION_LAG_CONFIG: &str = "max.compaction.lag.ms";
 
 /// The reason that a set of configurations is rejected. Where Kafka has the same check, the message is Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ pub enum InvalidConfigs {
     TieredStorage,
     /// The minimum compaction lag exceeds the maximum.
     #[error(
-        "conflict topic config setting {COMPACTION_LAG_MIN} ({min_ms}) > {COMPACTION_LAG_MAX} ({max_ms})"
+        "conflict topic config setting {MIN_COMPACTION_LAG_CONFIG} ({min_ms}) > {MAX_COMPACTION_LAG_CONFIG} ({max_ms})"
     )]
     CompactionLags {
         /// The value of `min.compaction.lag.ms`.
@@ -96,7 +96,7 @@ pub fn check(configs: &Configs) -> Result<Configs, InvalidConfigs> {
         return Err(InvalidConfigs::TieredStorage);
     }
     let number = |name: &str| canonical.get(name).and_then(|value| value.parse::<i64>().ok());
-    if let (Some(min_ms), Some(max_ms)) = (number(COMPACTION_LAG_MIN), number(COMPACTION_LAG_MAX))
+    if let (Some(min_ms), Some(max_ms)) = (number(MIN_COMPACTION_LAG_CONFIG), number(MAX_COMPACTION_LAG_CONFIG))
         && min_ms > max_ms
     {
         return Err(InvalidConfigs::CompactionLags { min_ms, max_ms });

@@ -224,7 +224,7 @@ async fn advance(
         None => false,
     };
     if follower.next() != before {
-        follower.machine().check_support(&common.registration).map_err(FatalError::Unsupported)?;
+        follower.machine().check_level_support(&common.registration).map_err(FatalError::Unsupported)?;
         common.local_shards.image.publish(Arc::new(follower.machine().clone()));
     }
     Ok(is_read)
@@ -258,7 +258,7 @@ async fn take_over_metadata_shard(
         };
     }
     let image = common.local_shards.image.load();
-    if let Err(unsupported) = image.check_support(&common.registration) {
+    if let Err(unsupported) = image.check_level_support(&common.registration) {
         cluster.stop().await;
         return Err(FatalError::Unsupported(unsupported));
     }

@@ -228,7 +228,7 @@ async fn find_controller(
     loop {
         let (seen, cluster) = (follower.next(), follower.machine());
         // Check this before anything is written, because a takeover would depose the controller.
-        cluster.check_support(&registration).map_err(LoadError::Unsupported)?;
+        cluster.check_level_support(&registration).map_err(LoadError::Unsupported)?;
         let controller = cluster.controller().and_then(|id| cluster.broker(id));
         let nobody = |incarnation| {
             Ok(ControllerSearch::NotFound { last: PreviousController { incarnation, seen: Some(seen) } })
@@ -345,7 +345,7 @@ async fn become_controller(
         _ => ShardError::NotServing.into(),
     })?;
     let known = image.load();
-    if let Err(unsupported) = known.check_support(registration) {
+    if let Err(unsupported) = known.check_level_support(registration) {
         cluster.stop().await;
         return Err(LoadError::Unsupported(unsupported).into());
     }

@@ -490,7 +490,7 @@ async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
         let store = common.stores.meta(ShardId::CLUSTER).await?;
         match Follower::<Cluster>::load(store).await {
             Ok(follower) => {
-                follower.machine().check_support(&common.registration).map_err(FatalError::Unsupported)?;
+                follower.machine().check_level_support(&common.registration).map_err(FatalError::Unsupported)?;
                 return Ok(follower);
             }
             Err(error) if error.is_newer() => return Err(FatalError::Unreadable(error)),

@@ -66,7 +66,7 @@ impl Settings {
             }
             // Each command adds one shard.
             commands.extend(
-                (cluster.shards_for(*class).count()..wanted).map(|_| Command::EnsureShards(*class, wanted)),
+                (cluster.unhomed_shards(*class).count()..wanted).map(|_| Command::EnsureShards(*class, wanted)),
             );
         }
         commands.extend(cluster.missing_homed_shards());

@@ -155,7 +155,7 @@ fn initial_report(survivor: &Survivor, shards: &Shards) -> Report {
             report.lost.push(format!("shard {shard}: all of its groups, with their committed offsets; their names are not on this disk"));
         }
     }
-    if cluster.shard_for(StorageClass::Tiered).is_some() {
+    if cluster.first_unhomed_shard(StorageClass::Tiered).is_some() {
         report.at_risk.push(
             "tiered topics: the broker deletes the objects that this disk does not know, and misses those that were merged without it; \
              copy the bucket before it starts"

@@ -224,7 +224,7 @@ impl SurveyedShards {
                 }
             }
         }
-        let mut ids: Vec<_> = cluster.shards_for(StorageClass::Disk).collect();
+        let mut ids: Vec<_> = cluster.unhomed_shards(StorageClass::Disk).collect();
         if is_behind {
             ids.extend(
                 present.keys().copied().filter(|id| *id != ShardId::CLUSTER && !known.contains_key(id)),

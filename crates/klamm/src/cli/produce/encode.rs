@@ -5,8 +5,8 @@ use klamm_registry_client::{Encoders, SchemaChoice};
 use klamm_schema::Side;
 
 use crate::cli::{
-    CliError, Remote,
-    registry::{RegistryArgs, Sides},
+    CliError, ConnectionArgs,
+    registry::{RegistryArgs, RecordPartsArg},
 };
 
 /// The flags that choose the schemas with which JSON input is encoded.
@@ -14,7 +14,7 @@ use crate::cli::{
 pub(super) struct EncodeArgs {
     /// Encode JSON with a schema of the registry, in Confluent's wire format [without a word: value]
     #[arg(long, value_enum, value_name = "PART", num_args = 0..=1, default_missing_value = "value")]
-    encode: Option<Sides>,
+    encode: Option<RecordPartsArg>,
     /// The subject of the values' schema [default: TOPIC-value]
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
@@ -43,9 +43,9 @@ impl EncodeArgs {
         &self,
         topic: &str,
         has_keys: bool,
-        remote: &Remote,
+        remote: &ConnectionArgs,
     ) -> Result<Encoders, CliError> {
-        let sides = self.encode.map_or(&[][..], Sides::list);
+        let sides = self.encode.map_or(&[][..], RecordPartsArg::list);
         let flags_of = |side| match side {
             Side::Key => (self.key_subject.clone(), self.key_schema_version, self.key_message.clone()),
             Side::Value => (self.subject.clone(), self.schema_version, self.message.clone()),

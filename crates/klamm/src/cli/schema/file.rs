@@ -28,13 +28,13 @@ pub(super) struct SchemaFile {
     #[arg(short = 't', long = "type", value_name = "TYPE")]
     kind: Option<SchemaType>,
     /// A schema that it refers to by this name; may be repeated
-    #[arg(short, long = "reference", value_name = "NAME=SUBJECT:VERSION", value_parser = reference)]
+    #[arg(short, long = "reference", value_name = "NAME=SUBJECT:VERSION", value_parser = parse_reference)]
     references: Vec<Reference>,
 }
 
 /// Parses `NAME=SUBJECT:VERSION`. It splits from the right, because a name may be a URL with a query, and a subject with a context contains
 /// colons.
-fn reference(text: &str) -> Result<Reference, InvalidValue> {
+fn parse_reference(text: &str) -> Result<Reference, InvalidValue> {
     let parts = text.rsplit_once('=').and_then(|(name, rest)| Some((name, rest.rsplit_once(':')?)));
     match parts.map(|(name, (subject, version))| (name, subject, version.parse())) {
         Some((name, subject, Ok(version @ 1..))) if !name.is_empty() && !subject.is_empty() => {
@@ -70,7 +70,7 @@ impl SchemaFile {
         }
         // Normalize line endings, so that a file gives the same schema on every system. No format allows a line break inside a string.
         let schema = text.replace("\r\n", "\n").replace('\r', "\n");
-        let kind = self.kind.or_else(|| kind_of(&self.file, &schema)).ok_or_else(|| {
+        let kind = self.kind.or_else(|| infer_schema_type(&self.file, &schema)).ok_or_else(|| {
             CliError::failed(format!(
                 "{name} has none of the extensions .avsc, .proto and .json; pass --type avro, protobuf or json"
             ))
@@ -97,7 +97,7 @@ impl SchemaFile {
 }
 
 /// The schema type that the file's extension implies, if the extension is known.
-fn kind_of(file: &Path, text: &str) -> Option<SchemaType> {
+fn infer_schema_type(file: &Path, text: &str) -> Option<SchemaType> {
     let is_avro = || {
         let json = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
         json.is_array()

@@ -43,7 +43,7 @@ pub(super) struct ImportArgs {
 pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), CliError> {
     let source = registry::at_url(&args.url, args.source_ca).await?;
     let import = Import::prepare(&source, target).await?;
-    let report = if args.dry_run { import.preview() } else { copy(&import).await? };
+    let report = if args.dry_run { import.preview() } else { run_import(&import).await? };
     let Report { copied, present, deleted, configs, conflicts, failures, notes } = &report;
     match args.list.output {
         OutputFormat::Json => print_json(&json!(report))?,
@@ -70,7 +70,7 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
 }
 
 /// Runs the import. The first signal stops it gracefully, which restores the modes. The second signal stops it immediately.
-async fn copy(import: &Import) -> Result<Report, CliError> {
+async fn run_import(import: &Import) -> Result<Report, CliError> {
     let (mut signals, stop) = (Signals::new()?, AtomicBool::new(false));
     let mut running = pin!(import.run(&stop));
     loop {

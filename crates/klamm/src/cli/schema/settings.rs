@@ -9,13 +9,13 @@ use crate::cli::{
     listing::{OutputArgs, Listing},
 };
 
-const LEVELS: [&str; 7] =
+const COMPATIBILITY_LEVELS: [&str; 7] =
     ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
-const MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
+const REGISTRY_MODES: [&str; 4] = ["READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT"];
 
 /// The arguments that both commands share: the subject or context of the setting, `--unset` and the output format.
 #[derive(Debug, Args)]
-struct Scope {
+struct ScopeArgs {
     /// The subject, or a context as :.NAME: [default: the registry]
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     subject: Option<String>,
@@ -26,7 +26,7 @@ struct Scope {
     list: OutputArgs,
 }
 
-impl Scope {
+impl ScopeArgs {
     /// Fails if the subject looks like a value whose flag was forgotten. Otherwise the command would silently set nothing.
     fn reject_value_as_subject(&self, has_value: bool, values: &[&str], flag: &str) -> Result<(), CliError> {
         match self.subject.as_deref().filter(|_| !has_value && !self.unset) {
@@ -45,11 +45,11 @@ Examples:
   klamm schema config                                      the registry's level
   klamm schema config orders-value --compatibility full
   klamm schema config orders-value --unset                 the registry's level applies again")]
-pub(super) struct LevelArgs {
+pub(super) struct CompatibilityArgs {
     #[command(flatten)]
-    scope: Scope,
+    scope: ScopeArgs,
     /// Set the level
-    #[arg(long = "compatibility", value_name = "LEVEL", value_parser = LEVELS, ignore_case = true)]
+    #[arg(long = "compatibility", value_name = "LEVEL", value_parser = COMPATIBILITY_LEVELS, ignore_case = true)]
     value: Option<String>,
 }
 
@@ -62,22 +62,22 @@ Examples:
   klamm schema mode orders-value --unset")]
 pub(super) struct ModeArgs {
     #[command(flatten)]
-    scope: Scope,
+    scope: ScopeArgs,
     /// Set the mode
-    #[arg(long = "set", value_name = "MODE", value_parser = MODES, ignore_case = true)]
+    #[arg(long = "set", value_name = "MODE", value_parser = REGISTRY_MODES, ignore_case = true)]
     value: Option<String>,
     /// Set IMPORT although there are schemas
     #[arg(long, requires = "value")]
     force: bool,
 }
 
-pub(super) async fn level(args: LevelArgs, api: &Api) -> Result<(), CliError> {
-    args.scope.reject_value_as_subject(args.value.is_some(), &LEVELS, "--compatibility")?;
+pub(super) async fn level(args: CompatibilityArgs, api: &Api) -> Result<(), CliError> {
+    args.scope.reject_value_as_subject(args.value.is_some(), &COMPATIBILITY_LEVELS, "--compatibility")?;
     run(api, (Setting::Config, "compatibility"), &args.scope, args.value, false).await
 }
 
 pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), CliError> {
-    args.scope.reject_value_as_subject(args.value.is_some(), &MODES, "--set")?;
+    args.scope.reject_value_as_subject(args.value.is_some(), &REGISTRY_MODES, "--set")?;
     run(api, (Setting::Mode, "mode"), &args.scope, args.value, args.force).await
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), CliError> {
 async fn run(
     api: &Api,
     (setting, key): (Setting, &'static str),
-    scope: &Scope,
+    scope: &ScopeArgs,
     value: Option<String>,
     force: bool,
 ) -> Result<(), CliError> {

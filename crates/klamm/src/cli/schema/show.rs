@@ -44,7 +44,7 @@ pub(super) struct ShowArgs {
     #[arg(long, value_name = "NUMBER", value_parser = value_parser!(i32).range(1..))]
     version: Option<i32>,
     /// The schema with this id or GUID, instead of a subject's
-    #[arg(long, conflicts_with_all = ["subject", "version"], value_parser = schema_id)]
+    #[arg(long, conflicts_with_all = ["subject", "version"], value_parser = parse_schema_id)]
     id: Option<SchemaId>,
     /// The registry's context of that id [default: the default context]
     #[arg(long, value_name = "NAME", conflicts_with = "subject")]
@@ -53,7 +53,7 @@ pub(super) struct ShowArgs {
     list: OutputArgs,
 }
 
-fn schema_id(text: &str) -> Result<SchemaId, InvalidValue> {
+fn parse_schema_id(text: &str) -> Result<SchemaId, InvalidValue> {
     let id = text.parse().map(SchemaId::Id).or_else(|_| text.parse().map(SchemaId::Guid));
     id.map_err(|_| InvalidValue::SchemaId)
 }

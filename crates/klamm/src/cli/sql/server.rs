@@ -14,9 +14,9 @@ use url::Url;
 use crate::cli::CliError;
 
 /// The name of the header and of the trailer that carry a JSON array of warnings.
-const WARNINGS: &str = "klamm-warnings";
+const WARNINGS_HEADER: &str = "klamm-warnings";
 /// The size limit of an error response. Rows are streamed, and have no limit.
-const ERROR_BYTES_MAX: usize = 64 << 20;
+const ERROR_BODY_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Server {
     pub(super) url: Url,
@@ -48,7 +48,7 @@ impl Server {
         let options = http::Options {
             tls: self.options.tls.clone(),
             proxies: Proxies::from_env(),
-            response_bytes_max: ERROR_BYTES_MAX,
+            response_bytes_max: ERROR_BODY_BYTES_MAX,
             ..http::Options::default()
         };
         let client = Client::new(&Env::os(), options);
@@ -58,11 +58,11 @@ impl Server {
             return Err(self.error_response(response).await);
         }
         // Prefer the trailer, because the header may have fewer warnings. The header is the fallback if a proxy drops the trailer.
-        let mut warnings = response.headers().get(WARNINGS).cloned();
+        let mut warnings = response.headers().get(WARNINGS_HEADER).cloned();
         let mut body = response.into_body();
         while let Some(frame) = body.next_frame().await.map_err(|error| self.failure(error))? {
             out.write_all(frame.data_ref().map_or(&[], |data| data))?;
-            warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS).cloned()).or(warnings);
+            warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS_HEADER).cloned()).or(warnings);
         }
         warnings.map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes())).map_err(|error| {
             CliError::failed(format!("the warnings from {} can't be read: {error}", self.url))

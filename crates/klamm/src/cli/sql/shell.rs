@@ -20,7 +20,7 @@ A statement ends with a semicolon. Tab completes names; Ctrl-C stops a query or 
   .quit        exit
 SHOW GROUPS; SHOW QUERIES; and DESCRIBE name; show more.";
 
-const WORDS: [&str; 26] = [
+const COMPLETION_WORDS: [&str; 26] = [
     "SELECT",
     "FROM",
     "WHERE",
@@ -76,7 +76,7 @@ impl Helper for WordCompleter {}
 pub(super) async fn run(mut runner: StatementRunner) -> Result<(), CliError> {
     let unusable = |error: ReadlineError| CliError::failed(format!("the terminal can't be used: {error}"));
     let mut editor = Editor::<WordCompleter, FileHistory>::new().map_err(unusable)?;
-    let history = history();
+    let history = history_path();
     if let Some(file) = &history {
         // The history file does not exist on the first run.
         let _ = editor.load_history(file);
@@ -87,7 +87,7 @@ pub(super) async fn run(mut runner: StatementRunner) -> Result<(), CliError> {
         if text.is_empty() {
             let tables = runner.first_column("SHOW TABLES").await;
             editor.set_helper(Some(WordCompleter(
-                WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect(),
+                COMPLETION_WORDS.iter().map(|word| (*word).to_owned()).chain(tables).collect(),
             )));
         }
         let prompt = if text.is_empty() { "klamm> " } else { "  ...> " };
@@ -143,7 +143,7 @@ async fn run_dot_command(runner: &mut StatementRunner, line: &str) -> Result<boo
 }
 
 /// Returns the path of the history file, in the XDG state directory.
-fn history() -> Option<PathBuf> {
+fn history_path() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let state = state.or_else(|| std::env::home_dir().map(|home| home.join(".local/state")));
     state.map(|state| state.join("klamm/sql_history"))

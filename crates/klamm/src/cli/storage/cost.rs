@@ -51,21 +51,21 @@ pub(crate) struct CostArgs {
     #[arg(long, default_value = "10MB/s", value_parser = rate)]
     rate: u64,
     /// How long to write
-    #[arg(long = "for", value_name = "TIME", default_value = "1min", value_parser = time)]
+    #[arg(long = "for", value_name = "TIME", default_value = "1min", value_parser = parse_load_duration)]
     time: Duration,
     /// The size of a record
-    #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = record_bytes)]
+    #[arg(long, value_name = "BYTES", default_value = "1000", value_parser = parse_record_bytes)]
     record_bytes: usize,
     #[command(flatten)]
     list: OutputArgs,
 }
 
-fn time(text: &str) -> Result<Duration, InvalidValue> {
+fn parse_load_duration(text: &str) -> Result<Duration, InvalidValue> {
     let millis = number(Kind::Millis { min: 1000, max: 86_400_000 }, text);
     millis.map(Duration::from_millis).ok_or(InvalidValue::LoadDuration)
 }
 
-fn record_bytes(text: &str) -> Result<usize, InvalidValue> {
+fn parse_record_bytes(text: &str) -> Result<usize, InvalidValue> {
     let bytes = number(Kind::Bytes { min: 1, max: 500_000 }, text);
     bytes.map(|bytes| bytes as usize).ok_or(InvalidValue::RecordSize)
 }
@@ -91,7 +91,7 @@ pub(super) async fn run(args: CostArgs) -> Result<(), CliError> {
         }
     };
     progress.clear();
-    show(&costs.map_err(CliError::failed)?, &list)
+    print_costs(&costs.map_err(CliError::failed)?, &list)
 }
 
 /// Scales a value to 1 GiB of records, and rounds it to `digits` decimal places.
@@ -105,7 +105,7 @@ fn rounded(value: f64, digits: i32) -> Option<Number> {
     if digits == 0 { Some((value as u64).into()) } else { Number::from_f64(value) }
 }
 
-fn show(Costs { written, read }: &Costs, list: &OutputArgs) -> Result<(), CliError> {
+fn print_costs(Costs { written, read }: &Costs, list: &OutputArgs) -> Result<(), CliError> {
     let mut requests = Listing::new(&["request", "writing 1 GiB", "MiB sent", "reading 1 GiB", "MiB read"]);
     for (at, request) in Request::ALL.into_iter().enumerate() {
         let [(writes, sent), (reads, got)] = [written, read].map(|part| {

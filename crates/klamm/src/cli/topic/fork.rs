@@ -6,7 +6,7 @@ use super::ForkArgs;
 use crate::cli::{CliError, datetime, listing::print, say::plural};
 
 /// Converts `SOURCE[@OFFSET|@TIME]` to the value of `klamm.fork`, which takes a time in milliseconds.
-fn fork_source(text: &str) -> Result<String, CliError> {
+fn parse_fork_source(text: &str) -> Result<String, CliError> {
     let Some((name, until)) = text.split_once('@') else { return Ok(text.to_owned()) };
     if until.parse::<u64>().is_ok() {
         return Ok(text.to_owned());
@@ -21,7 +21,7 @@ fn fork_source(text: &str) -> Result<String, CliError> {
 
 pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), CliError> {
     let ForkArgs { source: text, name, config: mut configs } = args;
-    configs.push(("klamm.fork".to_owned(), fork_source(&text)?));
+    configs.push(("klamm.fork".to_owned(), parse_fork_source(&text)?));
     client.create_topic(&NewTopic { name: name.clone(), partitions: None, replicas: None, configs }).await?;
     let count = client.topic(&name, false).await?.partitions.len();
     print(&format!("forked {text}: topic {name} has {}\n", plural(count, "partition")))
@@ -30,8 +30,8 @@ pub(super) async fn run(client: &Client, args: super::ForkArgs) -> Result<(), Cl
 #[cfg(test)]
 #[test]
 fn times_become_milliseconds() {
-    assert_eq!(fork_source("a").unwrap(), "a");
-    assert_eq!(fork_source("a@12").unwrap(), "a@12");
-    assert_eq!(fork_source("a@1970-01-02").unwrap(), "a@time=86400000");
-    assert!(fork_source("a@noon").is_err());
+    assert_eq!(parse_fork_source("a").unwrap(), "a");
+    assert_eq!(parse_fork_source("a@12").unwrap(), "a@12");
+    assert_eq!(parse_fork_source("a@1970-01-02").unwrap(), "a@time=86400000");
+    assert!(parse_fork_source("a@noon").is_err());
 }

@@ -14,7 +14,7 @@ use crate::cli::{CliError, listing::print, say::print_stderr};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns whether the move is complete, with all partitions in the same location, and a progress line.
-fn progress(places: &[Place], partitions: usize) -> (bool, String) {
+fn move_progress(places: &[Place], partitions: usize) -> (bool, String) {
     let (arriving, served): (Vec<&Place>, Vec<&Place>) =
         places.iter().partition(|place| place.arriving.is_some());
     let bytes = |places: &[&Place]| places.iter().map(|place| place.bytes).sum::<u64>() / 1_000_000;
@@ -40,7 +40,7 @@ pub(super) async fn run(client: &Client, args: &MoveArgs) -> Result<(), CliError
     }
     let shows_progress = std::io::stderr().is_terminal();
     loop {
-        let (done, line) = progress(&client.places(Some(name)).await?, partitions);
+        let (done, line) = move_progress(&client.places(Some(name)).await?, partitions);
         if done {
             if shows_progress {
                 print_stderr("");

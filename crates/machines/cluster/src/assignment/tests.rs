@@ -21,9 +21,9 @@ fn shards(text: &str) -> Vec<Shard> {
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
         let preference = |preference: &str| match preference.strip_prefix('=') {
-            Some(ids) => Preference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
+            Some(ids) => OwnerPreference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
             None => {
-                preference.parse().map_or_else(|_| Preference::Rack(preference.into()), Preference::Broker)
+                preference.parse().map_or_else(|_| OwnerPreference::Rack(preference.into()), OwnerPreference::Broker)
             }
         };
         Shard {
@@ -147,8 +147,8 @@ impl Rng {
             },
             owner: (self.below(5) > 0).then(|| self.below(16) as i32),
             prefers: match self.below(4) {
-                0 => Some(Preference::Broker(self.below(16) as i32)),
-                1 => Some(Preference::Rack(format!("r{}", self.below(4)).into())),
+                0 => Some(OwnerPreference::Broker(self.below(16) as i32)),
+                1 => Some(OwnerPreference::Rack(format!("r{}", self.below(4)).into())),
                 _ => None,
             },
         };

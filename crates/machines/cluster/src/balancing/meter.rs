@@ -8,7 +8,7 @@ use std::{
 
 use klamm_model::{Epoch, ShardId};
 
-use super::{WINDOWS, WindowRates};
+use super::{MEASUREMENT_WINDOWS, WindowRates};
 
 /// Rates are capped at this value, so that their sums and products can't overflow.
 const RATE_MAX: u128 = 1 << 40;
@@ -34,7 +34,7 @@ impl CounterReading {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Meter {
+pub(super) struct WriteRateMeter {
     readings: BTreeMap<ShardId, CounterReading>,
     /// The time at which the current window started. `start_readings` has the readings at that time.
     window_start: Duration,
@@ -45,7 +45,7 @@ pub(super) struct Meter {
     latest_rates: BTreeMap<ShardId, u64>,
 }
 
-impl Meter {
+impl WriteRateMeter {
     pub(super) fn report(&mut self, shard: ShardId, reading: CounterReading) {
         self.readings.insert(shard, reading);
     }
@@ -61,7 +61,7 @@ impl Meter {
         match rates {
             Some(rates) => {
                 self.latest_rates.clone_from(&rates);
-                if self.windows.len() == WINDOWS {
+                if self.windows.len() == MEASUREMENT_WINDOWS {
                     self.windows.pop_front();
                 }
                 self.windows.push_back(rates);
@@ -90,7 +90,7 @@ impl Meter {
     }
 
     /// Returns the sum of the last known rates of all shards.
-    pub(super) fn total(&self) -> u64 {
+    pub(super) fn total_rate(&self) -> u64 {
         self.latest_rates.values().sum()
     }
 }

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use klamm_model::{BrokerId, ShardId};
 
-use super::{WINDOWS, WindowRates};
+use super::{MEASUREMENT_WINDOWS, WindowRates};
 
 /// The most shards that move at a time. Afterwards the load is measured again.
 const MOVES_MAX: usize = 4;
 /// A shard moves only if it has at least its owner's load divided by this number. A smaller one is not worth its clients' retries.
-const LOAD_SHARE_DIVISOR: u64 = 50;
+const MOVABLE_LOAD_DIVISOR: u64 = 50;
 
 /// A shard that has partitions, with its measured load.
 #[derive(Debug, Clone)]
@@ -39,7 +39,7 @@ pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerI
         let mut best: Option<(u128, ShardId, BrokerId)> = None;
         for shard in shards.iter().filter(|shard| moved_to(shard).is_none()) {
             for &to in &shard.targets {
-                if let Some(gain) = gain(shard.loads, total(shard.owner), total(to), busy_min)
+                if let Some(gain) = worst_window_gain(shard.loads, total(shard.owner), total(to), busy_min)
                     && best.is_none_or(|(best_gain, ..)| gain > best_gain)
                 {
                     best = Some((gain, shard.id, to));
@@ -54,14 +54,14 @@ pub(super) fn plan(shards: &[Candidate], busy_min: u64) -> Vec<(ShardId, BrokerI
 
 /// Returns half of the amount by which a move lowers the sum of the squared loads, in its worst window. None if the move is not worthwhile
 /// in every window.
-fn gain(shard: WindowRates, from: WindowRates, to: WindowRates, busy_min: u64) -> Option<u128> {
+fn worst_window_gain(shard: WindowRates, from: WindowRates, to: WindowRates, busy_min: u64) -> Option<u128> {
     let in_window = |window: usize| {
         let (shard, from, to) = (shard[window], from[window], to[window]);
         let is_worthwhile =
-            from >= busy_min.max(1) && LOAD_SHARE_DIVISOR * shard >= from && 5 * (to + shard) <= 4 * from;
+            from >= busy_min.max(1) && MOVABLE_LOAD_DIVISOR * shard >= from && 5 * (to + shard) <= 4 * from;
         is_worthwhile.then(|| u128::from(shard) * u128::from(from - to - shard))
     };
-    (0..WINDOWS).map(in_window).min().flatten()
+    (0..MEASUREMENT_WINDOWS).map(in_window).min().flatten()
 }
 
 #[cfg(test)]

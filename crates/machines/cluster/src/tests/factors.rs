@@ -90,7 +90,7 @@ fn default_topics_do_not_use_homed_shards() {
     harness.submit(Command::Reassign { topic: TopicId([2; 16]), placements: vec![(0, homed(1, 1))] });
     assert!(move_targets(&harness).is_empty(), "a reassignment keeps the factor");
     harness.submit(Command::EnsureShards(CLASS, 2));
-    assert!(harness.0.shards_for(CLASS).eq([DEFAULT_SHARD, ShardId(5)]));
+    assert!(harness.0.unhomed_shards(CLASS).eq([DEFAULT_SHARD, ShardId(5)]));
 
     assert!(harness.0.missing_homed_shards().is_empty());
     harness.join(4);

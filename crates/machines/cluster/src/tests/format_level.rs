@@ -6,7 +6,7 @@ use klamm_model::{BrokerId, FormatLevel, NEWER, Replica, ShardId, StorageClass, 
 
 use super::Harness;
 use crate::{
-    Blocker, BrokerStatus, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange,
+    BlockingBroker, BrokerStatus, Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange,
     RaiseError, Registration, Reply, version_with_levels,
 };
 
@@ -35,7 +35,7 @@ fn raise(harness: &mut Harness, level: FormatLevel) -> Result<(), RaiseError> {
 }
 
 fn blocked(broker: BrokerId, is_live: bool, level_max: Option<FormatLevel>) -> Result<(), RaiseError> {
-    Err(RaiseError::Blocked(vec![Blocker { broker, is_live, level_max }]))
+    Err(RaiseError::Blocked(vec![BlockingBroker { broker, is_live, level_max }]))
 }
 
 #[test]
@@ -53,12 +53,12 @@ fn an_old_broker_blocks_the_raise_until_it_is_upgraded_or_unregistered() {
     harness.submit(Command::Register(broker(2, ONE)));
     assert_eq!(raise(&mut harness, TWO), blocked(2, true, Some(ONE)));
     harness.submit(Command::Register(broker(2, TWO)));
-    assert_eq!(harness.0.check_raise(TWO), Ok(()));
+    assert_eq!(harness.0.check_level_raise(TWO), Ok(()));
     // Broker 2 is downgraded again, and then stops.
     harness.submit(Command::Register(broker(2, ONE)));
     harness.submit(Command::SetBrokerStatus { id: 2, incarnation: [1; 16], status: BrokerStatus::Fenced });
     assert_eq!(raise(&mut harness, TWO), blocked(2, false, Some(ONE)));
-    let message = harness.0.check_raise(TWO).unwrap_err().to_string();
+    let message = harness.0.check_level_raise(TWO).unwrap_err().to_string();
     assert!(message.contains("broker 2 is fenced and supports up to level 1"), "{message}");
     assert_eq!(harness.0.format_level(), ONE);
     harness.submit(Command::Unregister(2));

@@ -26,8 +26,8 @@ pub const REPLICATION_FACTOR: &str = "klamm.replication.factor";
 /// The name of the configuration that sets a topic's storage class.
 pub const STORAGE_CLASS: &str = "klamm.storage.class";
 
-const SCHEMA_VALIDATION: ValueType = OneOf(&["off", "id", "payload"]);
-const SUBJECT_STRATEGY: ValueType = OneOf(&["topic", "record", "topic-record"]);
+const SCHEMA_VALIDATION_TYPE: ValueType = OneOf(&["off", "id", "payload"]);
+const SUBJECT_STRATEGY_TYPE: ValueType = OneOf(&["topic", "record", "topic-record"]);
 
 macro_rules! configs {
     ($($(#[doc = $doc:literal])+ $name:literal = $default:literal, $form:expr, $broker:expr;)*) => {
@@ -70,9 +70,9 @@ configs! {
     "index.interval.bytes" = "4096", Int(0), Some("log.index.interval.bytes");
     /// Schema validation of record keys: id checks that a key names a schema of its subject; payload also checks that it matches the
     /// schema.
-    "klamm.key.schema.validation" = "off", SCHEMA_VALIDATION, None;
+    "klamm.key.schema.validation" = "off", SCHEMA_VALIDATION_TYPE, None;
     /// The subject of a record's key: topic is TOPIC-key, record is the full name of its type, and topic-record is TOPIC-NAME.
-    "klamm.key.subject.strategy" = "topic", SUBJECT_STRATEGY, None;
+    "klamm.key.subject.strategy" = "topic", SUBJECT_STRATEGY_TYPE, None;
     /// The number of replicas of each partition on the brokers' own disks; 2 gives three. Changing it copies the topic.
     "klamm.replication.factor" = "3", IntRange(1, 9), None;
     /// The format in which SQL reads the topic's values. With auto, it is inferred from the newest values.
@@ -85,9 +85,9 @@ configs! {
     "klamm.validate.compressed" = "true", Bool, None;
     /// Schema validation of record values: id checks that a value names a schema of its subject; payload also checks that it matches the
     /// schema.
-    "klamm.value.schema.validation" = "off", SCHEMA_VALIDATION, None;
+    "klamm.value.schema.validation" = "off", SCHEMA_VALIDATION_TYPE, None;
     /// The subject of a record's value: topic is TOPIC-value, record is the full name of its type, and topic-record is TOPIC-NAME.
-    "klamm.value.subject.strategy" = "topic", SUBJECT_STRATEGY, None;
+    "klamm.value.subject.strategy" = "topic", SUBJECT_STRATEGY_TYPE, None;
     /// The leader replicas whose replication is throttled: a list of partition:broker, or * for all.
     "leader.replication.throttled.replicas" = "", Replicas, None;
     /// With tiered storage, the number of bytes of a partition that stay local; -2 means the value of retention.bytes.

@@ -9,7 +9,7 @@ use klamm_model::{PartitionId, TopicId};
 use super::Partitions;
 
 /// The most passes that the uniform assignor makes over the topics to even out the load, when subscriptions differ.
-const ROUNDS_MAX: usize = 16;
+const BALANCING_PASSES_MAX: usize = 16;
 
 /// A strategy for assigning partitions to the members of a consumer group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +64,7 @@ impl Assignor {
 }
 
 /// Splits `units` into shares whose sizes differ by at most one, and keeps as much of the previous shares as that allows.
-fn even_out<U: Ord + Copy>(mut units: BTreeSet<U>, previous: Vec<BTreeSet<U>>) -> Vec<Vec<U>> {
+fn distribute_evenly<U: Ord + Copy>(mut units: BTreeSet<U>, previous: Vec<BTreeSet<U>>) -> Vec<Vec<U>> {
     let (quota, mut extra) = (units.len() / previous.len(), units.len() % previous.len());
     let (mut shares, mut larger) = (Vec::new(), Vec::new());
     for previous in previous {
@@ -88,14 +88,14 @@ fn even_out<U: Ord + Copy>(mut units: BTreeSet<U>, previous: Vec<BTreeSet<U>>) -
 fn assign_homogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let units = counts.iter().flat_map(|(topic, count)| (0..*count).map(|index| (index, *topic)));
     let previous = |member: &Subscriber<'_>| member.previous.iter().map(|id| (id.index, id.topic)).collect();
-    let shares = even_out(units.collect(), members.iter().map(previous).collect());
+    let shares = distribute_evenly(units.collect(), members.iter().map(previous).collect());
     let partitions =
         |share: Vec<_>| share.into_iter().map(|(index, topic)| PartitionId { topic, index }).collect();
     shares.into_iter().map(partitions).collect()
 }
 
 /// Returns the subscribers of each topic, as indexes into `members`.
-fn subscribers(members: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
+fn subscribers_by_topic(members: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
     let mut subscribers = BTreeMap::<_, Vec<_>>::new();
     for (member_index, member) in members.iter().enumerate() {
         member.topics.iter().for_each(|topic| subscribers.entry(*topic).or_default().push(member_index));
@@ -104,22 +104,22 @@ fn subscribers(members: &[Subscriber<'_>]) -> BTreeMap<TopicId, Vec<usize>> {
 }
 
 /// Returns the indexes of a topic's partitions in a set.
-fn indexes(partitions: &Partitions, topic: TopicId) -> impl Iterator<Item = i32> + '_ {
+fn partition_indexes(partitions: &Partitions, topic: TopicId) -> impl Iterator<Item = i32> + '_ {
     let all = PartitionId { topic, index: 0 }..=PartitionId { topic, index: i32::MAX };
     partitions.range(all).map(|partition| partition.index)
 }
 
 fn range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let mut co_partitioned = BTreeMap::<_, Vec<TopicId>>::new();
-    for (topic, subscribers) in subscribers(members) {
+    for (topic, subscribers) in subscribers_by_topic(members) {
         co_partitioned.entry((counts[&topic], subscribers)).or_default().push(topic);
     }
     let mut targets = vec![Partitions::new(); members.len()];
     for ((count, subscribers), topics) in co_partitioned {
         let previous = |member_index: &usize| {
-            topics.iter().flat_map(|topic| indexes(members[*member_index].previous, *topic)).collect()
+            topics.iter().flat_map(|topic| partition_indexes(members[*member_index].previous, *topic)).collect()
         };
-        let shares = even_out((0..count).collect(), subscribers.iter().map(previous).collect());
+        let shares = distribute_evenly((0..count).collect(), subscribers.iter().map(previous).collect());
         for (member_index, share) in subscribers.into_iter().zip(shares) {
             for topic in &topics {
                 targets[member_index]
@@ -131,19 +131,19 @@ fn range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Par
 }
 
 /// The partition indexes of one topic that each subscriber has, keyed by the subscriber's index among the members.
-type Shares = BTreeMap<usize, Vec<i32>>;
+type PartitionsBySubscriber = BTreeMap<usize, Vec<i32>>;
 
 /// Assigns partitions when the members' subscriptions differ. Each unassigned partition goes to its least loaded subscriber, starting with
 /// the topics that have the fewest subscribers.
 fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let mut loads = vec![0; members.len()];
     let mut topics = Vec::new();
-    for (topic, subscribers) in subscribers(members) {
+    for (topic, subscribers) in subscribers_by_topic(members) {
         let mut free: BTreeSet<i32> = (0..counts[&topic]).collect();
-        let mut shares = Shares::new();
+        let mut shares = PartitionsBySubscriber::new();
         for member_index in subscribers {
             let kept: Vec<i32> =
-                indexes(members[member_index].previous, topic).filter(|index| free.remove(index)).collect();
+                partition_indexes(members[member_index].previous, topic).filter(|index| free.remove(index)).collect();
             loads[member_index] += kept.len();
             shares.insert(member_index, kept);
         }
@@ -160,7 +160,7 @@ fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'
             by_load.insert((loads[member_index], member_index));
         }
     }
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..BALANCING_PASSES_MAX {
         let moves: usize = topics.iter_mut().map(|(_, shares, _)| rebalance_topic(shares, &mut loads)).sum();
         if moves == 0 {
             break;
@@ -177,7 +177,7 @@ fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'
 
 /// Moves a topic's partitions from its most loaded to its least loaded subscribers, while their loads differ by at least two. Returns the
 /// number of moves.
-fn rebalance_topic(shares: &mut Shares, loads: &mut [usize]) -> usize {
+fn rebalance_topic(shares: &mut PartitionsBySubscriber, loads: &mut [usize]) -> usize {
     let mut all: BTreeSet<_> =
         shares.keys().map(|member_index| (loads[*member_index], *member_index)).collect();
     let mut donors: BTreeSet<_> =

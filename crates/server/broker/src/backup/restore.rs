@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use klamm_backup_api::{self as api, Failure};
 use klamm_cluster::{
-    Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_RESERVED, Reply,
+    Cluster, Command, ConfigChange, ConfigOwner, ConfigsChange, NewTopic, OFFSETS_PER_RESERVATION, Reply,
     SecurityChange,
     topic_config::{Configs, STORAGE_CLASS},
 };
@@ -265,7 +265,7 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
 pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
     let (image, mut reserve) = (broker.local_shards.image.load(), Vec::new());
     for (index, end) in (0..).zip(ends) {
-        let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_RESERVED));
+        let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_PER_RESERVATION));
         if image.partition(partition).is_some_and(|location| location.reserved_end < end) {
             reserve.push(Command::ReserveOffsets { partition, end });
         }
@@ -282,7 +282,7 @@ pub(super) fn plan_restored_topic(broker: &Broker, topic: &api::Topic) -> Result
     let (image, mut configs, mut notes) =
         (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
     let has_class =
-        |class: &str| StorageClass::parse(class).and_then(|class| image.shard_for(class)).is_some();
+        |class: &str| StorageClass::parse(class).and_then(|class| image.first_unhomed_shard(class)).is_some();
     if let Some(class) = topic.configs.get(STORAGE_CLASS).filter(|class| !has_class(class)) {
         notes.push(format!("topic {name} has storage class {}: this cluster lacks {class}", default.name()));
         configs.remove(STORAGE_CLASS);

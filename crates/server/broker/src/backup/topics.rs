@@ -88,7 +88,7 @@ fn topic_from_earlier_run(broker: &Broker, request: &api::CreateClosedTopic) -> 
 
 async fn submit_closed_topic(caller: &Caller, new: NewTopic, restore: &str) -> Result<(), Failure> {
     let (broker, name) = (&caller.broker, new.name.clone());
-    submit(broker, vec![Command::mark_topic(new.id, restore)]).await?;
+    submit(broker, vec![Command::mark_topic_restoring(new.id, restore)]).await?;
     match broker.create_topic(new).await {
         Ok(()) => {
             caller.audit("topic restore begun", name.as_str());
@@ -115,7 +115,7 @@ pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopi
         ids.push(topic.id);
         names.push(topic.name.as_str());
     }
-    submit(broker, vec![image.unmark_topics(&ids)]).await?;
+    submit(broker, vec![image.unmark_restoring_topics(&ids)]).await?;
     names.into_iter().for_each(|name| caller.audit("topic restored", name));
     Ok(api::Notes::default())
 }

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_cluster::{Cluster, Command, Effect, EffectKind, OFFSETS_RESERVED, Reply, Topic};
+use klamm_cluster::{Cluster, Command, Effect, EffectKind, OFFSETS_PER_RESERVATION, Reply, Topic};
 use klamm_env::{Backoff, Clock, LogLimit, watch};
 use klamm_model::{Bug, Epoch, Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, planted};
 use klamm_partition::Command as PartitionCommand;
@@ -340,7 +340,7 @@ impl OutboxWorker {
         let locations = (0..).zip(&topic.partitions);
         for (index, partition) in locations.filter(|(_, partition)| partition.shard == shard) {
             let start = if planted(Bug::MemoryReusesOffsets) { 0 } else { partition.reserved_end };
-            let end = partition.reserved_end + OFFSETS_RESERVED;
+            let end = partition.reserved_end + OFFSETS_PER_RESERVATION;
             let id = PartitionId { topic: topic.id, index };
             reserve.push(Command::ReserveOffsets { partition: id, end });
             partitions.push((index, start, end));
@@ -400,7 +400,7 @@ impl LocalShards {
     /// offsets.
     pub(crate) async fn reserve_offset_block(&self, id: PartitionId) -> Result<Offset, EffectError> {
         let location = self.image.load().partition(id).ok_or(ShardError::NotServing)?;
-        let end = location.reserved_end + OFFSETS_RESERVED;
+        let end = location.reserved_end + OFFSETS_PER_RESERVATION;
         match self.cluster()?.submit_one(Command::ReserveOffsets { partition: id, end }).await? {
             Reply::Full => Err(EffectError::Full),
             _ => Ok(end),

@@ -87,7 +87,7 @@ fn check_update(
             return refuse("Can't downgrade to a newer version.");
         }
         return image
-            .check_raise(level)
+            .check_level_raise(level)
             .map_err(|error| invalid_update(feature, requested_level, &error.to_string()));
     }
     let Some(known) = kafka_feature(feature) else {

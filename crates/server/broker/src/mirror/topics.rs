@@ -2,7 +2,7 @@
 
 use klamm_cluster::{
     Command, ConfigChange, ConfigError, ConfigsChange, MirrorChange, MirrorPhase, MirroredTopic,
-    OFFSETS_RESERVED, Reply,
+    OFFSETS_PER_RESERVATION, Reply,
     topic_config::{Configs, InvalidConfigs},
 };
 use klamm_model::{LevelTooLow, Offset, PartitionId, TopicId};
@@ -117,7 +117,7 @@ impl Host {
         });
         let reserve = |(partition, end): (PartitionId, Offset)| Command::ReserveOffsets {
             partition,
-            end: end.saturating_add(OFFSETS_RESERVED),
+            end: end.saturating_add(OFFSETS_PER_RESERVATION),
         };
         self.submit(insufficient.map(reserve).collect()).await
     }

@@ -11,7 +11,7 @@ use crate::Broker;
 /// The `tracing` target that users' log filters use for these lines.
 const LOG_TARGET: &str = "klamm_broker::handlers::produce";
 /// The next block is reserved when fewer offsets than this are left.
-const RESERVED_OFFSETS_LEFT_MIN: i64 = klamm_cluster::OFFSETS_RESERVED / 2;
+const RESERVED_OFFSETS_LEFT_MIN: i64 = klamm_cluster::OFFSETS_PER_RESERVATION / 2;
 
 /// Whether an appended batch triggers the next reservation. The batch that crosses the threshold does, and so does any batch very near
 /// the end of the block.

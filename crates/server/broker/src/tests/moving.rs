@@ -76,7 +76,7 @@ async fn failed_move_is_retried_while_the_metadata_keeps_changing() {
     let parts = Stores::default().start().await;
     let broker = broker(parts.clone(), Arc::new(NoAclAuthorizer)).await;
     broker.change_topic(TOPIC, new_topic(StorageClass::Disk, 1)).await.unwrap();
-    let target = parts.image.load().shard_for(StorageClass::Memory).unwrap();
+    let target = parts.image.load().first_unhomed_shard(StorageClass::Memory).unwrap();
     let served = parts.shard(target).unwrap();
     parts.set_shard(target, None);
     relocate(&parts, StorageClass::Memory).await;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_cluster::{
-    ClusterRecord, Command, EffectKind, OFFSETS_RESERVED, Reply, ShardRole, Topic, TopicPartition,
+    ClusterRecord, Command, EffectKind, OFFSETS_PER_RESERVATION, Reply, ShardRole, Topic, TopicPartition,
 };
 use klamm_machine::Machine as _;
 use klamm_model::{Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, TopicName};
@@ -16,7 +16,7 @@ const PRODUCER_IDS_MARGIN: ProducerId = 1_000_000;
 /// Producer ids from this value on are ignored: no cluster allocates them, although a client can send any id.
 const PRODUCER_IDS_END: ProducerId = 1 << 49;
 /// The number of offsets to skip in each in-memory partition, because lost entries may have reserved them.
-const OFFSETS_MARGIN: Offset = 1000 * OFFSETS_RESERVED;
+const OFFSETS_MARGIN: Offset = 1000 * OFFSETS_PER_RESERVATION;
 /// The configuration of a topic that is recreated from its shards' data. The original is unknown, so retention is unlimited and nothing is
 /// deleted.
 const ADOPTED_CONFIGS: [(&str, &str); 3] =

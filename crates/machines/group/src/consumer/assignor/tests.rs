@@ -75,7 +75,7 @@ proptest! {
     fn range_co_partitions_topics(size in 1..20, members in 1..8_usize) {
         let before = assign(Assignor::Uniform, &[size, size], &vec![0xff; members], &[]);
         let targets = assign(Assignor::Range, &[size, size], &vec![0xff; members + 1], &before);
-        prop_assert!(targets.iter().all(|target| indexes(target, id(0)).eq(indexes(target, id(1)))));
-        prop_assert!(spread(targets.iter().map(|target| indexes(target, id(0)).count())) <= 1);
+        prop_assert!(targets.iter().all(|target| partition_indexes(target, id(0)).eq(partition_indexes(target, id(1)))));
+        prop_assert!(spread(targets.iter().map(|target| partition_indexes(target, id(0)).count())) <= 1);
     }
 }

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use klamm_cluster::{Command, OFFSETS_RESERVED};
+use klamm_cluster::{Command, OFFSETS_PER_RESERVATION};
 use klamm_env::Env;
 use klamm_model::{Bug, Offset, PartitionId, ShardId, StorageClass, TopicId, planted};
 use klamm_partition::{Move, MoveState, MoveStep};
@@ -127,7 +127,7 @@ impl MoveAttempt {
                 }
                 next = after;
             }
-            let reserved_end = if self.in_memory { end + OFFSETS_RESERVED } else { Offset::MAX };
+            let reserved_end = if self.in_memory { end + OFFSETS_PER_RESERVATION } else { Offset::MAX };
             let serve = MoveStep::Serve { from: source_state, reserved_end };
             let served = self.step(&self.to, serve).await?.ok_or(MoveError::Changed)?;
             Ok((reserved_end, served))
