@@ -14,32 +14,32 @@ use serde_json::json;
 use self::plan::{AclRule, QuotaLimits};
 pub use self::plan::{PasswordAction, PrincipalSettings, Step, plan};
 pub use self::spec::{Acl, Quotas};
-use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
+use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError, encode, list};
 
 /// A custom resource that manages a principal: KlammUser or KlammRole.
-pub trait AccessResource: ManagedResource {
+pub trait PrincipalResource: ManagedResource {
     /// `user` or `role`, for messages.
     const NOUN: &str;
     /// For the event that reports a principal's removal: the event's reason, and a word for the data removed besides ACLs and quotas.
     const REMOVAL_EVENT: (&str, &str);
 
     /// Returns the ledger's set of managed names for this resource kind.
-    fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String>;
+    fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String>;
 
     /// Reads all principals of this kind from the cluster. `format_level` comes from the KlammCluster's status.
-    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<AccessState, Problem>;
+    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason>;
 
     /// Applies the resource to the cluster and updates its status. If `target` is an error, only reports that error in the status. Returns
     /// the problem that keeps the resource from being ready, if any.
     async fn reconcile(
-        reporter: &Reporter<'_, Self>,
-        target: Result<(&RestClient, &AccessState), Problem>,
-        ledger: &mut Ledger,
-    ) -> kube::Result<Option<Problem>>;
+        reporter: &StatusReporter<'_, Self>,
+        target: Result<(&RestClient, &ObservedPrincipals), NotReadyReason>,
+        ledger: &mut ManagedNamesLedger,
+    ) -> kube::Result<Option<NotReadyReason>>;
 
     /// Removes a principal from the cluster after its resource was deleted.
-    async fn remove(rest: &RestClient, access: &AccessState, name: &str) -> Result<(), Problem>;
+    async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason>;
 }
 
 /// A user or a role, by name. It is displayed in the form that ACLs use, such as `User:alice`.
@@ -78,7 +78,7 @@ impl fmt::Display for Principal<'_> {
 
 /// The current state of all users or of all roles in a cluster, read once per reconciliation pass.
 #[derive(Default)]
-pub struct AccessState {
+pub struct ObservedPrincipals {
     /// The number of SCRAM mechanisms for which each user has a password, by user name.
     pub mechanism_counts: BTreeMap<String, usize>,
     /// ACL rules and role members, by principal.
@@ -87,7 +87,7 @@ pub struct AccessState {
     limits: BTreeMap<String, QuotaLimits>,
 }
 
-impl AccessState {
+impl ObservedPrincipals {
     pub async fn load_users(rest: &RestClient) -> Result<Self, RestError> {
         #[derive(Deserialize)]
         struct User {
@@ -122,7 +122,7 @@ impl AccessState {
         }
         let mut access = Self::default();
         for rule in list::<AclRule>(rest, "acls").await? {
-            access.settings.entry(rule.principal.clone()).or_default().rules.insert(rule);
+            access.settings.entry(rule.principal.clone()).or_default().expand_acl_rules.insert(rule);
         }
         for quota in list::<Quota>(rest, "quotas").await? {
             if let (Some(name), None) = (quota.user, quota.client) {
@@ -151,8 +151,8 @@ pub async fn execute(
         Step::DeletePassword => (Method::DELETE, principal_path, None),
         Step::AddMembers(members) => (Method::POST, principal_path + "/members", Some(json!(members))),
         Step::RemoveMembers(members) => (Method::DELETE, principal_path + "/members", Some(json!(members))),
-        Step::AddRules(rules) => (Method::POST, "/api/v1/acls".to_owned(), Some(json!(rules))),
-        Step::RemoveRules(rules) => (Method::DELETE, "/api/v1/acls".to_owned(), Some(json!(rules))),
+        Step::AddRules(expand_acl_rules) => (Method::POST, "/api/v1/acls".to_owned(), Some(json!(expand_acl_rules))),
+        Step::RemoveRules(expand_acl_rules) => (Method::DELETE, "/api/v1/acls".to_owned(), Some(json!(expand_acl_rules))),
         Step::SetQuotas(limits) => {
             let mut body = json!(limits);
             body["user"] = json!(principal.quota_user());

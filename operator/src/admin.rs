@@ -21,13 +21,13 @@ use self::triggers::{ClusterKey, TriggerTracker};
 use crate::context::Context;
 
 /// Changes that arrive within this time are handled by the same reconciliation pass.
-const DEBOUNCE: Duration = Duration::from_millis(100);
+const PASS_DEBOUNCE: Duration = Duration::from_millis(100);
 /// The bounds of the exponential backoff after a pass that hit a temporary problem.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(8);
 
 /// The timing of a cluster's next reconciliation pass, and the work queued for it.
-struct Schedule {
+struct PassSchedule {
     work: PendingWork,
     is_running: bool,
     /// The time for which a change or a retry has requested a pass, independent of the periodic resync.
@@ -36,9 +36,9 @@ struct Schedule {
     backoff: Duration,
 }
 
-impl Schedule {
+impl PassSchedule {
     fn new(now: Instant) -> Self {
-        let (work, resync_at) = (PendingWork::default(), now + DEBOUNCE);
+        let (work, resync_at) = (PendingWork::default(), now + PASS_DEBOUNCE);
         Self { work, is_running: false, requested_pass_at: None, resync_at, backoff: BACKOFF_MIN }
     }
 
@@ -56,7 +56,7 @@ impl Schedule {
 pub async fn run(context: Arc<Context>, resync: Duration) {
     let mut changes = pin!(triggers::watch(&context));
     let mut triggers = TriggerTracker::default();
-    let mut schedules = BTreeMap::<ClusterKey, Schedule>::new();
+    let mut schedules = BTreeMap::<ClusterKey, PassSchedule>::new();
     let mut passes = FuturesUnordered::new();
     loop {
         let now = Instant::now();
@@ -68,14 +68,14 @@ pub async fn run(context: Arc<Context>, resync: Duration) {
                 passes.push(pass::run(&context, key.clone(), work));
             }
         }
-        let next = schedules.values().filter_map(Schedule::due_at).min().unwrap_or(now + resync);
+        let next = schedules.values().filter_map(PassSchedule::due_at).min().unwrap_or(now + resync);
         tokio::select! {
             Some(change) = changes.next() => {
                 let now = Instant::now();
                 for (key, trigger) in triggers.on_event(change) {
-                    let schedule = schedules.entry(key).or_insert_with(|| Schedule::new(now));
+                    let schedule = schedules.entry(key).or_insert_with(|| PassSchedule::new(now));
                     schedule.work.add(trigger);
-                    schedule.request_pass(now + DEBOUNCE);
+                    schedule.request_pass(now + PASS_DEBOUNCE);
                 }
             }
             Some(outcome) = passes.next() => {

@@ -84,10 +84,10 @@ pub async fn run(context: Arc<Context>) {
         );
         Action::requeue(REQUEUE_WHILE_STALLED)
     };
-    Controller::new(context.watched::<KlammCluster>(), watcher::Config::default())
-        .watches(context.watched::<StatefulSet>(), labeled(), cluster_of)
-        .watches(context.watched::<Pod>(), labeled(), cluster_of)
-        .watches(context.watched::<PersistentVolumeClaim>(), labeled(), cluster_of)
+    Controller::new(context.watched_api::<KlammCluster>(), watcher::Config::default())
+        .watches(context.watched_api::<StatefulSet>(), labeled(), cluster_of)
+        .watches(context.watched_api::<Pod>(), labeled(), cluster_of)
+        .watches(context.watched_api::<PersistentVolumeClaim>(), labeled(), cluster_of)
         .with_config(controller::Config::default().debounce(Duration::from_millis(200)))
         .run(reconcile, retry, context)
         .for_each(|result| async {
@@ -115,7 +115,7 @@ async fn reconcile(cached: Arc<KlammCluster>, context: Arc<Context>) -> kube::Re
         Err(PassError::Stalled(reason, message)) => Decision::Stall(reason, message),
     };
     if let Some((kind, reason, note)) = update_conditions(&cluster, &decision, &mut status) {
-        context.event(&cluster, kind, reason, &note).await;
+        context.record_event(&cluster, kind, reason, &note).await;
     }
     if cluster.status.as_ref() != Some(&status) {
         context.set_status(&cluster, &status).await?;

@@ -2,17 +2,17 @@
 
 use k8s_openapi::NamespaceResourceScope;
 use kube::api::{Patch, PatchParams};
-use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use kube::runtime::events::{Event, EventType, Recorder, StatusReporter};
 use kube::{Api, Client, Resource, ResourceExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
 /// The operator's name as a field manager, in labels and in events.
-pub const MANAGER: &str = "klamm-operator";
+pub const FIELD_MANAGER: &str = "klamm-operator";
 
 /// The API server rejects an event whose note is longer than this.
-const NOTE_BYTES_MAX: usize = 1024;
+const EVENT_NOTE_BYTES_MAX: usize = 1024;
 
 /// A namespaced Kubernetes resource kind that has a static Rust type.
 pub trait Namespaced:
@@ -41,7 +41,7 @@ impl Context {
     }
 
     /// Returns the API handle for a resource kind, scoped to the watched namespaces.
-    pub fn watched<K: Namespaced>(&self) -> Api<K> {
+    pub fn watched_api<K: Namespaced>(&self) -> Api<K> {
         match &self.namespace {
             Some(namespace) => self.api(namespace),
             None => Api::all(self.client.clone()),
@@ -53,7 +53,7 @@ impl Context {
     }
 
     /// Logs a change and records it as a Kubernetes event. Call it only for changes, not in every pass.
-    pub async fn event<K: Namespaced>(&self, object: &K, kind: EventType, reason: &str, note: &str) {
+    pub async fn record_event<K: Namespaced>(&self, object: &K, kind: EventType, reason: &str, note: &str) {
         let name =
             format!("{} {}/{}", K::kind(&()), object.namespace().unwrap_or_default(), object.name_any());
         match kind {
@@ -63,12 +63,12 @@ impl Context {
         let event = Event {
             type_: kind,
             reason: reason.to_owned(),
-            note: Some(note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()),
+            note: Some(note[..note.floor_char_boundary(EVENT_NOTE_BYTES_MAX)].to_owned()),
             action: "Reconcile".to_owned(),
             secondary: None,
         };
         // Use a new recorder for each event. A long-lived one would merge events with the same reason into a series, and drop their notes.
-        let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(self.identity.clone()) };
+        let reporter = StatusReporter { controller: FIELD_MANAGER.to_owned(), instance: Some(self.identity.clone()) };
         let recorder = Recorder::new(self.client.clone(), reporter);
         if let Err(error) = recorder.publish(&event, &object.object_ref(&())).await {
             tracing::debug!("{name}: the event was not recorded: {error}");
@@ -79,7 +79,7 @@ impl Context {
     pub async fn set_status<K: Namespaced>(&self, object: &K, status: &impl Serialize) -> kube::Result<()> {
         let patch = json!({ "apiVersion": K::api_version(&()), "kind": K::kind(&()), "status": status });
         let api = self.api::<K>(&object.namespace().unwrap_or_default());
-        let parameters = PatchParams::apply(MANAGER).force();
+        let parameters = PatchParams::apply(FIELD_MANAGER).force();
         api.patch_status(&object.name_any(), &parameters, &Patch::Apply(patch)).await.map(drop)
     }
 }

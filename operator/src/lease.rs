@@ -10,7 +10,7 @@ use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::context::MANAGER;
+use crate::context::FIELD_MANAGER;
 
 /// The time between two attempts to take or renew the lease.
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ impl LeaderElection {
                 Ok(Ok(true)) => return start,
                 Ok(Err(error)) if error.to_string() != last_error => {
                     last_error = error.to_string();
-                    tracing::warn!("can't take the lease {MANAGER}: {error}");
+                    tracing::warn!("can't take the lease {FIELD_MANAGER}: {error}");
                 }
                 _ => {}
             }
@@ -46,7 +46,7 @@ impl LeaderElection {
     }
 
     /// Keeps renewing the lease, and returns when this process must step down as the leader.
-    pub async fn hold(&mut self, mut renewed_at: Instant) {
+    pub async fn renew_until_lost(&mut self, mut renewed_at: Instant) {
         loop {
             let (deadline, interval) =
                 (renewed_at + self.duration * 2 / 3, ATTEMPT_INTERVAL.min(self.duration / 7));
@@ -56,7 +56,7 @@ impl LeaderElection {
             };
             match timeout_at(deadline, renewal).await {
                 Ok((start, Ok(true))) => renewed_at = start,
-                Ok((_, Err(error))) => tracing::warn!("can't renew the lease {MANAGER}: {error}"),
+                Ok((_, Err(error))) => tracing::warn!("can't renew the lease {FIELD_MANAGER}: {error}"),
                 Ok((_, Ok(false))) | Err(_) => return,
             }
         }
@@ -64,11 +64,11 @@ impl LeaderElection {
 
     /// Releases the lease, so that the next candidate can become the leader immediately.
     pub async fn release(&self) -> kube::Result<()> {
-        if let Some(mut lease) = self.api.get_opt(MANAGER).await?
+        if let Some(mut lease) = self.api.get_opt(FIELD_MANAGER).await?
             && let Some(spec) = &mut lease.spec
             && spec.holder_identity.take_if(|holder| *holder == self.identity).is_some()
         {
-            self.api.replace(MANAGER, &PostParams::default(), &lease).await?;
+            self.api.replace(FIELD_MANAGER, &PostParams::default(), &lease).await?;
         }
         Ok(())
     }
@@ -76,8 +76,8 @@ impl LeaderElection {
     /// Acquires or renews the lease, and returns whether this process holds it. If two processes write concurrently, the API server rejects
     /// one of them.
     async fn try_acquire_or_renew(&mut self) -> kube::Result<bool> {
-        let found = self.api.get_opt(MANAGER).await?;
-        let metadata = ObjectMeta { name: Some(MANAGER.to_owned()), ..ObjectMeta::default() };
+        let found = self.api.get_opt(FIELD_MANAGER).await?;
+        let metadata = ObjectMeta { name: Some(FIELD_MANAGER.to_owned()), ..ObjectMeta::default() };
         let mut lease = found.unwrap_or(Lease { metadata, spec: None });
         let (version, now) = (lease.metadata.resource_version.clone(), MicroTime(Timestamp::now()));
         let spec = lease.spec.get_or_insert_default();
@@ -95,7 +95,7 @@ impl LeaderElection {
         spec.renew_time = Some(now);
         spec.lease_duration_seconds = Some(self.duration.as_secs() as i32);
         match version {
-            Some(_) => self.api.replace(MANAGER, &PostParams::default(), &lease).await?,
+            Some(_) => self.api.replace(FIELD_MANAGER, &PostParams::default(), &lease).await?,
             None => self.api.create(&PostParams::default(), &lease).await?,
         };
         Ok(true)

@@ -99,7 +99,7 @@ async fn run(arguments: Arguments) -> Result<(), Box<dyn std::error::Error>> {
             tracing::info!("{identity} leads");
             tokio::select! {
                 () = Box::pin(run_controllers(context.clone(), resync)) => unreachable!("controllers do not end"),
-                () = election.hold(since) => tracing::warn!("{identity} has lost the lease"),
+                () = election.renew_until_lost(since) => tracing::warn!("{identity} has lost the lease"),
             }
         }
     };

@@ -4,6 +4,6 @@ mod claims;
 mod ledger;
 mod problem;
 
-pub use self::claims::{ManagedResource, managers};
-pub use self::ledger::{Ledger, is_namespace_deleted};
-pub use self::problem::{Problem, Reporter};
+pub use self::claims::{ManagedResource, managing_resource_by_name};
+pub use self::ledger::{ManagedNamesLedger, is_namespace_deleted};
+pub use self::problem::{NotReadyReason, StatusReporter};

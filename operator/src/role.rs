@@ -10,38 +10,38 @@ use http::Method;
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{
-    AccessResource, AccessState, PasswordAction, Principal, PrincipalSettings, execute, plan,
+    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, execute, plan,
 };
-use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
+use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError};
 
 /// The format level that introduced roles.
 const FORMAT_LEVEL_MIN: i32 = 3;
 
-impl AccessResource for KlammRole {
+impl PrincipalResource for KlammRole {
     const NOUN: &str = "role";
     const REMOVAL_EVENT: (&str, &str) = ("RoleDeleted", "members");
 
-    fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
+    fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String> {
         &mut ledger.roles
     }
 
-    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<AccessState, Problem> {
+    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason> {
         // If the status has no format level yet, leave the check to the brokers, which reject role members below that level.
         if let Some(level) = format_level.filter(|level| *level < FORMAT_LEVEL_MIN) {
             let message = format!(
                 "roles need format level {FORMAT_LEVEL_MIN}, and the cluster is at {level}; upgrade the KlammCluster's image, and raise its spec.formatLevel"
             );
-            return Err(Problem::new("FormatLevelTooLow", message));
+            return Err(NotReadyReason::new("FormatLevelTooLow", message));
         }
-        Ok(AccessState::load_roles(rest).await?)
+        Ok(ObservedPrincipals::load_roles(rest).await?)
     }
 
     async fn reconcile(
-        reporter: &Reporter<'_, Self>,
-        target: Result<(&RestClient, &AccessState), Problem>,
-        ledger: &mut Ledger,
-    ) -> kube::Result<Option<Problem>> {
+        reporter: &StatusReporter<'_, Self>,
+        target: Result<(&RestClient, &ObservedPrincipals), NotReadyReason>,
+        ledger: &mut ManagedNamesLedger,
+    ) -> kube::Result<Option<NotReadyReason>> {
         let resource = reporter.resource;
         let mut status = resource.status.clone().unwrap_or_default();
         let result = match target {
@@ -59,7 +59,7 @@ impl AccessResource for KlammRole {
         Ok(result.err())
     }
 
-    async fn remove(rest: &RestClient, _access: &AccessState, name: &str) -> Result<(), Problem> {
+    async fn remove(rest: &RestClient, _access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason> {
         match rest.send(Method::DELETE, &Principal::Role(name).path(), None).await {
             Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -68,11 +68,11 @@ impl AccessResource for KlammRole {
 }
 
 async fn apply(
-    reporter: &Reporter<'_, KlammRole>,
+    reporter: &StatusReporter<'_, KlammRole>,
     rest: &RestClient,
-    access: &AccessState,
-    ledger: &mut Ledger,
-) -> Result<String, Problem> {
+    access: &ObservedPrincipals,
+    ledger: &mut ManagedNamesLedger,
+) -> Result<String, NotReadyReason> {
     let resource = reporter.resource;
     let (name, spec) = (resource.claimed_name(), &resource.spec);
     ledger.roles.insert(name.to_owned());

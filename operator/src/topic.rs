@@ -9,11 +9,11 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 
 pub use self::plan::{DeletionDecision, decide_deletion};
-use self::plan::{ObservedTopic, STORAGE_CLASS, Step, plan};
+use self::plan::{ObservedTopic, STORAGE_CLASS_KEY, Step, plan};
 use self::spec::TopicStatus;
 pub use self::spec::{DeletionPolicy, KlammTopic, definition};
 use crate::context::Context;
-use crate::managed::{ManagedResource, Problem, Reporter};
+use crate::managed::{ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError, encode};
 
 /// Applies the resource to the cluster and updates its status. If `rest` is an error, only reports that error in the status. Returns the
@@ -21,9 +21,9 @@ use crate::rest::{RestClient, RestError, encode};
 pub async fn reconcile(
     context: &Context,
     resource: &KlammTopic,
-    rest: Result<&RestClient, Problem>,
-) -> kube::Result<Option<Problem>> {
-    let reporter = Reporter { context, resource };
+    rest: Result<&RestClient, NotReadyReason>,
+) -> kube::Result<Option<NotReadyReason>> {
+    let reporter = StatusReporter { context, resource };
     let mut status = resource.status.clone().unwrap_or_default();
     let result = match rest {
         Ok(rest) => apply(&reporter, rest, &mut status).await,
@@ -38,28 +38,28 @@ pub async fn reconcile(
 }
 
 async fn apply(
-    reporter: &Reporter<'_, KlammTopic>,
+    reporter: &StatusReporter<'_, KlammTopic>,
     rest: &RestClient,
     status: &mut TopicStatus,
-) -> Result<String, Problem> {
+) -> Result<String, NotReadyReason> {
     let resource = reporter.resource;
     let (name, spec) = (resource.claimed_name(), &resource.spec);
-    let mut observed = observe(rest, name).await?;
+    let mut observed = fetch_topic_state(rest, name).await?;
     let initial_plan = plan(spec, &status.managed_config, observed.as_ref());
     if !matches!(initial_plan.steps.first(), Some(Step::Create | Step::Configure(_))) {
         status.managed_config = spec.config.keys().cloned().collect();
     }
     for step in &initial_plan.steps {
-        let (method, path, body) = match step {
+        let (method, topic_api_path, body) = match step {
             Step::Create => {
                 let configs = spec.config_strings();
                 let body = json!({ "name": name, "partitions": spec.partitions, "replicas": spec.replicas, "configs": configs });
                 (Method::POST, "/api/v1/topics".to_owned(), body)
             }
-            Step::Configure(changes) => (Method::PATCH, path(name), json!({ "configs": changes })),
-            Step::GrowPartitions(count) => (Method::PATCH, path(name), json!({ "partitions": count })),
+            Step::Configure(changes) => (Method::PATCH, topic_api_path(name), json!({ "configs": changes })),
+            Step::GrowPartitions(count) => (Method::PATCH, topic_api_path(name), json!({ "partitions": count })),
         };
-        rest.send(method, &path, Some(&body)).await?;
+        rest.send(method, &topic_api_path, Some(&body)).await?;
         status.managed_config = spec.config.keys().cloned().collect();
         let (reason, mut note) = step.describe(name);
         let is_recreated = *step == Step::Create && resource.has_been_ready();
@@ -69,16 +69,16 @@ async fn apply(
         reporter.record_change(reason, &note, is_recreated || resource.is_ready()).await;
     }
     if !initial_plan.steps.is_empty() {
-        observed = observe(rest, name).await?;
+        observed = fetch_topic_state(rest, name).await?;
     }
-    let observed = observed.ok_or_else(|| Problem::unavailable("not all brokers know the topic yet"))?;
+    let observed = observed.ok_or_else(|| NotReadyReason::unavailable("not all brokers know the topic yet"))?;
     (status.partitions, status.replicas) = (Some(observed.partitions), Some(observed.replicas));
     let remaining_plan = plan(spec, &status.managed_config, Some(&observed));
     if let Some(problem) = remaining_plan.problem {
         return Err(problem);
     }
     if let Some(step) = remaining_plan.steps.first() {
-        return Err(Problem::unavailable(format!(
+        return Err(NotReadyReason::unavailable(format!(
             "a broker does not show this change yet: {}",
             step.describe(name).1
         )));
@@ -91,11 +91,11 @@ async fn apply(
         .join("; "))
 }
 
-fn path(name: &str) -> String {
+fn topic_api_path(name: &str) -> String {
     format!("/api/v1/topics/{}", encode(name))
 }
 
-async fn observe(rest: &RestClient, name: &str) -> Result<Option<ObservedTopic>, RestError> {
+async fn fetch_topic_state(rest: &RestClient, name: &str) -> Result<Option<ObservedTopic>, RestError> {
     #[derive(Deserialize)]
     struct Topic {
         partitions: Vec<Partition>,
@@ -110,13 +110,13 @@ async fn observe(rest: &RestClient, name: &str) -> Result<Option<ObservedTopic>,
         value: Option<String>,
         own: bool,
     }
-    let topic: Topic = match rest.get(&path(name)).await {
+    let topic: Topic = match rest.get(&topic_api_path(name)).await {
         Err(RestError::Refused { status: 404, .. }) => return Ok(None),
         other => other?,
     };
-    let entries: Vec<Entry> = rest.get(&format!("{}/configs", path(name))).await?;
+    let entries: Vec<Entry> = rest.get(&format!("{}/configs", topic_api_path(name))).await?;
     let class =
-        entries.iter().find(|entry| entry.name == STORAGE_CLASS).and_then(|entry| entry.value.clone());
+        entries.iter().find(|entry| entry.name == STORAGE_CLASS_KEY).and_then(|entry| entry.value.clone());
     let own = entries.into_iter().filter(|entry| entry.own);
     Ok(Some(ObservedTopic {
         partitions: topic.partitions.len() as i32,
@@ -127,7 +127,7 @@ async fn observe(rest: &RestClient, name: &str) -> Result<Option<ObservedTopic>,
 }
 
 pub async fn exists(rest: &RestClient, name: &str) -> Result<bool, RestError> {
-    Ok(observe(rest, name).await?.is_some())
+    Ok(fetch_topic_state(rest, name).await?.is_some())
 }
 
 /// The final outcome of a request to delete a topic.
@@ -139,7 +139,7 @@ pub enum DeleteOutcome {
 }
 
 pub async fn delete(rest: &RestClient, name: &str) -> Result<DeleteOutcome, RestError> {
-    match rest.send(Method::DELETE, &path(name), None).await {
+    match rest.send(Method::DELETE, &topic_api_path(name), None).await {
         Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(DeleteOutcome::Done),
         Err(RestError::Refused { status: 400, message }) => Ok(DeleteOutcome::Refused { message }),
         Err(error) => Err(error),

@@ -10,32 +10,32 @@ use serde::Deserialize;
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
 use crate::access::{
-    AccessResource, AccessState, PasswordAction, Principal, PrincipalSettings, Step, execute, plan,
+    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, Step, execute, plan,
 };
 use crate::cluster::connection::ADMIN_USER;
-use crate::managed::{Ledger, ManagedResource, Problem, Reporter};
+use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{Login, RestClient, RestError};
 
 /// The number of SCRAM mechanisms for which the REST API sets a password: SCRAM-SHA-256 and SCRAM-SHA-512.
 const SCRAM_MECHANISM_COUNT: usize = 2;
 
-impl AccessResource for KlammUser {
+impl PrincipalResource for KlammUser {
     const NOUN: &str = "user";
     const REMOVAL_EVENT: (&str, &str) = ("UserDeleted", "password");
 
-    fn ledger_names(ledger: &mut Ledger) -> &mut BTreeSet<String> {
+    fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String> {
         &mut ledger.users
     }
 
-    async fn load(rest: &RestClient, _format_level: Option<i32>) -> Result<AccessState, Problem> {
-        Ok(AccessState::load_users(rest).await?)
+    async fn load(rest: &RestClient, _format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason> {
+        Ok(ObservedPrincipals::load_users(rest).await?)
     }
 
     async fn reconcile(
-        reporter: &Reporter<'_, Self>,
-        target: Result<(&RestClient, &AccessState), Problem>,
-        ledger: &mut Ledger,
-    ) -> kube::Result<Option<Problem>> {
+        reporter: &StatusReporter<'_, Self>,
+        target: Result<(&RestClient, &ObservedPrincipals), NotReadyReason>,
+        ledger: &mut ManagedNamesLedger,
+    ) -> kube::Result<Option<NotReadyReason>> {
         let resource = reporter.resource;
         let mut status = resource.status.clone().unwrap_or_default();
         let result = match target {
@@ -50,7 +50,7 @@ impl AccessResource for KlammUser {
         Ok(result.err())
     }
 
-    async fn remove(rest: &RestClient, access: &AccessState, name: &str) -> Result<(), Problem> {
+    async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason> {
         // The name comes from the ledger, which users can edit, so protect the admin user and the wildcard.
         if name == ADMIN_USER || name == "*" {
             return Ok(());
@@ -69,12 +69,12 @@ impl AccessResource for KlammUser {
 }
 
 async fn apply(
-    reporter: &Reporter<'_, KlammUser>,
+    reporter: &StatusReporter<'_, KlammUser>,
     rest: &RestClient,
-    access: &AccessState,
-    ledger: &mut Ledger,
+    access: &ObservedPrincipals,
+    ledger: &mut ManagedNamesLedger,
     status: &mut UserStatus,
-) -> Result<String, Problem> {
+) -> Result<String, NotReadyReason> {
     let resource = reporter.resource;
     let name = resource.claimed_name();
     let (stored, secret_problem) = match resource.secret_name() {

@@ -12,12 +12,12 @@ use kube::runtime::events::EventType;
 use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
-use super::triggers::{ClusterKey, Trigger};
-use crate::access::{AccessResource, AccessState};
+use super::triggers::{ClusterKey, ReconcileTrigger};
+use crate::access::{PrincipalResource, ObservedPrincipals};
 use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
-use crate::managed::{Ledger, ManagedResource, Problem, Reporter, is_namespace_deleted, managers};
+use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter, is_namespace_deleted, managing_resource_by_name};
 use crate::rest::RestClient;
 use crate::role::KlammRole;
 use crate::topic::{self, DeleteOutcome, DeletionDecision, DeletionPolicy, KlammTopic};
@@ -39,13 +39,13 @@ pub struct PendingWork {
 }
 
 impl PendingWork {
-    pub fn add(&mut self, trigger: Trigger) {
+    pub fn add(&mut self, trigger: ReconcileTrigger) {
         match trigger {
-            Trigger::Changed(uid) => drop(self.changed_uids.insert(uid)),
-            Trigger::TopicDeleted(topic) => {
+            ReconcileTrigger::Changed(uid) => drop(self.changed_uids.insert(uid)),
+            ReconcileTrigger::TopicDeleted(topic) => {
                 self.deleted_topics.entry(topic.claimed_name().to_owned()).or_default().push(*topic);
             }
-            Trigger::Other => {}
+            ReconcileTrigger::Other => {}
         }
     }
 
@@ -75,11 +75,11 @@ pub struct PassOutcome {
     pub is_idle: bool,
 }
 
-struct Pass<'a> {
+struct ReconcilePass<'a> {
     context: &'a Context,
     cluster: Option<KlammCluster>,
-    rest: Result<RestClient, Problem>,
-    ledger: Ledger,
+    rest: Result<RestClient, NotReadyReason>,
+    ledger: ManagedNamesLedger,
     work: &'a mut PendingWork,
     needs_retry: bool,
 }
@@ -105,14 +105,14 @@ async fn reconcile(
     let users = list::<KlammUser>(context, key).await?;
     let roles = list::<KlammRole>(context, key).await?;
     let topics = list::<KlammTopic>(context, key).await?;
-    let ledger = Ledger::load(context, &key.namespace, &key.name).await?;
+    let ledger = ManagedNamesLedger::load(context, &key.namespace, &key.name).await?;
     let has_resources = !users.is_empty() || !roles.is_empty() || !topics.is_empty();
     if !has_resources && ledger.is_empty() && work.deleted_topics.is_empty() {
         return Ok((false, true));
     }
     let rest = match cluster {
         Some(_) => connect_and_ping(context, key).await,
-        None => Err(Problem::new(
+        None => Err(NotReadyReason::new(
             "ClusterNotFound",
             format!(
                 "there is no KlammCluster {} in this namespace; create it, or check spec.cluster",
@@ -120,10 +120,10 @@ async fn reconcile(
             ),
         )),
     };
-    let mut pass = Pass { context, cluster, rest, ledger, work, needs_retry: false };
+    let mut pass = ReconcilePass { context, cluster, rest, ledger, work, needs_retry: false };
     // Reconcile roles first, because a role may deny an operation that a new user's own ACLs allow.
-    pass.reconcile_access(&roles).await?;
-    pass.reconcile_access(&users).await?;
+    pass.reconcile_principals(&roles).await?;
+    pass.reconcile_principals(&users).await?;
     pass.reconcile_topics(&topics).await?;
     pass.ledger.save().await?;
     (pass.work.is_resync, pass.work.changed_uids) = (false, BTreeSet::new());
@@ -135,32 +135,32 @@ async fn list<K: ManagedResource>(context: &Context, key: &ClusterKey) -> kube::
     Ok(all.into_iter().filter(|resource| resource.cluster() == key.name).collect())
 }
 
-async fn connect_and_ping(context: &Context, key: &ClusterKey) -> Result<RestClient, Problem> {
-    let rest = connect(context, &key.namespace, &key.name).await.map_err(Problem::unavailable)?;
+async fn connect_and_ping(context: &Context, key: &ClusterKey) -> Result<RestClient, NotReadyReason> {
+    let rest = connect(context, &key.namespace, &key.name).await.map_err(NotReadyReason::unavailable)?;
     ping(&rest).await?;
     Ok(rest)
 }
 
-async fn ping(rest: &RestClient) -> Result<(), Problem> {
+async fn ping(rest: &RestClient) -> Result<(), NotReadyReason> {
     rest.get::<IgnoredAny>("/api/v1/cluster").await?;
     Ok(())
 }
 
-fn check_conflict<K: ManagedResource>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), Problem> {
+fn check_name_conflict<K: ManagedResource>(resource: &K, managing_resource_by_name: &BTreeMap<&str, &K>) -> Result<(), NotReadyReason> {
     let (name, kind) = (resource.claimed_name(), K::kind(&()));
-    let manager = managers[name].name_any();
+    let manager = managing_resource_by_name[name].name_any();
     if manager == resource.name_any() {
         return Ok(());
     }
     let message =
         format!("the {kind} {manager} already manages {name}, so this one has no effect; delete one of them");
-    Err(Problem::new("Conflict", message))
+    Err(NotReadyReason::new("Conflict", message))
 }
 
-impl Pass<'_> {
+impl ReconcilePass<'_> {
     /// If the problem is temporary, schedules a retry and checks that the cluster is still reachable. Otherwise each remaining request of
     /// the pass could wait for a full timeout.
-    async fn handle_problem(&mut self, problem: Option<Problem>) {
+    async fn handle_problem(&mut self, problem: Option<NotReadyReason>) {
         if problem.is_some_and(|problem| problem.is_temporary) {
             self.needs_retry = true;
             if let Ok(rest) = &self.rest
@@ -174,39 +174,39 @@ impl Pass<'_> {
     /// Records an event on the KlammCluster, for a topic, user or role whose own resource was deleted.
     async fn record_cluster_event(&self, kind: EventType, reason: &str, note: &str) {
         if let Some(cluster) = &self.cluster {
-            self.context.event(cluster, kind, reason, note).await;
+            self.context.record_event(cluster, kind, reason, note).await;
         }
     }
 
-    async fn load_access<K: AccessResource>(&self) -> Result<AccessState, Problem> {
+    async fn load_principals<K: PrincipalResource>(&self) -> Result<ObservedPrincipals, NotReadyReason> {
         if self.cluster.as_ref().is_some_and(|cluster| !cluster.spec.authentication) {
             let message = format!(
                 "the cluster does not ask clients who they are; {}s need a KlammCluster with spec.authentication",
                 K::NOUN
             );
-            return Err(Problem::new("AuthenticationDisabled", message));
+            return Err(NotReadyReason::new("AuthenticationDisabled", message));
         }
         let format_level = self.cluster.as_ref().and_then(|cluster| cluster.status.as_ref()?.format_level);
         K::load(self.rest.as_ref().map_err(Clone::clone)?, format_level).await
     }
 
-    async fn reconcile_access<K: AccessResource>(&mut self, resources: &[K]) -> kube::Result<()> {
-        let managers = managers(resources);
+    async fn reconcile_principals<K: PrincipalResource>(&mut self, resources: &[K]) -> kube::Result<()> {
+        let managing_resource_by_name = managing_resource_by_name(resources);
         let due: Vec<_> = resources.iter().filter(|resource| self.work.should_reconcile(*resource)).collect();
         let unclaimed =
-            K::ledger_names(&mut self.ledger).iter().filter(|name| !managers.contains_key(name.as_str()));
+            K::managed_names(&mut self.ledger).iter().filter(|name| !managing_resource_by_name.contains_key(name.as_str()));
         let unclaimed: Vec<_> = unclaimed.cloned().collect();
         if due.is_empty() && unclaimed.is_empty() {
             return Ok(());
         }
-        let access = self.load_access::<K>().await;
+        let access = self.load_principals::<K>().await;
         self.handle_problem(access.as_ref().err().cloned()).await;
         for name in unclaimed {
             let (Ok(rest), Ok(access)) = (&self.rest, &access) else { break };
             let result = K::remove(rest, access, &name).await;
             match &result {
                 Ok(()) => {
-                    K::ledger_names(&mut self.ledger).remove(&name);
+                    K::managed_names(&mut self.ledger).remove(&name);
                     let ((reason, removed), kind) = (K::REMOVAL_EVENT, K::kind(&()));
                     let note =
                         format!("removed the {removed}, ACLs and quotas of {name}, whose {kind} is gone");
@@ -219,11 +219,11 @@ impl Pass<'_> {
             self.handle_problem(result.err()).await;
         }
         for resource in due {
-            let target = check_conflict(resource, &managers).and_then(|()| {
+            let target = check_name_conflict(resource, &managing_resource_by_name).and_then(|()| {
                 let access = access.as_ref().map_err(Clone::clone)?;
                 Ok((self.rest.as_ref().map_err(Clone::clone)?, access))
             });
-            let reporter = Reporter { context: self.context, resource };
+            let reporter = StatusReporter { context: self.context, resource };
             let problem = K::reconcile(&reporter, target, &mut self.ledger).await?;
             self.handle_problem(problem).await;
         }
@@ -231,12 +231,12 @@ impl Pass<'_> {
     }
 
     async fn reconcile_topics(&mut self, topics: &[KlammTopic]) -> kube::Result<()> {
-        let managers = managers(topics);
-        self.work.deleted_topics.retain(|name, _| !managers.contains_key(name.as_str()));
-        self.work.unclaimed_since.retain(|name, _| !managers.contains_key(name.as_str()));
+        let managing_resource_by_name = managing_resource_by_name(topics);
+        self.work.deleted_topics.retain(|name, _| !managing_resource_by_name.contains_key(name.as_str()));
+        self.work.unclaimed_since.retain(|name, _| !managing_resource_by_name.contains_key(name.as_str()));
         let mut unclaimed: BTreeSet<_> =
             self.ledger.topics.iter().chain(self.work.deleted_topics.keys()).cloned().collect();
-        unclaimed.retain(|name| !managers.contains_key(name.as_str()));
+        unclaimed.retain(|name| !managing_resource_by_name.contains_key(name.as_str()));
         for name in unclaimed {
             match self.handle_unclaimed_topic(&name).await {
                 Ok(true) => {
@@ -248,7 +248,7 @@ impl Pass<'_> {
                 Err(problem) => self.handle_problem(Some(problem)).await,
             }
         }
-        for (name, manager) in &managers {
+        for (name, manager) in &managing_resource_by_name {
             match manager.spec.deletion_policy {
                 DeletionPolicy::Delete => self.ledger.topics.insert((*name).to_owned()),
                 DeletionPolicy::Retain => self.ledger.topics.remove(*name),
@@ -259,7 +259,7 @@ impl Pass<'_> {
         let due: Vec<_> = topics.iter().filter(|topic| self.work.should_reconcile(*topic)).collect();
         for resource in due {
             let rest =
-                check_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
+                check_name_conflict(resource, &managing_resource_by_name).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
             let problem = topic::reconcile(self.context, resource, rest).await?;
             self.handle_problem(problem).await;
         }
@@ -267,7 +267,7 @@ impl Pass<'_> {
     }
 
     /// Deletes or retains a topic that no resource claims. Returns false if it is too early to decide.
-    async fn handle_unclaimed_topic(&mut self, name: &str) -> Result<bool, Problem> {
+    async fn handle_unclaimed_topic(&mut self, name: &str) -> Result<bool, NotReadyReason> {
         let last_states = self.work.deleted_topics.get(name).map_or(&[][..], Vec::as_slice);
         let decision = topic::decide_deletion(last_states);
         let is_cluster_gone =

@@ -23,7 +23,7 @@ pub struct ClusterKey {
     pub name: String,
 }
 
-pub enum Trigger {
+pub enum ReconcileTrigger {
     /// The resource with this UID, or its Secret, has changed.
     Changed(String),
     /// A KlammTopic was deleted. Holds its final state.
@@ -43,19 +43,19 @@ pub enum WatchEvent {
 /// Returns the merged watch events of topics, users, roles, clusters and Secrets. For clusters and Secrets, only the metadata is watched.
 pub fn watch(context: &Context) -> impl Stream<Item = WatchEvent> + use<> {
     stream::select_all([
-        events(context, |event| Some(WatchEvent::Topic(Box::new(event)))),
-        events(context, |event| Some(WatchEvent::User(Box::new(event)))),
-        events(context, |event| Some(WatchEvent::Role(Box::new(event)))),
-        events::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(WatchEvent::Cluster)),
-        events::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(WatchEvent::Secret)),
+        watch_resource_kind(context, |event| Some(WatchEvent::Topic(Box::new(event)))),
+        watch_resource_kind(context, |event| Some(WatchEvent::User(Box::new(event)))),
+        watch_resource_kind(context, |event| Some(WatchEvent::Role(Box::new(event)))),
+        watch_resource_kind::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(WatchEvent::Cluster)),
+        watch_resource_kind::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(WatchEvent::Secret)),
     ])
 }
 
-fn events<K: Namespaced + Send + 'static>(
+fn watch_resource_kind<K: Namespaced + Send + 'static>(
     context: &Context,
     change: fn(Event<K>) -> Option<WatchEvent>,
 ) -> BoxStream<'static, WatchEvent> {
-    let results = watcher::watcher(context.watched::<K>(), watcher::Config::default()).default_backoff();
+    let results = watcher::watcher(context.watched_api::<K>(), watcher::Config::default()).default_backoff();
     let to_change = move |result: watcher::Result<Event<K>>| {
         let event = result.inspect_err(|error| tracing::warn!("can't watch {}: {error}", K::plural(&())));
         std::future::ready(event.ok().and_then(change))
@@ -91,26 +91,26 @@ pub struct TriggerTracker {
 }
 
 impl TriggerTracker {
-    pub fn on_event(&mut self, change: WatchEvent) -> Vec<(ClusterKey, Trigger)> {
+    pub fn on_event(&mut self, change: WatchEvent) -> Vec<(ClusterKey, ReconcileTrigger)> {
         match change {
             WatchEvent::Topic(event) => {
-                track(&mut self.topics, *event, |_| None, |topic| Trigger::TopicDeleted(Box::new(topic)))
+                track(&mut self.topics, *event, |_| None, |topic| ReconcileTrigger::TopicDeleted(Box::new(topic)))
             }
             WatchEvent::User(event) => {
-                track(&mut self.users, *event, KlammUser::secret_name, |_| Trigger::Other)
+                track(&mut self.users, *event, KlammUser::secret_name, |_| ReconcileTrigger::Other)
             }
-            WatchEvent::Role(event) => track(&mut self.roles, *event, |_| None, |_| Trigger::Other),
+            WatchEvent::Role(event) => track(&mut self.roles, *event, |_| None, |_| ReconcileTrigger::Other),
             WatchEvent::Cluster(cluster) => {
                 let (namespace, name) =
                     (cluster.namespace.unwrap_or_default(), cluster.name.unwrap_or_default());
-                vec![(ClusterKey { namespace, name }, Trigger::Other)]
+                vec![(ClusterKey { namespace, name }, ReconcileTrigger::Other)]
             }
             WatchEvent::Secret(secret) => {
                 let uses_secret = |seen: &TrackedResource| {
                     seen.secret == secret.name && Some(&seen.cluster.namespace) == secret.namespace.as_ref()
                 };
                 let users = self.users.iter().filter(|(_, seen)| uses_secret(seen));
-                users.map(|(uid, seen)| (seen.cluster.clone(), Trigger::Changed(uid.clone()))).collect()
+                users.map(|(uid, seen)| (seen.cluster.clone(), ReconcileTrigger::Changed(uid.clone()))).collect()
             }
         }
     }
@@ -120,8 +120,8 @@ fn track<K: ManagedResource>(
     tracked: &mut BTreeMap<String, TrackedResource>,
     event: Event<K>,
     secret_name: fn(&K) -> Option<String>,
-    on_delete: fn(K) -> Trigger,
-) -> Vec<(ClusterKey, Trigger)> {
+    on_delete: fn(K) -> ReconcileTrigger,
+) -> Vec<(ClusterKey, ReconcileTrigger)> {
     let key = |resource: &K| ClusterKey {
         namespace: resource.namespace().unwrap_or_default(),
         name: resource.cluster().to_owned(),
@@ -129,7 +129,7 @@ fn track<K: ManagedResource>(
     match event {
         // The watch is restarting with a full list, and may have missed deletions.
         Event::Init => {
-            std::mem::take(tracked).into_values().map(|seen| (seen.cluster, Trigger::Other)).collect()
+            std::mem::take(tracked).into_values().map(|seen| (seen.cluster, ReconcileTrigger::Other)).collect()
         }
         Event::InitDone => Vec::new(),
         Event::Delete(resource) => {
@@ -148,7 +148,7 @@ fn track<K: ManagedResource>(
                 return Vec::new();
             }
             tracked.insert(uid.clone(), seen);
-            vec![(key(&resource), Trigger::Changed(uid))]
+            vec![(key(&resource), ReconcileTrigger::Changed(uid))]
         }
     }
 }

@@ -37,12 +37,12 @@ impl Membership {
     }
 }
 
-/// Returns the manifest of a new claim. It has no owner reference yet: see [`ownership_patch`].
+/// Returns the manifest of a new claim. It has no owner reference yet: see [`owner_reference_patch`].
 pub fn desired(names: &ClusterNames, storage: &Storage, id: BrokerId, membership: Membership) -> Value {
     let annotations = membership.annotation().map(|text| json!({ MEMBERSHIP_ANNOTATION: text }));
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",
-        "metadata": { "name": names.claim(id), "labels": names.selector(Some(id)), "annotations": annotations },
+        "metadata": { "name": names.volume_claim_name(id), "labels": names.selector_labels(Some(id)), "annotations": annotations },
         "spec": {
             "accessModes": ["ReadWriteOnce"],
             "storageClassName": storage.class_name,
@@ -58,7 +58,7 @@ pub fn belongs_to_cluster(names: &ClusterNames, claim: &PersistentVolumeClaim) -
 }
 
 /// Returns the merge patch that adds or removes the cluster as the claim's owner to match `deleteClaims`, if one is needed.
-pub fn ownership_patch(
+pub fn owner_reference_patch(
     names: &ClusterNames,
     storage: &Storage,
     claim: &PersistentVolumeClaim,
@@ -122,13 +122,13 @@ fn only_a_volume_that_is_too_small_grows() {
 fn own_claim_is_recognized_by_its_label() {
     let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
     for (labels, expected) in [
-        (json!(names.selector(Some(1))), true),
+        (json!(names.selector_labels(Some(1))), true),
         (json!({ CLUSTER_LABEL: "demo" }), true),
         (json!({ CLUSTER_LABEL: "other" }), false),
         (json!({ "app": "demo" }), false),
         (json!({}), false),
     ] {
-        let claim = json!({ "metadata": { "name": names.claim(1), "labels": labels } });
+        let claim = json!({ "metadata": { "name": names.volume_claim_name(1), "labels": labels } });
         assert_eq!(belongs_to_cluster(&names, &serde_json::from_value(claim).unwrap()), expected, "{labels}");
     }
 }

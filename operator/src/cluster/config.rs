@@ -22,7 +22,7 @@ const RESERVED_KEYS: &[(&str, &str)] = &[
 
 /// Variables that the operator sets on the pod. They would shadow keys of the same name in `spec.envSecret`, so `$(NAME)` would expand to
 /// the wrong value.
-const OPERATOR_VARIABLES: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
+const OPERATOR_ENV_VARS: &[&str] = &["ADMIN_PASSWORD", "NODE_IP"];
 
 /// Suffixes of the keys whose entire value is a secret. They also match keys with the prefix `listener.name.NAME.`.
 const SECRET_KEY_SUFFIXES: &[&str] = &["password", "keystore.key", "sasl.initial.users", "sasl.plain.users"];
@@ -60,29 +60,29 @@ pub enum SettingError {
 }
 
 /// Returns the name of the environment variable for a configuration key (docs/reference/configuration.md).
-fn variable_name(key: &str) -> String {
+fn env_var_name(key: &str) -> String {
     format!("KLAMM_{}", key.strip_prefix("klamm.").unwrap_or(key).to_uppercase().replace('.', "_"))
 }
 
 fn reserved_key_advice(name: &str) -> Option<&'static str> {
-    if OPERATOR_VARIABLES.contains(&name) {
+    if OPERATOR_ENV_VARS.contains(&name) {
         return Some("the operator sets it; choose another name");
     }
     let is_match = |pattern: &str| match pattern.strip_suffix('*') {
-        Some(prefix) => name.starts_with(&variable_name(prefix)),
-        None => name == variable_name(pattern),
+        Some(prefix) => name.starts_with(&env_var_name(prefix)),
+        None => name == env_var_name(pattern),
     };
     RESERVED_KEYS.iter().find(|(patterns, _)| patterns.split(' ').any(is_match)).map(|(_, advice)| *advice)
 }
 
 /// Returns the name in each `$(NAME)` reference that the kubelet will expand. `$$` is an escaped dollar sign.
-fn references(value: &str) -> impl Iterator<Item = &str> {
+fn env_var_references(value: &str) -> impl Iterator<Item = &str> {
     let starts = value.split("$$").flat_map(|part| part.split("$(").skip(1));
     starts.filter_map(|rest| Some(rest.split_once(')')?.0))
 }
 
-fn is_reference(value: &str) -> bool {
-    references(value).next().is_some_and(|name| value == format!("$({name})"))
+fn is_env_var_reference(value: &str) -> bool {
+    env_var_references(value).next().is_some_and(|name| value == format!("$({name})"))
 }
 
 fn has_inline_password(value: &str) -> bool {
@@ -91,42 +91,42 @@ fn has_inline_password(value: &str) -> bool {
         Some(user_info.split_once(':')?.1)
     });
     let in_query = value.split("password=").skip(1).filter_map(|rest| rest.split(['&', ',']).next());
-    in_authority.chain(in_query).any(|password| !is_reference(password))
+    in_authority.chain(in_query).any(|password| !is_env_var_reference(password))
 }
 
 /// Returns the environment variables for `spec.config` and `spec.store`. `secret_keys` are the keys of the `spec.envSecret` Secret.
-pub fn variables(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
+pub fn config_env_vars(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
     if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved_key_advice(key)?))) {
         return Err(ConfigError::ReservedSecretKey { key: (*key).to_owned(), advice });
     }
-    let mut variables = BTreeMap::new();
+    let mut config_env_vars = BTreeMap::new();
     for (key, value) in &spec.config {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         check_key(spec, key, &value)
             .and_then(|()| check_value(&value, secret_keys))
             .map_err(|problem| ConfigError::Setting { key: key.clone(), problem })?;
-        if variables.insert(variable_name(key), value).is_some() {
+        if config_env_vars.insert(env_var_name(key), value).is_some() {
             return Err(ConfigError::DuplicateKey { key: key.clone() });
         }
     }
     if let Some(store) = &spec.store {
         check_value(store, secret_keys).map_err(ConfigError::Store)?;
-        variables.insert(variable_name("store"), store.clone());
+        config_env_vars.insert(env_var_name("store"), store.clone());
     }
-    Ok(variables)
+    Ok(config_env_vars)
 }
 
 fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), SettingError> {
-    let name = variable_name(key);
+    let name = env_var_name(key);
     if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.')) {
         Err(SettingError::MalformedKey)
     } else if let Some(advice) = reserved_key_advice(&name) {
         Err(SettingError::Reserved { advice })
-    } else if SECRET_KEY_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !is_reference(value) {
+    } else if SECRET_KEY_SUFFIXES.iter().any(|suffix| key.ends_with(suffix)) && !is_env_var_reference(value) {
         Err(SettingError::InlineSecret)
-    } else if name == variable_name("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
+    } else if name == env_var_name("sasl.enabled.mechanisms") && !value.contains("SCRAM-SHA-256") {
         Err(SettingError::ScramDisabled)
-    } else if name == variable_name("authorization") && value == "acls" && !spec.authentication {
+    } else if name == env_var_name("authorization") && value == "acls" && !spec.authentication {
         Err(SettingError::AclsWithoutAuthentication)
     } else {
         Ok(())
@@ -137,7 +137,7 @@ fn check_value(value: &str, secret_keys: &[&str]) -> Result<(), SettingError> {
     if has_inline_password(value) {
         return Err(SettingError::InlineSecret);
     }
-    match references(value).find(|name| !secret_keys.contains(name)) {
+    match env_var_references(value).find(|name| !secret_keys.contains(name)) {
         Some(name) => Err(SettingError::UnknownReference { name: name.to_owned() }),
         None => Ok(()),
     }
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     fn convert(config: Value, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
-        variables(
+        config_env_vars(
             &serde_json::from_value(json!({ "image": "klamm", "config": config })).unwrap(),
             secret_keys,
         )
@@ -166,15 +166,15 @@ mod tests {
             "store.meta": "postgres://app@db:5432/klamm?password=$(PASSWORD)&schema=a",
             "listener.name.outside.sasl.plain.users": "$(PASSWORD)",
         });
-        let variables = convert(config, &["PASSWORD"]).unwrap();
-        assert_eq!(variables.len(), 6);
-        assert_eq!((&*variables["KLAMM_NUM_PARTITIONS"], &*variables["KLAMM_SHARDS_MIN"]), ("6", "5"));
+        let config_env_vars = convert(config, &["PASSWORD"]).unwrap();
+        assert_eq!(config_env_vars.len(), 6);
+        assert_eq!((&*config_env_vars["KLAMM_NUM_PARTITIONS"], &*config_env_vars["KLAMM_SHARDS_MIN"]), ("6", "5"));
     }
 
     #[test]
     fn integers_may_have_64_bits() {
-        let variables = convert(json!({ "log.retention.bytes": 10_u64 << 30 }), &[]).unwrap();
-        assert_eq!(variables["KLAMM_LOG_RETENTION_BYTES"], "10737418240");
+        let config_env_vars = convert(json!({ "log.retention.bytes": 10_u64 << 30 }), &[]).unwrap();
+        assert_eq!(config_env_vars["KLAMM_LOG_RETENTION_BYTES"], "10737418240");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::spec::{BrokerId, KlammCluster};
-use crate::context::MANAGER;
+use crate::context::FIELD_MANAGER;
 
 pub const CLUSTER_LABEL: &str = "klamm.io/cluster";
 pub const BROKER_LABEL: &str = "klamm.io/broker";
@@ -43,7 +43,7 @@ impl ClusterNames {
         format!("{}-{broker}-0", self.cluster)
     }
 
-    pub fn claim(&self, broker: BrokerId) -> String {
+    pub fn volume_claim_name(&self, broker: BrokerId) -> String {
         format!("data-{}-{broker}", self.cluster)
     }
 
@@ -73,14 +73,14 @@ impl ClusterNames {
         format!("{}.{}.svc:{KAFKA_PORT}", self.cluster, self.namespace)
     }
 
-    pub fn seeds(&self, brokers: impl Iterator<Item = BrokerId>) -> String {
+    pub fn seed_addresses(&self, brokers: impl Iterator<Item = BrokerId>) -> String {
         brokers.map(|id| format!("{}:{PEER_PORT}", self.host(id))).collect::<Vec<_>>().join(",")
     }
 
     /// Returns the labels that select all of the cluster's objects, or only those of `broker`.
-    pub fn selector(&self, broker: Option<BrokerId>) -> BTreeMap<String, String> {
+    pub fn selector_labels(&self, broker: Option<BrokerId>) -> BTreeMap<String, String> {
         let all = [
-            ("app.kubernetes.io/managed-by", Some(MANAGER.to_owned())),
+            ("app.kubernetes.io/managed-by", Some(FIELD_MANAGER.to_owned())),
             ("app.kubernetes.io/name", Some("klamm".to_owned())),
             (CLUSTER_LABEL, Some(self.cluster.clone())),
             (BROKER_LABEL, broker.map(|id| id.to_string())),
@@ -98,7 +98,7 @@ impl ClusterNames {
 
     /// Returns the metadata for an object that the cluster owns, and that is therefore deleted with it.
     pub fn metadata(&self, name: &str, broker: Option<BrokerId>) -> Value {
-        json!({ "name": name, "labels": self.selector(broker), "ownerReferences": [self.owner_reference()] })
+        json!({ "name": name, "labels": self.selector_labels(broker), "ownerReferences": [self.owner_reference()] })
     }
 }
 

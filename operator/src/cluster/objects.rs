@@ -12,7 +12,7 @@ use super::PassError;
 use super::names::{CLUSTER_LABEL, ClusterNames, broker_of};
 use super::observed::BrokerObjects;
 use super::spec::BrokerId;
-use crate::context::{Context, MANAGER, Namespaced};
+use crate::context::{Context, FIELD_MANAGER, Namespaced};
 
 pub struct ClusterApi<'a> {
     pub context: &'a Context,
@@ -25,7 +25,7 @@ impl ClusterApi<'_> {
     }
 
     pub async fn list<K: Namespaced>(&self) -> kube::Result<Vec<K>> {
-        let labels = format!("app.kubernetes.io/managed-by={MANAGER},{CLUSTER_LABEL}={}", self.names.cluster);
+        let labels = format!("app.kubernetes.io/managed-by={FIELD_MANAGER},{CLUSTER_LABEL}={}", self.names.cluster);
         Ok(self.api().list(&ListParams::default().labels(&labels)).await?.items)
     }
 
@@ -48,12 +48,12 @@ impl ClusterApi<'_> {
             brokers.entry(id).or_default().pod = Some(pod);
         }
         if has_disks {
-            for (id, claim) in by_broker(claims, |id| self.names.claim(id)) {
+            for (id, claim) in by_broker(claims, |id| self.names.volume_claim_name(id)) {
                 brokers.entry(id).or_default().claim = Some(claim);
             }
             // Also look up claims by name. A restored or foreign claim may lack the labels, and must not be treated as lost.
             for (id, broker) in brokers.iter_mut().filter(|(_, broker)| broker.claim.is_none()) {
-                broker.claim = self.api().get_opt(&self.names.claim(*id)).await?;
+                broker.claim = self.api().get_opt(&self.names.volume_claim_name(*id)).await?;
             }
         }
         Ok(brokers)
@@ -71,7 +71,7 @@ impl ClusterApi<'_> {
             );
             return Err(PassError::Stalled("NameTaken", message));
         }
-        Ok(api.patch(name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?)
+        Ok(api.patch(name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?)
     }
 
     /// Applies a merge patch to `object`. The patch includes the UID, so it can't affect a recreated object of the same name.

@@ -15,15 +15,15 @@ use super::names::REVISION_ANNOTATION;
 use super::spec::{BrokerId, ClusterSpec};
 
 /// A pod that has not started after this many seconds is reported as failing, and needs manual intervention.
-const START_S_MAX: i64 = 600;
+const POD_START_TIMEOUT_S: i64 = 600;
 /// A pod that is unready for more seconds than this is overdue. A restart, a new volume or a new node usually takes less.
-const UNREADY_S_MAX: i64 = 180;
+const POD_UNREADY_TIMEOUT_S: i64 = 180;
 /// Most storage drivers expand a mounted file system within this many seconds. The others need a pod restart.
-const RESIZE_S_MAX: i64 = 180;
+const VOLUME_RESIZE_TIMEOUT_S: i64 = 180;
 
 pub struct ObservedCluster {
     /// The brokers in the spec, and any other broker that still has Kubernetes objects or is still registered.
-    pub brokers: BTreeMap<BrokerId, Broker>,
+    pub brokers: BTreeMap<BrokerId, ObservedBroker>,
     /// The cluster's state as the brokers report it, or the reason that it is unavailable.
     pub overview: Result<Overview, ObserveError>,
     /// The cluster's format levels. They are requested only while all pods are ready and up to date.
@@ -33,15 +33,15 @@ pub struct ObservedCluster {
 }
 
 #[derive(Default)]
-pub struct Broker {
-    pub claim: Option<ClaimState>,
+pub struct ObservedBroker {
+    pub claim: Option<VolumeClaimState>,
     pub set: Option<StatefulSetState>,
     pub pod: Option<Pod>,
     /// The name of a Service whose address the broker must advertise, but which has no address yet.
     pub pending_service: Option<String>,
 }
 
-pub struct ClaimState {
+pub struct VolumeClaimState {
     pub membership: Membership,
     pub is_terminating: bool,
     pub is_undersized: bool,
@@ -103,7 +103,7 @@ pub struct FormatLevels {
     pub target_level: i32,
 }
 
-impl Broker {
+impl ObservedBroker {
     pub fn is_ready(&self) -> bool {
         matches!(self.state(), Some(PodState::Ready | PodState::Warming))
     }
@@ -113,7 +113,7 @@ impl Broker {
     }
 
     /// Returns true if the broker is unlikely to become ready without intervention.
-    pub fn is_stuck(&self) -> bool {
+    pub fn needs_intervention(&self) -> bool {
         self.pod.as_ref().is_none_or(|pod| pod.is_overdue || matches!(pod.state, PodState::Failing(_)))
     }
 
@@ -143,7 +143,7 @@ impl Broker {
         let has_revision = |annotations: &BTreeMap<String, String>| {
             revision.is_none() || annotations.get(REVISION_ANNOTATION).map(String::as_str) == revision
         };
-        let claim = objects.claim.as_ref().map(|claim| ClaimState {
+        let claim = objects.claim.as_ref().map(|claim| VolumeClaimState {
             membership: Membership::of(claim),
             is_terminating: claim.metadata.deletion_timestamp.is_some(),
             is_undersized: spec.storage.as_ref().is_some_and(|storage| claims::is_undersized(storage, claim)),
@@ -179,7 +179,7 @@ pub struct BrokerObjects {
     pub pod: Option<core::Pod>,
 }
 
-fn age_s(time: Option<&Time>, now: Timestamp) -> i64 {
+fn seconds_since(time: Option<&Time>, now: Timestamp) -> i64 {
     time.map_or(0, |time| now.duration_since(time.0).as_secs().max(0))
 }
 
@@ -187,8 +187,8 @@ fn resize_needs_restart(claim: &PersistentVolumeClaim, pod: &core::Pod, now: Tim
     let conditions = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
     conditions
         .filter(|one| one.type_ == "FileSystemResizePending" && one.status == "True")
-        .map(|one| age_s(one.last_transition_time.as_ref(), now))
-        .any(|age| age > RESIZE_S_MAX && age < age_s(pod.metadata.creation_timestamp.as_ref(), now))
+        .map(|one| seconds_since(one.last_transition_time.as_ref(), now))
+        .any(|age| age > VOLUME_RESIZE_TIMEOUT_S && age < seconds_since(pod.metadata.creation_timestamp.as_ref(), now))
 }
 
 fn condition<'a>(pod: &'a core::Pod, kind: &str) -> Option<&'a core::PodCondition> {
@@ -200,12 +200,12 @@ fn readiness(pod: &core::Pod, now: Timestamp) -> (bool, i64) {
     let ready = condition(pod, "Ready");
     let since =
         ready.and_then(|one| one.last_transition_time.as_ref()).or(pod.metadata.creation_timestamp.as_ref());
-    (ready.is_some_and(|one| one.status == "True"), age_s(since, now))
+    (ready.is_some_and(|one| one.status == "True"), seconds_since(since, now))
 }
 
 fn is_overdue(pod: &core::Pod, now: Timestamp) -> bool {
     let (is_ready, unchanged_s) = readiness(pod, now);
-    !is_ready && unchanged_s > UNREADY_S_MAX
+    !is_ready && unchanged_s > POD_UNREADY_TIMEOUT_S
 }
 
 fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
@@ -234,8 +234,8 @@ fn pod_state(pod: &core::Pod, min_ready_s: i64, now: Timestamp) -> PodState {
     if let Some(problem) = container.and_then(container_problem) {
         return PodState::Failing(problem);
     }
-    match unchanged_s > START_S_MAX {
-        true => PodState::Failing(format!("it has not started in {} minutes", START_S_MAX / 60)),
+    match unchanged_s > POD_START_TIMEOUT_S {
+        true => PodState::Failing(format!("it has not started in {} minutes", POD_START_TIMEOUT_S / 60)),
         false => PodState::Starting,
     }
 }

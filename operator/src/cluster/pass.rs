@@ -13,12 +13,12 @@ use super::connection::connect;
 use super::error::ObserveError;
 use super::names::{CLUSTER_LABEL, ClusterNames};
 use super::objects::ClusterApi;
-use super::observed::{Broker, BrokerObjects, ObservedCluster, Overview};
+use super::observed::{ObservedBroker, BrokerObjects, ObservedCluster, Overview};
 use super::plan::{Decision, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
-use super::steps::Executor;
-use super::workload::Workload;
+use super::steps::StepExecutor;
+use super::workload::StatefulSetBuilder;
 use super::{PassError, config, secrets, services};
 use crate::context::Context;
 
@@ -34,15 +34,15 @@ pub async fn run(
     let (names, spec, now) = (&ClusterNames::of(cluster), &cluster.spec, Timestamp::now());
     let objects = &ClusterApi { context, names };
     let mut found = objects.brokers(spec.replicas, spec.storage.is_some()).await?;
-    let is_ready = |one: &&BrokerObjects| Broker::from_objects(one, spec, &names.uid, None, now).is_ready();
+    let is_ready = |one: &&BrokerObjects| ObservedBroker::from_objects(one, spec, &names.uid, None, now).is_ready();
     status.ready_replicas = found.values().filter(is_ready).count() as i32;
     status.bootstrap = Some(names.bootstrap_address());
     if spec.paused {
         return Err(PassError::Stalled("Paused", "spec.paused is set; remove it to go on".to_owned()));
     }
     // Expand the claims before anything else can fail, because brokers with full disks depend on it.
-    let expansion_error = reconcile_claims(objects, spec, &found).await?;
-    reject_foreign_claims(names, &found)?;
+    let expansion_error = reconcile_volume_claims(objects, spec, &found).await?;
+    reject_foreign_volume_claims(names, &found)?;
 
     let has_data = |one: &BrokerObjects| {
         matches!(one.claim.as_ref().map(Membership::of), Some(Membership::Member | Membership::Leaving))
@@ -51,9 +51,9 @@ pub async fn run(
     let secrets =
         &secrets::load(&objects.api(), names, spec, is_running, found.values().any(has_data)).await?;
     let env_keys: Vec<_> = secrets.env_keys.iter().map(String::as_str).collect();
-    let variables = config::variables(spec, &env_keys)
+    let variables = config::config_env_vars(spec, &env_keys)
         .map_err(|error| PassError::Stalled("InvalidSpec", error.to_string()))?;
-    let workload = Workload { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
+    let workload = StatefulSetBuilder { names, spec, variables, env_secret_hash: secrets.env_hash.clone() };
 
     let ids = found
         .iter()
@@ -85,9 +85,9 @@ pub async fn run(
         let revision = desired.get(&id).map(|desired| desired.revision.as_str());
         brokers.insert(
             id,
-            Broker {
+            ObservedBroker {
                 pending_service: advertised.err(),
-                ..Broker::from_objects(one, spec, &names.uid, revision, now)
+                ..ObservedBroker::from_objects(one, spec, &names.uid, revision, now)
             },
         );
     }
@@ -111,7 +111,7 @@ pub async fn run(
     );
     match (&decision, expansion_error) {
         (Decision::Take(step), _) => {
-            Executor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?
+            StepExecutor { objects, cli, spec, found: &found, desired: &desired }.execute(step).await?
         }
         (Decision::Wait("VolumeGrowing", _) | Decision::Done, Some(expansion_error)) => {
             return Err(expansion_error);
@@ -126,7 +126,7 @@ async fn fetch_overview(context: &Context, names: &ClusterNames) -> Result<Overv
     Ok(rest.get("/api/v1/overview").await?)
 }
 
-fn reject_foreign_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Result<(), PassError> {
+fn reject_foreign_volume_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Result<(), PassError> {
     let mut all = found.values().filter_map(|one| one.claim.as_ref());
     let Some(claim) = all.find(|claim| !claims::belongs_to_cluster(names, claim)) else { return Ok(()) };
     let (name, cluster) = (claim.name_any(), &names.cluster);
@@ -138,7 +138,7 @@ fn reject_foreign_claims(names: &ClusterNames, found: &ObjectsByBroker) -> Resul
 
 /// Expands the cluster's claims and updates their owner references. If Kubernetes rejects an expansion, returns that as `Ok(Some(_))`, so
 /// that the rest of the pass still runs.
-async fn reconcile_claims(
+async fn reconcile_volume_claims(
     objects: &ClusterApi<'_>,
     spec: &ClusterSpec,
     found: &ObjectsByBroker,
@@ -147,7 +147,7 @@ async fn reconcile_claims(
     let mut expansion_error = None;
     let all = found.values().filter_map(|one| one.claim.as_ref());
     for claim in all.filter(|claim| claims::belongs_to_cluster(objects.names, claim)) {
-        if let Some(patch) = claims::ownership_patch(objects.names, storage, claim) {
+        if let Some(patch) = claims::owner_reference_patch(objects.names, storage, claim) {
             objects.merge(claim, patch).await?;
         }
         let Some(patch) =

@@ -9,7 +9,7 @@
 
 use super::claims::Membership;
 use super::names::ClusterNames;
-use super::observed::{Broker, ObservedCluster, PodState, StatefulSetState};
+use super::observed::{ObservedBroker, ObservedCluster, PodState, StatefulSetState};
 use super::spec::{BrokerId, ClusterSpec};
 
 #[derive(Clone, Debug, PartialEq)]
@@ -57,17 +57,17 @@ use Decision::{Done, Stall, Take, Wait};
 pub fn plan(names: &ClusterNames, spec: &ClusterSpec, observed: &ObservedCluster) -> Decision {
     let planner = Planner { names, spec, observed };
     let phases = [
-        Planner::clean_up,
+        Planner::clean_up_broker_objects,
         Planner::start_brokers,
-        Planner::restart_broken,
+        Planner::restart_unready_brokers,
         Planner::bootstrap,
-        Planner::provide_disks,
+        Planner::add_or_replace_disk,
         Planner::scale_in,
         Planner::remove_late_joiner,
         Planner::await_health,
         Planner::rolling_restart,
         Planner::upgrade,
-        Planner::await_volumes,
+        Planner::await_volume_expansion,
     ];
     phases.iter().find_map(|phase| phase(&planner)).unwrap_or(Done)
 }
@@ -79,7 +79,7 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn filter_brokers(&self, predicate: impl Fn(BrokerId, &Broker) -> bool) -> Vec<BrokerId> {
+    fn filter_brokers(&self, predicate: impl Fn(BrokerId, &ObservedBroker) -> bool) -> Vec<BrokerId> {
         self.observed
             .brokers
             .iter()
@@ -88,11 +88,11 @@ impl Planner<'_> {
             .collect()
     }
 
-    fn find_broker(&self, predicate: impl Fn(BrokerId, &Broker) -> bool) -> Option<BrokerId> {
+    fn find_broker(&self, predicate: impl Fn(BrokerId, &ObservedBroker) -> bool) -> Option<BrokerId> {
         self.filter_brokers(predicate).first().copied()
     }
 
-    fn broker(&self, id: BrokerId) -> &Broker {
+    fn broker(&self, id: BrokerId) -> &ObservedBroker {
         &self.observed.brokers[&id]
     }
 
@@ -105,7 +105,7 @@ impl Planner<'_> {
     }
 
     fn is_bootstrapped(&self) -> bool {
-        let is_evidence = |broker: &Broker| broker.is_ready() || is_member(broker);
+        let is_evidence = |broker: &ObservedBroker| broker.is_ready() || is_member(broker);
         !self.has_disks() || self.observed.has_cluster_id || self.observed.brokers.values().any(is_evidence)
     }
 
@@ -116,7 +116,7 @@ impl Planner<'_> {
     }
 
     /// Deletes the leftover objects of removed brokers, and marks the claims of cluster members.
-    fn clean_up(&self) -> Option<Decision> {
+    fn clean_up_broker_objects(&self) -> Option<Decision> {
         let deletes_claims = self.spec.storage.as_ref().is_some_and(|storage| storage.delete_claims);
         let step = self.observed.brokers.iter().find_map(|(&id, broker)| {
             let claim = broker.claim.as_ref()?;
@@ -142,7 +142,7 @@ impl Planner<'_> {
         {
             return Some(Take(Step::CreateClaim(id)));
         }
-        let should_run = |id, broker: &Broker| match broker.membership() {
+        let should_run = |id, broker: &ObservedBroker| match broker.membership() {
             None => !self.has_disks() && self.is_in_spec(id),
             Some(Membership::Unknown) => self.is_in_spec(id),
             Some(membership) => membership != Membership::Removed,
@@ -154,9 +154,9 @@ impl Planner<'_> {
     }
 
     /// Applies the current spec to brokers that are not ready. They serve no clients, and the new spec may fix them.
-    fn restart_broken(&self) -> Option<Decision> {
+    fn restart_unready_brokers(&self) -> Option<Decision> {
         let running = self.filter_brokers(|_, broker| broker.set.is_some());
-        let is_stopping = |broker: &Broker| broker.state() == Some(&PodState::Terminating);
+        let is_stopping = |broker: &ObservedBroker| broker.state() == Some(&PodState::Terminating);
         let broken = self.filter_brokers(|_, broker| {
             let is_restarting = is_stopping(broker) && broker.set != Some(StatefulSetState::Outdated);
             broker.set.is_some() && !broker.is_ready() && !broker.is_current() && !is_restarting
@@ -174,7 +174,7 @@ impl Planner<'_> {
         // evidence is weak, so keep waiting for brokers that may regain their majority with the old spec.
         let lacks_majority =
             self.has_disks() && self.filter_brokers(|_, broker| broker.is_ready()).len() * 2 <= running.len();
-        let may_recover = self.is_bootstrapped() && broken.iter().any(|id| !self.broker(*id).is_stuck());
+        let may_recover = self.is_bootstrapped() && broken.iter().any(|id| !self.broker(*id).needs_intervention());
         let new_spec_works =
             self.observed.brokers.values().any(|broker| broker.is_current() && broker.is_alive());
         (canaries.is_empty() || (lacks_majority && new_spec_works && !may_recover)).then(|| self.restart(id))
@@ -205,7 +205,7 @@ impl Planner<'_> {
     }
 
     /// Replaces a lost disk, or adds a disk for a new broker.
-    fn provide_disks(&self) -> Option<Decision> {
+    fn add_or_replace_disk(&self) -> Option<Decision> {
         if !self.has_disks() {
             return None;
         }
@@ -223,7 +223,7 @@ impl Planner<'_> {
         let are_all_lost = self.observed.brokers.values().all(|broker| broker.claim.is_none());
         let lost = if are_all_lost { self.filter_brokers(|id, _| self.is_in_spec(id)) } else { lost };
         if lost.len() > 1 || (lost.len() == 1 && members.len() < 2) {
-            let claims: Vec<_> = lost.iter().map(|id| self.names.claim(*id)).collect();
+            let claims: Vec<_> = lost.iter().map(|id| self.names.volume_claim_name(*id)).collect();
             return Some(Stall(
                 "DisksLost",
                 format!(
@@ -248,7 +248,7 @@ impl Planner<'_> {
             return Some(Take(Step::Drain(id)));
         }
         let is_departing =
-            |id, broker: &Broker| !self.is_in_spec(id) && broker.set.is_none() && broker.pod.is_some();
+            |id, broker: &ObservedBroker| !self.is_in_spec(id) && broker.set.is_none() && broker.pod.is_some();
         if let Some(id) = self.find_broker(is_departing) {
             return Some(Wait("ScalingIn", format!("broker {id} is shutting down")));
         }
@@ -282,11 +282,11 @@ impl Planner<'_> {
     /// Returns a `Wait` or `Stall` if it is not safe to stop a ready broker now, and `None` if the cluster is healthy.
     fn await_health(&self) -> Option<Decision> {
         let expected = self.filter_brokers(|id, broker| self.is_in_spec(id) || broker.set.is_some());
-        let is_claim_terminating = |broker: &Broker| {
+        let is_claim_terminating = |broker: &ObservedBroker| {
             is_member(broker) && broker.claim.as_ref().is_some_and(|claim| claim.is_terminating)
         };
         if let Some(id) = self.find_broker(|_, broker| is_claim_terminating(broker) && broker.is_ready()) {
-            let (claim, pod) = (self.names.claim(id), self.names.pod(id));
+            let (claim, pod) = (self.names.volume_claim_name(id), self.names.pod(id));
             let message = format!(
                 "the claim {claim} is being deleted, so a restart would lose its disk. To replace the disk, delete the pod {pod}"
             );
@@ -341,7 +341,7 @@ impl Planner<'_> {
                 }
                 Some(PodState::Warming) => "has been ready for less than spec.minReadySeconds".to_owned(),
                 Some(PodState::Unscheduled(reason)) => reason.clone(),
-                Some(PodState::Terminating) if broker.is_stuck() => format!(
+                Some(PodState::Terminating) if broker.needs_intervention() => format!(
                     "is shutting down. If its node is dead, delete the Node, or run: kubectl delete pod {pod} --force"
                 ),
                 Some(PodState::Terminating) => "is shutting down".to_owned(),
@@ -399,11 +399,11 @@ impl Planner<'_> {
         }
     }
 
-    fn await_volumes(&self) -> Option<Decision> {
+    fn await_volume_expansion(&self) -> Option<Decision> {
         let id = self.find_broker(|id, broker| {
             self.is_in_spec(id) && broker.claim.as_ref().is_some_and(|claim| claim.is_undersized)
         })?;
-        let claim = self.names.claim(id);
+        let claim = self.names.volume_claim_name(id);
         Some(Wait(
             "VolumeGrowing",
             format!("the claim {claim} is growing; if that lasts, see: kubectl describe pvc {claim}"),
@@ -411,7 +411,7 @@ impl Planner<'_> {
     }
 }
 
-fn is_member(broker: &Broker) -> bool {
+fn is_member(broker: &ObservedBroker) -> bool {
     matches!(broker.membership(), Some(Membership::Member | Membership::Leaving))
 }
 

@@ -59,7 +59,7 @@ impl KlammCli<'_> {
 
     async fn run_on_peer_port(&self, name: &'static str, arguments: &[&str]) -> Result<(), CliError> {
         let mut command = command(name, arguments);
-        command.args(["--seeds", &self.names.seeds(self.seeds.iter().copied())]);
+        command.args(["--seeds", &self.names.seed_addresses(self.seeds.iter().copied())]);
         command.env("KLAMM_CLUSTER_SECRET", &self.secrets.cluster);
         if let Some(tls) = &self.secrets.tls {
             command.env("KLAMM_PEER_SSL", "true");

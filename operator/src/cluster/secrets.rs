@@ -12,7 +12,7 @@ use super::PassError;
 use super::connection::ADMIN_USER;
 use super::names::ClusterNames;
 use super::spec::ClusterSpec;
-use super::workload::hash;
+use super::workload::short_sha256;
 
 /// The values read from a cluster's Secrets. The type has no `Debug` implementation, so that it can't be logged.
 pub struct Secrets {
@@ -67,20 +67,20 @@ pub async fn load(
         secrets.admin_password = Some(password);
     }
     if let Some(tls) = &spec.tls {
-        let found = read_referenced(api, &tls.secret_name, "spec.tls.secretName").await?;
+        let found = read_referenced_secret(api, &tls.secret_name, "spec.tls.secretName").await?;
         let (certificate, key, ca) =
             (found.value("tls.crt")?, found.value("tls.key")?, found.value("ca.crt")?);
         secrets.tls = Some(TlsFiles { certificate, key, ca });
     }
     if let Some(name) = &spec.env_secret {
-        let values = read_referenced(api, name, "spec.envSecret").await?.values;
-        secrets.env_hash = Some(hash(serde_json::json!([secrets.cluster, values]).to_string().as_bytes()));
+        let values = read_referenced_secret(api, name, "spec.envSecret").await?.values;
+        secrets.env_hash = Some(short_sha256(serde_json::json!([secrets.cluster, values]).to_string().as_bytes()));
         secrets.env_keys = values.into_keys().collect();
     }
     Ok(secrets)
 }
 
-async fn read_referenced(api: &Api<Secret>, name: &str, field: &str) -> Result<SecretData, PassError> {
+async fn read_referenced_secret(api: &Api<Secret>, name: &str, field: &str) -> Result<SecretData, PassError> {
     let missing =
         || PassError::Stalled("SecretMissing", format!("create the Secret {name}, which {field} names"));
     Ok(SecretData::new(name, api.get_opt(name).await?.ok_or_else(missing)?))
@@ -113,7 +113,7 @@ async fn read_or_generate(
     }
     let metadata = ObjectMeta {
         name: Some(name.to_owned()),
-        labels: Some(names.selector(None)),
+        labels: Some(names.selector_labels(None)),
         ..ObjectMeta::default()
     };
     api.create(&PostParams::default(), &Secret { metadata, string_data: Some(values), ..Secret::default() })

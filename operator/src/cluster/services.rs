@@ -11,7 +11,7 @@ use super::spec::{BrokerId, ClusterSpec, Listener, ServiceType};
 /// Returns the manifests of all Services for a cluster with the given brokers.
 pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
     let service = |name: &str, broker, mut spec: Value| {
-        spec["selector"] = json!(names.selector(broker));
+        spec["selector"] = json!(names.selector_labels(broker));
         json!({ "apiVersion": "v1", "kind": "Service", "metadata": names.metadata(name, broker), "spec": spec })
     };
     let port = |name: &str, port: i32| json!({ "name": name, "port": port, "targetPort": port });
@@ -32,7 +32,7 @@ pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -
             });
             let mut manifest = service(&names.listener_service(&listener.name, broker), broker, spec);
             let annotations =
-                listener.annotations.iter().map(|(key, value)| (key, substitute_id(value, broker)));
+                listener.annotations.iter().map(|(key, value)| (key, substitute_broker_id(value, broker)));
             manifest["metadata"]["annotations"] = json!(annotations.collect::<BTreeMap<_, _>>());
             services.push(manifest);
         }
@@ -48,12 +48,12 @@ pub fn disruption_budget(names: &ClusterNames, brokers: usize) -> Value {
         "spec": {
             "minAvailable": brokers.saturating_sub(1),
             "unhealthyPodEvictionPolicy": "AlwaysAllow",
-            "selector": { "matchLabels": names.selector(None) },
+            "selector": { "matchLabels": names.selector_labels(None) },
         },
     })
 }
 
-fn substitute_id(text: &str, broker: Option<BrokerId>) -> String {
+fn substitute_broker_id(text: &str, broker: Option<BrokerId>) -> String {
     text.replace("{id}", &broker.map_or("bootstrap".to_owned(), |id| id.to_string()))
 }
 
@@ -61,7 +61,7 @@ fn substitute_id(text: &str, broker: Option<BrokerId>) -> String {
 /// assigned the address.
 pub fn address(listener: &Listener, broker: Option<BrokerId>, service: &Service) -> Option<String> {
     let host = match (&listener.host, listener.kind) {
-        (Some(host), _) => substitute_id(host, broker),
+        (Some(host), _) => substitute_broker_id(host, broker),
         (None, ServiceType::NodePort) => if broker.is_some() { "$(NODE_IP)" } else { "NODE" }.to_owned(),
         (None, _) => {
             let ingress = service.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first()?;

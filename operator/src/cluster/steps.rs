@@ -18,7 +18,7 @@ use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec};
 use super::workload::DesiredStatefulSet;
 
-pub struct Executor<'a> {
+pub struct StepExecutor<'a> {
     pub objects: &'a ClusterApi<'a>,
     pub cli: &'a KlammCli<'a>,
     pub spec: &'a ClusterSpec,
@@ -27,7 +27,7 @@ pub struct Executor<'a> {
     pub desired: &'a BTreeMap<BrokerId, DesiredStatefulSet>,
 }
 
-impl Executor<'_> {
+impl StepExecutor<'_> {
     pub async fn execute(&self, step: &Step) -> Result<(), PassError> {
         let (objects, cli, found) = (self.objects, self.cli, self.found);
         match *step {
@@ -37,7 +37,7 @@ impl Executor<'_> {
                 cli.retire_disk(id).await?;
                 self.create_claim(id, Membership::Member).await?;
             }
-            Step::MarkClaim(id, membership) => self.mark_claim(id, membership).await?,
+            Step::MarkClaim(id, membership) => self.annotate_claim_membership(id, membership).await?,
             Step::DeleteClaim(id) => objects.delete(found[&id].claim.as_ref()).await?,
             Step::CreateStatefulSet(id) | Step::UpdateStatefulSet(id) => {
                 objects.apply::<StatefulSet>(&self.desired[&id].stateful_set).await?;
@@ -47,11 +47,11 @@ impl Executor<'_> {
             Step::DeletePod(id) => objects.delete(found[&id].pod.as_ref()).await?,
             Step::Bootstrap => {
                 cli.init(self.spec.replicas).await?;
-                self.mark_claim(1, Membership::Member).await?;
+                self.annotate_claim_membership(1, Membership::Member).await?;
             }
             Step::Drain(id) => {
                 cli.remove(id).await.map_err(|error| drain_error(id, error))?;
-                self.mark_claim(id, Membership::Removed).await?;
+                self.annotate_claim_membership(id, Membership::Removed).await?;
             }
             Step::RemoveWithoutDisk(id) => {
                 cli.retire_disk(id).await?;
@@ -70,9 +70,9 @@ impl Executor<'_> {
         self.objects.api().create(&PostParams::default(), &claim).await.map(drop)
     }
 
-    async fn mark_claim(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
+    async fn annotate_claim_membership(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
         let claim = self.found[&id].claim.as_ref().expect("only claims that exist are marked");
-        let labels = self.objects.names.selector(Some(id));
+        let labels = self.objects.names.selector_labels(Some(id));
         let patch = json!({ "metadata": { "labels": labels, "annotations": { MEMBERSHIP_ANNOTATION: membership.annotation() } } });
         self.objects.merge(claim, patch).await
     }

@@ -13,12 +13,12 @@ use super::spec::{BrokerId, ClusterSpec};
 
 const TLS_DIRECTORY: &str = "/etc/klamm/tls";
 /// The UID of the user in deploy/Dockerfile.
-const USER_ID: i32 = 10001;
+const CONTAINER_UID: i32 = 10001;
 /// Brokers 1 to this id are the seeds, whether they exist or not. Brokers discover their other peers through the seeds.
 const SEED_COUNT: BrokerId = 3;
 
 /// The inputs from which the StatefulSets of all brokers are built.
-pub struct Workload<'a> {
+pub struct StatefulSetBuilder<'a> {
     pub names: &'a ClusterNames,
     pub spec: &'a ClusterSpec,
     /// The environment variables derived from `spec.config` and `spec.store`.
@@ -34,18 +34,18 @@ pub struct DesiredStatefulSet {
 }
 
 /// Returns the first 16 hex digits of the SHA-256 digest.
-pub fn hash(bytes: &[u8]) -> String {
+pub fn short_sha256(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
     digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-impl Workload<'_> {
+impl StatefulSetBuilder<'_> {
     /// Builds the StatefulSet of one broker. `advertised` holds the broker's `HOST:PORT` for each of `spec.listeners`.
     pub fn broker(&self, id: BrokerId, advertised: &[String]) -> DesiredStatefulSet {
-        let mut template = self.template(id, advertised);
+        let mut template = self.pod_template(id, advertised);
         drop_nulls(&mut template);
         template.sort_all_objects();
-        let revision = hash(template.to_string().as_bytes());
+        let revision = short_sha256(template.to_string().as_bytes());
         template["metadata"]["annotations"][REVISION_ANNOTATION] = json!(revision);
         let mut metadata = self.names.metadata(&self.names.stateful_set(id), Some(id));
         metadata["annotations"] = json!({ REVISION_ANNOTATION: revision });
@@ -56,7 +56,7 @@ impl Workload<'_> {
                 "serviceName": self.names.headless_service(),
                 "podManagementPolicy": "Parallel",
                 "updateStrategy": { "type": "OnDelete" },
-                "selector": { "matchLabels": self.names.selector(Some(id)) },
+                "selector": { "matchLabels": self.names.selector_labels(Some(id)) },
                 "template": template,
             },
         });
@@ -67,18 +67,18 @@ impl Workload<'_> {
         self.spec.zones.iter().cycle().nth(usize::try_from(id - 1).ok()?)
     }
 
-    fn template(&self, id: BrokerId, advertised: &[String]) -> Value {
+    fn pod_template(&self, id: BrokerId, advertised: &[String]) -> Value {
         let (names, spec) = (self.names, self.spec);
         let pod = spec.pod.clone().unwrap_or_default();
         let mut labels = pod.labels.unwrap_or_default();
-        labels.extend(names.selector(Some(id)));
+        labels.extend(names.selector_labels(Some(id)));
         let mut annotations = pod.annotations.unwrap_or_default();
-        annotations.extend(self.env_secret_hash.clone().map(|hash| ("klamm.io/env-secret".to_owned(), hash)));
+        annotations.extend(self.env_secret_hash.clone().map(|short_sha256| ("klamm.io/env-secret".to_owned(), short_sha256)));
         let mut node_selector = pod.node_selector.unwrap_or_default();
         node_selector
             .extend(self.zone(id).map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));
         let affinity_term = json!({
-            "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": names.selector(None) },
+            "topologyKey": "kubernetes.io/hostname", "labelSelector": { "matchLabels": names.selector_labels(None) },
         });
         let anti_affinity = match pod.share_nodes {
             true => json!({
@@ -87,7 +87,7 @@ impl Workload<'_> {
             false => json!({ "requiredDuringSchedulingIgnoredDuringExecution": [affinity_term] }),
         };
         let mut volumes = vec![match spec.storage {
-            Some(_) => json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.claim(id) } }),
+            Some(_) => json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.volume_claim_name(id) } }),
             None => json!({ "name": "data", "emptyDir": {} }),
         }];
         volumes.extend(
@@ -110,8 +110,8 @@ impl Workload<'_> {
                 "nodeSelector": node_selector,
                 "affinity": { "podAntiAffinity": anti_affinity },
                 "securityContext": {
-                    "runAsNonRoot": true, "runAsUser": USER_ID,
-                    "fsGroup": USER_ID, "fsGroupChangePolicy": "OnRootMismatch",
+                    "runAsNonRoot": true, "runAsUser": CONTAINER_UID,
+                    "fsGroup": CONTAINER_UID, "fsGroupChangePolicy": "OnRootMismatch",
                     "seccompProfile": { "type": "RuntimeDefault" },
                 },
                 "containers": [self.container(id, advertised)],
@@ -197,7 +197,7 @@ impl Workload<'_> {
             set("KLAMM_BROKER_RACK", zone.clone());
         }
         if spec.storage.is_some() {
-            set("KLAMM_CLUSTER_SEEDS", names.seeds(1..=SEED_COUNT));
+            set("KLAMM_CLUSTER_SEEDS", names.seed_addresses(1..=SEED_COUNT));
             from_secret("KLAMM_CLUSTER_SECRET", names.cluster_secret(), "secret");
         }
         if spec.authentication {
@@ -239,7 +239,7 @@ mod tests {
         let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
         let spec = serde_json::from_value(spec).unwrap();
         let workload =
-            Workload { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };
+            StatefulSetBuilder { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };
         workload.broker(3, &[]).revision
     }
 

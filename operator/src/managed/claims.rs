@@ -27,15 +27,15 @@ pub trait ManagedResource: Namespaced {
 }
 
 /// Maps each claimed name to the one resource that manages it.
-pub fn managers<K: ManagedResource>(resources: &[K]) -> BTreeMap<&str, &K> {
+pub fn managing_resource_by_name<K: ManagedResource>(resources: &[K]) -> BTreeMap<&str, &K> {
     let mut ranked: Vec<_> = resources.iter().collect();
     ranked.sort_by_cached_key(|resource| {
         (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any())
     });
     // Insert in reverse order: for equal keys the last insert wins, which must be the highest-ranked resource.
-    let mut managers = BTreeMap::new();
-    managers.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));
-    managers
+    let mut managing_resource_by_name = BTreeMap::new();
+    managing_resource_by_name.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));
+    managing_resource_by_name
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
         ];
         for (rows, expected) in cases {
             let resources: Vec<_> = rows.iter().map(topic).collect();
-            let names: Vec<_> = managers(&resources).values().map(|resource| resource.name_any()).collect();
+            let names: Vec<_> = managing_resource_by_name(&resources).values().map(|resource| resource.name_any()).collect();
             assert_eq!(names, expected, "{rows:?}");
         }
     }

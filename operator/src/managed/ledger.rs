@@ -10,12 +10,12 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 
-use crate::context::{Context, MANAGER};
+use crate::context::{Context, FIELD_MANAGER};
 
 /// The status cause with which the API server rejects a new object in a namespace that is being deleted.
-const NAMESPACE_TERMINATING: &str = "NamespaceTerminating";
+const NAMESPACE_TERMINATING_CAUSE: &str = "NamespaceTerminating";
 
-pub struct Ledger {
+pub struct ManagedNamesLedger {
     api: Api<ConfigMap>,
     name: String,
     pub users: BTreeSet<String>,
@@ -26,7 +26,7 @@ pub struct Ledger {
     stored: BTreeMap<String, String>,
 }
 
-impl Ledger {
+impl ManagedNamesLedger {
     pub async fn load(context: &Context, namespace: &str, cluster: &str) -> kube::Result<Self> {
         let (api, name) = (context.api::<ConfigMap>(namespace), format!("{cluster}.managed"));
         let stored = api.get_opt(&name).await?.and_then(|found| found.data).unwrap_or_default();
@@ -52,10 +52,10 @@ impl Ledger {
         if data == self.stored {
             return Ok(());
         }
-        let labels = Some([("app.kubernetes.io/managed-by".to_owned(), MANAGER.to_owned())].into());
+        let labels = Some([("app.kubernetes.io/managed-by".to_owned(), FIELD_MANAGER.to_owned())].into());
         let metadata = ObjectMeta { name: Some(self.name.clone()), labels, ..ObjectMeta::default() };
         let object = ConfigMap { metadata, data: Some(data.clone()), ..ConfigMap::default() };
-        self.api.patch(&self.name, &PatchParams::apply(MANAGER).force(), &Patch::Apply(object)).await?;
+        self.api.patch(&self.name, &PatchParams::apply(FIELD_MANAGER).force(), &Patch::Apply(object)).await?;
         self.stored = data;
         Ok(())
     }
@@ -78,7 +78,7 @@ impl Ledger {
 pub fn is_namespace_deleted(error: &kube::Error) -> bool {
     let kube::Error::Api(status) = error else { return false };
     let mut causes = status.details.iter().flat_map(|details| &details.causes);
-    status.code == 404 || causes.any(|cause| cause.reason == NAMESPACE_TERMINATING)
+    status.code == 404 || causes.any(|cause| cause.reason == NAMESPACE_TERMINATING_CAUSE)
 }
 
 #[cfg(test)]

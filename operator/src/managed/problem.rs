@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::rest::RestError;
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Problem {
+pub struct NotReadyReason {
     pub reason: &'static str,
     /// Describes the problem and how to fix it.
     pub message: String,
@@ -17,7 +17,7 @@ pub struct Problem {
     pub is_temporary: bool,
 }
 
-impl Problem {
+impl NotReadyReason {
     pub fn new(reason: &'static str, message: String) -> Self {
         Self { reason, message, is_temporary: false }
     }
@@ -29,7 +29,7 @@ impl Problem {
     }
 }
 
-impl From<RestError> for Problem {
+impl From<RestError> for NotReadyReason {
     fn from(error: RestError) -> Self {
         match &error {
             RestError::Refused { status: 400 | 413, message } => {
@@ -45,7 +45,7 @@ impl From<RestError> for Problem {
     }
 }
 
-impl From<kube::Error> for Problem {
+impl From<kube::Error> for NotReadyReason {
     fn from(error: kube::Error) -> Self {
         let message = match error {
             kube::Error::Api(status) => status.message,
@@ -60,21 +60,21 @@ impl From<kube::Error> for Problem {
 }
 
 /// Records the events and the `Ready` condition of one resource.
-pub struct Reporter<'a, K> {
+pub struct StatusReporter<'a, K> {
     pub context: &'a Context,
     pub resource: &'a K,
 }
 
-impl<K: ManagedResource> Reporter<'_, K> {
+impl<K: ManagedResource> StatusReporter<'_, K> {
     /// Records an event for a change that the operator made in the cluster. `is_drift` is true if the change reverts an outside
     /// modification, instead of applying a new spec.
     pub async fn record_change(&self, reason: &str, note: &str, is_drift: bool) {
         if is_drift {
             let note =
                 format!("{note}, because the cluster differed from the spec; make changes in this resource");
-            self.context.event(self.resource, EventType::Warning, "DriftRepaired", &note).await;
+            self.context.record_event(self.resource, EventType::Warning, "DriftRepaired", &note).await;
         } else {
-            self.context.event(self.resource, EventType::Normal, reason, note).await;
+            self.context.record_event(self.resource, EventType::Normal, reason, note).await;
         }
     }
 
@@ -82,7 +82,7 @@ impl<K: ManagedResource> Reporter<'_, K> {
     pub async fn set_ready_condition(
         &self,
         conditions: &mut Vec<Condition>,
-        result: &Result<String, Problem>,
+        result: &Result<String, NotReadyReason>,
     ) {
         let (reason, message) = match result {
             Ok(message) => ("Reconciled", message),
@@ -91,7 +91,7 @@ impl<K: ManagedResource> Reporter<'_, K> {
         let generation = self.resource.meta().generation;
         let is_new = condition::set(conditions, "Ready", result.is_ok(), reason, message, generation);
         if is_new && result.as_ref().is_err_and(|problem| !problem.is_temporary) {
-            self.context.event(self.resource, EventType::Warning, reason, message).await;
+            self.context.record_event(self.resource, EventType::Warning, reason, message).await;
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Acl, Quotas};
 use crate::managed::ManagedResource;
-use crate::validation::with_rules;
+use crate::validation::with_validation_rules;
 
 /// Matches a role member, `User:NAME` or `Group:NAME`, where the name is neither empty nor a lone `*`.
 const MEMBER_PATTERN: &str = r"^(User|Group):([^*\x00-\x1f\x7f]|[^\x00-\x1f\x7f]{2,})$";
@@ -87,5 +87,5 @@ pub fn definition() -> CustomResourceDefinition {
     let rule =
         "has(self.spec.roleName) ? !(self.spec.roleName in ['.', '..']) : size(self.metadata.name) <= 249";
     let message = "a role's name has at most 249 characters, and is neither . nor ..";
-    with_rules(KlammRole::crd(), [(rule.into(), message.into())])
+    with_validation_rules(KlammRole::crd(), [(rule.into(), message.into())])
 }

@@ -9,10 +9,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 use super::spec::{DeletionPolicy, KlammTopic, TopicSpec};
-use crate::managed::{ManagedResource, Problem};
+use crate::managed::{ManagedResource, NotReadyReason};
 
-pub const STORAGE_CLASS: &str = "klamm.storage.class";
-const REPLICATION_FACTOR: &str = "klamm.replication.factor";
+pub const STORAGE_CLASS_KEY: &str = "klamm.storage.class";
+const REPLICATION_FACTOR_KEY: &str = "klamm.replication.factor";
 /// This configuration key has an effect only when a topic is created.
 const FORK_KEY: &str = "klamm.fork";
 
@@ -39,7 +39,7 @@ pub enum Step {
 pub struct Plan {
     pub steps: Vec<Step>,
     /// A mismatch between the spec and the topic that no step can repair.
-    pub problem: Option<Problem>,
+    pub problem: Option<NotReadyReason>,
     /// Remarks for the `Ready` condition's message, which do not keep the topic from being ready.
     pub notes: Vec<String>,
 }
@@ -52,14 +52,14 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
     let mut changes = BTreeMap::new();
     for (key, value) in desired.iter().filter(|(key, _)| *key != FORK_KEY) {
         let actual =
-            if key == STORAGE_CLASS { Some(&observed.storage_class) } else { observed.config.get(key) };
-        if !actual.is_some_and(|actual| is_same_value(key, value, actual)) {
+            if key == STORAGE_CLASS_KEY { Some(&observed.storage_class) } else { observed.config.get(key) };
+        if !actual.is_some_and(|actual| is_same_config_value(key, value, actual)) {
             changes.insert(key.clone(), Some(value.clone()));
         }
     }
     // Never reset the storage class or the replication factor, because that would move the topic's data.
     let is_extra =
-        |key: &&String| !desired.contains_key(*key) && *key != STORAGE_CLASS && *key != REPLICATION_FACTOR;
+        |key: &&String| !desired.contains_key(*key) && *key != STORAGE_CLASS_KEY && *key != REPLICATION_FACTOR_KEY;
     let (dropped, foreign): (Vec<_>, Vec<_>) =
         observed.config.keys().filter(is_extra).cloned().partition(|key| managed_keys.contains(key));
     changes.extend(dropped.into_iter().map(|key| (key, None)));
@@ -67,12 +67,12 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
         plan.notes.push(format!("set outside this resource and left alone: {}", foreign.join(", ")));
     }
     if let Some(replicas) = spec.replicas {
-        let class = desired.get(STORAGE_CLASS).unwrap_or(&observed.storage_class).trim();
-        let factor = observed.config.get(REPLICATION_FACTOR).and_then(|text| text.parse().ok()).unwrap_or(3);
+        let class = desired.get(STORAGE_CLASS_KEY).unwrap_or(&observed.storage_class).trim();
+        let factor = observed.config.get(REPLICATION_FACTOR_KEY).and_then(|text| text.parse().ok()).unwrap_or(3);
         if !matches!(class, "replicated" | "tiered") {
             plan.notes.push(format!("spec.replicas has no effect in the storage class {class}"));
         } else if effective_replicas(factor) != effective_replicas(replicas) {
-            changes.insert(REPLICATION_FACTOR.to_owned(), Some(effective_replicas(replicas).to_string()));
+            changes.insert(REPLICATION_FACTOR_KEY.to_owned(), Some(effective_replicas(replicas).to_string()));
         } else if observed.replicas != effective_replicas(replicas) {
             let (actual, requested) = (observed.replicas, effective_replicas(replicas));
             plan.notes.push(format!(
@@ -89,7 +89,7 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
             let message = format!(
                 "the topic has {actual} partitions, and none can be removed; set spec.partitions to {actual}"
             );
-            plan.problem = Some(Problem::new("TooManyPartitions", message));
+            plan.problem = Some(NotReadyReason::new("TooManyPartitions", message));
         }
         _ => {}
     }
@@ -102,7 +102,7 @@ fn effective_replicas(factor: i32) -> i32 {
 }
 
 /// Returns true if `actual` is the canonical form in which a broker reports the value `desired`.
-fn is_same_value(key: &str, desired: &str, actual: &str) -> bool {
+fn is_same_config_value(key: &str, desired: &str, actual: &str) -> bool {
     let desired = desired.trim();
     if key == "cleanup.policy" || key.ends_with(".throttled.replicas") {
         let items = |list: &str| {

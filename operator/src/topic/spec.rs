@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::managed::ManagedResource;
-use crate::validation::with_rules;
+use crate::validation::with_validation_rules;
 
 /// A topic of a KlammCluster.
 #[derive(CustomResource, Clone, Debug, Deserialize, Serialize, JsonSchema)]
@@ -125,5 +125,5 @@ pub fn definition() -> CustomResourceDefinition {
         || self.spec.partitions >= oldSelf.status.partitions \
         || has(oldSelf.spec.partitions) && self.spec.partitions >= oldSelf.spec.partitions";
     let message = "a topic's partitions can't be removed; spec.partitions must be at least status.partitions";
-    with_rules(KlammTopic::crd(), [(rule.into(), message.into())])
+    with_validation_rules(KlammTopic::crd(), [(rule.into(), message.into())])
 }

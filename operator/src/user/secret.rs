@@ -11,8 +11,8 @@ use kube::{Resource, ResourceExt};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::spec::KlammUser;
-use crate::context::{Context, MANAGER};
-use crate::managed::{ManagedResource, Problem};
+use crate::context::{Context, FIELD_MANAGER};
+use crate::managed::{ManagedResource, NotReadyReason};
 
 /// The annotations of a generated Secret: the name of its KlammUser, and the value of `rotation` for which the password was generated.
 const GENERATED_FOR_ANNOTATION: &str = "klamm.io/generated-for";
@@ -30,13 +30,13 @@ pub async fn load_password(
     context: &Context,
     user: &KlammUser,
     name: &str,
-) -> Result<StoredPassword, Problem> {
+) -> Result<StoredPassword, NotReadyReason> {
     let api = context.api::<Secret>(&user.namespace().unwrap_or_default());
     let found = api.get_opt(name).await?;
     if let Some(key_ref) = user.spec.password.as_ref().and_then(|password| password.secret_key_ref.as_ref()) {
         let message =
             format!("there is no Secret {name} in this namespace; create it with the key {}", key_ref.key);
-        return read_password(&found.ok_or_else(|| Problem::new("SecretNotFound", message))?, &key_ref.key);
+        return read_password(&found.ok_or_else(|| NotReadyReason::new("SecretNotFound", message))?, &key_ref.key);
     }
     let new_password = generate_password();
     let desired = desired_secret(user, name, found.as_ref(), &new_password)?;
@@ -49,7 +49,7 @@ pub async fn load_password(
     if stored.password == new_password {
         let note =
             format!("the Secret {name} has a new password; restart clients that read it only at their start");
-        context.event(user, EventType::Normal, "PasswordGenerated", &note).await;
+        context.record_event(user, EventType::Normal, "PasswordGenerated", &note).await;
     }
     Ok(stored)
 }
@@ -61,9 +61,9 @@ fn generate_password() -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn read_password(secret: &Secret, key: &str) -> Result<StoredPassword, Problem> {
+fn read_password(secret: &Secret, key: &str) -> Result<StoredPassword, NotReadyReason> {
     let invalid = |detail: &str| {
-        Problem::new("InvalidSecret", format!("the key {key} of the Secret {} {detail}", secret.name_any()))
+        NotReadyReason::new("InvalidSecret", format!("the key {key} of the Secret {} {detail}", secret.name_any()))
     };
     let bytes =
         secret.data.as_ref().and_then(|data| data.get(key)).ok_or_else(|| invalid("is missing; add it"))?;
@@ -89,7 +89,7 @@ fn desired_secret(
     name: &str,
     found: Option<&Secret>,
     new_password: &str,
-) -> Result<Secret, Problem> {
+) -> Result<Secret, NotReadyReason> {
     if found.is_some_and(|secret| {
         secret.annotations().get(GENERATED_FOR_ANNOTATION) != user.metadata.name.as_ref()
     }) {
@@ -97,7 +97,7 @@ fn desired_secret(
             "the Secret {name} was not generated for this KlammUser, and is left alone; choose another \
              spec.password.secretName, or use its password with spec.password.secretKeyRef"
         );
-        return Err(Problem::new("SecretConflict", message));
+        return Err(NotReadyReason::new("SecretConflict", message));
     }
     let mut secret = found.cloned().unwrap_or_default();
     let owner = user.controller_owner_ref(&()).expect("a stored resource has a uid");
@@ -128,7 +128,7 @@ fn desired_secret(
     secret
         .annotations_mut()
         .extend(rotation.map(|rotation| (ROTATION_ANNOTATION.to_owned(), rotation.clone())));
-    secret.labels_mut().insert("app.kubernetes.io/managed-by".to_owned(), MANAGER.to_owned());
+    secret.labels_mut().insert("app.kubernetes.io/managed-by".to_owned(), FIELD_MANAGER.to_owned());
     if !secret.owner_references().contains(&owner) {
         secret.owner_references_mut().retain(|old| old.kind != owner.kind);
         secret.owner_references_mut().push(owner);

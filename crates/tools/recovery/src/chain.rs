@@ -6,7 +6,7 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Entry, EntryHash, EntryKind, Header, Key, Nonce, Value, entry::crc32c, value_bytes};
 
 /// The target size of an entry: a new entry starts once the records reach this many bytes.
-const ENTRY_BYTES: usize = 256 << 10;
+const ENTRY_TARGET_BYTES: usize = 256 << 10;
 
 /// The identity under which a repair owns and writes journals.
 #[derive(Debug, Clone, Copy)]
@@ -65,12 +65,12 @@ impl EntryChain {
         self.entries.push(Entry { header, payload });
     }
 
-    /// Appends encoded state machine records, packed into entries of about `ENTRY_BYTES`.
+    /// Appends encoded state machine records, packed into entries of about `ENTRY_TARGET_BYTES`.
     pub(crate) fn push_records(&mut self, records: &[Bytes]) {
         let mut payload = Vec::<u8>::new();
         for (number, record) in records.iter().enumerate() {
             payload.extend_from_slice(record);
-            if payload.len() >= ENTRY_BYTES || number + 1 == records.len() {
+            if payload.len() >= ENTRY_TARGET_BYTES || number + 1 == records.len() {
                 self.push(EntryKind::Records, vec![Bytes::from(std::mem::take(&mut payload))]);
             }
         }

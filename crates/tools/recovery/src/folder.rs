@@ -16,7 +16,7 @@ use crate::RecoveryError;
 pub(crate) const FORMAT_FILE: &str = "format";
 /// The name of the subdirectory in which a broker of a cluster stores its replicas.
 pub(crate) const REPLICAS_DIRECTORY: &str = "replicas";
-const FORMAT_1: &[u8] = b"klamm data format 1\n";
+const FORMAT_FILE_LEVEL_1: &[u8] = b"klamm data format 1\n";
 
 /// The kind of repair: the salvage of a single broker, or the recovery of a cluster from one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,13 +48,13 @@ pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
 }
 
 /// Returns the name of a shard's subdirectory.
-pub(crate) fn shard_name(shard: ShardId) -> String {
+pub(crate) fn shard_directory_name(shard: ShardId) -> String {
     DataFolder::shard_dir_in(Path::new(""), shard).display().to_string()
 }
 
-fn parse_shard_name(name: &str) -> Option<ShardId> {
+fn parse_shard_directory_name(name: &str) -> Option<ShardId> {
     let shard = ShardId(name.strip_prefix("shard-")?.parse().ok()?);
-    (shard_name(shard) == name).then_some(shard)
+    (shard_directory_name(shard) == name).then_some(shard)
 }
 
 /// Lists the names in a directory. A missing directory is treated as empty.
@@ -81,7 +81,7 @@ impl DataDirectory {
         let disk = &env.disk;
         let names = list(&**disk, path).await?;
         let is_known = |name: &String| {
-            name == FORMAT_FILE || name == REPLICAS_DIRECTORY || parse_shard_name(name).is_some()
+            name == FORMAT_FILE || name == REPLICAS_DIRECTORY || parse_shard_directory_name(name).is_some()
         };
         if !names.iter().any(is_known) && interrupted_command(&names).is_none() {
             return Ok(Self { path: path.to_owned(), names, format: None, _lock: None });
@@ -92,7 +92,7 @@ impl DataDirectory {
             read => Some(read.map_err(RecoveryError::io("read", &file))?),
         };
         // Skip `DataFolder::open` if the format file is missing or has format 1, because it would write the file.
-        if format.as_deref().is_some_and(|bytes| bytes != FORMAT_1) {
+        if format.as_deref().is_some_and(|bytes| bytes != FORMAT_FILE_LEVEL_1) {
             match DataFolder::open(disk, path).await {
                 Ok(_) => {}
                 Err(FolderError::Format { .. }) => format = None,
@@ -112,23 +112,23 @@ impl DataDirectory {
 
     /// Returns the shards that have a subdirectory here.
     pub(crate) fn shards(&self) -> Vec<ShardId> {
-        self.names.iter().filter_map(|name| parse_shard_name(name)).collect()
+        self.names.iter().filter_map(|name| parse_shard_directory_name(name)).collect()
     }
 
     /// Returns true if the format file exists and is intact.
-    pub(crate) fn has_format(&self) -> bool {
+    pub(crate) fn has_intact_format_file(&self) -> bool {
         self.format.is_some()
     }
 
     /// Returns the format level that the cluster had reached, according to the format file.
     pub(crate) fn level(&self) -> FormatLevel {
         let mut levels = (FormatLevel::FIRST.0..=FormatLevel::NEWEST.0).map(FormatLevel);
-        levels.find(|level| self.format == Some(format_file(*level))).unwrap_or(FormatLevel::FIRST)
+        levels.find(|level| self.format == Some(format_file_contents(*level))).unwrap_or(FormatLevel::FIRST)
     }
 }
 
 /// Returns the contents of the format file for a format level (`docs/adr/0025`). Format 2 is the first with merged segments, which a
 /// salvage writes.
-pub(crate) fn format_file(level: FormatLevel) -> Vec<u8> {
+pub(crate) fn format_file_contents(level: FormatLevel) -> Vec<u8> {
     format!("klamm data format {}\n", level.0 + 1).into_bytes()
 }

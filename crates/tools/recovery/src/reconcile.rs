@@ -11,11 +11,11 @@ mod transactions;
 use klamm_env::Env;
 use klamm_model::StorageClass;
 
-use crate::{Report, chain::RepairOwner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::RecoveredShards};
 
 /// Adds the records that make the shards consistent. Partition shards that are missing from the metadata get the storage class `class`.
 pub(crate) fn reconcile(
-    shards: &mut Shards,
+    shards: &mut RecoveredShards,
     class: StorageClass,
     env: &Env,
     owner: &RepairOwner,
@@ -41,7 +41,7 @@ pub(crate) fn reconcile(
         }
     }
     let ends = placement::reconcile_partitions(shards, env, owner, report);
-    transactions::end_all(shards, owner, report);
+    transactions::end_open_transactions(shards, owner, report);
     members::remove(shards, owner, report);
     offsets::rewind(shards, &ends, owner, report);
     share_groups::rewind(shards, &ends, owner, report);

@@ -22,10 +22,10 @@ use crate::{
     chain::{EntryChain, RepairOwner},
     folder::{DataDirectory, REPLICAS_DIRECTORY, RepairKind},
     reconcile::reconcile,
-    repair::{FileContents, FileExchange},
+    repair::{FileContents, FileReplacementPlan},
     replay::CommittedTransactions,
     report,
-    shards::Shards,
+    shards::RecoveredShards,
 };
 
 /// The storage classes whose journals are on the disks of the brokers.
@@ -76,11 +76,11 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     let forced = survivor.force_single_member(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
     let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
-    let mut exchange = FileExchange::default();
+    let mut exchange = FileReplacementPlan::default();
     // If a file with the new file's name exists, it has no entries, so move it aside.
     exchange.move_aside.extend(is_taken.then(|| file.clone()));
     exchange.install.push((file, FileContents::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
-    exchange.replace_guard_file(
+    exchange.replace_startup_file(
         (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)),
         true,
         forced.identity.to_vec(),
@@ -92,7 +92,7 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
 async fn read_shards(
     survivor: &Survivor,
     data: &Path,
-) -> Result<(Shards, BTreeMap<ShardId, Tail>), RecoveryError> {
+) -> Result<(RecoveredShards, BTreeMap<ShardId, Tail>), RecoveryError> {
     let (metadata, tail) =
         replica::read::<Cluster>(survivor, data, ShardId::CLUSTER, &mut CommittedTransactions::new()).await?;
     let cluster = metadata.machine.clone();
@@ -103,7 +103,7 @@ async fn read_shards(
             format!("it has no replica of the metadata, which brokers {brokers} should have"),
         ));
     }
-    let (mut shards, mut tails) = (Shards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
+    let (mut shards, mut tails) = (RecoveredShards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
     for id in cluster.group_shards() {
         let (state, tail) = replica::read(survivor, data, id, &mut shards.commits).await?;
         shards.add_groups(id, state);
@@ -132,7 +132,7 @@ async fn read_shards(
 }
 
 /// Starts the report with the findings about the other disks, the shards that this disk lacks, and the object store.
-fn initial_report(survivor: &Survivor, shards: &Shards) -> Report {
+fn initial_report(survivor: &Survivor, shards: &RecoveredShards) -> Report {
     let (cluster, present, mut report) = (&shards.metadata.machine, survivor.shards(), Report::default());
     let peers =
         survivor.other_disks().into_iter().map(|other| format!("{} at {}", other.broker, other.address));
@@ -167,7 +167,7 @@ fn initial_report(survivor: &Survivor, shards: &Shards) -> Report {
 
 /// Unregisters all brokers from the metadata, and makes this one the controller and the only replica. It registers again when it starts.
 fn remove_brokers(
-    shards: &mut Shards,
+    shards: &mut RecoveredShards,
     survivor: &Survivor,
     env: &Env,
     owner: &RepairOwner,
@@ -175,15 +175,15 @@ fn remove_brokers(
 ) {
     let (cluster, broker) = (shards.metadata.machine.clone(), survivor.broker());
     for known in cluster.brokers() {
-        shards.metadata.amend(&ClusterRecord::Unregistered(known.registration.id), owner);
+        shards.metadata.apply_repair_record(&ClusterRecord::Unregistered(known.registration.id), owner);
     }
     // Replace the cluster secret, because the old brokers could use the old one to call this broker.
     let mut secret = [0; 32];
     env.entropy.fill(&mut secret);
-    shards.metadata.amend(&ClusterRecord::ControllerSet { controller: broker, secret }, owner);
+    shards.metadata.apply_repair_record(&ClusterRecord::ControllerSet { controller: broker, secret }, owner);
     let durable = shards.groups.keys().chain(shards.partitions.keys()).copied().chain([ShardId::CLUSTER]);
     let replicas = durable.map(|shard| (shard, vec![Replica { broker, is_in_sync: true }])).collect();
-    shards.metadata.amend(&ClusterRecord::ReplicasSet(replicas), owner);
+    shards.metadata.apply_repair_record(&ClusterRecord::ReplicasSet(replicas), owner);
     report.changes.extend([
         format!(
             "broker {broker} becomes the only broker, and has the only copy of all data until others join"

@@ -34,16 +34,16 @@ pub(crate) enum FileContents {
 
 /// The old files that a repair moves aside, and the new files that it installs.
 #[derive(Default)]
-pub(crate) struct FileExchange {
+pub(crate) struct FileReplacementPlan {
     /// Existing files, which are moved to the repair's backup directory.
     pub(crate) move_aside: Vec<FileLocation>,
     pub(crate) install: Vec<(FileLocation, FileContents)>,
 }
 
-impl FileExchange {
+impl FileReplacementPlan {
     /// Replaces a file that a broker needs in order to start. It is moved aside first and installed last, so that even a broker that does
     /// not know the marker can't start during the repair.
-    pub(crate) fn replace_guard_file(&mut self, file: FileLocation, exists: bool, bytes: Vec<u8>) {
+    pub(crate) fn replace_startup_file(&mut self, file: FileLocation, exists: bool, bytes: Vec<u8>) {
         if exists {
             self.move_aside.insert(0, file.clone());
         }
@@ -102,7 +102,7 @@ impl Repair {
         env: &Env,
         kind: RepairKind,
         folders: Vec<DataDirectory>,
-        exchange: FileExchange,
+        exchange: FileReplacementPlan,
         mut report: Report,
     ) -> Result<Self, RecoveryError> {
         let backup_directory = unused_backup_name(&*env.disk, kind, &folders).await?;
@@ -152,7 +152,7 @@ impl Repair {
                     FileContents::Bytes(bytes) => bytes,
                     FileContents::Segment(segment) => segment.encode(&*self.disk).await?,
                 };
-                self.write(&self.staged(location), &bytes).await?;
+                self.write(&self.staged_path(location), &bytes).await?;
             }
             self.write(&backup_path.join(REPORT_FILE), self.report.to_string().as_bytes()).await?;
             self.write(&self.marker, self.steps.encode().as_bytes()).await?;
@@ -165,7 +165,7 @@ impl Repair {
             }
         }
         for location in &self.steps.install {
-            let (staged, target) = (self.staged(location), self.path(location));
+            let (staged, target) = (self.staged_path(location), self.path(location));
             if !self.exists(&target).await? {
                 self.rename(&staged, &target).await?;
             }
@@ -178,7 +178,7 @@ impl Repair {
         self.folders[*folder].path.join(path)
     }
 
-    fn staged(&self, (folder, path): &FileLocation) -> PathBuf {
+    fn staged_path(&self, (folder, path): &FileLocation) -> PathBuf {
         self.folders[*folder].path.join(format!("{path}.tmp"))
     }
 

@@ -19,13 +19,13 @@ use klamm_transaction::{Stage, Transaction, TransactionRecord};
 pub(crate) type CommittedTransactions = BTreeSet<(ProducerId, u64)>;
 
 /// The transaction number for batches from merged segments, which do not store the real number. No coordinator assigns this value.
-const UNNUMBERED: u64 = 0;
+const UNKNOWN_TRANSACTION_NUMBER: u64 = 0;
 /// A wildcard transaction number. A marker with it ends whichever transaction the producer id has open, and all later ones.
-pub(crate) const ANY_TRANSACTION: u64 = u64::MAX;
+pub(crate) const ANY_TRANSACTION_NUMBER: u64 = u64::MAX;
 
 /// The information that a lenient replay of partitions collects in addition to their state.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ReplayTrace {
+pub(crate) struct LenientReplayFindings {
     /// The partitions that have a batch after the journal's last hole, so their end offset is certain.
     pub(crate) complete: BTreeSet<PartitionId>,
     /// The transactions that were aborted because their marker is lost, as partition, producer id and first offset.
@@ -41,7 +41,7 @@ pub(crate) trait LenientReplay: Machine {
         &mut self,
         record: &Self::Record,
         context: ReplayContext,
-        trace: &mut ReplayTrace,
+        trace: &mut LenientReplayFindings,
         commits: &mut CommittedTransactions,
     ) -> bool;
 
@@ -51,7 +51,7 @@ pub(crate) trait LenientReplay: Machine {
     }
 
     /// Replays a batch from a merged segment, to rebuild the state of a lost snapshot.
-    fn replay_merged(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: ReplayContext) {}
+    fn replay_merged_batch(&mut self, _stored: PartitionId, _batch: &ValidBatch, _at: ReplayContext) {}
 }
 
 impl LenientReplay for Cluster {
@@ -59,7 +59,7 @@ impl LenientReplay for Cluster {
         &mut self,
         record: &ClusterRecord,
         context: ReplayContext,
-        _: &mut ReplayTrace,
+        _: &mut LenientReplayFindings,
         _: &mut CommittedTransactions,
     ) -> bool {
         self.replay_after_loss(record, context);
@@ -75,7 +75,7 @@ pub(crate) fn record_commit(commits: &mut CommittedTransactions, transaction: &T
 }
 
 /// Returns the record's group if the state has that group with a different type. The group must then have been deleted in a lost entry.
-fn group_of_other_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r GroupId> {
+fn group_with_conflicting_type<'r>(groups: &Groups, record: &'r GroupRecord) -> Option<&'r GroupId> {
     match record {
         GroupRecord::ShareChanged { group, .. } if groups.share_group(group.as_str()).is_none() => {
             let is_pending = groups.pending_transactions().any(|(pending, _)| pending == group);
@@ -97,11 +97,11 @@ impl LenientReplay for Coordinators {
         &mut self,
         record: &Self::Record,
         context: ReplayContext,
-        _: &mut ReplayTrace,
+        _: &mut LenientReplayFindings,
         commits: &mut CommittedTransactions,
     ) -> bool {
         if let GroupOrTransaction::Group(change) = record
-            && let Some(group) = group_of_other_type(&self.groups, change)
+            && let Some(group) = group_with_conflicting_type(&self.groups, change)
         {
             self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
         }
@@ -145,7 +145,7 @@ impl LenientReplay for Partitions {
         &mut self,
         record: &PartitionRecord,
         context: ReplayContext,
-        trace: &mut ReplayTrace,
+        trace: &mut LenientReplayFindings,
         commits: &mut CommittedTransactions,
     ) -> bool {
         if let PartitionRecord::Batch(batch) = record {
@@ -168,7 +168,7 @@ impl LenientReplay for Partitions {
         Some((all.last().map_or(id, |layer| layer.stored_id), header))
     }
 
-    fn replay_merged(&mut self, stored: PartitionId, batch: &ValidBatch, context: ReplayContext) {
+    fn replay_merged_batch(&mut self, stored: PartitionId, batch: &ValidBatch, context: ReplayContext) {
         let header = batch.header();
         let is_empty = header.record_count == 0;
         // An empty batch or a gap in the offsets shows that the log was compacted here. Compaction removes commit markers and leaves no
@@ -186,7 +186,7 @@ impl LenientReplay for Partitions {
             rest,
             producer_expiration_ms: i64::MAX,
             foreign_producer: false,
-            transaction: (header.attributes.is_transactional() && !is_empty).then_some(UNNUMBERED),
+            transaction: (header.attributes.is_transactional() && !is_empty).then_some(UNKNOWN_TRANSACTION_NUMBER),
             is_mirrored: false,
         };
         self.replay_after_loss(&PartitionRecord::Batch(batch), context);
@@ -198,7 +198,7 @@ impl LenientReplay for Partitions {
 fn end_transaction_with_lost_marker(
     partitions: &mut Partitions,
     batch: &StoredBatch,
-    trace: &mut ReplayTrace,
+    trace: &mut LenientReplayFindings,
     commits: &CommittedTransactions,
 ) {
     let (id, header) = (batch.partition, batch.header());
@@ -208,8 +208,8 @@ fn end_transaction_with_lost_marker(
     }
     let producer = header.producer_id;
     let Some(open) = partition.transactions.open(producer) else { return };
-    if open.number == UNNUMBERED
-        || batch.transaction.is_some_and(|number| number == open.number || number == ANY_TRANSACTION)
+    if open.number == UNKNOWN_TRANSACTION_NUMBER
+        || batch.transaction.is_some_and(|number| number == open.number || number == ANY_TRANSACTION_NUMBER)
     {
         return;
     }

@@ -37,14 +37,14 @@ impl fmt::Display for Report {
 
 /// The period in which a shard's missing entries were written, by its broker's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LossWindow {
+pub(crate) struct LossPeriod {
     /// The time of the last entry before the first missing one.
     pub(crate) after_ms: Option<i64>,
     /// The time of the first entry after the last missing one.
     pub(crate) until_ms: Option<i64>,
 }
 
-impl fmt::Display for LossWindow {
+impl fmt::Display for LossPeriod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Round outward to whole seconds.
         let after = self.after_ms.and_then(|ms| DateTime::from_timestamp(ms / 1000, 0));

@@ -25,12 +25,12 @@ use klamm_partition::Partitions;
 use self::{gaps::Gap, shard::ShardFiles};
 use crate::{
     RecoveryError, Repair, Report,
-    folder::{DataDirectory, FORMAT_FILE, REPLICAS_DIRECTORY, RepairKind, format_file},
+    folder::{DataDirectory, FORMAT_FILE, REPLICAS_DIRECTORY, RepairKind, format_file_contents},
     reconcile::reconcile,
-    repair::FileExchange,
+    repair::FileReplacementPlan,
     replay::CommittedTransactions,
     report,
-    shards::{ShardState, Shards, partition_name},
+    shards::{ShardState, RecoveredShards, partition_name},
 };
 
 /// The directories in which a single broker stores its data.
@@ -75,7 +75,7 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
         return Err(RecoveryError::NoData(layout.meta.clone()));
     }
     let mut report = Report::default();
-    for folder in folders.iter().filter(|folder| !folder.has_format() && !folder.shards().is_empty()) {
+    for folder in folders.iter().filter(|folder| !folder.has_intact_format_file() && !folder.shards().is_empty()) {
         report
             .found
             .push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT_FILE).display()));
@@ -93,10 +93,10 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
         .fold(survey.shards.metadata.machine.format_level(), FormatLevel::max);
     let mut exchange = survey.plan(env, level, &mut report);
     for (number, folder) in folders.iter().enumerate() {
-        exchange.replace_guard_file(
+        exchange.replace_startup_file(
             (number, FORMAT_FILE.to_owned()),
             folder.has(FORMAT_FILE),
-            format_file(level),
+            format_file_contents(level),
         );
     }
     Repair::plan(env, RepairKind::Salvage, folders, exchange, report).await.map(Some)
@@ -104,7 +104,7 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
 
 /// The remaining state and files of all shards.
 struct SurveyedShards {
-    shards: Shards,
+    shards: RecoveredShards,
     files: BTreeMap<ShardId, ShardFiles>,
     gaps: Vec<(ShardId, Gap)>,
 }
@@ -148,7 +148,7 @@ impl SurveyedShards {
         if state.machine.id() == Some(id) && (state.loss.is_some() || !other_shards.is_empty()) {
             if state.loss.is_none() {
                 files.add_finding("the metadata is missing, although there are other shards");
-                state.mark_loss();
+                state.mark_entries_lost();
             }
             if other_shards.iter().any(|shard| state.machine.class_of(*shard) == Some(StorageClass::Memory)) {
                 let reason = "the metadata is lost, and the shards do not fit the configured stores; give the stores in the order of the \
@@ -161,7 +161,7 @@ impl SurveyedShards {
             report.changes.push("the cluster gets a new id".to_owned());
         }
         Ok(Self {
-            shards: Shards::new(state),
+            shards: RecoveredShards::new(state),
             files: BTreeMap::from([(ShardId::CLUSTER, files)]),
             gaps: Vec::new(),
         })
@@ -246,9 +246,9 @@ impl SurveyedShards {
                 let is_needed = is_behind || shard.partitions > 0 || (is_fixed && shard.epoch > Epoch(0));
                 files.check_against_metadata(&mut state, shard.epoch, is_needed);
             }
-            if state.loss.is_none() && !is_behind && lacks_partitions(&cluster, id, &state) {
+            if state.loss.is_none() && !is_behind && lacks_confirmed_partition(&cluster, id, &state) {
                 files.add_finding("it lacks partitions that the metadata says it has");
-                state.mark_loss();
+                state.mark_entries_lost();
             }
             self.gaps.extend(files.fill_gaps(&state.machine).into_iter().map(|gap| (id, gap)));
             self.shards.partitions.insert(id, state);
@@ -258,14 +258,14 @@ impl SurveyedShards {
     }
 
     /// Reconciles the shards, and plans their files.
-    fn plan(self, env: &Env, level: FormatLevel, report: &mut Report) -> FileExchange {
+    fn plan(self, env: &Env, level: FormatLevel, report: &mut Report) -> FileReplacementPlan {
         let Self { shards: before, files, gaps } = self;
         let (mut shards, owner) = (before.clone(), before.next_owner(env));
         if shards.has_loss() {
             reconcile(&mut shards, StorageClass::Disk, env, &owner, report);
         }
         if shards.metadata.machine.format_level() < level {
-            shards.metadata.amend(&ClusterRecord::FormatLevelRaised(level), &owner);
+            shards.metadata.apply_repair_record(&ClusterRecord::FormatLevelRaised(level), &owner);
         }
         let cluster = &shards.metadata.machine;
         let mut lost = Vec::new();
@@ -288,7 +288,7 @@ impl SurveyedShards {
         lost.append(&mut report.lost);
         report.lost = lost;
 
-        let (mut exchange, mut rewritten) = (FileExchange::default(), Vec::new());
+        let (mut exchange, mut rewritten) = (FileReplacementPlan::default(), Vec::new());
         for (shard, files) in files {
             let amendments = shards.amendments(shard);
             if files.found.is_empty() && amendments.is_empty() {
@@ -314,7 +314,7 @@ impl SurveyedShards {
 }
 
 /// Returns true if a shard lacks a partition whose creation it had confirmed to the metadata.
-fn lacks_partitions(cluster: &Cluster, shard: ShardId, state: &ShardState<Partitions>) -> bool {
+fn lacks_confirmed_partition(cluster: &Cluster, shard: ShardId, state: &ShardState<Partitions>) -> bool {
     let mut settled =
         cluster.topics().filter(|topic| cluster.outbox().all(|(_, effect)| effect.topic != topic.id));
     settled.any(|topic| {

@@ -37,14 +37,14 @@ impl Segment {
     }
 
     /// Returns the id of the replacement file, which has the next generation.
-    pub(crate) fn new_id(&self) -> SegmentId {
+    pub(crate) fn replacement_id(&self) -> SegmentId {
         let generation = self.listed.as_ref().map_or(0, |listed| listed.id.generation);
         SegmentId { first: self.slots.start, generation: generation.saturating_add(1) }
     }
 
     /// Encodes the replacement file.
     pub(crate) async fn encode(&self, disk: &dyn Disk) -> Result<Vec<u8>, RecoveryError> {
-        let (id, mut all) = (self.new_id(), Vec::<(PartitionId, BatchAt, Bytes)>::new());
+        let (id, mut all) = (self.replacement_id(), Vec::<(PartitionId, BatchAt, Bytes)>::new());
         if let Some(listed) = &self.listed {
             let raw = RawFile::read(disk, listed).await?;
             let mut batches = self.batches.clone().unwrap_or_default();
@@ -54,7 +54,7 @@ impl Segment {
                 }
             }
             all.extend(
-                batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, bytes_of(&raw, &batch))),
+                batches.into_iter().map(|(stored_id, batch)| (stored_id, batch, batch_bytes(&raw, &batch))),
             );
         }
         for ((stored_id, offset), bytes) in &self.fillers {
@@ -74,7 +74,7 @@ impl Segment {
 }
 
 /// Builds the index entry for a batch at `position` in the file `id`.
-pub(crate) fn locate(header: &BatchHeader, id: SegmentId, position: u64, appended_ms: i64) -> BatchAt {
+pub(crate) fn index_entry_for(header: &BatchHeader, id: SegmentId, position: u64, appended_ms: i64) -> BatchAt {
     BatchAt {
         base_offset: header.base_offset,
         last_offset: header.last_offset(),
@@ -85,7 +85,7 @@ pub(crate) fn locate(header: &BatchHeader, id: SegmentId, position: u64, appende
 }
 
 /// Returns the bytes of a batch in the file `raw`. They are empty if the file ends before the batch.
-pub(crate) fn bytes_of(raw: &RawFile, batch: &BatchAt) -> Bytes {
+pub(crate) fn batch_bytes(raw: &RawFile, batch: &BatchAt) -> Bytes {
     match batch.place {
         Place::Segment { position, .. } => raw.slice(position, u64::from(batch.bytes)),
         Place::Journal { .. } => unreachable!("a salvage locates batches by their position"),

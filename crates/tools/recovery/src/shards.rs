@@ -13,13 +13,13 @@ use klamm_store::{EntryKind, Header, Nonce};
 
 use crate::{
     chain::RepairOwner,
-    replay::{CommittedTransactions, ReplayTrace, record_commit},
-    report::LossWindow,
+    replay::{CommittedTransactions, LenientReplayFindings, record_commit},
+    report::LossPeriod,
 };
 
 /// The number of epochs to skip, because the lost entries may include takeovers. Clients ignore a leader whose epoch is below one that they
 /// have seen.
-const EPOCH_MARGIN: u32 = 1000;
+const EPOCHS_TO_SKIP: u32 = 1000;
 
 /// The recovered state of one shard, and the repair's changes to it.
 #[derive(Clone)]
@@ -28,8 +28,8 @@ pub(crate) struct ShardState<M> {
     /// The highest epoch among the shard's entries.
     pub(crate) epoch: Epoch,
     /// The period in which the shard's possibly missing entries were written; None if the state is exact.
-    pub(crate) loss: Option<LossWindow>,
-    pub(crate) trace: ReplayTrace,
+    pub(crate) loss: Option<LossPeriod>,
+    pub(crate) trace: LenientReplayFindings,
     /// The encoded records that the repair appends. They are already applied to `machine`.
     pub(crate) amendments: Vec<Bytes>,
     last_ms: Option<i64>,
@@ -41,16 +41,16 @@ impl<M: Machine> ShardState<M> {
             machine,
             epoch: Epoch(0),
             loss: None,
-            trace: ReplayTrace::default(),
+            trace: LenientReplayFindings::default(),
             amendments: Vec::new(),
             last_ms: None,
         }
     }
 
     /// Records that entries may be missing after the last one that was replayed.
-    pub(crate) fn mark_loss(&mut self) {
+    pub(crate) fn mark_entries_lost(&mut self) {
         let after_ms = self.loss.map_or(self.last_ms, |loss| loss.after_ms);
-        self.loss = Some(LossWindow { after_ms, until_ms: None });
+        self.loss = Some(LossPeriod { after_ms, until_ms: None });
         self.trace.complete.clear();
     }
 
@@ -65,7 +65,7 @@ impl<M: Machine> ShardState<M> {
     }
 
     /// Applies one of the repair's records to the state machine, and adds it to `amendments`.
-    pub(crate) fn amend(&mut self, record: &M::Record, owner: &RepairOwner) {
+    pub(crate) fn apply_repair_record(&mut self, record: &M::Record, owner: &RepairOwner) {
         self.machine.replay(record, owner.replay_context());
         let mut out = PayloadWriter::default();
         record.encode(&mut out);
@@ -90,14 +90,14 @@ pub(crate) fn partition_name(cluster: &Cluster, id: PartitionId) -> String {
 
 /// The recovered state of all durable shards.
 #[derive(Clone)]
-pub(crate) struct Shards {
+pub(crate) struct RecoveredShards {
     pub(crate) metadata: ShardState<Cluster>,
     pub(crate) groups: BTreeMap<ShardId, ShardState<Coordinators>>,
     pub(crate) partitions: BTreeMap<ShardId, ShardState<Partitions>>,
     pub(crate) commits: CommittedTransactions,
 }
 
-impl Shards {
+impl RecoveredShards {
     pub(crate) fn new(metadata: ShardState<Cluster>) -> Self {
         Self {
             metadata,
@@ -147,7 +147,7 @@ impl Shards {
         }
         let highest = epochs.into_iter().max().unwrap_or_default();
         RepairOwner {
-            epoch: Epoch(highest.0 + lead + EPOCH_MARGIN),
+            epoch: Epoch(highest.0 + lead + EPOCHS_TO_SKIP),
             time_ms: env.clock.wall_ms(),
             nonce: Nonce(env.entropy.bytes16()),
         }

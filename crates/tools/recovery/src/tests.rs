@@ -24,7 +24,7 @@ const ORDERS: PartitionId = PartitionId { topic: TopicId([7; 16]), index: 0 };
 fn execute<M: Machine>(state: &mut ShardState<M>, command: M::Command) -> M::Record {
     let record =
         state.machine.decide(command, OWNER.decide_context()).record.expect("the command changes the state");
-    state.amend(&record, &OWNER);
+    state.apply_repair_record(&record, &OWNER);
     record
 }
 

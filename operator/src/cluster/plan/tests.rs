@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::cluster::error::ObserveError;
-use crate::cluster::observed::{BrokerRegistration, ClaimState, FormatLevels, Overview, Pod};
+use crate::cluster::observed::{BrokerRegistration, VolumeClaimState, FormatLevels, Overview, Pod};
 
 /// Runs the planner on a cluster described as `FACTS: BROKER, BROKER, …`, where each part is a list of keywords.
 ///
@@ -45,9 +45,9 @@ fn decide(cluster: &str) -> Decision {
 }
 
 /// Builds a broker from its keywords. Also returns the state that the cluster reports for it, if it is registered.
-fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
-    let claim = ClaimState { membership: Membership::Member, is_terminating: false, is_undersized: false };
-    let mut broker = Broker {
+fn broker(words: &str, is_shared: bool) -> (ObservedBroker, Option<&'static str>) {
+    let claim = VolumeClaimState { membership: Membership::Member, is_terminating: false, is_undersized: false };
+    let mut broker = ObservedBroker {
         claim: (!is_shared).then_some(claim),
         set: Some(StatefulSetState::Current),
         pod: Some(Pod { is_current: true, state: PodState::Ready, is_overdue: false }),
@@ -58,7 +58,7 @@ fn broker(words: &str, is_shared: bool) -> (Broker, Option<&'static str>) {
         let (claim, pod) = (broker.claim.as_mut(), broker.pod.as_mut());
         match word {
             "ok" => {}
-            "none" => (broker, registration) = (Broker::default(), Some(None)),
+            "none" => (broker, registration) = (ObservedBroker::default(), Some(None)),
             "old" => (pod.unwrap().is_current, broker.set) = (false, Some(StatefulSetState::Outdated)),
             "updating" => (pod.unwrap().is_current, broker.set) = (false, Some(StatefulSetState::Updating)),
             "old-pod" => pod.unwrap().is_current = false,

@@ -9,8 +9,8 @@ fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
     spec["cluster"] = json!("c");
     let pairs = config.split_whitespace().filter_map(|pair| pair.split_once('='));
     let config: BTreeMap<String, String> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
-    let storage_class = config.get(STORAGE_CLASS).cloned().unwrap_or("replicated".into());
-    let replicas = config.get(REPLICATION_FACTOR).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
+    let storage_class = config.get(STORAGE_CLASS_KEY).cloned().unwrap_or("replicated".into());
+    let replicas = config.get(REPLICATION_FACTOR_KEY).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
     let observed = ObservedTopic { partitions: 3, replicas, storage_class, config };
     let managed: Vec<_> = managed.iter().map(|key| key.to_string()).collect();
     let plan = plan(&serde_json::from_value(spec.clone()).unwrap(), &managed, Some(&observed));
@@ -56,15 +56,15 @@ fn canonical_values_are_not_drift() {
         ("cleanup.policy", "compact", "delete,compact", false),
         ("klamm.sql.schema", "a INT, b INT", "b INT, a INT", false),
     ] {
-        assert_eq!(is_same_value(key, wanted, actual), expected, "{key}={wanted}");
+        assert_eq!(is_same_config_value(key, wanted, actual), expected, "{key}={wanted}");
     }
 }
 
 #[test]
 fn changes_storage_class_only_when_requested() {
-    check(json!({ "config": { STORAGE_CLASS: "replicated", FORK_KEY: "other" } }), &[], "", "");
-    check(json!({ "config": { STORAGE_CLASS: "object" } }), &[], "", "set klamm.storage.class=object");
-    check(json!({}), &[STORAGE_CLASS], "klamm.storage.class=object klamm.replication.factor=1", "");
+    check(json!({ "config": { STORAGE_CLASS_KEY: "replicated", FORK_KEY: "other" } }), &[], "", "");
+    check(json!({ "config": { STORAGE_CLASS_KEY: "object" } }), &[], "", "set klamm.storage.class=object");
+    check(json!({}), &[STORAGE_CLASS_KEY], "klamm.storage.class=object klamm.replication.factor=1", "");
 }
 
 #[test]

@@ -4,9 +4,9 @@
 use klamm_broker::GroupOrTransaction;
 use klamm_group::GroupRecord;
 
-use crate::{Report, chain::RepairOwner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::RecoveredShards};
 
-pub(super) fn remove(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn remove(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     for state in shards.groups.values_mut().filter(|state| state.loss.is_some()) {
         let groups = state.machine.groups.clone();
         let mut removals = Vec::new();
@@ -19,7 +19,7 @@ pub(super) fn remove(shards: &mut Shards, owner: &RepairOwner, report: &mut Repo
         }
         for (id, record) in removals {
             report.changes.push(format!("the members of group {} join again", id.as_str().escape_debug()));
-            state.amend(&GroupOrTransaction::Group(record), owner);
+            state.apply_repair_record(&GroupOrTransaction::Group(record), owner);
         }
     }
 }

@@ -9,23 +9,23 @@ use klamm_cluster::{
 use klamm_machine::Machine as _;
 use klamm_model::{Offset, PartitionId, ProducerId, ShardId, StorageClass, TopicId, TopicName};
 
-use crate::{Report, chain::RepairOwner, shards::Shards};
+use crate::{Report, chain::RepairOwner, shards::RecoveredShards};
 
 /// The number of producer ids to skip, because lost entries may have allocated them. It equals a thousand blocks of ids.
-const PRODUCER_IDS_MARGIN: ProducerId = 1_000_000;
+const PRODUCER_IDS_TO_SKIP: ProducerId = 1_000_000;
 /// Producer ids from this value on are ignored: no cluster allocates them, although a client can send any id.
-const PRODUCER_IDS_END: ProducerId = 1 << 49;
+const PLAUSIBLE_PRODUCER_IDS_END: ProducerId = 1 << 49;
 /// The number of offsets to skip in each in-memory partition, because lost entries may have reserved them.
-const OFFSETS_MARGIN: Offset = 1000 * OFFSETS_PER_RESERVATION;
+const MEMORY_OFFSETS_TO_SKIP: Offset = 1000 * OFFSETS_PER_RESERVATION;
 /// The configuration of a topic that is recreated from its shards' data. The original is unknown, so retention is unlimited and nothing is
 /// deleted.
-const ADOPTED_CONFIGS: [(&str, &str); 3] =
+const RECREATED_TOPIC_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-pub(super) fn catch_up(shards: &mut Shards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn catch_up(shards: &mut RecoveredShards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
     for shard in shards.partitions.keys() {
         if shards.metadata.machine.class_of(*shard).is_none() {
-            shards.metadata.amend(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);
+            shards.metadata.apply_repair_record(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);
         }
     }
     adopt_orphaned_partitions(shards, owner, report);
@@ -34,7 +34,7 @@ pub(super) fn catch_up(shards: &mut Shards, class: StorageClass, owner: &RepairO
 }
 
 /// Adds to the metadata the topics and partitions that exist only in partition shards.
-fn adopt_orphaned_partitions(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+fn adopt_orphaned_partitions(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     let dropped = cluster.outbox().filter(|(_, effect)| effect.kind == EffectKind::DropTopic);
     let dropped: BTreeSet<TopicId> = dropped.map(|(_, effect)| effect.topic).collect();
@@ -56,7 +56,7 @@ fn adopt_orphaned_partitions(shards: &mut Shards, owner: &RepairOwner, report: &
         };
         if let Some(topic) = cluster.topic(id) {
             let partitions = (topic.partitions.len() as i32..=last).map(placement).collect();
-            shards.metadata.amend(&ClusterRecord::PartitionsAdded { topic: id, partitions }, owner);
+            shards.metadata.apply_repair_record(&ClusterRecord::PartitionsAdded { topic: id, partitions }, owner);
             report.changes.push(format!("topic {} has {} partitions again", topic.name, last + 1));
         } else if with_records.contains(&id) {
             let name = guess_topic_name(shards, id);
@@ -74,19 +74,19 @@ fn adopt_orphaned_partitions(shards: &mut Shards, owner: &RepairOwner, report: &
                 id,
                 class: cluster.class_of(fallback).expect("all shards were added"),
                 partitions: (0..=last).map(placement).collect(),
-                configs: ADOPTED_CONFIGS
+                configs: RECREATED_TOPIC_CONFIGS
                     .iter()
                     .map(|(key, value)| (key.to_string(), value.to_string()))
                     .collect(),
             };
-            shards.metadata.amend(&ClusterRecord::TopicCreated(topic), owner);
+            shards.metadata.apply_repair_record(&ClusterRecord::TopicCreated(topic), owner);
         }
     }
 }
 
 /// Guesses the name of a topic that the metadata has lost, from a group's committed offsets or from a share group member that subscribes
 /// only to that topic. Falls back to `recovered-ID` if no such name is free.
-fn guess_topic_name(shards: &Shards, id: TopicId) -> TopicName {
+fn guess_topic_name(shards: &RecoveredShards, id: TopicId) -> TopicName {
     for groups in shards.groups.values().map(|state| &state.machine.groups) {
         for (group, _) in groups.iter() {
             for (name, _, committed) in groups.offsets(group.as_str()) {
@@ -112,7 +112,7 @@ fn guess_topic_name(shards: &Shards, id: TopicId) -> TopicName {
 
 /// Advances the next producer id beyond all that may be in use. If an id were reused, the new producer's batches would be dropped as
 /// duplicates.
-fn skip_producer_ids(shards: &mut Shards, owner: &RepairOwner) {
+fn skip_producer_ids(shards: &mut RecoveredShards, owner: &RepairOwner) {
     let decision =
         shards.metadata.machine.decide(Command::ReserveProducerIds { count: 1 }, owner.decide_context());
     let Reply::ProducerIds(first) = decision.reply else { unreachable!("a reservation is never refused") };
@@ -123,18 +123,18 @@ fn skip_producer_ids(shards: &mut Shards, owner: &RepairOwner) {
     for state in shards.groups.values() {
         ids_in_use.extend(state.machine.transactions.iter().map(|(_, transaction)| transaction.producer.id));
     }
-    let highest = ids_in_use.into_iter().filter(|id| *id < PRODUCER_IDS_END).fold(first, ProducerId::max);
-    shards.metadata.amend(&ClusterRecord::ProducerIdsReserved(highest + PRODUCER_IDS_MARGIN), owner);
+    let highest = ids_in_use.into_iter().filter(|id| *id < PLAUSIBLE_PRODUCER_IDS_END).fold(first, ProducerId::max);
+    shards.metadata.apply_repair_record(&ClusterRecord::ProducerIdsReserved(highest + PRODUCER_IDS_TO_SKIP), owner);
 }
 
-fn skip_memory_offsets(shards: &mut Shards, owner: &RepairOwner) {
+fn skip_memory_offsets(shards: &mut RecoveredShards, owner: &RepairOwner) {
     let cluster = shards.metadata.machine.clone();
     for topic in cluster.topics() {
         for (index, placement) in (0..).zip(&topic.partitions) {
             if cluster.class_of(placement.shard) == Some(StorageClass::Memory) {
                 let partition = PartitionId { topic: topic.id, index };
-                let end = placement.reserved_end.saturating_add(OFFSETS_MARGIN);
-                shards.metadata.amend(&ClusterRecord::OffsetsReserved { partition, end }, owner);
+                let end = placement.reserved_end.saturating_add(MEMORY_OFFSETS_TO_SKIP);
+                shards.metadata.apply_repair_record(&ClusterRecord::OffsetsReserved { partition, end }, owner);
             }
         }
     }

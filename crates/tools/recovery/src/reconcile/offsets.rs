@@ -5,10 +5,10 @@ use klamm_broker::GroupOrTransaction;
 use klamm_group::{CommittedOffset, GroupRecord};
 use klamm_model::PartitionId;
 
-use super::placement::UncertainEnds;
-use crate::{Report, chain::RepairOwner, report, shards::Shards};
+use super::placement::TruncatedLogEnds;
+use crate::{Report, chain::RepairOwner, report, shards::RecoveredShards};
 
-pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn rewind(shards: &mut RecoveredShards, ends: &TruncatedLogEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for (shard, state) in &mut shards.groups {
         let groups = state.machine.groups.clone();
@@ -38,7 +38,7 @@ pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOw
                 ));
             }
             if !offsets.is_empty() {
-                state.amend(&GroupOrTransaction::Group(GroupRecord::Committed { group: group.clone(), offsets }), owner);
+                state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::Committed { group: group.clone(), offsets }), owner);
             }
         }
     }

@@ -11,33 +11,33 @@ use klamm_partition::{Fork, MovePhase, PartitionRecord};
 use crate::{
     Report,
     chain::RepairOwner,
-    shards::{Shards, partition_name},
+    shards::{RecoveredShards, partition_name},
 };
 
 /// The log end offsets of the partitions that may have lost their last records.
-pub(super) type UncertainEnds = BTreeMap<PartitionId, Offset>;
+pub(super) type TruncatedLogEnds = BTreeMap<PartitionId, Offset>;
 
 pub(super) fn reconcile_partitions(
-    shards: &mut Shards,
+    shards: &mut RecoveredShards,
     env: &Env,
     owner: &RepairOwner,
     report: &mut Report,
-) -> UncertainEnds {
+) -> TruncatedLogEnds {
     cancel_moves(shards, owner, report);
     finish_forks(shards, owner);
-    let (cluster, mut ends) = (shards.metadata.machine.clone(), UncertainEnds::new());
+    let (cluster, mut ends) = (shards.metadata.machine.clone(), TruncatedLogEnds::new());
     for topic in cluster.topics() {
         for (index, placement) in (0..).zip(&topic.partitions) {
             let (id, home) = (PartitionId { topic: topic.id, index }, placement.shard);
             let name = format!("{}-{index}", topic.name);
-            let Some(shard) = best_copy(shards, id, home) else {
+            let Some(shard) = shard_with_longest_copy(shards, id, home) else {
                 if shards.partitions.contains_key(&home) {
                     if !is_creation_pending(shards, id) {
                         report
                             .lost
                             .push(format!("{name}: all records; offsets from 0 on will be assigned again"));
                     }
-                    create_empty(shards, id, home, env, owner);
+                    create_empty_partition(shards, id, home, env, owner);
                     ends.insert(id, 0);
                 }
                 continue;
@@ -63,22 +63,22 @@ pub(super) fn reconcile_partitions(
                 ));
             }
             if shard != home {
-                relocate(shards, id, shard, owner);
+                record_partition_shard(shards, id, shard, owner);
             }
             mark_serving(shards, id, shard, owner);
         }
     }
-    remove_strays(shards, owner, report);
+    remove_stray_partitions(shards, owner, report);
     ends
 }
 
 /// Cancels all partition moves, because the two shards of a move may have stopped at different steps. The controller restarts moves to
 /// another storage class by itself.
-fn cancel_moves(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+fn cancel_moves(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (id, _) in cluster.moves() {
         let Some(placement) = cluster.partition(id) else { continue };
-        shards.metadata.amend(
+        shards.metadata.apply_repair_record(
             &ClusterRecord::PartitionsPlaced {
                 topic: id.topic,
                 placements: vec![(id.index, placement.shard)],
@@ -90,7 +90,7 @@ fn cancel_moves(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
 }
 
 /// Completes the pending forks whose source partitions still have the records, before those sources are removed or appended to.
-fn finish_forks(shards: &mut Shards, owner: &RepairOwner) {
+fn finish_forks(shards: &mut RecoveredShards, owner: &RepairOwner) {
     let cluster = &shards.metadata.machine;
     for (_, effect) in cluster.outbox().filter(|(_, effect)| cluster.topic(effect.topic).is_some()) {
         let EffectKind::Fork { source, partitions } = &effect.kind else { continue };
@@ -101,14 +101,14 @@ fn finish_forks(shards: &mut Shards, owner: &RepairOwner) {
             let has_records = state.machine.get(source).is_some_and(|source| source.next_offset >= end);
             if has_records && state.machine.get(partition).is_none() {
                 let fork = Fork { source, partition, end, reserved_end, forgotten_below: ProducerId::MAX };
-                state.amend(&PartitionRecord::Forked(fork), owner);
+                state.apply_repair_record(&PartitionRecord::Forked(fork), owner);
             }
         }
     }
 }
 
 /// Returns true if the metadata still has a pending effect that creates the partition.
-fn is_creation_pending(shards: &Shards, id: PartitionId) -> bool {
+fn is_creation_pending(shards: &RecoveredShards, id: PartitionId) -> bool {
     shards.metadata.machine.outbox().any(|(_, effect)| match &effect.kind {
         EffectKind::Create(partitions) => {
             effect.topic == id.topic && partitions.iter().any(|new| new.0 == id.index)
@@ -118,7 +118,7 @@ fn is_creation_pending(shards: &Shards, id: PartitionId) -> bool {
 }
 
 /// Returns the shard whose copy of the partition has the highest end offset.
-fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId> {
+fn shard_with_longest_copy(shards: &RecoveredShards, id: PartitionId, home: ShardId) -> Option<ShardId> {
     let is_durable = shards.partitions.contains_key(&home);
     let ranked = shards.partitions.iter().filter_map(|(shard, state)| {
         let copy = state.machine.get(id)?;
@@ -131,11 +131,11 @@ fn best_copy(shards: &Shards, id: PartitionId, home: ShardId) -> Option<ShardId>
 }
 
 /// Records in the metadata that the partition is now in shard `to`.
-fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &RepairOwner) {
+fn record_partition_shard(shards: &mut RecoveredShards, id: PartitionId, to: ShardId, owner: &RepairOwner) {
     let metadata = &mut shards.metadata;
     metadata
-        .amend(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
-    metadata.amend(
+        .apply_repair_record(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
+    metadata.apply_repair_record(
         &ClusterRecord::Moved { partition: id, reserved_end: Offset::MAX, leader_epoch: Epoch(0) },
         owner,
     );
@@ -144,20 +144,20 @@ fn relocate(shards: &mut Shards, id: PartitionId, to: ShardId, owner: &RepairOwn
     if let Some((topic, class)) = in_memory.zip(metadata.machine.class_of(to)) {
         let mut configs = topic.configs.clone();
         configs.insert(STORAGE_CLASS.to_owned(), class.name().to_owned());
-        metadata.amend(&ClusterRecord::ConfigsSet { topic: id.topic, class: Some(class), configs }, owner);
+        metadata.apply_repair_record(&ClusterRecord::ConfigsSet { topic: id.topic, class: Some(class), configs }, owner);
     }
 }
 
 /// Creates an empty partition. It gets a new stored id, so that batches of an earlier copy in the segments are not mistaken for its own.
-fn create_empty(shards: &mut Shards, id: PartitionId, shard: ShardId, env: &Env, owner: &RepairOwner) {
+fn create_empty_partition(shards: &mut RecoveredShards, id: PartitionId, shard: ShardId, env: &Env, owner: &RepairOwner) {
     let stored_id = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
-    state.amend(&PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 }, owner);
+    state.apply_repair_record(&PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 }, owner);
     mark_serving(shards, id, shard, owner);
 }
 
 /// Puts a shard's copy of a partition into the serving phase, with the leader epoch that the metadata reports to clients.
-fn mark_serving(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &RepairOwner) {
+fn mark_serving(shards: &mut RecoveredShards, id: PartitionId, shard: ShardId, owner: &RepairOwner) {
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
     let before = state.machine.get(id).expect("the shard has a copy");
     let mut after = before.clone();
@@ -172,20 +172,20 @@ fn mark_serving(shards: &mut Shards, id: PartitionId, shard: ShardId, owner: &Re
         after.move_number = 0;
     }
     if after != *before {
-        state.amend(&PartitionRecord::Served { partition: id, state: Arc::new(after) }, owner);
+        state.apply_repair_record(&PartitionRecord::Served { partition: id, state: Arc::new(after) }, owner);
     }
 }
 
 /// Removes the copies of partitions that the metadata does not place in their shard. The pending effects of moves would do only that, so
 /// they are marked as done.
-fn remove_strays(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+fn remove_stray_partitions(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     let cluster = shards.metadata.machine.clone();
     for (shard, state) in &mut shards.partitions {
         let is_stray =
             |id: &PartitionId| cluster.partition(*id).is_none_or(|placement| placement.shard != *shard);
         let strays: Vec<_> = state.machine.iter().map(|(id, _)| id).filter(is_stray).collect();
         for id in strays {
-            state.amend(&PartitionRecord::Forgotten(id), owner);
+            state.apply_repair_record(&PartitionRecord::Forgotten(id), owner);
             let name = partition_name(&cluster, id);
             report.changes.push(format!(
                 "shard {shard} drops its copy of {name}, which the metadata does not have there"
@@ -194,7 +194,7 @@ fn remove_strays(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) 
     }
     for (sequence, effect) in cluster.outbox() {
         if matches!(effect.kind, EffectKind::DropPartitions(_) | EffectKind::CancelMoves(_)) {
-            shards.metadata.amend(&ClusterRecord::EffectDone { sequence }, owner);
+            shards.metadata.apply_repair_record(&ClusterRecord::EffectDone { sequence }, owner);
         }
     }
 }

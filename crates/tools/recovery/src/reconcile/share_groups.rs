@@ -6,15 +6,15 @@ use klamm_cluster::Cluster;
 use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
 use klamm_model::{PartitionId, TopicId};
 
-use super::placement::UncertainEnds;
+use super::placement::TruncatedLogEnds;
 use crate::{
     Report,
     chain::RepairOwner,
     report,
-    shards::{Shards, partition_name},
+    shards::{RecoveredShards, partition_name},
 };
 
-pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn rewind(shards: &mut RecoveredShards, ends: &TruncatedLogEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for state in shards.groups.values_mut() {
         let groups = state.machine.groups.clone();
@@ -26,9 +26,9 @@ pub(super) fn rewind(shards: &mut Shards, ends: &UncertainEnds, owner: &RepairOw
                     .push(format!("share group {name}: acknowledgements {window}; it may get records again"));
             }
             let mut changes = truncations(id, group, cluster, ends, report);
-            changes.extend(without_deleted_topics(group, cluster));
+            changes.extend(drop_deleted_topics_change(group, cluster));
             for change in changes {
-                state.amend(&GroupOrTransaction::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
+                state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
             }
         }
     }
@@ -38,7 +38,7 @@ fn truncations(
     id: &GroupId,
     group: &ShareGroup,
     cluster: &Cluster,
-    ends: &UncertainEnds,
+    ends: &TruncatedLogEnds,
     report: &mut Report,
 ) -> Vec<ShareChange> {
     let (name, mut changes) = (id.as_str().escape_debug().to_string(), Vec::new());
@@ -61,7 +61,7 @@ fn truncations(
 
 /// Returns the change that drops a group's state for deleted topics. It is needed because start offsets, unlike committed offsets, never
 /// expire.
-fn without_deleted_topics(group: &ShareGroup, cluster: &Cluster) -> Option<ShareChange> {
+fn drop_deleted_topics_change(group: &ShareGroup, cluster: &Cluster) -> Option<ShareChange> {
     let deleted: Vec<TopicId> =
         group.topics().map(|(id, _)| id).filter(|id| cluster.topic(*id).is_none()).collect();
     (!deleted.is_empty()).then(|| group.forget_topics(&deleted))

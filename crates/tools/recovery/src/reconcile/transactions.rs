@@ -13,14 +13,14 @@ use klamm_transaction::{Transaction, TransactionRecord, TransactionalId};
 use crate::{
     Report,
     chain::RepairOwner,
-    replay::ANY_TRANSACTION,
-    shards::{Shards, partition_name},
+    replay::ANY_TRANSACTION_NUMBER,
+    shards::{RecoveredShards, partition_name},
 };
 
 /// Each transactional id with its state, by the producer id of its last transaction.
 type TransactionsByProducer = BTreeMap<ProducerId, (TransactionalId, Transaction)>;
 
-pub(super) fn end_all(shards: &mut Shards, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn end_open_transactions(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     let mut coordinated = TransactionsByProducer::new();
     for state in shards.groups.values() {
         for (id, transaction) in state.machine.transactions.iter() {
@@ -29,14 +29,14 @@ pub(super) fn end_all(shards: &mut Shards, owner: &RepairOwner, report: &mut Rep
             }
         }
     }
-    end_in_partitions(shards, &coordinated, owner, report);
-    end_in_groups(shards, &coordinated, owner, report);
+    end_partition_transactions(shards, &coordinated, owner, report);
+    end_group_transactions(shards, &coordinated, owner, report);
     // Remove all transactional ids, because lost entries may have issued later epochs for them. A restarted producer gets a new producer
     // id.
     for state in shards.groups.values_mut() {
         let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {
-            state.amend(&GroupOrTransaction::Transaction(TransactionRecord::Expired(id)), owner);
+            state.apply_repair_record(&GroupOrTransaction::Transaction(TransactionRecord::Expired(id)), owner);
         }
     }
     if !coordinated.is_empty() {
@@ -51,8 +51,8 @@ fn producer_name(coordinated: &TransactionsByProducer, producer: ProducerId) -> 
     }
 }
 
-fn end_in_partitions(
-    shards: &mut Shards,
+fn end_partition_transactions(
+    shards: &mut RecoveredShards,
     coordinated: &TransactionsByProducer,
     owner: &RepairOwner,
     report: &mut Report,
@@ -71,14 +71,14 @@ fn end_in_partitions(
             let ending = TransactionEnd {
                 producer_id,
                 producer_epoch: transaction.epoch,
-                number: Some(ANY_TRANSACTION),
+                number: Some(ANY_TRANSACTION_NUMBER),
                 commit,
                 coordinator_epoch: owner.epoch.leader_epoch(),
             };
             if let Some(marker) =
                 state.machine.decide(Command::End { partition, ending }, owner.decide_context()).record
             {
-                state.amend(&marker, owner);
+                state.apply_repair_record(&marker, owner);
             }
             if commit {
                 let (name, producer) =
@@ -103,8 +103,8 @@ fn end_in_partitions(
 
 /// Ends the transactions that have pending offsets in groups. A group does not store the transaction's number, so the coordinator's current
 /// transaction decides. In doubt it aborts, which only makes the group read records again.
-fn end_in_groups(
-    shards: &mut Shards,
+fn end_group_transactions(
+    shards: &mut RecoveredShards,
     coordinated: &TransactionsByProducer,
     owner: &RepairOwner,
     report: &mut Report,
@@ -120,8 +120,8 @@ fn end_in_groups(
                 let (group, producer) = (group.as_str().escape_debug(), producer_name(coordinated, producer));
                 report.lost.push(format!("group {group}: the offsets in the open transaction of {producer}"));
             }
-            let transaction = GroupTransaction { producer, number: ANY_TRANSACTION };
-            state.amend(&GroupOrTransaction::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
+            let transaction = GroupTransaction { producer, number: ANY_TRANSACTION_NUMBER };
+            state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
         }
     }
 }

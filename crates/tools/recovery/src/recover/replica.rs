@@ -10,13 +10,13 @@ use klamm_store_raft::Survivor;
 
 use crate::{
     RecoveryError,
-    folder::shard_name,
+    folder::shard_directory_name,
     replay::{CommittedTransactions, LenientReplay},
     shards::{ShardState, records},
 };
 
 /// The number of bytes of a journal that are read at a time.
-const READ_BYTES: usize = 4 << 20;
+const JOURNAL_READ_BYTES: usize = 4 << 20;
 
 /// Returns a shard's state from this disk's replica, and the tail of its journal. The state may lack entries that only other disks had.
 pub(super) async fn read<M: LenientReplay>(
@@ -35,7 +35,7 @@ pub(super) async fn read<M: LenientReplay>(
     if let Some(head) = &tail.head {
         let checkpoint = Checkpoint::decode(head.checkpoint.clone()).map_err(unreadable)?;
         for (number, name) in checkpoint.state_chunk_names().iter().enumerate() {
-            let chunk = replica.blob(&format!("{}/snapshots/{name}", shard_name(shard))).await;
+            let chunk = replica.blob(&format!("{}/snapshots/{name}", shard_directory_name(shard))).await;
             let chunk = chunk.map_err(|error| failed(error.to_string()))?.unwrap_or_default();
             let pairs = checkpoint.pairs_of_chunk(number, chunk).map_err(unreadable)?;
             for (key, value) in
@@ -47,7 +47,7 @@ pub(super) async fn read<M: LenientReplay>(
         slot = head.slot;
     }
     while slot < tail.next.slot {
-        let entries = journal.read(slot, READ_BYTES).await.map_err(|error| failed(error.to_string()))?;
+        let entries = journal.read(slot, JOURNAL_READ_BYTES).await.map_err(|error| failed(error.to_string()))?;
         let last = entries.last().ok_or_else(|| failed(format!("slot {slot} is missing")))?;
         slot = last.header.key.slot.next();
         for Entry { header, payload } in entries {
@@ -57,6 +57,6 @@ pub(super) async fn read<M: LenientReplay>(
             }
         }
     }
-    state.mark_loss();
+    state.mark_entries_lost();
     Ok((state, tail))
 }

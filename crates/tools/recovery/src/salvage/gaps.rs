@@ -28,9 +28,9 @@ pub(super) struct Gap {
 /// The offset ranges that a shard's files contain, by the partition id under which segments store them. The ranges are in order, each with
 /// the index of its file.
 #[derive(Default)]
-pub(super) struct Coverage(BTreeMap<PartitionId, Vec<(Range<Offset>, usize)>>);
+pub(super) struct OffsetCoverage(BTreeMap<PartitionId, Vec<(Range<Offset>, usize)>>);
 
-impl Coverage {
+impl OffsetCoverage {
     /// Returns the end of the last offset range that was added for a partition.
     pub(super) fn end(&self, stored_id: PartitionId) -> Offset {
         self.0.get(&stored_id).and_then(|spans| spans.last()).map_or(Offset::MIN, |(offsets, _)| offsets.end)
@@ -91,7 +91,7 @@ impl Coverage {
                     // The choice depends only on the files, so a fork and its source choose the same file.
                     let chosen =
                         between.clone().find(|file| files[*file].batches.is_some()).unwrap_or(*between.end());
-                    add_fillers(&mut files[chosen], layer.stored_id, partition, &offsets);
+                    add_filler_batches(&mut files[chosen], layer.stored_id, partition, &offsets);
                     let is_certain = has_log_starts && is_original && offsets.start >= dense_from;
                     found.push(Gap { partition: id, offsets, is_certain, is_near_damage });
                 }
@@ -102,7 +102,7 @@ impl Coverage {
     }
 }
 
-fn add_fillers(file: &mut Segment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
+fn add_filler_batches(file: &mut Segment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
     for offset in [gap.start, gap.end - 1] {
         file.fillers
             .entry((stored_id, offset))

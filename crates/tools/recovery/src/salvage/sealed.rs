@@ -10,7 +10,7 @@ use klamm_store_file::offline::RawFile;
 
 use crate::{
     RecoveryError,
-    segment::{bytes_of, locate},
+    segment::{batch_bytes, index_entry_for},
 };
 
 /// Consecutive intact batches of one partition, with no lost batch between them. Compaction may still have left gaps in their offsets.
@@ -54,7 +54,7 @@ impl SealedFileScan {
 
 /// Reads a batch, and returns it if it matches its checksum and the offsets in its index entry.
 pub(super) fn read_valid_batch(raw: &RawFile, batch: &BatchAt) -> Option<ValidBatch> {
-    let valid = validate(single(&bytes_of(raw, batch)).ok()?, &Limits::broker()).ok()?;
+    let valid = validate(single(&batch_bytes(raw, batch)).ok()?, &Limits::broker()).ok()?;
     let offsets = (valid.header().base_offset, valid.header().last_offset());
     (offsets == (batch.base_offset, batch.last_offset)).then_some(valid)
 }
@@ -64,7 +64,7 @@ fn scan_without_index(raw: &RawFile, extent: &Extent) -> Vec<BatchAt> {
     let mut position = extent.index_at.saturating_sub(extent.bytes);
     let (mut next, mut found) = (extent.base_offset, Vec::new());
     for batch in batches(&raw.slice(position, extent.bytes)).map_while(Result::ok) {
-        let at = locate(batch.header(), raw.listed.id, position, extent.age_from_ms.unwrap_or_default());
+        let at = index_entry_for(batch.header(), raw.listed.id, position, extent.age_from_ms.unwrap_or_default());
         position += u64::from(at.bytes);
         // Check the offsets too, because the batch's checksum does not cover its base offset.
         if next <= at.base_offset

@@ -15,21 +15,21 @@ use klamm_store_file::offline::{
 };
 
 use super::{
-    gaps::{Coverage, Gap},
+    gaps::{OffsetCoverage, Gap},
     start::ReplayStart,
     walk::JournalWalk,
 };
 use crate::{
     RecoveryError,
     chain::{EntryChain, RepairOwner},
-    folder::{DataDirectory, list, shard_name},
-    repair::{FileContents, FileExchange},
+    folder::{DataDirectory, list, shard_directory_name},
+    repair::{FileContents, FileReplacementPlan},
     replay::{CommittedTransactions, LenientReplay},
     segment::Segment,
     shards::ShardState,
 };
 
-const HEAD: &str = "head";
+const HEAD_MARKER_FILE: &str = "head";
 
 /// The files of one shard, and the damage that was found in them.
 pub(super) struct ShardFiles {
@@ -41,7 +41,7 @@ pub(super) struct ShardFiles {
     path: PathBuf,
     /// The journal's files in order, plus an empty segment at the end that can take filler batches.
     segments: Vec<Segment>,
-    coverage: Coverage,
+    coverage: OffsetCoverage,
     /// The files that a rewrite of the shard makes obsolete, relative to its directory: the head, the snapshots, and segments that merged
     /// segments replaced.
     obsolete: Vec<String>,
@@ -60,13 +60,13 @@ impl ShardFiles {
         initialize: &impl Fn(&mut M),
         commits: &mut CommittedTransactions,
     ) -> Result<(ShardState<M>, Self), RecoveryError> {
-        let (disk, path) = (&*env.disk, folder.path.join(shard_name(shard)));
+        let (disk, path) = (&*env.disk, folder.path.join(shard_directory_name(shard)));
         let all = list_files(disk, &path, shard).await?;
         let (replaced, files): (Vec<_>, Vec<_>) =
-            all.iter().cloned().partition(|file| is_replaced(file, &all));
+            all.iter().cloned().partition(|file| is_covered_by_merge(file, &all));
         let mut obsolete: Vec<_> = replaced.iter().map(|file| journal_path(file.id)).collect();
         obsolete.extend(list_chunks(disk, &path).await?.iter().map(|name| chunk_path(name)));
-        obsolete.extend(list(disk, &path).await?.into_iter().filter(|name| name == HEAD));
+        obsolete.extend(list(disk, &path).await?.into_iter().filter(|name| name == HEAD_MARKER_FILE));
 
         let start = ReplayStart::read(disk, &path, &files).await?;
         let lost_snapshot = start.base.is_none() && (start.overlay.is_some() || !start.found.is_empty());
@@ -115,7 +115,7 @@ impl ShardFiles {
                 "its journal is missing (if the broker runs with --meta or --log, stop here and give the same flags)"
             });
         }
-        state.mark_loss();
+        state.mark_entries_lost();
     }
 
     /// Finds the lost offsets within the partitions' logs, and plans filler batches for them.
@@ -133,10 +133,10 @@ impl ShardFiles {
         machine: &M,
         amendments: &[Bytes],
         owner: RepairOwner,
-        exchange: &mut FileExchange,
+        exchange: &mut FileReplacementPlan,
     ) {
         let Self { shard, folder, segments, obsolete, end, .. } = self;
-        let location = |path: &str| (folder, format!("{}/{path}", shard_name(shard)));
+        let location = |path: &str| (folder, format!("{}/{path}", shard_directory_name(shard)));
         exchange.move_aside.extend(obsolete.iter().map(|path| location(path)));
         for segment in segments.into_iter().filter(Segment::is_rewritten) {
             exchange
@@ -144,7 +144,7 @@ impl ShardFiles {
                 .extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));
             if !segment.is_empty() {
                 exchange.install.push((
-                    location(&journal_path(segment.new_id())),
+                    location(&journal_path(segment.replacement_id())),
                     FileContents::Segment(Box::new(segment)),
                 ));
             }
@@ -165,7 +165,7 @@ impl ShardFiles {
         let mut files: Vec<_> =
             chunks.iter().map(|(name, bytes)| (chunk_path(name), encode_chunk(bytes))).collect();
         files.push((journal_path(SegmentId::sealed(end)), encode_journal(shard, end, &chain.entries)));
-        files.push((HEAD.to_owned(), encode_head(&head)));
+        files.push((HEAD_MARKER_FILE.to_owned(), encode_head(&head)));
         exchange
             .install
             .extend(files.into_iter().map(|(path, bytes)| (location(&path), FileContents::Bytes(bytes))));
@@ -173,7 +173,7 @@ impl ShardFiles {
 }
 
 /// Returns true if a merged segment covers `file`, which a crash then left behind.
-fn is_replaced(file: &ListedFile, all: &[ListedFile]) -> bool {
+fn is_covered_by_merge(file: &ListedFile, all: &[ListedFile]) -> bool {
     all.iter().filter(|other| other.id.generation > file.id.generation).any(|merged| {
         let end = merged.sealed_end().unwrap_or(merged.id.first.next());
         (merged.id.first..end).contains(&file.id.first)

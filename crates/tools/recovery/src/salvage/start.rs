@@ -17,7 +17,7 @@ use crate::RecoveryError;
 
 /// The number of files at the end of the journal that are searched for Checkpoint entries. A Checkpoint entry closely follows the last file
 /// that its snapshot covers.
-const SEARCHED_FILES: usize = 3;
+const CHECKPOINT_SEARCH_FILES: usize = 3;
 
 /// The contents of a snapshot's intact chunks.
 pub(super) struct Snapshot {
@@ -119,7 +119,7 @@ impl ReplayStart {
         // Only files below the head are merged or deleted, so a merge or deletion above it means that the head file is missing or outdated.
         let is_merged_above =
             files.iter().any(|file| file.id.generation > 0 && file.sealed_end() > head_slot);
-        let is_deleted_below = head_slot.is_none() && sealed_from_zero(files) < start.replay_from();
+        let is_deleted_below = head_slot.is_none() && sealed_prefix_end(files) < start.replay_from();
         if start.found.is_empty() && (is_merged_above || is_deleted_below) {
             start
                 .found
@@ -134,7 +134,7 @@ impl ReplayStart {
     }
 
     /// Returns the slot from which a broker needs every entry in order to start.
-    pub(super) fn needed_from(&self) -> Slot {
+    pub(super) fn first_required_slot(&self) -> Slot {
         self.head.as_ref().map_or(self.replay_from(), |head| head.slot)
     }
 }
@@ -145,7 +145,7 @@ async fn find_checkpoints(
     files: &[ListedFile],
 ) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
     let mut checkpoints = BTreeMap::new();
-    for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(SEARCHED_FILES)) {
+    for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(CHECKPOINT_SEARCH_FILES)) {
         if listed.id.generation > 0 {
             continue;
         }
@@ -162,7 +162,7 @@ async fn find_checkpoints(
 }
 
 /// Returns the end slot of the unbroken sequence of sealed files that starts at slot 0.
-fn sealed_from_zero(files: &[ListedFile]) -> Slot {
+fn sealed_prefix_end(files: &[ListedFile]) -> Slot {
     files.iter().fold(Slot(0), |end, file| {
         file.sealed_end().filter(|_| file.id == SegmentId::sealed(end)).unwrap_or(end)
     })

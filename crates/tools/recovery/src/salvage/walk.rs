@@ -9,14 +9,14 @@ use klamm_store::{EntryHash, Header};
 use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};
 
 use super::{
-    gaps::Coverage,
+    gaps::OffsetCoverage,
     sealed::{BatchRun, SealedFileScan, read_valid_batch},
     start::{ReplayStart, Snapshot},
 };
 use crate::{
     RecoveryError,
     replay::{CommittedTransactions, LenientReplay},
-    segment::{Segment, locate},
+    segment::{Segment, index_entry_for},
     shards::{ShardState, records},
 };
 
@@ -31,7 +31,7 @@ struct FileScan {
 pub(super) struct JournalWalk<M> {
     pub(super) state: ShardState<M>,
     pub(super) segments: Vec<Segment>,
-    pub(super) coverage: Coverage,
+    pub(super) coverage: OffsetCoverage,
     pub(super) found: Vec<String>,
     head: Option<(Slot, EntryHash)>,
     overlay: Option<Snapshot>,
@@ -51,7 +51,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         start: ReplayStart,
         initialize: impl Fn(&mut M),
     ) -> Result<Self, RecoveryError> {
-        let (needed_from, replay_from) = (start.needed_from(), start.replay_from());
+        let (needed_from, replay_from) = (start.first_required_slot(), start.replay_from());
         let restored = start.base.map(Snapshot::restore::<M>).transpose();
         let restored = restored
             .map_err(|corrupt| RecoveryError::unreadable(folder.join("snapshots").display(), corrupt))?;
@@ -60,7 +60,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         Ok(Self {
             state: ShardState::new(machine),
             segments: Vec::new(),
-            coverage: Coverage::default(),
+            coverage: OffsetCoverage::default(),
             found: start.found,
             head: start.head.map(|head| (head.slot, head.hash)),
             overlay: start.overlay,
@@ -125,9 +125,9 @@ impl<M: LenientReplay> JournalWalk<M> {
         if is_truncated {
             self.found
                 .push(format!("{}: its last files are missing or empty", folder.join("journal").display()));
-            self.state.mark_loss();
+            self.state.mark_entries_lost();
         }
-        self.apply_overlay(Slot(u64::MAX), folder)?;
+        self.merge_partial_snapshot(Slot(u64::MAX), folder)?;
         let end = self.segments.last().map_or(Slot(0), |last| last.slots.end);
         Ok((end.max(self.needed_from).max(self.replay_from), is_truncated))
     }
@@ -138,14 +138,14 @@ impl<M: LenientReplay> JournalWalk<M> {
             return None;
         }
         if slot > self.replay_from {
-            self.state.mark_loss();
+            self.state.mark_entries_lost();
         }
         let missing = self.next.max(self.needed_from)..slot;
         (self.next, self.hash) = (slot, None);
         (!missing.is_empty()).then_some(missing)
     }
 
-    fn apply_overlay(&mut self, reached: Slot, path: &Path) -> Result<(), RecoveryError> {
+    fn merge_partial_snapshot(&mut self, reached: Slot, path: &Path) -> Result<(), RecoveryError> {
         if let Some(snapshot) = self.overlay.take_if(|snapshot| snapshot.slot <= reached)
             && self.state.loss.is_some()
         {
@@ -169,7 +169,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         let end = sealed_end.or(entries.last().map(|last| last.header.key.slot.next())).unwrap_or(first);
         let (has_header, missing) = (raw.has_header()?, end.0 - first.0 - entries.len() as u64);
         let sealed = sealed_end.map(|_| SealedFileScan::read(raw)).transpose()?;
-        let mut faults = sealed.as_ref().map(faults_of).unwrap_or_default();
+        let mut faults = sealed.as_ref().map(describe_damage).unwrap_or_default();
         faults.extend((!has_header).then(|| "its header is damaged".to_owned()));
         faults.extend((missing > 0).then(|| format!("damaged entries: {missing}")));
         faults.extend(
@@ -190,7 +190,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         faults.extend((!is_chained).then(|| "an entry does not follow the one before it".to_owned()));
         self.skip_to(end);
         if following.is_none() && entries.is_empty() && !has_header {
-            self.state.mark_loss();
+            self.state.mark_entries_lost();
         }
         // A replayed state knows only the batches of intact entries. A snapshot knows all batches, so for a file that it covers, the index
         // may also recover batches from damaged entries.
@@ -214,7 +214,7 @@ impl<M: LenientReplay> JournalWalk<M> {
             _ => self.hash.is_none_or(|previous| previous == header.previous),
         };
         if !fits && slot >= self.replay_from {
-            self.state.mark_loss();
+            self.state.mark_entries_lost();
         }
         (self.next, self.hash) = (slot.next(), Some(hash));
         fits
@@ -231,7 +231,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         let RawEntry { header, payload, position } = entry;
         let all = records::<M::Record>(header, payload);
         let all = all.map_err(|corrupt| RecoveryError::unreadable(listed.path.display(), corrupt))?;
-        self.apply_overlay(header.key.slot, &listed.path)?;
+        self.merge_partial_snapshot(header.key.slot, &listed.path)?;
         let is_covered = header.key.slot < self.replay_from;
         let (ShardState { machine, trace, .. }, mut runs) = (&mut self.state, Vec::new());
         for (start, record) in all {
@@ -240,7 +240,7 @@ impl<M: LenientReplay> JournalWalk<M> {
                 machine.stored_batch(&record).zip(record.served()).filter(|_| counts)
             {
                 let position = (position + start + served.start) as u64;
-                runs.push((stored_id, vec![locate(&batch, listed.id, position, header.time_ms)]));
+                runs.push((stored_id, vec![index_entry_for(&batch, listed.id, position, header.time_ms)]));
             }
         }
         Ok(runs)
@@ -251,20 +251,20 @@ impl<M: LenientReplay> JournalWalk<M> {
         let end = raw.listed.sealed_end().unwrap_or(raw.listed.id.first.next());
         if end > self.replay_from {
             let context = ReplayContext { slot: raw.listed.id.first, epoch: Epoch(0), time_ms: 0 };
-            self.apply_overlay(context.slot, &raw.listed.path)?;
+            self.merge_partial_snapshot(context.slot, &raw.listed.path)?;
             for (stored_id, run) in &sealed.runs {
                 for batch in run.iter().filter_map(|batch| read_valid_batch(raw, batch)) {
-                    self.state.machine.replay_merged(*stored_id, &batch, context);
+                    self.state.machine.replay_merged_batch(*stored_id, &batch, context);
                 }
             }
         }
         // A merged segment has no entries to advance through, so skip to its end.
         self.skip_to(end);
-        Ok(FileScan { end, faults: faults_of(&sealed), runs: sealed.runs })
+        Ok(FileScan { end, faults: describe_damage(&sealed), runs: sealed.runs })
     }
 }
 
-fn faults_of(sealed: &SealedFileScan) -> Vec<String> {
+fn describe_damage(sealed: &SealedFileScan) -> Vec<String> {
     let index = (!sealed.is_index_intact).then(|| "its index is damaged".to_owned());
     let batches =
         (sealed.damaged_batches > 0).then(|| format!("damaged batches: {}", sealed.damaged_batches));

@@ -18,7 +18,7 @@ use klamm_store_file::offline::encode_journal;
 use klamm_testing::TempDir;
 
 use super::{CLASSES, GROUPS, OWNER, RECORDS, empty_orders_shard, execute, metadata, produce};
-use crate::{Layout, chain::EntryChain, folder::shard_name, interrupted_command, salvage::salvage};
+use crate::{Layout, chain::EntryChain, folder::shard_directory_name, interrupted_command, salvage::salvage};
 
 const JOURNAL: &str = "journal/00000000000000000000.log";
 
@@ -95,7 +95,7 @@ async fn write_damaged(disk: &dyn Disk, data: &Path) -> Vec<u8> {
     damaged[at] ^= 1;
     let zero = journal(ShardId::CLUSTER, &metadata().amendments);
     for (shard, bytes) in [(ShardId::CLUSTER, &zero), (RECORDS, &damaged), (GROUPS, &journal(GROUPS, &[]))] {
-        let file = data.join(shard_name(shard)).join(JOURNAL);
+        let file = data.join(shard_directory_name(shard)).join(JOURNAL);
         disk.create_folder(file.parent().unwrap()).await.unwrap();
         disk.replace(&file, bytes).await.unwrap();
     }

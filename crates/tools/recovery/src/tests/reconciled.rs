@@ -18,7 +18,7 @@ use crate::{
     Report,
     reconcile::reconcile,
     replay::{CommittedTransactions, LenientReplay as _},
-    shards::{ShardState, Shards},
+    shards::{ShardState, RecoveredShards},
 };
 
 /// Reconciles three shards, each of which may lack its last entries.
@@ -26,11 +26,11 @@ pub(super) fn reconciled(
     mut metadata: ShardState<Cluster>,
     mut partitions: ShardState<Partitions>,
     mut groups: ShardState<Coordinators>,
-) -> (Shards, Report) {
-    metadata.mark_loss();
-    partitions.mark_loss();
-    groups.mark_loss();
-    let (mut shards, mut report, env) = (Shards::new(metadata), Report::default(), Env::os());
+) -> (RecoveredShards, Report) {
+    metadata.mark_entries_lost();
+    partitions.mark_entries_lost();
+    groups.mark_entries_lost();
+    let (mut shards, mut report, env) = (RecoveredShards::new(metadata), Report::default(), Env::os());
     shards.add_groups(GROUPS, groups);
     shards.partitions.insert(RECORDS, partitions);
     let owner = shards.next_owner(&env);
@@ -38,7 +38,7 @@ pub(super) fn reconciled(
     (shards, report)
 }
 
-fn partition(shards: &Shards) -> &Partition {
+fn partition(shards: &RecoveredShards) -> &Partition {
     shards.partitions[&RECORDS].machine.get(ORDERS).expect("the shard has the partition")
 }
 
@@ -57,11 +57,11 @@ pub(super) fn committed(offset: Offset) -> CommittedOffset {
 pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     let offsets = vec![(orders(), 0, committed(offset))];
-    state.amend(&GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
+    state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
     state
 }
 
-fn offset_of(shards: &Shards, group: &str) -> Option<Offset> {
+fn offset_of(shards: &RecoveredShards, group: &str) -> Option<Offset> {
     shards.groups[&GROUPS]
         .machine
         .groups
@@ -87,7 +87,7 @@ fn begin_transaction(state: &mut ShardState<Coordinators>, name: &str, producer:
             offsets,
         }),
     ];
-    records.iter().for_each(|record| state.amend(record, &OWNER));
+    records.iter().for_each(|record| state.apply_repair_record(record, &OWNER));
 }
 
 fn aborted(partition: &Partition) -> Vec<(ProducerId, Offset, Offset)> {
@@ -110,7 +110,7 @@ fn open_transactions_end_as_their_coordinator_decided() {
         previous_producer: None,
         marker: decided,
     };
-    groups.amend(&GroupOrTransaction::Transaction(ending), &OWNER);
+    groups.apply_repair_record(&GroupOrTransaction::Transaction(ending), &OWNER);
 
     let (shards, report) = reconciled(metadata(), partitions, groups);
     assert_eq!(partition(&shards).transactions.last_stable_offset(4), 4);
@@ -213,7 +213,7 @@ fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
     let outputs = coordinator.step(Event::ConsumerHeartbeat(Token(1), heartbeat), 0);
     let [Output::Submit(_, join)] = &outputs[..] else { panic!("{outputs:?}") };
     let record = groups.machine.groups.decide(join.clone(), now).record.unwrap();
-    groups.amend(&GroupOrTransaction::Group(record), &OWNER);
+    groups.apply_repair_record(&GroupOrTransaction::Group(record), &OWNER);
 
     let (shards, report) = reconciled(metadata(), empty_orders_shard(), groups);
     assert!(!shards.groups[&GROUPS].machine.groups.get("billing").unwrap().has_members());

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     replay::{CommittedTransactions, LenientReplay as _},
-    shards::{ShardState, Shards},
+    shards::{ShardState, RecoveredShards},
 };
 
 struct OnlyOrders;
@@ -78,12 +78,12 @@ fn with_records(count: usize) -> ShardState<Partitions> {
     state
 }
 
-fn billing(shards: &Shards) -> &ShareGroup {
+fn billing(shards: &RecoveredShards) -> &ShareGroup {
     shards.groups[&GROUPS].machine.groups.share_group("billing").expect("the group is there")
 }
 
 /// Returns the share group's start offset for `orders`, and the offset ranges that are done.
-fn position(shards: &Shards) -> (Offset, Vec<(Offset, Offset)>) {
+fn position(shards: &RecoveredShards) -> (Offset, Vec<(Offset, Offset)>) {
     let window = billing(shards).window(ORDERS).expect("it has a start offset");
     (window.start(), window.done().map(|done| (done.start, done.end)).collect())
 }
