@@ -142,7 +142,7 @@ pub(crate) fn run(args: &Args) -> io::Result<ExitCode> {
         fs::write(path, plot::svg(&report))?;
     }
     let failed = report.workloads.iter().any(|w| w.subjects.iter().all(|s| s.runs.is_empty()));
-    Ok(if failed { ExitCode::FAILURE_TAG } else { ExitCode::SUCCESS })
+    Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 struct Comparison<'a> {

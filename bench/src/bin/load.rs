@@ -68,7 +68,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("load: {error}");
-            ExitCode::FAILURE_TAG
+            ExitCode::FAILURE
         }
     }
 }

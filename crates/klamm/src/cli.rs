@@ -297,11 +297,11 @@ impl CliError {
                 Err(error) => Self::from(error).print(),
             },
             Self::Quiet => ExitCode::SUCCESS,
-            Self::Logged => ExitCode::FAILURE_TAG,
+            Self::Logged => ExitCode::FAILURE,
             Self::Denied => ExitCode::from(2),
             Self::Clap(_) | Self::Failed(_) => {
                 say::print_stderr(self);
-                ExitCode::FAILURE_TAG
+                ExitCode::FAILURE
             }
         }
     }

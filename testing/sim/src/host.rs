@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::AtomicBool};
 
-use klamm_model::{FormatLevel, NEWER};
+use klamm_model::{FormatLevel, NEWER_RELEASE_PHRASE};
 use klamm_node::{Config, Env, Klamm};
 use klamm_store::ConnectError;
 use parking_lot::Mutex;
@@ -125,7 +125,7 @@ impl Host {
                     log.note(&name, format_args!("does not start: {error}"));
                     return Ok(());
                 }
-                Err(error) if old_release.is_some() && error.to_string().contains(NEWER) => {
+                Err(error) if old_release.is_some() && error.to_string().contains(NEWER_RELEASE_PHRASE) => {
                     log.note(&name, format_args!("is refused: {error}"));
                     log.count("work: old brokers refused after the raise", 1);
                     return Ok(());

@@ -7,7 +7,7 @@ use crate::contents::{AbortedTransaction, Catalog, Group, PartitionKey, Topic};
 
 /// Warnings about where the restore deviates from the backup.
 #[derive(Clone, PartialEq, Message)]
-pub struct Notes {
+pub struct RestoreWarnings {
     /// One human-readable sentence for each deviation.
     #[prost(string, repeated, tag = "1")]
     pub notes: Vec<String>,
@@ -81,12 +81,12 @@ pub struct ImportBatches {
     pub after: i64,
     /// The partition's final state; set only with the last batches.
     #[prost(message, optional, tag = "5")]
-    pub seal: Option<Seal>,
+    pub seal: Option<FinalPartitionState>,
 }
 
 /// The final state of a partition whose batches have all been imported.
 #[derive(Clone, PartialEq, Message)]
-pub struct Seal {
+pub struct FinalPartitionState {
     /// The log start offset.
     #[prost(int64, tag = "1")]
     pub start: i64,
@@ -186,7 +186,7 @@ pub struct ClosedTopic {
     /// The topic's id.
     #[prost(bytes = "vec", tag = "1")]
     pub id: Vec<u8>,
-    /// Deviations from the backup, as in [`Notes::notes`].
+    /// Deviations from the backup, as in [`RestoreWarnings::notes`].
     #[prost(string, repeated, tag = "2")]
     pub notes: Vec<String>,
 }

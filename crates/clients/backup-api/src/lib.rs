@@ -30,7 +30,7 @@ pub use export::{
 };
 pub use import::{
     BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic, FinishRestore,
-    ImportBatches, ImportProgress, ImportRegistry, Notes, OpenTopics, Seal, WriteFile,
+    ImportBatches, ImportProgress, ImportRegistry, RestoreWarnings, OpenTopics, FinalPartitionState, WriteFile,
 };
 
 /// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.
@@ -76,15 +76,15 @@ calls! {
     9: ReadFile -> FileChunk;
     10: ExportRegistry -> ExportRegistryReply;
     11: Check -> CheckReply;
-    32: BeginRestore -> Notes;
-    33: CreateTopic -> Notes;
+    32: BeginRestore -> RestoreWarnings;
+    33: CreateTopic -> RestoreWarnings;
     34: ImportBatches -> ImportProgress;
     35: CommitGroups -> CommittedGroups;
-    36: WriteFile -> Notes;
-    37: FinishRestore -> Notes;
-    38: ImportRegistry -> Notes;
+    36: WriteFile -> RestoreWarnings;
+    37: FinishRestore -> RestoreWarnings;
+    38: ImportRegistry -> RestoreWarnings;
     39: CreateClosedTopic -> ClosedTopic;
-    40: OpenTopics -> Notes;
+    40: OpenTopics -> RestoreWarnings;
 }
 
 /// The error with which a broker responds to a failed call.

@@ -32,7 +32,7 @@ use tokio::{
 use self::sasl::{Credentials, SendPermit, Session};
 use crate::{
     Error, Options, Result, TokenSource,
-    versions::{API_VERSIONS_VERSION_MAX, Unsupported, Versions},
+    versions::{API_VERSIONS_VERSION_MAX, Unsupported, BrokerApiVersions},
 };
 
 /// The timeout for each step of opening a connection.
@@ -50,7 +50,7 @@ const CLOSED_BY_PEER: &str = "closed by the peer";
 /// A connection to a broker, with negotiated API versions.
 pub(crate) struct Connection {
     pub(crate) address: String,
-    versions: Versions,
+    versions: BrokerApiVersions,
     client_id: String,
     correlation: AtomicI32,
     calls: mpsc::Sender<QueuedRequest>,
@@ -123,7 +123,7 @@ impl Connection {
         tokio::spawn(run_io_loop(stream, queue, Arc::clone(&close_reason)));
         let mut connection = Self {
             address: address.to_owned(),
-            versions: Versions::default(),
+            versions: BrokerApiVersions::default(),
             client_id: client_id.to_owned(),
             correlation: AtomicI32::new(0),
             calls,
@@ -175,7 +175,7 @@ impl Connection {
                 raw_response.version = 0;
             }
             let response = raw_response.get()?;
-            let served = Versions::new(
+            let served = BrokerApiVersions::new(
                 response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)),
             );
             if is_old_broker {

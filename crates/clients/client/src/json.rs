@@ -1,8 +1,8 @@
 //! Converts records to JSON objects and back. Pure.
 //!
-//! The fields are `{"topic","partition","offset","timestamp","key","value","read_headers"}`. Key and value are text or
+//! The fields are `{"topic","partition","offset","timestamp","key","value","headers"}`. Key and value are text or
 //! null. Bytes that are not UTF-8 are written as `key_base64` and `value_base64`. Headers are a list of pairs,
-//! because a name may occur twice; when reading, an object is accepted, too. If a header's value is not UTF-8, `read_headers` shows it with
+//! because a name may occur twice; when reading, an object is accepted, too. If a header's value is not UTF-8, `headers` shows it with
 //! replacement characters, and `headers_base64` has all pairs exactly. When a key or value is read that is a number, list or object, the
 //! record gets its JSON text, token for token.
 
@@ -137,21 +137,21 @@ fn read_headers(object: &RawJsonObject<'_>) -> Result<Vec<Header>, ParseError> {
     }
 }
 
-/// Merges `read_headers`, which the user may have edited, with the `exact` ones from base64. Each unedited pair gets its exact bytes back.
-fn restore_exact_headers(mut read_headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
+/// Merges `headers`, which the user may have edited, with the `exact` ones from base64. Each unedited pair gets its exact bytes back.
+fn restore_exact_headers(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<Header> {
     let mut by_shown = BTreeMap::<(String, Option<Vec<u8>>), Vec<Option<Bytes>>>::new();
     for (name, value) in exact.into_iter().rev() {
         let shown = value.as_deref().map(|bytes| to_text(bytes).into_bytes());
         by_shown.entry((name, shown)).or_default().push(value);
     }
-    for header in &mut read_headers {
+    for header in &mut headers {
         if let Some(value) =
             by_shown.get_mut(&(header.0.clone(), header.1.as_deref().map(<[u8]>::to_vec))).and_then(Vec::pop)
         {
             header.1 = value;
         }
     }
-    read_headers
+    headers
 }
 
 fn read_header_pairs(object: &RawJsonObject<'_>, name: FieldName, decode: FieldDecoder) -> Result<Option<Vec<Header>>, ParseError> {
@@ -163,18 +163,18 @@ fn read_header_pairs(object: &RawJsonObject<'_>, name: FieldName, decode: FieldD
         Some(json) => serde_json::from_str::<Vec<(String, &RawValue)>>(json),
     };
     let pairs = pairs.map_err(|_| ParseError::NotPairs(name))?;
-    let read_headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
-    read_headers.collect::<Result<Vec<_>, _>>().map(Some)
+    let headers = pairs.into_iter().map(|(key, value)| decode(name, value.get()).map(|value| (key, value)));
+    headers.collect::<Result<Vec<_>, _>>().map(Some)
 }
 
 fn to_text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn write_header_pairs(read_headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
+fn write_header_pairs(headers: &[Header], encode: fn(&[u8]) -> String) -> Value {
     let pair =
         |(key, value): &Header| Value::Array(vec![key.as_str().into(), value.as_deref().map(encode).into()]);
-    read_headers.iter().map(pair).collect()
+    headers.iter().map(pair).collect()
 }
 
 /// Converts a record to a JSON object.

@@ -77,7 +77,7 @@ impl Metadata {
             rack: broker.rack.as_deref().map(str::to_owned),
         };
         let topic = |topic: &klamm_protocol::metadata::MetadataResponseTopic<'_>| {
-            let mut partitions: Vec<_> = topic.partitions.iter().map(partition).collect();
+            let mut partitions: Vec<_> = topic.partitions.iter().map(partition_from_response).collect();
             partitions.sort_by_key(|partition| partition.index);
             Topic {
                 name: topic.name.as_deref().unwrap_or_default().to_owned(),
@@ -128,7 +128,7 @@ pub(crate) fn address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-fn partition(partition: &klamm_protocol::metadata::MetadataResponsePartition) -> Partition {
+fn partition_from_response(partition: &klamm_protocol::metadata::MetadataResponsePartition) -> Partition {
     Partition {
         index: partition.partition_index,
         leader: partition.leader_id,

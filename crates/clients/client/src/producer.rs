@@ -146,7 +146,7 @@ impl Drop for LingerTask {
     }
 }
 
-async fn linger(
+async fn run_linger_task(
     open: Arc<OpenBatches>,
     work: mpsc::Sender<SenderCommand>,
     clock: Arc<dyn Clock>,
@@ -210,7 +210,7 @@ impl Producer {
         let open = Arc::new(OpenBatches { batches, record_added: Notify::new() });
         let linger_task = options.linger.map(|time| {
             let clock = Arc::clone(&client.env().clock);
-            LingerTask(tokio::spawn(linger(Arc::clone(&open), work.clone(), clock, time)))
+            LingerTask(tokio::spawn(run_linger_task(Arc::clone(&open), work.clone(), clock, time)))
         });
         let (partition_counts, sticky) = Default::default();
         Ok(Self {

@@ -27,7 +27,7 @@ pub use self::{
     inbox::{Acknowledged, ShareRecord},
 };
 use self::{
-    inbox::Inbox,
+    inbox::ShareResults,
     session::{Session, SessionRequest, SessionResponse},
 };
 use crate::{
@@ -120,7 +120,7 @@ pub struct ShareConsumer {
     sessions: BTreeMap<i32, Session>,
     /// The requests in flight. Each task returns its broker's id with the response.
     calls: JoinSet<(i32, Result<SessionResponse>)>,
-    inbox: Inbox,
+    inbox: ShareResults,
     /// Whether the application has renewed a record's lock since acknowledgements were last sent.
     has_new_renewal: bool,
     /// The number of round-robin fetches so far, which selects the next broker if `fetches_in_turn` is set.
@@ -141,7 +141,7 @@ impl ShareConsumer {
             health: None,
             sessions: BTreeMap::new(),
             calls: JoinSet::new(),
-            inbox: Inbox::default(),
+            inbox: ShareResults::default(),
             has_new_renewal: false,
             round_robin_count: 0,
         }
@@ -176,7 +176,7 @@ impl ShareConsumer {
     ///
     /// The consumer recovers from lost sessions, leader changes and a lost membership. After an error, the next poll retries.
     pub async fn poll(&mut self) -> Result<Vec<ShareRecord>> {
-        self.receive_finished();
+        self.receive_finished_responses();
         if self.inbox.records.is_empty() && self.inbox.deferred_error.is_none() {
             self.update_assignment().await?;
             self.refresh_leaders().await;
@@ -219,13 +219,13 @@ impl ShareConsumer {
     /// acknowledgement results. A later poll rejoins the group.
     pub async fn close(&mut self) -> Result<Acknowledged> {
         while !self.calls.is_empty() {
-            self.receive_next().await;
+            self.receive_next_response().await;
         }
         self.flush().await;
         let mut closing = Vec::new();
         for (broker, session) in &mut self.sessions {
             if let Some(call) = session.close(&mut self.inbox) {
-                closing.push(send(self.fetch_client.clone(), *broker, call, self.client.timeout()));
+                closing.push(send_session_request(self.fetch_client.clone(), *broker, call, self.client.timeout()));
             }
         }
         // Errors are ignored: a broker that misses the close request releases the records when their locks expire, at the latest.
@@ -291,7 +291,7 @@ impl ShareConsumer {
     /// Starts a request at each broker that leads assigned partitions or has pending acknowledgements, unless one is already in flight
     /// there.
     fn start_fetches(&mut self) {
-        self.renew_buffered();
+        self.renew_buffered_records();
         let (metadata, now) = (self.client.known(), self.client.env().clock.monotonic());
         let mut wanted = BTreeMap::<i32, BTreeSet<PartitionId>>::new();
         for (tp, id) in &self.assignment {
@@ -325,7 +325,7 @@ impl ShareConsumer {
     }
 
     fn start_acknowledgements(&mut self) {
-        self.renew_buffered();
+        self.renew_buffered_records();
         let calls = self
             .sessions
             .iter_mut()
@@ -335,7 +335,7 @@ impl ShareConsumer {
     }
 
     /// After a renewal, also renews the buffered records: the application is slow, and can't renew records that it has not received yet.
-    fn renew_buffered(&mut self) {
+    fn renew_buffered_records(&mut self) {
         if !std::mem::take(&mut self.has_new_renewal) {
             return;
         }
@@ -350,7 +350,7 @@ impl ShareConsumer {
     fn start(&mut self, calls: Vec<(i32, SessionRequest)>) {
         let wait_max = self.client.timeout().saturating_add(self.options.wait_max);
         for (broker, call) in calls {
-            let reply = send(self.fetch_client.clone(), broker, call, wait_max);
+            let reply = send_session_request(self.fetch_client.clone(), broker, call, wait_max);
             self.calls.spawn(async move { (broker, reply.await) });
         }
     }
@@ -374,22 +374,22 @@ impl ShareConsumer {
     /// Sends the acknowledgements, and waits until each has a result.
     #[klamm_env::boxed]
     async fn flush(&mut self) {
-        self.receive_finished();
+        self.receive_finished_responses();
         self.start_acknowledgements();
-        while self.sessions.values().any(Session::is_acknowledging) && !self.calls.is_empty() {
-            self.receive_next().await;
+        while self.sessions.values().any(Session::has_outstanding_acks) && !self.calls.is_empty() {
+            self.receive_next_response().await;
             self.start_acknowledgements();
         }
     }
 
     #[klamm_env::boxed]
-    async fn receive_next(&mut self) {
+    async fn receive_next_response(&mut self) {
         if let Some(done) = self.calls.join_next().await {
             self.receive(done);
         }
     }
 
-    fn receive_finished(&mut self) {
+    fn receive_finished_responses(&mut self) {
         while let Some(done) = self.calls.try_join_next() {
             self.receive(done);
         }
@@ -416,7 +416,7 @@ impl ShareConsumer {
 }
 
 #[klamm_env::boxed]
-async fn send(
+async fn send_session_request(
     client: Client,
     broker: i32,
     call: SessionRequest,

@@ -8,11 +8,11 @@ use futures_util::future::try_join_all;
 use crate::{At, Client, Error, ErrorCode, Isolation, Result, TopicPartition};
 
 /// The number of extra offsets in the first window, so that a few transaction markers do not require a second fetch.
-const WINDOW_SLACK: i64 = 4;
+const WINDOW_EXTRA_OFFSETS: i64 = 4;
 /// The maximum size of a window, which bounds the number of offsets held in memory for a partition.
-const WINDOW_MAX: i64 = 1 << 18;
+const WINDOW_OFFSETS_MAX: i64 = 1 << 18;
 /// The number of partitions that are searched concurrently.
-const CONCURRENCY: usize = 8;
+const CONCURRENT_PARTITIONS_MAX: usize = 8;
 
 impl Client {
     /// Returns, for each partition, the offset from which a consumer with this isolation level gets the last `count` records, or all
@@ -29,11 +29,11 @@ impl Client {
         let starts = self.offsets(partitions, At::Earliest, committed).await?;
         let ends = self.offsets(partitions, At::Latest, committed).await?;
         let mut found = BTreeMap::new();
-        for chunk in partitions.chunks(CONCURRENCY) {
+        for chunk in partitions.chunks(CONCURRENT_PARTITIONS_MAX) {
             let mut searches = Vec::new();
             for tp in chunk {
                 let search = TailSearch { client: self, tp, isolation, bytes_max };
-                searches.push(search.find_start(starts[tp]..ends[tp], count));
+                searches.push(search.find_start_offset(starts[tp]..ends[tp], count));
             }
             let offsets = try_join_all(searches).await?;
             found.extend(chunk.iter().cloned().zip(offsets));
@@ -50,11 +50,11 @@ struct TailSearch<'a> {
 }
 
 impl TailSearch<'_> {
-    async fn find_start(self, mut unread: Range<i64>, mut count: i64) -> Result<i64> {
+    async fn find_start_offset(self, mut unread: Range<i64>, mut count: i64) -> Result<i64> {
         if count == 0 {
             return Ok(unread.end);
         }
-        let mut window = count.saturating_add(WINDOW_SLACK).min(WINDOW_MAX);
+        let mut window = count.saturating_add(WINDOW_EXTRA_OFFSETS).min(WINDOW_OFFSETS_MAX);
         while unread.end - unread.start > count {
             let from = (unread.end - window).max(unread.start);
             let offsets = match self.visible_offsets(from..unread.end).await {
@@ -71,7 +71,7 @@ impl TailSearch<'_> {
                 return Ok(offsets[index]);
             }
             count -= offsets.len() as i64;
-            (unread.end, window) = (from, (window * 4).min(WINDOW_MAX));
+            (unread.end, window) = (from, (window * 4).min(WINDOW_OFFSETS_MAX));
         }
         Ok(unread.start)
     }

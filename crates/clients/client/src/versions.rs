@@ -9,7 +9,7 @@ pub(crate) const API_VERSIONS_VERSION_MAX: i16 = 4;
 
 /// The lowest and highest version that a broker supports, by API key.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Versions(BTreeMap<i16, (i16, i16)>);
+pub(crate) struct BrokerApiVersions(BTreeMap<i16, (i16, i16)>);
 
 /// The reason why no version of an API can be used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(crate) enum Unsupported {
     Version((i16, i16)),
 }
 
-impl Versions {
+impl BrokerApiVersions {
     pub(crate) fn new(served: impl IntoIterator<Item = (i16, i16, i16)>) -> Self {
         Self(served.into_iter().map(|(key, min, max)| (key, (min, max))).collect())
     }
@@ -48,7 +48,7 @@ mod tests {
 
     #[test]
     fn picks_the_highest_common_version() {
-        let versions = Versions::new([(0, 0, 9), (1, 0, 99), (3, 90, 99), (8, 2, 10)]);
+        let versions = BrokerApiVersions::new([(0, 0, 9), (1, 0, 99), (3, 90, 99), (8, 2, 10)]);
         assert_eq!(versions.pick(ApiKey::Produce, i16::MAX), Ok(9));
         assert_eq!(versions.pick(ApiKey::Fetch, i16::MAX), Ok(ApiKey::Fetch.version_max()));
         assert_eq!(versions.pick(ApiKey::Metadata, i16::MAX), Err(Unsupported::Version((90, 99))));

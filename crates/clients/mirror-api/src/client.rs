@@ -31,9 +31,9 @@ pub enum Error {
 
 /// A client that manages the mirrors of a cluster. Every call may be repeated safely.
 #[derive(Clone)]
-pub struct Mirrors(Client);
+pub struct MirrorClient(Client);
 
-impl Mirrors {
+impl MirrorClient {
     /// Creates a mirror client for the cluster of `client`, with that client's permissions.
     pub fn of(client: &Client) -> Self {
         Self(client.with_id(CLIENT_ID))

@@ -1,4 +1,4 @@
-//! The brokers' private API for mirrors (`docs/adr/0045`): its messages, and [`Mirrors`], which the command line and REST call.
+//! The brokers' private API for mirrors (`docs/adr/0045`): its messages, and [`MirrorClient`], which the command line and REST call.
 //!
 //! | frame | contents |
 //! |---|---|
@@ -13,7 +13,7 @@ mod reports;
 mod request;
 mod settings;
 
-pub use client::{CLIENT_ID, Error, Mirrors};
+pub use client::{CLIENT_ID, Error, MirrorClient};
 pub use reports::{
     Difference, Gap, MirrorState, MirrorStatus, Plan, PlannedTopic, Promotion, TopicState, TopicStatus,
     Verification,

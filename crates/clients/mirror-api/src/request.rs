@@ -7,7 +7,7 @@ use crate::Settings;
 /// The API key and its only version. The key (the bytes `KI`) is far outside the range of Kafka's keys.
 pub const API: (i16, i16) = (0x4b49, 0);
 
-/// A request of the mirror API. The methods of [`Mirrors`](crate::Mirrors) document the variants.
+/// A request of the mirror API. The methods of [`MirrorClient`](crate::MirrorClient) document the variants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the client's methods have them")]

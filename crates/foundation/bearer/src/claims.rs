@@ -19,7 +19,7 @@ impl Claims {
     ///
     /// # Errors
     /// If the user claim is missing, or the groups claim is malformed or incomplete.
-    pub fn bearer(&self, rules: &TokenRules) -> Result<Bearer, BadToken> {
+    pub fn identity(&self, rules: &TokenRules) -> Result<Bearer, BadToken> {
         let user = self.values[&rules.user_claim].as_str().filter(|user| !user.trim().is_empty());
         let user = user.ok_or_else(|| TokenDefect::MissingClaim(rules.user_claim.clone()))?;
         let groups = rules.groups_claim.as_deref().map(|claim| self.groups(claim)).transpose()?;
@@ -44,7 +44,7 @@ impl Claims {
     }
 
     /// Whether the user claim or the configured groups claim is missing.
-    pub fn is_incomplete(&self, rules: &TokenRules) -> bool {
+    pub fn lacks_user_or_groups(&self, rules: &TokenRules) -> bool {
         self.values[&rules.user_claim].is_null()
             || rules.groups_claim.as_deref().is_some_and(|claim| self.find(claim).is_null())
     }

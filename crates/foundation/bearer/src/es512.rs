@@ -13,7 +13,7 @@ use serde_json::Value;
 
 /// Verifies the signature, issuer and audience of an ES512 token, and returns its claims.
 pub(crate) fn decode(token: &str, key: &DecodingKey, validation: &Validation) -> Result<Value, Error> {
-    verify(token, key.try_get_as_bytes()?).ok_or(ErrorKind::InvalidSignature)?;
+    verify_signature(token, key.try_get_as_bytes()?).ok_or(ErrorKind::InvalidSignature)?;
     let claims: Value = insecure_decode_claims(token)?;
     if validation.iss.as_ref().is_some_and(|issuers| !contains_any(&claims["iss"], issuers)) {
         return Err(ErrorKind::InvalidIssuer.into());
@@ -28,7 +28,7 @@ pub(crate) fn decode(token: &str, key: &DecodingKey, validation: &Validation) ->
     Ok(claims)
 }
 
-fn verify(token: &str, point: &[u8]) -> Option<()> {
+fn verify_signature(token: &str, point: &[u8]) -> Option<()> {
     let (message, signature) = token.rsplit_once('.')?;
     let signature = Signature::from_slice(&BASE64_URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;
     VerifyingKey::from_sec1_bytes(point).ok()?.verify(message.as_bytes(), &signature).ok()

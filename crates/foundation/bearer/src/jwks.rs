@@ -14,12 +14,12 @@ const BASE64: GeneralPurpose =
 /// The keys that verify a provider's tokens.
 #[derive(Debug, Clone)]
 pub struct KeySet {
-    usable: Vec<Key>,
+    usable: Vec<VerificationKey>,
     problems: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
-struct Key {
+struct VerificationKey {
     id: Option<String>,
     /// The values of a token's `alg` that this type of key is for.
     algorithms: &'static [&'static str],
@@ -62,7 +62,7 @@ impl KeySet {
     ///
     /// # Errors
     /// If `text` is not a key set.
-    pub fn read_private(text: &[u8]) -> Result<Self, BadKeySet> {
+    pub fn read_with_secrets(text: &[u8]) -> Result<Self, BadKeySet> {
         Self::parse(text, true)
     }
 
@@ -72,7 +72,7 @@ impl KeySet {
     }
 
     /// Returns the keys that may have signed a token with this key id and algorithm. Without a key id, that is every key for the algorithm.
-    pub(crate) fn candidates(&self, id: Option<&str>, algorithm: &str) -> Vec<&DecodingKey> {
+    pub(crate) fn candidate_keys(&self, id: Option<&str>, algorithm: &str) -> Vec<&DecodingKey> {
         let named = self.usable.iter().filter(|key| id.is_none() || key.id.as_deref() == id);
         named.filter(|key| key.algorithms.contains(&algorithm)).map(|key| &key.material).collect()
     }
@@ -102,27 +102,27 @@ fn is_for_signatures(jwk: &Value) -> bool {
         && jwk["key_ops"].as_array().is_none_or(|all| all.is_empty() || all.iter().any(signs))
 }
 
-fn parse_key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
-    let key = |algorithms: &'static [&'static str], material| Key {
+fn parse_key(jwk: &Value, is_private: bool) -> Result<VerificationKey, BadKey> {
+    let key = |algorithms: &'static [&'static str], material| VerificationKey {
         id: jwk["kid"].as_str().map(str::to_owned),
         algorithms,
         material,
     };
     Ok(match (jwk["kty"].as_str().ok_or(BadKey::Parameter("kty"))?, jwk["crv"].as_str()) {
         ("RSA", _) => {
-            let modulus = integer_parameter(jwk, "n")?;
+            let modulus = decode_integer_parameter(jwk, "n")?;
             if !(256..=1024).contains(&modulus.len()) {
                 return Err(BadKey::Size);
             }
-            let material = DecodingKey::from_rsa_raw_components(&modulus, &integer_parameter(jwk, "e")?);
+            let material = DecodingKey::from_rsa_raw_components(&modulus, &decode_integer_parameter(jwk, "e")?);
             key(&["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"], material)
         }
-        ("EC", Some("P-256")) => key(&["ES256"], point(jwk, 32)?),
-        ("EC", Some("P-384")) => key(&["ES384"], point(jwk, 48)?),
-        ("EC", Some("P-521")) => key(&["ES512"], point(jwk, 66)?),
-        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&bytes_parameter(jwk, "x")?)),
+        ("EC", Some("P-256")) => key(&["ES256"], ec_public_key(jwk, 32)?),
+        ("EC", Some("P-384")) => key(&["ES384"], ec_public_key(jwk, 48)?),
+        ("EC", Some("P-521")) => key(&["ES512"], ec_public_key(jwk, 66)?),
+        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&decode_bytes_parameter(jwk, "x")?)),
         ("oct", _) if is_private => {
-            let secret = bytes_parameter(jwk, "k")?;
+            let secret = decode_bytes_parameter(jwk, "k")?;
             let material = DecodingKey::from_secret(&secret).map_err(|_| BadKey::Size)?;
             // An HMAC secret must be at least as long as the hash output (RFC 7518, 3.2).
             match secret.len() {
@@ -138,25 +138,25 @@ fn parse_key(jwk: &Value, is_private: bool) -> Result<Key, BadKey> {
 }
 
 /// Decodes a base64 parameter of a key leniently. Providers use both alphabets, insert line breaks, and pad with `=` or commas.
-fn bytes_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+fn decode_bytes_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
     let text = jwk[name].as_str().ok_or(BadKey::Parameter(name))?;
     let text = text.replace('+', "-").replace('/', "_").replace(char::is_whitespace, "");
     BASE64.decode(text.trim_end_matches(['=', ','])).map_err(|_| BadKey::Parameter(name))
 }
 
 /// Decodes a big-endian integer parameter and strips its leading zeros, which some providers add as a sign byte.
-fn integer_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
-    Ok(bytes_parameter(jwk, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
+fn decode_integer_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, BadKey> {
+    Ok(decode_bytes_parameter(jwk, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
 /// Builds an EC public key from `x` and `y` as an uncompressed point (SEC 1), with each coordinate padded to `width_bytes`.
-fn point(jwk: &Value, width_bytes: usize) -> Result<DecodingKey, BadKey> {
-    let mut point = vec![4_u8];
+fn ec_public_key(jwk: &Value, width_bytes: usize) -> Result<DecodingKey, BadKey> {
+    let mut ec_public_key = vec![4_u8];
     for name in ["x", "y"] {
-        let coordinate = integer_parameter(jwk, name)?;
+        let coordinate = decode_integer_parameter(jwk, name)?;
         let padding = width_bytes.checked_sub(coordinate.len()).ok_or(BadKey::Parameter(name))?;
-        point.resize(point.len() + padding, 0);
-        point.extend(coordinate);
+        ec_public_key.resize(ec_public_key.len() + padding, 0);
+        ec_public_key.extend(coordinate);
     }
-    Ok(DecodingKey::from_ec_der(&point))
+    Ok(DecodingKey::from_ec_der(&ec_public_key))
 }

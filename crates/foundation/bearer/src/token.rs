@@ -16,7 +16,7 @@ impl KeySet {
     /// # Errors
     /// If the token is not valid at `now_ms`.
     pub fn check(&self, token: &str, rules: &TokenRules, now_ms: i64) -> Result<Bearer, BadToken> {
-        self.claims(token, rules, now_ms, explain)?.bearer(rules)
+        self.claims(token, rules, now_ms, explain)?.identity(rules)
     }
 
     /// Validates an OpenID Connect ID token, and returns its claims. The token must be issued to `client_id` and carry the login's `nonce`.
@@ -30,7 +30,7 @@ impl KeySet {
         (client_id, nonce): (&str, &str),
         now_ms: i64,
     ) -> Result<Claims, BadToken> {
-        let claims = self.claims(token, rules, now_ms, explain_for_id_token)?;
+        let claims = self.claims(token, rules, now_ms, id_token_defect)?;
         claims.check_id_token(client_id, nonce).map(|()| claims)
     }
 
@@ -47,10 +47,10 @@ impl KeySet {
         if !header["crit"].is_null() {
             return Err(TokenDefect::CriticalHeader.into());
         }
-        let candidates = self.candidates(id, algorithm);
+        let candidates = self.candidate_keys(id, algorithm);
         for key in &candidates {
             match verify(token, algorithm, key, rules) {
-                Ok(claims) => return check_times(claims, rules, now_ms),
+                Ok(claims) => return check_validity_period(claims, rules, now_ms),
                 Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
                 Err(error) => return Err(explain(&error, rules).into()),
             }
@@ -86,11 +86,11 @@ fn verify(token: &str, algorithm: &str, key: &DecodingKey, rules: &TokenRules) -
         return es512::decode(token, key, &validation);
     }
     validation.algorithms = vec![algorithm.parse::<Algorithm>()?];
-    verifying::install();
+    verifying::install_crypto_provider();
     Ok(decode::<Value>(token, key, &validation)?.claims)
 }
 
-fn check_times(claims: Value, rules: &TokenRules, now_ms: i64) -> Result<Claims, BadToken> {
+fn check_validity_period(claims: Value, rules: &TokenRules, now_ms: i64) -> Result<Claims, BadToken> {
     let time_ms = |name: &'static str| match claims[name].as_f64() {
         Some(seconds) => Ok((seconds * 1000.0) as i64),
         None => Err(TokenDefect::InvalidTimestamp(name)),
@@ -114,7 +114,7 @@ fn explain(error: &Error, rules: &TokenRules) -> TokenDefect {
     }
 }
 
-fn explain_for_id_token(error: &Error, _: &TokenRules) -> TokenDefect {
+fn id_token_defect(error: &Error, _: &TokenRules) -> TokenDefect {
     match error.kind() {
         ErrorKind::InvalidAudience => TokenDefect::WrongIdTokenAudience,
         ErrorKind::InvalidIssuer => TokenDefect::WrongIdTokenIssuer,

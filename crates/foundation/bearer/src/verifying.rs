@@ -25,7 +25,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 };
 
 /// Installs this module's provider as jsonwebtoken's default, unless there is one already. Call it before verifying a token.
-pub(super) fn install() {
+pub(super) fn install_crypto_provider() {
     // A program that embeds the broker keeps the provider that its own features chose.
     if CryptoProvider::try_get_default().is_none() {
         let _ = PROVIDER.install_default();
@@ -37,7 +37,7 @@ struct Key {
     key: DecodingKeyKind,
 }
 
-fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
+fn rsa_parameters(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     match algorithm {
         Algorithm::RS256 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA256),
         Algorithm::RS384 => Some(&algorithms::RSA_PKCS1_2048_8192_SHA384),
@@ -49,7 +49,7 @@ fn rsa(algorithm: Algorithm) -> Option<&'static RsaParameters> {
     }
 }
 
-fn curve(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
+fn curve_algorithm(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
     const P256: &EcdsaVerificationAlgorithm = &algorithms::ECDSA_P256_SHA256_FIXED;
     const P384: &EcdsaVerificationAlgorithm = &algorithms::ECDSA_P384_SHA384_FIXED;
     match algorithm {
@@ -60,7 +60,7 @@ fn curve(algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
     }
 }
 
-fn mac(algorithm: Algorithm) -> Option<hmac::Algorithm> {
+fn hmac_algorithm(algorithm: Algorithm) -> Option<hmac::Algorithm> {
     match algorithm {
         Algorithm::HS256 => Some(hmac::HMAC_SHA256),
         Algorithm::HS384 => Some(hmac::HMAC_SHA384),
@@ -73,13 +73,13 @@ impl Verifier<Vec<u8>> for Key {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
         let checked = match &self.key {
             DecodingKeyKind::RsaModulusExponent { n, e } => {
-                let algorithm = rsa(self.algorithm).ok_or_else(Error::new)?;
+                let algorithm = rsa_parameters(self.algorithm).ok_or_else(Error::new)?;
                 RsaPublicKeyComponents { n, e }.verify(algorithm, message, signature)
             }
-            DecodingKeyKind::SecretOrDer(bytes) => match mac(self.algorithm) {
+            DecodingKeyKind::SecretOrDer(bytes) => match hmac_algorithm(self.algorithm) {
                 Some(algorithm) => hmac::verify(&hmac::Key::new(algorithm, bytes), message, signature),
                 None => {
-                    let algorithm = curve(self.algorithm).ok_or_else(Error::new)?;
+                    let algorithm = curve_algorithm(self.algorithm).ok_or_else(Error::new)?;
                     UnparsedPublicKey::new(algorithm, bytes).verify(message, signature)
                 }
             },

@@ -17,18 +17,18 @@ use bytes::Bytes;
 /// The alignment and size unit of direct writes, which bypass the page cache.
 pub const BLOCK_BYTES: usize = 4096;
 /// The maximum size of the window, which is the aligned buffer that collects the bytes of one write.
-const WINDOW_BYTES_MAX: usize = 1 << 20;
+const WRITE_WINDOW_BYTES_MAX: usize = 1 << 20;
 /// The initial size of the write window, which grows when an append needs more.
-const WINDOW_BYTES_MIN: usize = 16 << 10;
+const WRITE_WINDOW_BYTES_MIN: usize = 16 << 10;
 /// An append below this size counts as small, and zeros are written ahead of it.
 const SMALL_APPEND_BYTES: usize = 64 << 10;
 /// How far zeros are written ahead when a small append passes the end of the space written so far.
-const ZEROS_AHEAD_BYTES: usize = 256 << 10;
+const ZERO_FILL_AHEAD_BYTES: usize = 256 << 10;
 const _: () =
-    assert!(WINDOW_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && WINDOW_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
+    assert!(WRITE_WINDOW_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && WRITE_WINDOW_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(
-    ZEROS_AHEAD_BYTES.is_multiple_of(BLOCK_BYTES)
-        && SMALL_APPEND_BYTES + ZEROS_AHEAD_BYTES + 2 * BLOCK_BYTES <= WINDOW_BYTES_MAX
+    ZERO_FILL_AHEAD_BYTES.is_multiple_of(BLOCK_BYTES)
+        && SMALL_APPEND_BYTES + ZERO_FILL_AHEAD_BYTES + 2 * BLOCK_BYTES <= WRITE_WINDOW_BYTES_MAX
 );
 
 /// Shuts off appends: once [`Gate::close`] has returned, no write is in progress and none will start.
@@ -82,7 +82,7 @@ impl Blocks {
             written_end: end,
             reserved: 0,
         };
-        blocks.grow_window(WINDOW_BYTES_MIN);
+        blocks.grow_window(WRITE_WINDOW_BYTES_MIN);
         blocks.window_mut()[..last.len()].copy_from_slice(last);
         blocks
     }
@@ -105,9 +105,9 @@ impl Blocks {
         mut write: impl FnMut(u64, &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
-        let ahead = self.zeros_ahead(bytes);
+        let ahead = self.zero_fill_bytes(bytes);
         self.grow_window(
-            ((self.partial_bytes + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WINDOW_BYTES_MAX),
+            ((self.partial_bytes + bytes).next_multiple_of(BLOCK_BYTES) + ahead).min(WRITE_WINDOW_BYTES_MAX),
         );
         let mut filled = self.partial_bytes;
         for piece in pieces {
@@ -137,12 +137,12 @@ impl Blocks {
     }
 
     /// Returns the number of zero bytes to write after the last block of an append of `bytes` bytes.
-    fn zeros_ahead(&self, bytes: usize) -> usize {
+    fn zero_fill_bytes(&self, bytes: usize) -> usize {
         let end = (self.end() + bytes as u64).next_multiple_of(BLOCK_BYTES as u64);
         if bytes >= SMALL_APPEND_BYTES || end <= self.written_end {
             return 0;
         }
-        let left = self.reserved.saturating_sub(end).min(ZEROS_AHEAD_BYTES as u64);
+        let left = self.reserved.saturating_sub(end).min(ZERO_FILL_AHEAD_BYTES as u64);
         left as usize / BLOCK_BYTES * BLOCK_BYTES
     }
 
@@ -185,7 +185,7 @@ mod tests {
         |position, bytes| {
             let at = position as usize;
             assert!(at.is_multiple_of(BLOCK_BYTES) && bytes.len().is_multiple_of(BLOCK_BYTES));
-            assert!(bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES) && bytes.len() <= WINDOW_BYTES_MAX);
+            assert!(bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES) && bytes.len() <= WRITE_WINDOW_BYTES_MAX);
             file.resize(file.len().max(at + bytes.len()), 0xee);
             file[at..at + bytes.len()].copy_from_slice(bytes);
             Ok(())
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn appended_bytes_are_written_and_padded_with_zeros() {
-        let sizes = [32, 4064, 1, 4095, 4096, 100_000, 0, 7, 3 << 20, 5, WINDOW_BYTES_MAX, 4095, 1 << 20];
+        let sizes = [32, 4064, 1, 4095, 4096, 100_000, 0, 7, 3 << 20, 5, WRITE_WINDOW_BYTES_MAX, 4095, 1 << 20];
         let (mut file, mut expected) = (Vec::new(), Vec::new());
         let mut blocks = Blocks::new(Gate::default(), 0, &[]);
         for (number, size) in sizes.into_iter().enumerate() {
@@ -220,7 +220,7 @@ mod tests {
             blocks.append(&[Bytes::from(vec![number + 1; size])], write_into(&mut file)).unwrap();
             expected.resize(expected.len() + size, number + 1);
             let whole = expected.len().next_multiple_of(BLOCK_BYTES);
-            assert!(file.len() >= whole && file.len() <= whole + ZEROS_AHEAD_BYTES);
+            assert!(file.len() >= whole && file.len() <= whole + ZERO_FILL_AHEAD_BYTES);
             assert!(file.len() <= whole.max(reserved as usize), "no further than what is reserved");
             assert!(
                 size < SMALL_APPEND_BYTES || file.len() == before.max(whole),
@@ -231,7 +231,7 @@ mod tests {
             (new_writes, ahead) =
                 (new_writes + u32::from(file.len() > before), ahead.max(file.len() - whole));
         }
-        assert_eq!(ahead, ZEROS_AHEAD_BYTES);
+        assert_eq!(ahead, ZERO_FILL_AHEAD_BYTES);
         assert!(new_writes < 20, "most appends go where zeros are: {new_writes}");
     }
 

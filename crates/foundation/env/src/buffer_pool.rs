@@ -9,13 +9,13 @@ use std::{collections::VecDeque, fmt, sync::Arc};
 use parking_lot::Mutex;
 
 /// Smaller buffers are cheap to allocate, and are not pooled.
-const POOLED_BYTES_MIN: usize = 64 << 10;
-const POOLED_BYTES_MAX: usize = 8 << 20;
+const POOLED_BUFFER_BYTES_MIN: usize = 64 << 10;
+const POOLED_BUFFER_BYTES_MAX: usize = 8 << 20;
 const IDLE_BYTES_MAX: usize = 16 << 20;
-const _: () = assert!(POOLED_BYTES_MAX <= IDLE_BYTES_MAX);
+const _: () = assert!(POOLED_BUFFER_BYTES_MAX <= IDLE_BYTES_MAX);
 
 #[derive(Default)]
-struct Idle {
+struct IdleBuffers {
     /// The idle buffers, with the most recently returned one last.
     buffers: VecDeque<Vec<u8>>,
     bytes: usize,
@@ -23,7 +23,7 @@ struct Idle {
 
 /// A bounded pool of buffers. Clones share it.
 #[derive(Clone, Default)]
-pub(crate) struct BufferPool(Arc<Mutex<Idle>>);
+pub(crate) struct BufferPool(Arc<Mutex<IdleBuffers>>);
 
 /// A buffer of initialized memory with unspecified contents. A pooled buffer returns to its pool when it is dropped.
 pub(crate) struct Buffer {
@@ -34,16 +34,16 @@ pub(crate) struct Buffer {
 impl BufferPool {
     /// Returns a buffer of at least `bytes` bytes, and at most twice that size.
     pub(crate) fn take(&self, bytes: usize) -> Buffer {
-        if !(POOLED_BYTES_MIN..=POOLED_BYTES_MAX).contains(&bytes) {
+        if !(POOLED_BUFFER_BYTES_MIN..=POOLED_BUFFER_BYTES_MAX).contains(&bytes) {
             return Buffer { memory: vec![0; bytes], pool: None };
         }
         // Rounded up, so that the next read of about this size fits too.
         let allocate = || vec![0; bytes.next_multiple_of(bytes.next_power_of_two() / 8)];
-        Buffer { memory: self.reuse(bytes).unwrap_or_else(allocate), pool: Some(self.clone()) }
+        Buffer { memory: self.take_idle(bytes).unwrap_or_else(allocate), pool: Some(self.clone()) }
     }
 
     /// Takes an idle buffer of a suitable size. It prefers the most recently used one, which may still be in the CPU cache.
-    fn reuse(&self, bytes: usize) -> Option<Vec<u8>> {
+    fn take_idle(&self, bytes: usize) -> Option<Vec<u8>> {
         let mut idle = self.0.lock();
         let at = idle.buffers.iter().rposition(|memory| (bytes..=2 * bytes).contains(&memory.len()))?;
         let memory = idle.buffers.remove(at)?;
@@ -112,7 +112,7 @@ mod tests {
         let pool = BufferPool::default();
         let buffers: Vec<_> = (0..40).map(|_| pool.take(1 << 20)).collect();
         drop(buffers);
-        drop(pool.take(POOLED_BYTES_MAX + 1));
+        drop(pool.take(POOLED_BUFFER_BYTES_MAX + 1));
         let idle = pool.0.lock();
         assert_eq!((idle.bytes, idle.buffers.len()), (IDLE_BYTES_MAX, IDLE_BYTES_MAX >> 20));
     }

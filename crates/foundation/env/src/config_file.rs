@@ -6,17 +6,17 @@ use std::{
     path::Path,
 };
 
-use crate::disk::{INPUT_BYTES_MAX, check_input_size};
+use crate::disk::{INPUT_FILE_BYTES_MAX, check_input_size};
 
 /// Reads a small text file from the real disk, even in a simulation. It blocks, so use it to set up a client, not to serve requests.
 pub fn read_config_file(path: &Path) -> io::Result<String> {
     String::from_utf8(read_input(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Reads a file of at most `INPUT_BYTES_MAX` bytes. Reading stops just past the limit, so an endless pipe or device is refused too.
+/// Reads a file of at most `INPUT_FILE_BYTES_MAX` bytes. Reading stops just past the limit, so an endless pipe or device is refused too.
 pub(crate) fn read_input(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    fs::File::open(path)?.take(INPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    fs::File::open(path)?.take(INPUT_FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     check_input_size(bytes)
 }
 

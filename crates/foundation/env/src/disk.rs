@@ -19,12 +19,12 @@ use bytes::Bytes;
 use crate::{Blocks, Counted};
 
 /// The size of the largest file that [`Disk::read_input`] reads.
-pub const INPUT_BYTES_MAX: usize = 16 << 20;
+pub const INPUT_FILE_BYTES_MAX: usize = 16 << 20;
 
-/// Returns `bytes`, or a `FileTooLarge` error if they exceed `INPUT_BYTES_MAX`.
+/// Returns `bytes`, or a `FileTooLarge` error if they exceed `INPUT_FILE_BYTES_MAX`.
 pub(crate) fn check_input_size(bytes: Vec<u8>) -> io::Result<Vec<u8>> {
-    if bytes.len() > INPUT_BYTES_MAX {
-        let message = format!("the file is larger than the limit of {} MiB", INPUT_BYTES_MAX >> 20);
+    if bytes.len() > INPUT_FILE_BYTES_MAX {
+        let message = format!("the file is larger than the limit of {} MiB", INPUT_FILE_BYTES_MAX >> 20);
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
     }
     Ok(bytes)
@@ -64,7 +64,7 @@ pub trait Disk: Send + Sync {
     async fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
     /// Reads a small file completely.
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// Reads a file or a pipe that a user has named; `FileTooLarge` above [`INPUT_BYTES_MAX`].
+    /// Reads a file or a pipe that a user has named; `FileTooLarge` above [`INPUT_FILE_BYTES_MAX`].
     async fn read_input(&self, path: &Path) -> io::Result<Vec<u8>> {
         check_input_size(self.read(path).await?)
     }

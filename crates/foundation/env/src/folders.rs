@@ -10,7 +10,7 @@ use std::{
 };
 
 /// The maximum number of cached directory handles. A shard has three directories, and there are a few dozen shards at most.
-const OPEN_MAX: usize = 256;
+const CACHED_HANDLES_MAX: usize = 256;
 
 /// The cache of open directory handles. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -33,7 +33,7 @@ impl FolderHandles {
             }
         }
         let file = Arc::new(fs::File::open(folder)?);
-        if open.len() >= OPEN_MAX {
+        if open.len() >= CACHED_HANDLES_MAX {
             open.clear();
         }
         open.insert(folder.to_owned(), Arc::clone(&file));

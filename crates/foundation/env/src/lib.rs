@@ -43,11 +43,11 @@ pub use blocks::{BLOCK_BYTES, Blocks, Gate};
 pub use busy::busy;
 pub use clock::{Clock, OsClock};
 pub use config_file::read_config_file;
-pub use disk::{Disk, File, FolderLock, INPUT_BYTES_MAX, OpenMode, Space};
+pub use disk::{Disk, File, FolderLock, INPUT_FILE_BYTES_MAX, OpenMode, Space};
 pub use entropy::{Entropy, OsEntropy};
 pub use file_search::{FoundFile, find_files};
 pub use host_name::host_name;
-pub use limits::raise_open_files;
+pub use limits::raise_open_files_limit;
 pub use log_limit::LogLimit;
 pub use memory::{MemoryLease, MemoryPool, default_memory_budget};
 pub use net::{Connection, Listener, Net};
@@ -55,9 +55,9 @@ pub use offload::offload;
 pub use os_disk::OsDisk;
 pub use os_net::{OsNet, ReservedPort};
 pub use process::{Process, process};
-pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClusterTime, SteadyClock};
+pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClockAgreement, SteadyClock};
 pub use throttle::Throttle;
-pub use times::{Counted, LATENCY_BOUNDS_S, LatencyHistogram};
+pub use times::{Counted, LATENCY_BUCKET_BOUNDS_S, LatencyHistogram};
 
 /// The clock, randomness, disk and network that one broker uses. Cheap to clone.
 #[derive(Clone)]

@@ -10,11 +10,11 @@ use std::{
 pub struct LogLimit {
     lines_max: u32,
     window: Duration,
-    state: Mutex<State>,
+    state: Mutex<WindowState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct WindowState {
     window_end: Duration,
     lines: u32,
     suppressed: u64,
@@ -23,7 +23,7 @@ struct State {
 impl LogLimit {
     /// Creates a limit of `lines_max` lines per `window`. A window starts with its first line.
     pub const fn new(lines_max: u32, window: Duration) -> Self {
-        let state = State { window_end: Duration::ZERO, lines: 0, suppressed: 0 };
+        let state = WindowState { window_end: Duration::ZERO, lines: 0, suppressed: 0 };
         Self { lines_max, window, state: Mutex::new(state) }
     }
 
@@ -62,7 +62,7 @@ impl LogLimit {
         (now >= state.window_end && state.suppressed > 0).then(|| std::mem::take(&mut state.suppressed))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WindowState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,11 +10,11 @@ use std::{
 };
 
 /// A lease below this size counts as idle, and does not reduce the share of the other leases.
-const HOLDER_BYTES_MIN: usize = 1 << 20;
+const ACTIVE_LEASE_BYTES_MIN: usize = 1 << 20;
 /// Without a cgroup limit, a broker's budget is the machine's memory divided by this number. The rest is left to the page cache.
 const MACHINE_MEMORY_DIVISOR: u64 = 32;
 /// The minimum budget without a cgroup limit, unless it exceeds half of the machine's memory.
-const MACHINE_BUDGET_MIN: u64 = 1 << 30;
+const MACHINE_BUDGET_BYTES_MIN: u64 = 1 << 30;
 
 /// Counts the bytes that its leases hold. The pool does not enforce its limit; each holder must respect it.
 #[derive(Debug)]
@@ -65,16 +65,16 @@ impl MemoryLease {
         if bytes != before {
             self.pool.used.fetch_add(bytes.wrapping_sub(before), SeqCst);
         }
-        if before < HOLDER_BYTES_MIN && bytes >= HOLDER_BYTES_MIN {
+        if before < ACTIVE_LEASE_BYTES_MIN && bytes >= ACTIVE_LEASE_BYTES_MIN {
             self.pool.holders.fetch_add(1, SeqCst);
-        } else if before >= HOLDER_BYTES_MIN && bytes < HOLDER_BYTES_MIN {
+        } else if before >= ACTIVE_LEASE_BYTES_MIN && bytes < ACTIVE_LEASE_BYTES_MIN {
             self.pool.holders.fetch_sub(1, SeqCst);
         }
     }
 
     /// Returns this lease's fair share in bytes: the pool's limit, divided equally among this lease and all others that are not idle.
     pub fn share(&self) -> usize {
-        let holders = self.pool.holders.load(SeqCst) + usize::from(self.bytes < HOLDER_BYTES_MIN);
+        let holders = self.pool.holders.load(SeqCst) + usize::from(self.bytes < ACTIVE_LEASE_BYTES_MIN);
         self.pool.limit / holders.max(1)
     }
 }
@@ -88,14 +88,14 @@ impl Drop for MemoryLease {
 /// Returns the default memory budget of a broker in this process, in bytes: the cgroup's limit, or else a fraction of the machine's memory.
 /// Returns `None` on systems without `/proc`.
 pub fn default_memory_budget() -> Option<u64> {
-    budget(&|path| fs::read_to_string(path).ok())
+    compute_memory_budget(&|path| fs::read_to_string(path).ok())
 }
 
-fn budget(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
+fn compute_memory_budget(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let memory = read(Path::new("/proc/meminfo"))?;
     let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let machine = total.split_whitespace().next()?.parse::<u64>().ok()?.saturating_mul(1024);
-    let part = (machine / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_MIN).min(machine / 2);
+    let part = (machine / MACHINE_MEMORY_DIVISOR).max(MACHINE_BUDGET_BYTES_MIN).min(machine / 2);
     Some(cgroup_limit(read).filter(|limit| *limit < machine).unwrap_or(part))
 }
 
@@ -146,7 +146,7 @@ mod tests {
                 None if path.ends_with("meminfo") => Some(format!("MemTotal: {} kB\n", machine_gib << 20)),
                 found => found.map(|(_, text)| (*text).to_owned()),
             };
-            budget(&read).unwrap() >> 20
+            compute_memory_budget(&read).unwrap() >> 20
         };
         assert_eq!([1, 16, 256].map(|machine_gib| budget_mib(machine_gib, &[])), [512, 1024, 8192]);
         let nested = [

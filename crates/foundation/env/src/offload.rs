@@ -20,22 +20,22 @@ use tokio::{
 };
 
 /// The cores that the offloaded jobs of all brokers in the process share.
-struct Cores {
+struct CorePermits {
     /// One permit for each running job. Jobs use at most half of the cores, and leave most blocking threads to the disks.
     permits: Semaphore,
-    /// Whether the last job took more than [`LONG_JOB`]. This is only a hint for scheduling.
+    /// Whether the last job took more than [`LONG_JOB_THRESHOLD`]. This is only a hint for scheduling.
     last_job_was_long: AtomicBool,
 }
 
-static CORES: LazyLock<Cores> = LazyLock::new(|| Cores {
+static CORES: LazyLock<CorePermits> = LazyLock::new(|| CorePermits {
     permits: Semaphore::new((thread::available_parallelism().map_or(1, NonZero::get) / 2).clamp(1, 16)),
     last_job_was_long: AtomicBool::new(false),
 });
 
-const LONG_JOB: Duration = Duration::from_millis(1);
+const LONG_JOB_THRESHOLD: Duration = Duration::from_millis(1);
 
 /// A waiter that is not polled within this time of its turn goes to the back of the queue.
-const CLAIM_TIMEOUT: Duration = Duration::from_millis(100);
+const PERMIT_CLAIM_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs `work` like [`crate::busy`], but only a few jobs run at a time, in the order of their arrival. A caller should split long work into
 /// several jobs. A job that is dropped while it waits does not run.
@@ -53,7 +53,7 @@ pub async fn offload<T>(work: impl FnOnce() -> T) -> T {
         }
         let started = Instant::now();
         let result = work();
-        CORES.last_job_was_long.store(started.elapsed() > LONG_JOB, Ordering::Relaxed);
+        CORES.last_job_was_long.store(started.elapsed() > LONG_JOB_THRESHOLD, Ordering::Relaxed);
         result
     })
 }
@@ -75,7 +75,7 @@ async fn acquire(semaphore: &'static Semaphore) -> Arc<SemaphorePermit<'static>>
             };
             let (claim, claimed) = oneshot::channel::<()>();
             drop(offer.send((Arc::downgrade(&permit), claim)));
-            drop(tokio::time::timeout(CLAIM_TIMEOUT, claimed).await);
+            drop(tokio::time::timeout(PERMIT_CLAIM_TIMEOUT, claimed).await);
         });
         match offered.await {
             Ok((permit, _claim)) if let Some(permit) = permit.upgrade() => return permit,
@@ -88,7 +88,7 @@ async fn acquire(semaphore: &'static Semaphore) -> Arc<SemaphorePermit<'static>>
 
 #[cfg(test)]
 #[tokio::test]
-async fn a_waiter_that_is_not_polled_loses_its_turn() {
+async fn unpolled_waiter_does_not_hold_permit() {
     static ONE: Semaphore = Semaphore::const_new(1);
     let first = acquire(&ONE).await;
     let mut stalled = Box::pin(acquire(&ONE));

@@ -28,7 +28,7 @@ pub struct OsDisk {
 }
 
 /// The kernel's limit on slices in one call.
-const SLICES_MAX: usize = 1024;
+const IO_SLICES_MAX: usize = 1024;
 
 /// Opens a file for direct writes (`O_DIRECT`), or for buffered writes if the file system does not support them.
 fn open_direct(path: &Path) -> io::Result<fs::File> {
@@ -56,7 +56,7 @@ fn write_blocks(file: &fs::File, position: u64, bytes: &[u8]) -> io::Result<()> 
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
@@ -112,12 +112,12 @@ fn replace(folders: &FolderHandles, path: &Path, bytes: &[u8]) -> io::Result<()>
 impl Disk for OsDisk {
     async fn create_folder(&self, path: &Path) -> io::Result<()> {
         let (folders, path) = (self.folders.clone(), path.to_owned());
-        blocking(move || create_folder(&folders, &path)).await
+        run_blocking(move || create_folder(&folders, &path)).await
     }
 
     async fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
         let folder = folder.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let mut names = Vec::new();
             for item in fs::read_dir(folder)? {
                 names.push(item?.file_name().to_string_lossy().into_owned());
@@ -130,17 +130,17 @@ impl Disk for OsDisk {
 
     async fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         let path = path.to_owned();
-        blocking(move || fs::read(path)).await
+        run_blocking(move || fs::read(path)).await
     }
 
     async fn read_input(&self, path: &Path) -> io::Result<Vec<u8>> {
         let path = path.to_owned();
-        blocking(move || config_file::read_input(&path)).await
+        run_blocking(move || config_file::read_input(&path)).await
     }
 
     async fn make_private(&self, folder: &Path) -> io::Result<()> {
         let folder = folder.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let mode = fs::metadata(&folder)?.permissions().mode();
             fs::set_permissions(folder, fs::Permissions::from_mode(mode & !0o077))
         })
@@ -149,17 +149,17 @@ impl Disk for OsDisk {
 
     async fn is_public(&self, folder: &Path) -> io::Result<bool> {
         let folder = folder.to_owned();
-        blocking(move || Ok(fs::metadata(folder)?.permissions().mode() & 0o001 != 0)).await
+        run_blocking(move || Ok(fs::metadata(folder)?.permissions().mode() & 0o001 != 0)).await
     }
 
     async fn replace(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         let (folders, path, bytes) = (self.folders.clone(), path.to_owned(), bytes.to_vec());
-        blocking(move || replace(&folders, &path, &bytes)).await
+        run_blocking(move || replace(&folders, &path, &bytes)).await
     }
 
     async fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let (folders, from, to) = (self.folders.clone(), from.to_owned(), to.to_owned());
-        blocking(move || {
+        run_blocking(move || {
             folders.open(parent(&to))?;
             fs::rename(&from, &to)?;
             folders.sync(parent(&to))
@@ -169,7 +169,7 @@ impl Disk for OsDisk {
 
     async fn remove(&self, path: &Path) -> io::Result<()> {
         let (folders, path) = (self.folders.clone(), path.to_owned());
-        blocking(move || match fs::remove_file(&path) {
+        run_blocking(move || match fs::remove_file(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
             Ok(()) => folders.sync(parent(&path)),
@@ -180,7 +180,7 @@ impl Disk for OsDisk {
     async fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let (folders, path): (FolderHandles, PathBuf) = (self.folders.clone(), path.to_owned());
         let (syncs, reader) = (Arc::clone(&self.syncs), self.reader.clone());
-        blocking(move || {
+        run_blocking(move || {
             if mode == OpenMode::Create {
                 // Open the directory first, so that no file is created if there is no descriptor left to sync the directory.
                 folders.open(parent(&path))?;
@@ -208,17 +208,17 @@ impl Disk for OsDisk {
 
     async fn lock(&self, folder: &Path) -> io::Result<Box<dyn FolderLock>> {
         let path = folder.join("lock");
-        blocking(move || {
+        run_blocking(move || {
             let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
             rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
-            Ok(Box::new(OsLock { _file: file }) as Box<dyn FolderLock>)
+            Ok(Box::new(OsFolderLock { _file: file }) as Box<dyn FolderLock>)
         })
         .await
     }
 
     async fn space(&self, folder: &Path) -> io::Result<Space> {
         let folder = folder.to_owned();
-        blocking(move || {
+        run_blocking(move || {
             let stats = rustix::fs::statvfs(&folder)?;
             let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
             Ok(Space { total: bytes(stats.f_blocks), usable: bytes(stats.f_bavail) })
@@ -236,7 +236,7 @@ impl OsDisk {
     /// of [`Disk`], because a broker removes files one by one.
     pub async fn remove_folder(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
-        blocking(move || match fs::remove_dir_all(&path) {
+        run_blocking(move || match fs::remove_dir_all(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         })
@@ -244,11 +244,11 @@ impl OsDisk {
     }
 }
 
-struct OsLock {
+struct OsFolderLock {
     _file: fs::File,
 }
 
-impl FolderLock for OsLock {}
+impl FolderLock for OsFolderLock {}
 
 struct OsFile {
     file: Arc<fs::File>,
@@ -268,7 +268,7 @@ impl File for OsFile {
     fn write_at(&self, mut position: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         let mut rest = slices;
         while rest.iter().any(|slice| !slice.is_empty()) {
-            let take = rest.len().min(SLICES_MAX);
+            let take = rest.len().min(IO_SLICES_MAX);
             match rustix::io::pwritev(&*self.file, &rest[..take], position) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => {
@@ -284,7 +284,7 @@ impl File for OsFile {
 
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
         let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
-        blocking(move || {
+        run_blocking(move || {
             blocks.append(&pieces, |position, bytes| write_blocks(&file, position, bytes))?;
             if durable {
                 sync_data(&file, &syncs)?;
@@ -296,7 +296,7 @@ impl File for OsFile {
 
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
         let file = Arc::clone(&self.file);
-        blocking(move || {
+        run_blocking(move || {
             let mut buffer = Vec::with_capacity(bytes); // not zeroed: the kernel fills it
             while buffer.len() < bytes {
                 let rest = position + buffer.len() as u64;
@@ -318,22 +318,22 @@ impl File for OsFile {
 
     async fn sync_data(&self) -> io::Result<()> {
         let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
-        blocking(move || sync_data(&file, &syncs)).await
+        run_blocking(move || sync_data(&file, &syncs)).await
     }
 
     async fn size(&self) -> io::Result<u64> {
         let file = Arc::clone(&self.file);
-        blocking(move || Ok(file.metadata()?.len())).await
+        run_blocking(move || Ok(file.metadata()?.len())).await
     }
 
     async fn data_end(&self) -> io::Result<u64> {
         let file = Arc::clone(&self.file);
-        blocking(move || data_end(&file)).await
+        run_blocking(move || data_end(&file)).await
     }
 
     async fn allocate(&self, bytes: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
-        blocking(move || {
+        run_blocking(move || {
             let before = file.metadata()?.len();
             match rustix::fs::fallocate(&*file, FallocateFlags::empty(), 0, bytes) {
                 Ok(()) => {}
@@ -352,7 +352,7 @@ impl File for OsFile {
 
     async fn truncate(&self, bytes: u64) -> io::Result<()> {
         let file = Arc::clone(&self.file);
-        blocking(move || {
+        run_blocking(move || {
             file.set_len(bytes)?;
             file.sync_all()
         })

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use crate::buffer_pool::{Buffer, BufferPool};
 
 /// The number of bytes that a read copies before it yields to other tasks.
-const YIELD_BYTES: usize = 512 << 10;
+const YIELD_AFTER_BYTES: usize = 512 << 10;
 /// A read below this size is not worth a yield of its own.
 const SMALL_READ_BYTES: usize = 32 << 10;
 /// The cost of one system call, as the number of bytes that could be copied in the same time.
@@ -22,7 +22,7 @@ const SYSCALL_COST_BYTES: usize = 4 << 10;
 const COLD_READS_MAX: usize = 8;
 /// Ranges up to this size are announced to the kernel, which then reads them in parallel. Larger ones are left to its read-ahead,
 /// which caches them in large folios that are cheaper to copy from.
-const ADVISED_BYTES_MAX: usize = 64 << 10;
+const READAHEAD_RANGE_BYTES_MAX: usize = 64 << 10;
 
 /// The buffer pool and the limit on cold reads, which all files of a disk share. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -32,20 +32,20 @@ pub(crate) struct RangeReader {
 }
 
 /// A range to read from the file, and its destination in the buffer.
-struct Target {
+struct ReadTarget {
     position: u64,
     at: usize,
     bytes: usize,
     filled: usize,
 }
 
-impl Target {
-    fn missing(&self) -> usize {
+impl ReadTarget {
+    fn missing_bytes(&self) -> usize {
         self.bytes - self.filled
     }
 
     /// Returns the file position of the first missing byte, and the part of the buffer for the missing bytes.
-    fn unfilled<'a>(&self, buffer: &'a mut Buffer) -> (u64, &'a mut [u8]) {
+    fn unfilled_part<'a>(&self, buffer: &'a mut Buffer) -> (u64, &'a mut [u8]) {
         let memory: &mut [u8] = buffer.as_mut();
         (self.position + self.filled as u64, &mut memory[self.at + self.filled..self.at + self.bytes])
     }
@@ -63,7 +63,7 @@ impl RangeReader {
         let (mut targets, mut total) = (Vec::with_capacity(ranges.len()), 0);
         for range in ranges {
             let bytes = range.end.saturating_sub(range.start) as usize;
-            targets.push(Target { position: range.start, at: total, bytes, filled: 0 });
+            targets.push(ReadTarget { position: range.start, at: total, bytes, filled: 0 });
             total += bytes;
         }
         let mut buffer = self.pool.take(total);
@@ -82,16 +82,16 @@ impl RangeReader {
 }
 
 /// Fills targets from the page cache, up to the first miss. Returns whether all are filled.
-async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target]) -> bool {
+async fn read_cached(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTarget]) -> bool {
     let mut copied = 0;
     for target in targets {
-        while target.missing() > 0 {
-            if copied >= YIELD_BYTES {
+        while target.missing_bytes() > 0 {
+            if copied >= YIELD_AFTER_BYTES {
                 tokio::task::yield_now().await;
                 copied = 0;
             }
-            let (position, rest) = target.unfilled(buffer);
-            let wanted = rest.len().min(YIELD_BYTES);
+            let (position, rest) = target.unfilled_part(buffer);
+            let wanted = rest.len().min(YIELD_AFTER_BYTES);
             let read = read_nowait(file, position, &mut rest[..wanted]);
             target.filled += read;
             if read < wanted {
@@ -122,16 +122,16 @@ fn read_nowait(_: &fs::File, _: u64, _: &mut [u8]) -> usize {
 }
 
 /// Fills the targets with blocking reads, up to the end of the file.
-fn read_cold(file: &fs::File, buffer: &mut Buffer, targets: &mut [Target]) -> io::Result<()> {
-    let missing = targets.iter().filter(|target| target.missing() > 0);
-    for target in missing.skip(1).filter(|target| target.bytes <= ADVISED_BYTES_MAX) {
+fn read_cold(file: &fs::File, buffer: &mut Buffer, targets: &mut [ReadTarget]) -> io::Result<()> {
+    let missing = targets.iter().filter(|target| target.missing_bytes() > 0);
+    for target in missing.skip(1).filter(|target| target.bytes <= READAHEAD_RANGE_BYTES_MAX) {
         let bytes = NonZeroU64::new(target.bytes as u64);
         // `fadvise` is only a hint; the read below reports any error.
         let _ = rustix::fs::fadvise(file, target.position, bytes, Advice::WillNeed);
     }
     for target in targets {
-        while target.missing() > 0 {
-            let (position, rest) = target.unfilled(buffer);
+        while target.missing_bytes() > 0 {
+            let (position, rest) = target.unfilled_part(buffer);
             match file.read_at(rest, position) {
                 Ok(0) => break,
                 Ok(read) => target.filled += read,

@@ -19,18 +19,18 @@ use crate::Clock;
 /// The largest difference at which the clocks of two brokers still agree, in milliseconds.
 pub const CLOCK_SKEW_MAX_MS: u64 = 10_000;
 /// A change of the system clock up to this size does not count as a step, and takes effect at once.
-const STEP_MIN_MS: u64 = 2_000;
+const CLOCK_STEP_MIN_MS: u64 = 2_000;
 /// The shortest time for which a step of the system clock is ignored.
-const HOLD_MIN: Duration = Duration::from_secs(60);
+const STEP_IGNORE_TIME_MIN: Duration = Duration::from_secs(60);
 /// A clock step is ignored for its size divided by this number. So the more data a step would expire, the longer an operator has to undo
 /// it.
-const HOLD_DIVISOR: u64 = 100;
+const STEP_IGNORE_TIME_DIVISOR: u64 = 100;
 /// A sentinel value that is never a real offset.
 const NO_OFFSET: i64 = i64::MIN;
 
 /// The result of comparing the clocks of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClusterTime {
+pub enum ClockAgreement {
     /// There is no other broker to compare clocks with.
     Unchecked,
     /// No majority has agreed yet.
@@ -44,11 +44,11 @@ pub struct SteadyClock {
     system: Arc<dyn Clock>,
     /// The offset of the system clock while nothing contradicts that clock, otherwise [`NO_OFFSET`]. It lets readers skip the lock.
     confirmed_offset: AtomicI64,
-    state: Mutex<State>,
+    state: Mutex<ClockOffsets>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ClockOffsets {
     own_offset: i64,
     /// A pending step: the system clock's offset while it differs from `own_offset`, and the monotonic time when it took that value.
     step: Option<(i64, Duration)>,
@@ -56,16 +56,16 @@ struct State {
     is_disputed: bool,
 }
 
-impl State {
-    fn observe(&mut self, offset: i64, now: Duration) {
+impl ClockOffsets {
+    fn observe_system_offset(&mut self, offset: i64, now: Duration) {
         let size_ms = offset.abs_diff(self.own_offset);
-        if size_ms <= STEP_MIN_MS {
+        if size_ms <= CLOCK_STEP_MIN_MS {
             self.step = None;
             return;
         }
-        let known = self.step.filter(|(known, _)| known.abs_diff(offset) <= STEP_MIN_MS);
+        let known = self.step.filter(|(known, _)| known.abs_diff(offset) <= CLOCK_STEP_MIN_MS);
         let (_, since) = *self.step.insert(known.unwrap_or((offset, now)));
-        if now.saturating_sub(since) >= HOLD_MIN.max(Duration::from_millis(size_ms / HOLD_DIVISOR)) {
+        if now.saturating_sub(since) >= STEP_IGNORE_TIME_MIN.max(Duration::from_millis(size_ms / STEP_IGNORE_TIME_DIVISOR)) {
             (self.own_offset, self.step) = (offset, None);
         }
     }
@@ -84,42 +84,42 @@ impl SteadyClock {
     /// A clock that starts at the time of `system`.
     pub fn new(system: Arc<dyn Clock>) -> Self {
         let own_offset = system.wall_ms().saturating_sub(millis(system.monotonic()));
-        let state = State { own_offset, step: None, agreed_offset: None, is_disputed: false };
+        let state = ClockOffsets { own_offset, step: None, agreed_offset: None, is_disputed: false };
         Self { system, confirmed_offset: own_offset.into(), state: Mutex::new(state) }
     }
 
     /// Returns this broker's vote for the cluster's time: the wall time without recent steps, and without the cluster's correction.
-    pub fn own_ms(&self) -> i64 {
+    pub fn local_steady_ms(&self) -> i64 {
         self.update(|state, now_ms| state.own_offset.saturating_add(now_ms))
     }
 
     /// Records the result of comparing the cluster's clocks. A dispute does not undo an earlier agreement, because the monotonic clock
     /// keeps the agreed time accurate.
-    pub fn set_cluster_time(&self, time: ClusterTime) {
+    pub fn set_cluster_time(&self, time: ClockAgreement) {
         self.update(|state, now_ms| {
             state.agreed_offset = match time {
-                ClusterTime::Unchecked => None,
-                ClusterTime::Disputed => state.agreed_offset,
-                ClusterTime::Agreed(wall_ms) => Some(wall_ms.saturating_sub(now_ms)),
+                ClockAgreement::Unchecked => None,
+                ClockAgreement::Disputed => state.agreed_offset,
+                ClockAgreement::Agreed(wall_ms) => Some(wall_ms.saturating_sub(now_ms)),
             };
-            state.is_disputed = time == ClusterTime::Disputed && state.agreed_offset.is_none();
+            state.is_disputed = time == ClockAgreement::Disputed && state.agreed_offset.is_none();
         });
     }
 
     /// Returns the state of the cluster's agreement on the time.
-    pub fn cluster_time(&self) -> ClusterTime {
+    pub fn cluster_time(&self) -> ClockAgreement {
         self.update(|state, now_ms| match state.agreed_offset {
-            Some(offset) => ClusterTime::Agreed(offset.saturating_add(now_ms)),
-            None if state.is_disputed => ClusterTime::Disputed,
-            None => ClusterTime::Unchecked,
+            Some(offset) => ClockAgreement::Agreed(offset.saturating_add(now_ms)),
+            None if state.is_disputed => ClockAgreement::Disputed,
+            None => ClockAgreement::Unchecked,
         })
     }
 
     /// Reads the system's clock, and calls `change` with the state and the monotonic time in milliseconds.
-    fn update<T>(&self, change: impl FnOnce(&mut State, i64) -> T) -> T {
+    fn update<T>(&self, change: impl FnOnce(&mut ClockOffsets, i64) -> T) -> T {
         let mut state = self.state.lock();
         let (wall_ms, now) = (self.system.wall_ms(), self.system.monotonic());
-        state.observe(wall_ms.saturating_sub(millis(now)), now);
+        state.observe_system_offset(wall_ms.saturating_sub(millis(now)), now);
         let result = change(&mut state, millis(now));
         let is_confirmed = state.step.is_none() && state.steady_offset() == state.own_offset;
         self.confirmed_offset.store(if is_confirmed { state.own_offset } else { NO_OFFSET }, Relaxed);
@@ -139,7 +139,7 @@ impl Clock for SteadyClock {
     fn steady_ms(&self) -> i64 {
         let wall_ms = self.system.wall_ms();
         let offset = wall_ms.saturating_sub(millis(self.system.monotonic()));
-        if offset.abs_diff(self.confirmed_offset.load(Relaxed)) <= STEP_MIN_MS {
+        if offset.abs_diff(self.confirmed_offset.load(Relaxed)) <= CLOCK_STEP_MIN_MS {
             return wall_ms;
         }
         self.update(|state, now_ms| state.steady_offset().saturating_add(now_ms))
@@ -219,11 +219,11 @@ mod tests {
     #[test]
     fn the_cluster_corrects_a_clock_that_starts_wrong() {
         let (clock, error_at) = start(YEAR_MS);
-        clock.set_cluster_time(ClusterTime::Disputed);
+        clock.set_cluster_time(ClockAgreement::Disputed);
         assert!(!clock.may_expire());
-        clock.set_cluster_time(ClusterTime::Agreed(START_MS));
-        clock.set_cluster_time(ClusterTime::Disputed);
+        clock.set_cluster_time(ClockAgreement::Agreed(START_MS));
+        clock.set_cluster_time(ClockAgreement::Disputed);
         assert_eq!((error_at(HOUR_MS, YEAR_MS), clock.may_expire()), (0, true));
-        assert_eq!(clock.own_ms(), START_MS + HOUR_MS + YEAR_MS);
+        assert_eq!(clock.local_steady_ms(), START_MS + HOUR_MS + YEAR_MS);
     }
 }

@@ -6,15 +6,15 @@ use std::{
 };
 
 /// The inclusive upper bounds of the latency buckets, in seconds.
-pub const LATENCY_BOUNDS_S: [f64; 12] =
+pub const LATENCY_BUCKET_BOUNDS_S: [f64; 12] =
     [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.1, 0.5, 1.0, 5.0];
 
 /// A latency histogram. Any number of tasks may record and read concurrently.
 #[derive(Debug, Default)]
 pub struct LatencyHistogram {
     sum_us: AtomicU64,
-    /// One counter for each bound in [`LATENCY_BOUNDS_S`], and a last one for longer durations.
-    steps: [AtomicU64; LATENCY_BOUNDS_S.len() + 1],
+    /// One counter for each bound in [`LATENCY_BUCKET_BOUNDS_S`], and a last one for longer durations.
+    steps: [AtomicU64; LATENCY_BUCKET_BOUNDS_S.len() + 1],
 }
 
 /// A snapshot of a latency histogram.
@@ -22,14 +22,14 @@ pub struct LatencyHistogram {
 pub struct Counted {
     /// The sum of all recorded durations, in seconds.
     pub sum_s: f64,
-    /// The count of each bucket, not cumulative: one for each bound in [`LATENCY_BOUNDS_S`], and a last one for longer durations.
+    /// The count of each bucket, not cumulative: one for each bound in [`LATENCY_BUCKET_BOUNDS_S`], and a last one for longer durations.
     pub steps: Vec<u64>,
 }
 
 impl LatencyHistogram {
     /// Records one duration.
     pub fn count(&self, duration: Duration) {
-        let bucket = LATENCY_BOUNDS_S.partition_point(|end| *end < duration.as_secs_f64());
+        let bucket = LATENCY_BUCKET_BOUNDS_S.partition_point(|end| *end < duration.as_secs_f64());
         self.steps[bucket].fetch_add(1, Relaxed);
         self.sum_us.fetch_add(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX), Relaxed);
     }

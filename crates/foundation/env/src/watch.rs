@@ -86,7 +86,7 @@ impl<T> Sender<T> {
     }
 
     /// Whether the channel has any receivers.
-    pub fn is_watched(&self) -> bool {
+    pub fn has_receivers(&self) -> bool {
         Arc::strong_count(&self.0.0) > 1
     }
 

@@ -40,6 +40,6 @@ async fn syncs_directories_without_a_free_file_descriptor() {
     disk.create_folder(&folder).await.unwrap();
     drop(disk.open(&from, OpenMode::Create).await.unwrap());
     disk.rename(&from, &to).await.unwrap();
-    assert_eq!(klamm_env::raise_open_files(), maximum);
+    assert_eq!(klamm_env::raise_open_files_limit(), maximum);
     assert_eq!(getrlimit(Resource::Nofile).current, maximum);
 }

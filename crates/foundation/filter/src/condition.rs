@@ -34,29 +34,29 @@ impl Condition {
         }
     }
 
-    /// Returns the maximum number of times that [`Self::may_hold_in`] scans the payload.
-    pub(crate) fn searches(&self) -> usize {
+    /// Returns the maximum number of times that [`Self::may_match_payload`] scans the payload.
+    pub(crate) fn payload_scan_count(&self) -> usize {
         match self {
-            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::searches).sum(),
+            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::payload_scan_count).sum(),
             Self::Not(_) => 0,
             Self::Is(_, predicate) if let Predicate::OneOf(texts) = &**predicate => texts.len(),
             Self::Is(..) => 1,
         }
     }
 
-    pub(crate) fn comparisons(&self) -> usize {
+    pub(crate) fn comparison_count(&self) -> usize {
         match self {
-            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::comparisons).sum(),
-            Self::Not(not) => not.comparisons(),
+            Self::All(parts) | Self::Any(parts) => parts.iter().map(Self::comparison_count).sum(),
+            Self::Not(not) => not.comparison_count(),
             Self::Is(..) => 1,
         }
     }
 
     /// Returns false if a byte search of the uncompressed payload, without parsing its records, shows that no record can match.
-    pub(crate) fn may_hold_in(&self, payload: &[u8]) -> bool {
+    pub(crate) fn may_match_payload(&self, payload: &[u8]) -> bool {
         match self {
-            Self::All(all) => all.iter().all(|one| one.may_hold_in(payload)),
-            Self::Any(any) => any.iter().any(|one| one.may_hold_in(payload)),
+            Self::All(all) => all.iter().all(|one| one.may_match_payload(payload)),
+            Self::Any(any) => any.iter().any(|one| one.may_match_payload(payload)),
             Self::Not(_) => true,
             Self::Is(_, predicate) => predicate.may_pass_in(payload),
         }

@@ -11,23 +11,23 @@ pub(crate) enum Field {
 }
 
 /// The values of a field in one record, without nulls.
-pub(crate) enum Values<'a> {
+pub(crate) enum FieldValues<'a> {
     Single(Option<&'a [u8]>),
     Named(&'a str, Headers<'a>),
 }
 
 impl Field {
     #[inline]
-    pub(crate) fn values<'a>(&'a self, record: &Record<'a>) -> Values<'a> {
+    pub(crate) fn values<'a>(&'a self, record: &Record<'a>) -> FieldValues<'a> {
         match self {
-            Self::Key => Values::Single(record.key),
-            Self::Value => Values::Single(record.value),
-            Self::Header(name) => Values::Named(name, record.headers),
+            Self::Key => FieldValues::Single(record.key),
+            Self::Value => FieldValues::Single(record.value),
+            Self::Header(name) => FieldValues::Named(name, record.headers),
         }
     }
 }
 
-impl<'a> Iterator for Values<'a> {
+impl<'a> Iterator for FieldValues<'a> {
     type Item = &'a [u8];
 
     #[inline]

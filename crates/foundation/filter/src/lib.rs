@@ -22,8 +22,8 @@ use bytes::Bytes;
 use klamm_records::{BatchError, BatchHeader, Record};
 use winnow::stream::Offset;
 
-pub use crate::steps::Picking;
-use crate::{condition::Condition, records::Candidates};
+pub use crate::steps::IncrementalFilter;
+use crate::{condition::Condition, records::CandidateRecords};
 
 /// The maximum length of a condition's text, in bytes.
 pub const TEXT_BYTES_MAX: usize = 4096;
@@ -83,7 +83,7 @@ impl Filter {
     /// should not filter more between two yields.
     pub fn inline_bytes_max(&self) -> usize {
         // Each comparison reads a record once at most.
-        (256 << 10) / self.condition.comparisons().max(1)
+        (256 << 10) / self.condition.comparison_count().max(1)
     }
 
     /// Selects the matching records of a batch whose offsets are at least `from`. `plain` is the batch's uncompressed payload, after its
@@ -107,8 +107,8 @@ impl Filter {
         plain: &'a [u8],
         from: i64,
         whole_batches: bool,
-    ) -> Picking<'a> {
-        Picking::new(&self.condition, (header, plain), from, whole_batches, steps::STEP_BYTES)
+    ) -> IncrementalFilter<'a> {
+        IncrementalFilter::new(&self.condition, (header, plain), from, whole_batches, steps::STEP_BYTES)
     }
 
     /// Whether a batch has a matching record at offset `from` or later.
@@ -128,7 +128,7 @@ impl Filter {
         from: i64,
     ) -> impl Iterator<Item = Result<bool, BatchError>> + 'a {
         let header = *header;
-        Candidates::new(&self.condition, &header, plain).map(move |candidate| {
+        CandidateRecords::new(&self.condition, &header, plain).map(move |candidate| {
             candidate.map(|(record, _)| record.offset(&header) >= from && self.wants(&record))
         })
     }

@@ -10,24 +10,24 @@ use memchr::memmem::Finder;
 /// The maximum length of a pattern, in bytes without its escaping backslashes.
 pub(crate) const PATTERN_BYTES_MAX: usize = 256;
 
-const WORDS: usize = PATTERN_BYTES_MAX / 64 + 1;
+const STATE_SET_WORDS: usize = PATTERN_BYTES_MAX / 64 + 1;
 
 /// A set of states. State N means that the pattern's first N characters have matched; `%` does not count.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-struct States([u64; WORDS]);
+struct StateSet([u64; STATE_SET_WORDS]);
 
 /// A compiled pattern.
 #[derive(Debug, Clone)]
 pub(crate) struct Like {
     /// For each character class, the states in which the pattern accepts that class. Class 0 has all characters that do not occur in the
     /// pattern.
-    accepting: Vec<States>,
+    accepting: Vec<StateSet>,
     /// The class of each ASCII character.
     ascii_classes: [u16; 128],
     /// The classes of the pattern's non-ASCII characters, sorted by their encoding.
     other_classes: Vec<(String, u16)>,
     /// The states that are followed by `%`, and so stay active on any character.
-    looping: States,
+    looping: StateSet,
     /// The state in which the whole pattern has matched.
     end: usize,
     /// A searcher for the pattern's longest literal, which every match must contain.
@@ -35,14 +35,14 @@ pub(crate) struct Like {
 }
 
 /// A match in progress.
-pub(crate) struct Search<'a> {
+pub(crate) struct LikeMatcher<'a> {
     like: &'a Like,
     /// The text that has not been read yet.
     text: &'a [u8],
-    states: States,
+    states: StateSet,
 }
 
-impl States {
+impl StateSet {
     fn insert(&mut self, state: usize) {
         self.0[state / 64] |= 1 << (state % 64);
     }
@@ -64,8 +64,8 @@ impl States {
 impl Like {
     /// Compiles a pattern. Returns `None` if it is too long.
     pub(crate) fn new(pattern: &str) -> Option<Self> {
-        let (mut wildcards, mut looping, mut end) = (States::default(), States::default(), 0);
-        let mut named = BTreeMap::<char, States>::new();
+        let (mut wildcards, mut looping, mut end) = (StateSet::default(), StateSet::default(), 0);
+        let mut named = BTreeMap::<char, StateSet>::new();
         let (mut literal, mut longest, mut bytes) = (String::new(), String::new(), 0);
         let mut characters = pattern.chars();
         while let Some(written) = characters.next() {
@@ -90,7 +90,7 @@ impl Like {
         }
         let (mut accepting, mut ascii_classes, mut other_classes) = (vec![wildcards], [0; 128], Vec::new());
         for (class, (character, states)) in (1..).zip(named) {
-            accepting.push(States(array::from_fn(|word| states.0[word] | wildcards.0[word])));
+            accepting.push(StateSet(array::from_fn(|word| states.0[word] | wildcards.0[word])));
             match ascii_classes.get_mut(character as usize) {
                 Some(ascii) => *ascii = class,
                 None => other_classes.push((character.to_string(), class)),
@@ -109,12 +109,12 @@ impl Like {
         self.search(text).resume(usize::MAX) == Some(true)
     }
 
-    pub(crate) fn search<'a>(&'a self, text: &'a [u8]) -> Search<'a> {
-        let mut states = States::default();
+    pub(crate) fn search<'a>(&'a self, text: &'a [u8]) -> LikeMatcher<'a> {
+        let mut states = StateSet::default();
         if self.may_match_in(text) {
             states.insert(0);
         }
-        Search { like: self, text, states }
+        LikeMatcher { like: self, text, states }
     }
 
     fn class(&self, character: &[u8]) -> u16 {
@@ -126,19 +126,19 @@ impl Like {
     }
 }
 
-impl Search<'_> {
+impl LikeMatcher<'_> {
     /// Reads about `bytes` more of the text. Returns whether it matches, or None if that is not known yet.
     #[inline]
     pub(crate) fn resume(&mut self, bytes: usize) -> Option<bool> {
         let Self { like, mut text, mut states } = *self;
         let (ends_with_any, pause_at) = (like.looping.contains(like.end), text.len().saturating_sub(bytes));
-        while !text.is_empty() && states != States::default() && !(ends_with_any && states.contains(like.end))
+        while !text.is_empty() && states != StateSet::default() && !(ends_with_any && states.contains(like.end))
         {
             if text.len() <= pause_at {
                 (self.text, self.states) = (text, states);
                 return None;
             }
-            let (character, rest) = text.split_at(character_bytes(text));
+            let (character, rest) = text.split_at(first_character_bytes(text));
             states = states.step(like.accepting[usize::from(like.class(character))], like.looping);
             text = rest;
         }
@@ -156,7 +156,7 @@ impl PartialEq for Like {
 }
 
 /// Returns the length in bytes of the first UTF-8 character. A byte that starts no valid character counts as one character.
-fn character_bytes(text: &[u8]) -> usize {
+fn first_character_bytes(text: &[u8]) -> usize {
     let announced = text[0].leading_ones().clamp(1, 4) as usize;
     1 + text[1..].iter().take(announced - 1).take_while(|byte| byte.leading_ones() == 1).count()
 }

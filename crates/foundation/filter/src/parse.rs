@@ -19,12 +19,12 @@ use crate::{
     condition::Condition,
     field::Field,
     like::PATTERN_BYTES_MAX,
-    predicate::{Exact, Predicate},
-    token::{Kind, Token, tokenize},
+    predicate::{ExactString, Predicate},
+    token::{TokenKind, Token, tokenize},
 };
 
 /// The deepest nesting of parentheses and NOT. It bounds the stack of parsing and of evaluation.
-const DEPTH_MAX: usize = 20;
+const NESTING_DEPTH_MAX: usize = 20;
 
 pub(crate) fn condition(text: &str) -> Result<Condition, FilterError> {
     if text.len() > TEXT_BYTES_MAX {
@@ -33,32 +33,32 @@ pub(crate) fn condition(text: &str) -> Result<Condition, FilterError> {
     let mut parser = Parser { text, tokens: &tokenize(text)? };
     let condition = parser.disjunction(0)?;
     match parser.peek().kind {
-        Kind::End => Ok(condition),
-        _ => Err(parser.expected("AND, OR or the end of the condition")),
+        TokenKind::End => Ok(condition),
+        _ => Err(parser.expected_error("AND, OR or the end of the condition")),
     }
 }
 
 struct Parser<'a> {
     text: &'a str,
-    /// The unread tokens. Never empty, because [`Kind::End`] is not consumed.
+    /// The unread tokens. Never empty, because [`TokenKind::End`] is not consumed.
     tokens: &'a [Token<'a>],
 }
 
 impl<'a> Parser<'a> {
     fn disjunction(&mut self, depth: usize) -> Result<Condition, FilterError> {
-        let operands = self.separated("or", |parser| parser.conjunction(depth))?;
-        Ok(combine(operands, Condition::Any))
+        let operands = self.separated_list("or", |parser| parser.conjunction(depth))?;
+        Ok(combine_operands(operands, Condition::Any))
     }
 
     fn conjunction(&mut self, depth: usize) -> Result<Condition, FilterError> {
-        let operands = self.separated("and", |parser| parser.operand(depth))?;
-        Ok(combine(operands, Condition::All))
+        let operands = self.separated_list("and", |parser| parser.operand(depth))?;
+        Ok(combine_operands(operands, Condition::All))
     }
 
     fn operand(&mut self, depth: usize) -> Result<Condition, FilterError> {
         let token = self.peek();
-        if depth == DEPTH_MAX && (token.is("not") || token.is("(")) {
-            let cause = format!("parentheses and NOT are nested more than {DEPTH_MAX} deep");
+        if depth == NESTING_DEPTH_MAX && (token.is("not") || token.is("(")) {
+            let cause = format!("parentheses and NOT are nested more than {NESTING_DEPTH_MAX} deep");
             return Err(self.error(token, &cause));
         }
         if self.accept("not") {
@@ -77,7 +77,7 @@ impl<'a> Parser<'a> {
 
     /// Returns whether the predicate is negated, and the predicate.
     fn comparison(&mut self, field: &Field) -> Result<(bool, Predicate), FilterError> {
-        let exact = |parser: &mut Self| Ok(Exact::new(field, &parser.literal()?));
+        let exact = |parser: &mut Self| Ok(ExactString::new(field, &parser.literal()?));
         if self.accept("=") || self.accept("==") {
             return Ok((false, Predicate::OneOf(vec![exact(self)?])));
         }
@@ -92,7 +92,7 @@ impl<'a> Parser<'a> {
         let negated = self.accept("not");
         let predicate = if self.accept("in") {
             self.expect("(", "a list in parentheses")?;
-            let list = self.separated(",", exact)?;
+            let list = self.separated_list(",", exact)?;
             self.expect(")", "a comma or a closing parenthesis")?;
             Predicate::OneOf(list)
         } else if self.accept("like") {
@@ -104,18 +104,18 @@ impl<'a> Parser<'a> {
             self.expect("null", "IN, LIKE or NULL")?;
             Predicate::Null
         } else {
-            return Err(self.expected("=, <>, IN, LIKE or IS NULL"));
+            return Err(self.expected_error("=, <>, IN, LIKE or IS NULL"));
         };
         Ok((negated, predicate))
     }
 
     fn field(&mut self) -> Result<Field, FilterError> {
-        let token = self.take(&[Kind::Word, Kind::QuotedIdentifier], "a record field")?;
+        let token = self.take(&[TokenKind::Word, TokenKind::QuotedIdentifier], "a record field")?;
         match token.value().to_ascii_lowercase().as_str() {
             "key" => Ok(Field::Key),
             "value" => Ok(Field::Value),
             "header" if self.accept(".") => {
-                let kinds = [Kind::Word, Kind::QuotedIdentifier, Kind::String, Kind::Placeholder];
+                let kinds = [TokenKind::Word, TokenKind::QuotedIdentifier, TokenKind::String, TokenKind::Placeholder];
                 Ok(Field::Header(self.take(&kinds, "the name of a header")?.value()))
             }
             _ => {
@@ -128,14 +128,14 @@ impl<'a> Parser<'a> {
     /// Returns the text of a string, or a number as it is written.
     fn literal(&mut self) -> Result<String, FilterError> {
         let token = self.peek();
-        if matches!(token.kind, Kind::Word | Kind::QuotedIdentifier) {
+        if matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdentifier) {
             return Err(self.error(token, &format!("{} is not a string in single quotes", token.source)));
         }
-        Ok(self.take(&[Kind::String, Kind::Number], "a string in single quotes")?.value())
+        Ok(self.take(&[TokenKind::String, TokenKind::Number], "a string in single quotes")?.value())
     }
 
     /// Parses one item or more, with `separator` between them.
-    fn separated<T>(
+    fn separated_list<T>(
         &mut self,
         separator: &str,
         item: impl Fn(&mut Self) -> Result<T, FilterError>,
@@ -162,23 +162,23 @@ impl<'a> Parser<'a> {
 
     /// Consumes the next token, which must be this keyword or symbol.
     fn expect(&mut self, spelling: &str, description: &str) -> Result<(), FilterError> {
-        if self.accept(spelling) { Ok(()) } else { Err(self.expected(description)) }
+        if self.accept(spelling) { Ok(()) } else { Err(self.expected_error(description)) }
     }
 
     /// Consumes the next token, which must be of one of these kinds.
-    fn take(&mut self, kinds: &[Kind], description: &str) -> Result<Token<'a>, FilterError> {
+    fn take(&mut self, kinds: &[TokenKind], description: &str) -> Result<Token<'a>, FilterError> {
         let token = self.peek();
         if !kinds.contains(&token.kind) {
-            return Err(self.expected(description));
+            return Err(self.expected_error(description));
         }
         self.tokens = &self.tokens[1..];
         Ok(token)
     }
 
-    fn expected(&self, description: &str) -> FilterError {
+    fn expected_error(&self, description: &str) -> FilterError {
         let token = self.peek();
         let cause = match token.kind {
-            Kind::End => format!("expected {description}, but the condition ends"),
+            TokenKind::End => format!("expected {description}, but the condition ends"),
             _ => format!("expected {description}, but found {}", token.source),
         };
         self.error(token, &cause)
@@ -190,7 +190,7 @@ impl<'a> Parser<'a> {
 }
 
 /// Joins several operands with `operator`, or returns a single operand unchanged.
-fn combine(mut operands: Vec<Condition>, operator: fn(Vec<Condition>) -> Condition) -> Condition {
+fn combine_operands(mut operands: Vec<Condition>, operator: fn(Vec<Condition>) -> Condition) -> Condition {
     if operands.len() == 1 { operands.remove(0) } else { operator(operands) }
 }
 

@@ -11,19 +11,19 @@ pub(crate) enum Predicate {
     /// The field is missing or null (`IS NULL`).
     Null,
     /// The field equals one of these strings (`=` or `IN`).
-    OneOf(Vec<Exact>),
+    OneOf(Vec<ExactString>),
     /// The field matches this pattern (`LIKE`).
     Like(Box<Like>),
 }
 
 /// A string for an exact comparison, with a searcher for its encoded form in a batch's payload.
 #[derive(Debug, Clone)]
-pub(crate) struct Exact {
+pub(crate) struct ExactString {
     text: Vec<u8>,
     encoded: Finder<'static>,
 }
 
-impl Exact {
+impl ExactString {
     pub(crate) fn new(field: &Field, text: &str) -> Self {
         let mut written = Vec::new();
         let mut put = |text: &str| {

@@ -5,20 +5,20 @@ use klamm_records::{BatchError, BatchHeader, Record, RecordFault, RecordIter, re
 use crate::{Picked, condition::Condition};
 
 /// The preliminary byte search of a payload is skipped if it would scan more than this many bytes.
-const SEARCH_BYTES_MAX: usize = 16 << 20;
+const PRESCAN_BYTES_MAX: usize = 16 << 20;
 
 /// An iterator over the records of a batch, each with its size. It is empty if a search of the payload rules out any match.
-pub(crate) struct Candidates<'a> {
+pub(crate) struct CandidateRecords<'a> {
     records: RecordIter<'a>,
     index: u32,
     last_delta: i32,
     delta_max: i32,
 }
 
-impl<'a> Candidates<'a> {
+impl<'a> CandidateRecords<'a> {
     pub(crate) fn new(condition: &Condition, header: &BatchHeader, plain: &'a [u8]) -> Self {
-        let is_searched = plain.len().saturating_mul(condition.searches()) <= SEARCH_BYTES_MAX;
-        let records = match header.record_count > 0 && (!is_searched || condition.may_hold_in(plain)) {
+        let is_searched = plain.len().saturating_mul(condition.payload_scan_count()) <= PRESCAN_BYTES_MAX;
+        let records = match header.record_count > 0 && (!is_searched || condition.may_match_payload(plain)) {
             true => RecordIter::new(plain, header.record_count),
             false => RecordIter::new(&[], 0),
         };
@@ -26,7 +26,7 @@ impl<'a> Candidates<'a> {
     }
 }
 
-impl<'a> Iterator for Candidates<'a> {
+impl<'a> Iterator for CandidateRecords<'a> {
     type Item = Result<(Record<'a>, usize), BatchError>;
 
     #[inline]

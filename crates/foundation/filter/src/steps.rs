@@ -16,22 +16,22 @@ use crate::{
     condition::{Condition, compare},
     field::Field,
     predicate::Predicate,
-    records::{Candidates, retain_matching},
+    records::{CandidateRecords, retain_matching},
 };
 
 /// The total number of bytes that the comparisons of one step read. `like` needs some tens of milliseconds for them at worst.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 
 /// The incremental filtering of one batch, created by [`crate::Filter::pick_in_steps`].
-pub struct Picking<'a>(Pin<Box<dyn Future<Output = Result<Picked, BatchError>> + Send + 'a>>);
+pub struct IncrementalFilter<'a>(Pin<Box<dyn Future<Output = Result<Picked, BatchError>> + Send + 'a>>);
 
 /// Counts the work of the current step.
-struct Budget {
+struct StepBudget {
     step_bytes: usize,
     spent_bytes: usize,
 }
 
-impl<'a> Picking<'a> {
+impl<'a> IncrementalFilter<'a> {
     pub(crate) fn new(
         condition: &'a Condition,
         (header, plain): (&'a BatchHeader, &'a [u8]),
@@ -40,9 +40,9 @@ impl<'a> Picking<'a> {
         step_bytes: usize,
     ) -> Self {
         Self(Box::pin(async move {
-            let (comparisons, mut wanted) = (condition.comparisons(), Vec::new());
-            let mut budget = Budget { step_bytes, spent_bytes: 0 };
-            for candidate in Candidates::new(condition, header, plain) {
+            let (comparisons, mut wanted) = (condition.comparison_count(), Vec::new());
+            let mut budget = StepBudget { step_bytes, spent_bytes: 0 };
+            for candidate in CandidateRecords::new(condition, header, plain) {
                 let (record, bytes) = candidate?;
                 let cost = bytes.saturating_mul(comparisons);
                 let holds = if record.offset(header) < from {
@@ -51,7 +51,7 @@ impl<'a> Picking<'a> {
                     budget.spend(cost).await;
                     condition.holds(&record)
                 } else {
-                    holds_in_steps(condition, &record, bytes, &mut budget).await
+                    evaluate_in_steps(condition, &record, bytes, &mut budget).await
                 };
                 if whole_batches && holds == Some(true) {
                     return Ok(Picked::All);
@@ -71,7 +71,7 @@ impl<'a> Picking<'a> {
     }
 }
 
-impl Budget {
+impl StepBudget {
     /// Charges `bytes` of upcoming work to the budget. If the current step's budget is used up, the future first yields, which ends the
     /// step.
     #[inline]
@@ -84,11 +84,11 @@ impl Budget {
 
 /// Evaluates the condition for one large record over several steps. Each round evaluates it with the comparison results known so far, to
 /// find the next comparison that is needed.
-async fn holds_in_steps(
+async fn evaluate_in_steps(
     condition: &Condition,
     record: &Record<'_>,
     record_bytes: usize,
-    budget: &mut Budget,
+    budget: &mut StepBudget,
 ) -> Option<bool> {
     let mut results = Vec::new();
     loop {
@@ -110,7 +110,7 @@ async fn compare_in_steps(
     field: &Field,
     predicate: &Predicate,
     record: &Record<'_>,
-    budget: &mut Budget,
+    budget: &mut StepBudget,
 ) -> Option<bool> {
     let Predicate::Like(like) = predicate else { return compare(field, predicate, record) };
     let mut result = None;

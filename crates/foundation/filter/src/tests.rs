@@ -38,7 +38,7 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     assert_eq!(filter.is_in(&header, &plain, 0), Ok(all != Picked::Nothing));
     for step_bytes in [1, 20, steps::STEP_BYTES] {
         let in_steps =
-            |whole| finish(Picking::new(&filter.condition, (&header, &plain), 0, whole, step_bytes)).0;
+            |whole| finish(IncrementalFilter::new(&filter.condition, (&header, &plain), 0, whole, step_bytes)).0;
         assert_eq!(in_steps(false), all, "{text}");
         assert_eq!(
             in_steps(true),
@@ -54,7 +54,7 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
 }
 
 /// Runs all steps, and returns the result and the number of steps.
-fn finish(mut picking: Picking<'_>) -> (Picked, usize) {
+fn finish(mut picking: IncrementalFilter<'_>) -> (Picked, usize) {
     (1..).find_map(|steps| Some((picking.step()?.unwrap(), steps))).unwrap()
 }
 
@@ -68,7 +68,7 @@ fn steps_end_inside_a_record_and_between_records() {
         records.push((None, Some(b"a-b"), vec![]));
         let bytes = batch(Codec::None, &records);
         let (header, plain) = (*single(&bytes).unwrap().header(), &bytes[HEAD_BYTES..]);
-        let (picked, steps) = finish(Picking::new(&filter.condition, (&header, plain), 0, false, 1000));
+        let (picked, steps) = finish(IncrementalFilter::new(&filter.condition, (&header, plain), 0, false, 1000));
         assert_eq!(picked, filter.pick(&header, plain, 0).unwrap());
         assert!(matches!(picked, Picked::Some(_)) && steps > 80, "{steps}");
     }

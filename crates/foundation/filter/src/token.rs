@@ -15,17 +15,17 @@ use crate::FilterError;
 /// The maximum number of tokens in a condition. It bounds the work for each record.
 const TOKENS_MAX: usize = 200;
 
-type Lexed<T> = Result<T, EmptyError>;
+type LexResult<T> = Result<T, EmptyError>;
 
 /// A token, with the slice of the condition that it was read from.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Token<'a> {
-    pub(crate) kind: Kind,
+    pub(crate) kind: TokenKind,
     pub(crate) source: &'a str,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum TokenKind {
     /// A keyword or an unquoted identifier.
     Word,
     /// An identifier in double quotes or backticks.
@@ -50,21 +50,21 @@ impl Token<'_> {
     /// The text that the token stands for: without quotes, and without the suffix of a number.
     pub(crate) fn value(&self) -> String {
         match self.kind {
-            Kind::String | Kind::QuotedIdentifier => {
+            TokenKind::String | TokenKind::QuotedIdentifier => {
                 let quote = &self.source[..1];
                 self.source[1..self.source.len() - 1].replace(&quote.repeat(2), quote)
             }
-            Kind::Number => self.source.trim_end_matches('L').to_owned(),
+            TokenKind::Number => self.source.trim_end_matches('L').to_owned(),
             _ => self.source.to_owned(),
         }
     }
 }
 
-/// Splits a condition into tokens. The last token is always [`Kind::End`].
+/// Splits a condition into tokens. The last token is always [`TokenKind::End`].
 pub(crate) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, FilterError> {
     let mut tokens = Vec::new();
     push_tokens(text, text, true, &mut tokens)?;
-    tokens.push(Token { kind: Kind::End, source: &text[text.len()..] });
+    tokens.push(Token { kind: TokenKind::End, source: &text[text.len()..] });
     Ok(tokens)
 }
 
@@ -104,8 +104,8 @@ fn push_tokens<'a>(
 }
 
 /// Reads a `/* ... */`, in which comments nest, and returns its body.
-fn block_comment<'a>(input: &mut &'a str) -> Lexed<&'a str> {
-    let nested = |input: &mut &'a str| -> Lexed<()> {
+fn block_comment<'a>(input: &mut &'a str) -> LexResult<&'a str> {
+    let nested = |input: &mut &'a str| -> LexResult<()> {
         let mut depth = 1;
         while depth > 0 {
             depth += alt(("/*".value(1), "*/".value(-1), any.value(0))).parse_next(input)?;
@@ -115,27 +115,27 @@ fn block_comment<'a>(input: &mut &'a str) -> Lexed<&'a str> {
     preceded("/*", nested.take()).map(|body: &str| &body[..body.len() - "*/".len()]).parse_next(input)
 }
 
-fn token(input: &mut &str) -> Lexed<Kind> {
+fn token(input: &mut &str) -> LexResult<TokenKind> {
     match input.chars().next() {
-        Some('\'') => quoted('\'', input).map(|()| Kind::String),
-        Some(quote @ ('"' | '`')) => quoted(quote, input).map(|()| Kind::QuotedIdentifier),
+        Some('\'') => quoted('\'', input).map(|()| TokenKind::String),
+        Some(quote @ ('"' | '`')) => quoted(quote, input).map(|()| TokenKind::QuotedIdentifier),
         _ => alt((
-            word.value(Kind::Word),
-            number.value(Kind::Number),
-            placeholder.value(Kind::Placeholder),
-            alt(("==", "<>", "!=", "<=", ">=", any.take())).value(Kind::Symbol),
+            word.value(TokenKind::Word),
+            number.value(TokenKind::Number),
+            placeholder.value(TokenKind::Placeholder),
+            alt(("==", "<>", "!=", "<=", ">=", any.take())).value(TokenKind::Symbol),
         ))
         .parse_next(input),
     }
 }
 
 /// Reads quoted text. A doubled quote stands for one; a backslash is an ordinary character.
-fn quoted(quote: char, input: &mut &str) -> Lexed<()> {
+fn quoted(quote: char, input: &mut &str) -> LexResult<()> {
     let body = repeat::<_, _, (), _, _>(0.., alt((take_till(1.., quote).void(), (quote, quote).void())));
     delimited(quote, body, quote).parse_next(input)
 }
 
-fn word(input: &mut &str) -> Lexed<()> {
+fn word(input: &mut &str) -> LexResult<()> {
     // `#`, `@` and `@@` take the next character into the word, unless other dialects read the two as an operator.
     let start = alt((
         one_of(|c: char| c.is_alphabetic() || c == '_'),
@@ -148,14 +148,14 @@ fn word(input: &mut &str) -> Lexed<()> {
 }
 
 /// Reads `1`, `1.`, `1.5` or `.5`, with an optional exponent and an optional suffix `L`.
-fn number(input: &mut &str) -> Lexed<()> {
+fn number(input: &mut &str) -> LexResult<()> {
     let digits = || take_while(1.., '0'..='9');
     let mantissa = alt(((digits(), opt(('.', opt(digits())))).void(), ('.', digits()).void()));
     let exponent = (one_of(['e', 'E']), opt(one_of(['+', '-'])), digits());
     (mantissa, opt(exponent), opt('L')).void().parse_next(input)
 }
 
-fn placeholder(input: &mut &str) -> Lexed<()> {
+fn placeholder(input: &mut &str) -> LexResult<()> {
     let named = ('$', take_while(0.., |c: char| c.is_alphanumeric() || c == '_'));
     let numbered = ('?', take_while(0.., char::is_numeric));
     alt((named, numbered)).void().parse_next(input)

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use url::{Position, Url};
 
 use crate::{
-    body::Body, connection::Connection, error::Error, pool::Pool, proxy::Proxies,
+    body::Body, connection::Connection, error::Error, pool::Pool, proxy::ProxySettings,
     retry_after::requested_delay,
 };
 
@@ -24,8 +24,8 @@ const RETRY_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(50), D
 pub struct Options {
     /// The trusted roots and the client certificate. `None`, the default, loads the system's roots at the first `https` request.
     pub tls: Option<Connector>,
-    /// The proxies. The default is none; [`Proxies::from_env`] reads them from the environment.
-    pub proxies: Proxies,
+    /// The proxies. The default is none; [`ProxySettings::from_env`] reads them from the environment.
+    pub proxies: ProxySettings,
     /// The limit for a whole call: connecting, retries, redirects and reading the body. With `None`, the default, the caller ends a
     /// call by dropping its future.
     pub timeout: Option<Duration>,
@@ -44,7 +44,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             tls: None,
-            proxies: Proxies::default(),
+            proxies: ProxySettings::default(),
             timeout: None,
             connect_timeout: None,
             retry_window: Duration::from_secs(10),
@@ -67,7 +67,7 @@ pub struct Client {
 
 /// Whether a request may be sent more than once.
 #[derive(Clone, Copy)]
-enum Retry {
+enum RetryPolicy {
     /// The request is sent once. It gets a new connection, because the server may be closing an idle one.
     Never,
     /// A retry must begin before this monotonic time.
@@ -87,7 +87,7 @@ impl Client {
     /// If no complete response arrives within the limits of time and size.
     #[klamm_env::boxed]
     pub async fn send(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        within(self.options.timeout, self.fetch(server, &request, self.retry_from_now())).await
+        with_timeout(self.options.timeout, self.fetch(server, &request, self.retry_policy_from_now())).await
     }
 
     /// As [`Self::send`], for a request that must not be repeated. It uses a new connection, and never retries.
@@ -96,7 +96,7 @@ impl Client {
     /// As [`Self::send`].
     #[klamm_env::boxed]
     pub async fn send_once(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Bytes>, Error> {
-        within(self.options.timeout, self.fetch(server, &request, Retry::Never)).await
+        with_timeout(self.options.timeout, self.fetch(server, &request, RetryPolicy::Never)).await
     }
 
     /// As [`Self::send`], but it returns when the head of the response has arrived. The timeout does not apply to the body, and the
@@ -106,8 +106,8 @@ impl Client {
     /// If no response begins within the timeout.
     #[klamm_env::boxed]
     pub async fn stream(&self, server: &Url, request: Request<Bytes>) -> Result<Response<Body>, Error> {
-        let exchange = self.exchange(server, &request, self.retry_from_now());
-        within(self.options.timeout, exchange).await.map(|(response, _)| response)
+        let exchange = self.send_with_retries(server, &request, self.retry_policy_from_now());
+        with_timeout(self.options.timeout, exchange).await.map(|(response, _)| response)
     }
 
     /// Downloads a public document, with `accept` as the `Accept` header. It follows redirects, but not from `https` to `http`.
@@ -116,7 +116,7 @@ impl Client {
     /// As [`Self::send`], and if the final status is not a success.
     #[klamm_env::boxed]
     pub async fn get(&self, url: &Url, accept: &str) -> Result<Bytes, Error> {
-        within(self.options.timeout, self.follow_redirects(url.clone(), accept)).await
+        with_timeout(self.options.timeout, self.follow_redirects(url.clone(), accept)).await
     }
 
     /// The delay that a 429 or 503 response requests. The client has already retried as far as it could, so a caller with its own
@@ -125,13 +125,13 @@ impl Client {
         requested_delay(response.status(), response.headers(), self.env.clock.wall_ms())
     }
 
-    fn retry_from_now(&self) -> Retry {
+    fn retry_policy_from_now(&self) -> RetryPolicy {
         let window = self.options.retry_window.min(self.options.timeout.unwrap_or(Duration::MAX));
-        Retry::Until(self.env.clock.monotonic().saturating_add(window))
+        RetryPolicy::Until(self.env.clock.monotonic().saturating_add(window))
     }
 
     async fn follow_redirects(&self, mut url: Url, accept: &str) -> Result<Bytes, Error> {
-        let retry = self.retry_from_now();
+        let retry = self.retry_policy_from_now();
         for _ in 0..=REDIRECTS_MAX {
             let request = Request::get(&url[Position::BeforePath..Position::AfterQuery])
                 .header(header::ACCEPT, accept)
@@ -158,9 +158,9 @@ impl Client {
         &self,
         server: &Url,
         request: &Request<Bytes>,
-        retry: Retry,
+        retry: RetryPolicy,
     ) -> Result<Response<Bytes>, Error> {
-        let (response, connection) = self.exchange(server, request, retry).await?;
+        let (response, connection) = self.send_with_retries(server, request, retry).await?;
         let (head, body) = response.into_parts();
         let body = body.read_to_end().await?;
         self.pool.put(server, connection, self.env.clock.monotonic());
@@ -169,11 +169,11 @@ impl Client {
 
     /// Sends the request until a response is final, and returns that response with its connection.
     #[klamm_env::boxed]
-    async fn exchange(
+    async fn send_with_retries(
         &self,
         server: &Url,
         request: &Request<Bytes>,
-        retry: Retry,
+        retry: RetryPolicy,
     ) -> Result<(Response<Body>, Connection), Error> {
         let mut attempts = 0;
         loop {
@@ -190,23 +190,23 @@ impl Client {
     }
 
     /// The delay before the next attempt, or `None` if the response is final.
-    fn retry_delay(&self, response: &Response<Body>, attempts: u32, retry: Retry) -> Option<Duration> {
-        let Retry::Until(deadline) = retry else { return None };
+    fn retry_delay(&self, response: &Response<Body>, attempts: u32, retry: RetryPolicy) -> Option<Duration> {
+        let RetryPolicy::Until(deadline) = retry else { return None };
         let delay = self.retry_after(response)?.max(RETRY_BACKOFF.delay(attempts));
         let is_in_time = self.env.clock.monotonic().saturating_add(delay) < deadline;
         (attempts <= RETRIES_MAX && is_in_time).then_some(delay)
     }
 
     /// Takes an idle connection if the request may use one, and opens a new one otherwise.
-    async fn connection(&self, server: &Url, retry: Retry) -> Result<Connection, Error> {
-        if matches!(retry, Retry::Until(_))
+    async fn connection(&self, server: &Url, retry: RetryPolicy) -> Result<Connection, Error> {
+        if matches!(retry, RetryPolicy::Until(_))
             && let Some(connection) = self.pool.take(server, self.env.clock.monotonic())
         {
             return Ok(connection);
         }
         let tls = if server.scheme() == "https" { Some(self.tls()?) } else { None };
         let proxy = self.options.proxies.select(server);
-        within(self.options.connect_timeout, Box::pin(Connection::open(&*self.env.net, server, proxy, tls)))
+        with_timeout(self.options.connect_timeout, Box::pin(Connection::open(&*self.env.net, server, proxy, tls)))
             .await
     }
 
@@ -219,7 +219,7 @@ impl Client {
     }
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Option<Duration>,
     work: impl Future<Output = Result<T, Error>>,
 ) -> Result<T, Error> {

@@ -18,7 +18,7 @@ use crate::{error::Error, proxy::Proxy};
 
 const USER_AGENT: &str = concat!("klamm/", env!("CARGO_PKG_VERSION"));
 
-type Stream = Box<dyn klamm_env::Connection>;
+type BoxedConnection = Box<dyn klamm_env::Connection>;
 
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
@@ -37,7 +37,7 @@ impl Connection {
         let host = server.host_str().unwrap_or_default();
         let address = format!("{host}:{}", server.port_or_known_default().unwrap_or_default());
         let mut stream = match &proxy {
-            Some(proxy) => net.connect(&proxy.address).await.map_err(|cause| proxy_failed(proxy, cause))?,
+            Some(proxy) => net.connect(&proxy.address).await.map_err(|cause| proxy_connect_error(proxy, cause))?,
             None => net.connect(&address).await.map_err(Error::Connect)?,
         };
         if let Some(tls) = tls {
@@ -62,7 +62,7 @@ impl Connection {
         server: &Url,
         request: Request<Bytes>,
     ) -> Result<Response<Incoming>, Error> {
-        let request = self.address_to(server, request)?;
+        let request = self.add_standard_headers(server, request)?;
         self.sender.ready().await?;
         let response = self.sender.send_request(request).await?;
         match &self.forwarding_proxy {
@@ -74,7 +74,7 @@ impl Connection {
     }
 
     /// Adds the standard headers. For a forwarding proxy, it also makes the target absolute and adds the proxy's credentials.
-    fn address_to(&self, server: &Url, mut request: Request<Bytes>) -> http::Result<Request<Full<Bytes>>> {
+    fn add_standard_headers(&self, server: &Url, mut request: Request<Bytes>) -> http::Result<Request<Full<Bytes>>> {
         let authority = &server[Position::BeforeHost..Position::AfterPort];
         request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority)?);
         request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
@@ -90,14 +90,14 @@ impl Connection {
 }
 
 /// Asks the proxy at the other end of `stream` for a tunnel to `address`, and returns the stream once the tunnel is open.
-async fn open_tunnel(stream: Stream, proxy: &Proxy, address: &str) -> Result<Stream, Error> {
+async fn open_tunnel(stream: BoxedConnection, proxy: &Proxy, address: &str) -> Result<BoxedConnection, Error> {
     let mut request =
         Request::connect(address).header(header::HOST, address).header(header::USER_AGENT, USER_AGENT);
     if let Some(authorization) = &proxy.authorization {
         request = request.header(header::PROXY_AUTHORIZATION, authorization.clone());
     }
     let request = request.body(Full::<Bytes>::default())?;
-    let broken = |error: hyper::Error| proxy_failed(proxy, io::Error::other(error));
+    let broken = |error: hyper::Error| proxy_connect_error(proxy, io::Error::other(error));
     let (mut sender, driver) =
         http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)).await.map_err(broken)?;
     let accepted = async {
@@ -112,6 +112,6 @@ async fn open_tunnel(stream: Stream, proxy: &Proxy, address: &str) -> Result<Str
     Ok(parts.io.into_inner())
 }
 
-fn proxy_failed(proxy: &Proxy, cause: io::Error) -> Error {
+fn proxy_connect_error(proxy: &Proxy, cause: io::Error) -> Error {
     Error::ProxyConnect { proxy: proxy.address.clone(), cause }
 }

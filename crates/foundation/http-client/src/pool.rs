@@ -10,7 +10,7 @@ use crate::connection::Connection;
 /// The maximum idle time of a reused connection. Firewalls drop idle connections silently, so older ones are discarded.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Idle {
+struct IdleConnection {
     origin: Origin,
     connection: Connection,
     /// The monotonic time of the connection's last use.
@@ -19,7 +19,7 @@ struct Idle {
 
 pub(crate) struct Pool {
     capacity: usize,
-    idle: Mutex<Vec<Idle>>,
+    idle: Mutex<Vec<IdleConnection>>,
 }
 
 impl Pool {
@@ -40,7 +40,7 @@ impl Pool {
     pub(crate) fn put(&self, server: &Url, connection: Connection, now: Duration) {
         let mut idle = self.idle.lock();
         if idle.len() < self.capacity {
-            idle.push(Idle { origin: server.origin(), connection, since: now });
+            idle.push(IdleConnection { origin: server.origin(), connection, since: now });
         }
     }
 }

@@ -10,7 +10,7 @@ use url::{Host, Url};
 ///
 /// It does not implement `Debug`, because the URLs may contain passwords.
 #[derive(Clone, Default)]
-pub struct Proxies {
+pub struct ProxySettings {
     /// The proxy for `http` servers, as `http://[user:password@]host:port`; empty for none.
     pub http: String,
     /// The proxy that opens CONNECT tunnels to `https` servers, in the same form.
@@ -27,7 +27,7 @@ pub(crate) struct Proxy {
     pub(crate) authorization: Option<HeaderValue>,
 }
 
-impl Proxies {
+impl ProxySettings {
     /// Reads `HTTP_PROXY`, `HTTPS_PROXY` and `NO_PROXY`. The names in lower case take precedence.
     pub fn from_env() -> Self {
         let variable = |names: [&str; 2]| {
@@ -45,7 +45,7 @@ impl Proxies {
     pub(crate) fn select(&self, server: &Url) -> Option<Proxy> {
         let is_https = server.scheme() == "https";
         let setting = if is_https { self.https.trim() } else { self.http.trim() };
-        if setting.is_empty() || is_local(server) || self.is_exempt(server) {
+        if setting.is_empty() || is_local(server) || self.bypasses_proxy(server) {
             return None;
         }
         let proxy = Proxy::parse(setting);
@@ -58,7 +58,7 @@ impl Proxies {
         proxy
     }
 
-    fn is_exempt(&self, server: &Url) -> bool {
+    fn bypasses_proxy(&self, server: &Url) -> bool {
         // The matcher applies `*` to names only, not to addresses.
         if self.no_proxy.split(',').any(|entry| entry.trim() == "*") {
             return true;
@@ -101,13 +101,13 @@ fn is_local(server: &Url) -> bool {
 mod tests {
     use super::*;
 
-    fn selected(proxies: &Proxies, url: &str) -> Option<String> {
+    fn selected(proxies: &ProxySettings, url: &str) -> Option<String> {
         proxies.select(&Url::parse(url).unwrap()).map(|proxy| proxy.address)
     }
 
     #[test]
     fn selects_by_scheme_and_exceptions() {
-        let proxies = Proxies {
+        let proxies = ProxySettings {
             http: "plain.test".to_owned(),
             https: "http://ann:secret@tunnel.test:3128/".to_owned(),
             no_proxy: "internal.test, 192.0.2.0/24".to_owned(),
@@ -126,13 +126,13 @@ mod tests {
         ] {
             assert_eq!(selected(&proxies, &format!("https://{host}:8443")), None, "{host}");
         }
-        assert_eq!(selected(&Proxies { no_proxy: "*".to_owned(), ..proxies }, "http://192.0.2.7"), None);
+        assert_eq!(selected(&ProxySettings { no_proxy: "*".to_owned(), ..proxies }, "http://192.0.2.7"), None);
     }
 
     #[test]
     fn ignores_unsupported_proxies() {
         for https in ["socks5://proxy.test:1080", "https://proxy.test", "not a URL"] {
-            let proxies = Proxies { https: https.to_owned(), ..Proxies::default() };
+            let proxies = ProxySettings { https: https.to_owned(), ..ProxySettings::default() };
             assert_eq!(selected(&proxies, "https://a.test"), None, "{https}");
         }
     }

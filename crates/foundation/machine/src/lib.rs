@@ -7,7 +7,7 @@ mod payload;
 use bytes::Bytes;
 use klamm_model::{Epoch, Slot};
 
-pub use payload::{Corrupt, Mark, PayloadReader, PayloadWriter, SHARED_BYTES_MIN};
+pub use payload::{Corrupt, WritePosition, PayloadReader, PayloadWriter, SHARED_BYTES_MIN};
 
 /// The epoch and the time at which a state machine decides a command. The machine has no other access to either.
 #[derive(Debug, Clone, Copy)]
@@ -49,7 +49,7 @@ impl<R, P> Decision<R, P> {
 
     /// Creates a decision that changes nothing, but whose reply must not be based on stale state. The shard releases the reply only after
     /// it has proved that it is still the owner.
-    pub fn proven(reply: P) -> Self {
+    pub fn reply_after_ownership_proof(reply: P) -> Self {
         Self { needs_ownership_proof: true, ..Self::reply(reply) }
     }
 
@@ -83,7 +83,7 @@ pub trait Record: Send + Sync + Sized + 'static {
 
 /// A special result of [`Machine::space_bytes`] for a command whose record size depends on the state. The shard then measures the encoded
 /// record.
-pub const SPACE_AS_ENCODED: u64 = u64::MAX;
+pub const SPACE_BYTES_FROM_ENCODING: u64 = u64::MAX;
 
 /// A key and its value in a snapshot.
 pub type SnapshotPair = (Bytes, Bytes);

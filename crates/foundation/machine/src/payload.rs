@@ -2,7 +2,7 @@
 //! the large frame that it arrived in. The reader returns slices of the entry's bytes.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::NEWER;
+use klamm_model::NEWER_RELEASE_PHRASE;
 
 /// Byte strings of at least this size are shared, smaller ones are copied.
 pub const SHARED_BYTES_MIN: usize = 2048;
@@ -14,7 +14,7 @@ pub enum Corrupt {
     #[error("corrupt record: {0}")]
     Malformed(&'static str),
     /// A tag, key or version is unknown. Bytes are decoded after their checksum was verified, so a later release wrote them.
-    #[error("{newer}: {0}; use a newer release", newer = NEWER)]
+    #[error("{newer}: {0}; use a newer release", newer = NEWER_RELEASE_PHRASE)]
     Unknown(&'static str),
     /// A key-value pair of a snapshot refers to something that no earlier pair defined.
     #[error("corrupt record: {0}")]
@@ -113,12 +113,12 @@ impl PayloadWriter {
     }
 
     /// Returns the current write position, for [`Self::rewind`] and [`Self::unshare_since`].
-    pub fn mark(&self) -> Mark {
-        Mark { pieces: self.pieces.len(), pieces_bytes: self.pieces_bytes, arena: self.arena.len() }
+    pub fn mark(&self) -> WritePosition {
+        WritePosition { pieces: self.pieces.len(), pieces_bytes: self.pieces_bytes, arena: self.arena.len() }
     }
 
     /// Discards everything that was written after `mark`.
-    pub fn rewind(&mut self, mark: Mark) {
+    pub fn rewind(&mut self, mark: WritePosition) {
         if let Some(piece) = self.pieces.get(mark.pieces) {
             // The arena's contents at the time of the mark are now the start of the first piece that was split off after it.
             self.arena = BytesMut::from(&piece[..mark.arena]);
@@ -130,7 +130,7 @@ impl PayloadWriter {
     }
 
     /// Replaces the shared pieces after `mark` with copies, so that they no longer pin their source buffers.
-    pub fn unshare_since(&mut self, mark: Mark) {
+    pub fn unshare_since(&mut self, mark: WritePosition) {
         for piece in self.pieces[mark.pieces..].iter_mut().filter(|piece| piece.len() >= SHARED_BYTES_MIN) {
             *piece = Bytes::copy_from_slice(piece);
         }
@@ -152,7 +152,7 @@ impl PayloadWriter {
 
 /// A saved write position of a `PayloadWriter`.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Mark {
+pub struct WritePosition {
     pieces: usize,
     pieces_bytes: usize,
     arena: usize,

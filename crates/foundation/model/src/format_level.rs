@@ -3,7 +3,7 @@
 use std::fmt;
 
 /// The phrase in every message about data that only a later release can read. Such data is intact, so nothing may repair or delete it.
-pub const NEWER: &str = "written by a newer Klamm";
+pub const NEWER_RELEASE_PHRASE: &str = "written by a newer Klamm";
 
 /// A format level. A cluster's level only rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

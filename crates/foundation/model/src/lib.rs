@@ -7,7 +7,7 @@ mod name;
 mod planted;
 mod replica;
 
-pub use format_level::{FormatLevel, LevelTooLow, NEWER};
+pub use format_level::{FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
 pub use name::{InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName};
 pub use planted::{

@@ -171,7 +171,7 @@ async fn check_advertised(env: &Env, address: &str) -> Finding {
 }
 
 fn check_open_files(fit: &Fit) -> Finding {
-    let limit = klamm_env::raise_open_files();
+    let limit = klamm_env::raise_open_files_limit();
     let (severity, message) = match (fit, limit) {
         (Fit::Short(reason), _) => (Severity::Bad, reason.clone()),
         (_, Some(limit)) if limit < OPEN_FILES_MIN => (

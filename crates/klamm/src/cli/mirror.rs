@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, InvalidName, Mirrors, Verification, check_name};
+use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name};
 use serde_json::{Value, json};
 
 use self::{progress::Progress, report::printable};
@@ -119,7 +119,7 @@ fn name(text: &str) -> Result<String, InvalidName> {
 /// Runs `klamm mirror`.
 pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(), CliError> {
     let (env, list) = (Env::os(), OutputArgs { output: args.output });
-    let mirrors = Mirrors::of(&remote.client().await?);
+    let mirrors = MirrorClient::of(&remote.client().await?);
     let name = args.name.as_deref().unwrap_or(DEFAULT_NAME);
     match args.command {
         MirrorCommand::Start { settings, dry_run } => {
@@ -175,7 +175,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
 /// Starts a comparison of the mirror with its source, and polls until it finishes. Restarts it if the controller changes.
 async fn verify(
     env: &Env,
-    mirrors: &Mirrors,
+    mirrors: &MirrorClient,
     name: &str,
     topics: &[String],
 ) -> Result<Verification, CliError> {

@@ -93,7 +93,7 @@ impl ServeArgs {
     /// Loads the configuration with this process's environment, raises the limit of open files, and fits the configuration to that limit.
     pub(super) async fn configure(&self, disk: &dyn Disk) -> Result<(Config, Fit), ConfigError> {
         let mut config = self.load(disk, std::env::vars_os()).await?;
-        let limit = klamm_env::raise_open_files();
+        let limit = klamm_env::raise_open_files_limit();
         let fit = limit.map_or(Fit::Enough, |limit| config.fit_open_files(limit));
         Ok((config, fit))
     }

@@ -6,7 +6,7 @@
 use std::{fmt, ops::RangeInclusive};
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER, ShardId};
+use klamm_model::{BrokerId, FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE, ShardId};
 
 use crate::{Cluster, ClusterRecord, Registration, Reply, topic_config::Configs};
 
@@ -64,7 +64,7 @@ impl fmt::Display for UnsupportedLevel {
         match level > max {
             true => write!(
                 f,
-                "{NEWER}: the cluster is at format level {level}, and this broker supports up to {max}; use a newer release, and \
+                "{NEWER_RELEASE_PHRASE}: the cluster is at format level {level}, and this broker supports up to {max}; use a newer release, and \
                  no lower klamm.format.level.max"
             ),
             false => write!(

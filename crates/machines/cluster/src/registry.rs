@@ -32,7 +32,7 @@ impl Cluster {
         match change {
             Some(change) => Decision::record(ClusterRecord::Registry(change), reply),
             // The reply needs proof of ownership: a controller that has been replaced could return a version that has since been deleted.
-            None => Decision::proven(reply),
+            None => Decision::reply_after_ownership_proof(reply),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{
-    Corrupt, DecideContext, Decision, Machine, ReplayContext, SPACE_AS_ENCODED, SnapshotPair, SpaceError,
+    Corrupt, DecideContext, Decision, Machine, ReplayContext, SPACE_BYTES_FROM_ENCODING, SnapshotPair, SpaceError,
 };
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
@@ -294,9 +294,9 @@ impl Machine for Groups {
                 let offset = |offset: &NewOffset| 80 + offset.topic.as_str().len() + offset.metadata.len();
                 Some(512 + (group.as_str().len() + offsets.iter().map(offset).sum::<usize>()) as u64)
             }
-            Request::Consumer(request) => (!request.operation.only_removes()).then_some(SPACE_AS_ENCODED),
-            Request::Share(request) => (!request.operation.only_removes()).then_some(SPACE_AS_ENCODED),
-            Request::Deliver(_) => Some(SPACE_AS_ENCODED),
+            Request::Consumer(request) => (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING),
+            Request::Share(request) => (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING),
+            Request::Deliver(_) => Some(SPACE_BYTES_FROM_ENCODING),
             // Ending a transaction and deleting state must be possible on a full disk.
             Request::EndTransaction { .. }
             | Request::DeleteOffsets { .. }

@@ -103,12 +103,12 @@ impl Partitions {
             }
             Some(_) => {}
             None if producer_state.is_some_and(|producer_state| producer_state.epoch > producer_epoch) => {
-                return Decision::proven(Reply::Ended(Err(EndError::StaleEpoch)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndError::StaleEpoch)));
             }
             None if producer_state
                 .is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) =>
             {
-                return Decision::proven(Reply::Ended(Err(EndError::StaleCoordinator)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndError::StaleCoordinator)));
             }
             None => {}
         }

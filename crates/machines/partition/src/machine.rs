@@ -84,7 +84,7 @@ impl Partitions {
             match Producer::check_sequence(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
                 // A sequence error is fatal for the client, so an owner with stale state must not report it.
                 Err(error) => {
-                    return Decision::proven(Reply::Produced(Err(ProduceError::Sequence(error))));
+                    return Decision::reply_after_ownership_proof(Reply::Produced(Err(ProduceError::Sequence(error))));
                 }
                 Ok(SequenceOutcome::Duplicate(first)) => {
                     return Decision::reply(success(
@@ -96,7 +96,7 @@ impl Partitions {
                 Ok(SequenceOutcome::Append) => {}
             }
             if let Err(error) = partition.check_transaction(header.producer_id, produce.transaction) {
-                return Decision::proven(Reply::Produced(Err(error)));
+                return Decision::reply_after_ownership_proof(Reply::Produced(Err(error)));
             }
         }
         let base_offset = partition.next_offset;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_machine::{Machine, Mark, PayloadWriter, Record};
+use klamm_machine::{Machine, WritePosition, PayloadWriter, Record};
 use klamm_store::Key;
 use tokio::sync::oneshot;
 
@@ -89,7 +89,7 @@ pub(crate) struct DraftEntry<M: Machine> {
     payload: PayloadWriter,
     records: Vec<(M::Record, usize)>,
     /// The position in the payload where the current request's records start.
-    request: Mark,
+    request: WritePosition,
     /// True if the entry must be appended even without records, because a reply needs proof that this broker still owns the shard.
     pub(crate) proves_ownership: bool,
 }
@@ -97,7 +97,7 @@ pub(crate) struct DraftEntry<M: Machine> {
 impl<M: Machine> DraftEntry<M> {
     pub(crate) fn with_capacity(bytes: usize) -> Self {
         let payload = PayloadWriter::with_capacity(bytes);
-        Self { payload, records: Vec::new(), request: Mark::default(), proves_ownership: false }
+        Self { payload, records: Vec::new(), request: WritePosition::default(), proves_ownership: false }
     }
 
     /// Marks the start of the next request's records.

@@ -1,11 +1,11 @@
 //! Limits the space that the records of one batch of requests may use on a nearly full disk.
 
-use klamm_machine::{PayloadWriter, Record, SPACE_AS_ENCODED};
+use klamm_machine::{PayloadWriter, Record, SPACE_BYTES_FROM_ENCODING};
 use klamm_store::{Segments, entry::HEADER_BYTES};
 
 /// Returns the bytes to reserve for a command before it is decided. A command of unknown size usually needs far less than the estimate.
 pub(crate) fn bytes_to_reserve(space: u64) -> u64 {
-    if space == SPACE_AS_ENCODED { 16 << 10 } else { space }
+    if space == SPACE_BYTES_FROM_ENCODING { 16 << 10 } else { space }
 }
 
 /// The disk space that one batch of requests may still use. It decreases as records are accepted.
@@ -43,7 +43,7 @@ impl SpaceBudget {
             "space_bytes is an upper bound of the record's size"
         );
         let (bytes, budget) = match space {
-            Some(SPACE_AS_ENCODED) => (encoded_bytes(record), self.ordinary),
+            Some(SPACE_BYTES_FROM_ENCODING) => (encoded_bytes(record), self.ordinary),
             Some(bytes) => (bytes, self.ordinary),
             None if self.with_reserve == u64::MAX => return true,
             None => (encoded_bytes(record), self.with_reserve),

@@ -13,7 +13,7 @@ type TransactionDecision = Decision<TransactionRecord, Reply>;
 
 /// Rejects a request. Most rejections are fatal for the client, so the shard must first prove that its owner was not replaced.
 fn refuse(error: TransactionError) -> TransactionDecision {
-    Decision::proven(Reply::Refused(error))
+    Decision::reply_after_ownership_proof(Reply::Refused(error))
 }
 
 impl Transaction {
@@ -59,7 +59,7 @@ impl Transaction {
                 let refused = Reply::Refused(TransactionError::ConcurrentTransactions);
                 Decision::record(self.abort(id, None), refused)
             }
-            _ if is_retry && self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
+            _ if is_retry && self.producer.can_write() => Decision::reply_after_ownership_proof(Reply::Producer(self.producer)),
             _ => {
                 match self.producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 }))
                 {
@@ -104,7 +104,7 @@ impl Transaction {
         }
         let is_open = self.stage == Stage::Ongoing;
         if is_open && self.participants.includes(&participants) {
-            return Decision::proven(Reply::Joined(self.number));
+            return Decision::reply_after_ownership_proof(Reply::Joined(self.number));
         }
         if is_open {
             participants.partitions.retain(|partition| !self.participants.partitions.contains(partition));
@@ -119,7 +119,7 @@ impl Transaction {
             Err(error) => refuse(error),
             Ok(()) if self.stage.awaits_markers() => refuse(TransactionError::ConcurrentTransactions),
             Ok(()) if self.stage == Stage::Ongoing && self.participants.includes(participants) => {
-                Decision::proven(Reply::Joined(self.number))
+                Decision::reply_after_ownership_proof(Reply::Joined(self.number))
             }
             Ok(()) => refuse(TransactionError::NotInTransaction),
         }
@@ -138,7 +138,7 @@ impl Transaction {
         }
         if self.is_end_retry(producer, raises_epoch) {
             return match new_producer_id {
-                _ if self.producer.can_write() => Decision::proven(Reply::Producer(self.producer)),
+                _ if self.producer.can_write() => Decision::reply_after_ownership_proof(Reply::Producer(self.producer)),
                 // The transaction timed out, and its abort exhausted the epochs.
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(new_producer_id) => {
@@ -155,7 +155,7 @@ impl Transaction {
         }
         // A retry by a client that keeps its epoch changes nothing.
         if !raises_epoch && self.stage != Stage::Ongoing {
-            return Decision::proven(Reply::Producer(self.producer));
+            return Decision::reply_after_ownership_proof(Reply::Producer(self.producer));
         }
         let next = match raises_epoch {
             false => Some(producer),

@@ -8,7 +8,7 @@ use std::{fmt, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_http_client::{Client, Error as HttpError, Method, Options, Proxies, Request, Response, header};
+use klamm_http_client::{Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, header};
 use klamm_tls::{Connector, Trust};
 use percent_encoding::percent_decode_str;
 use url::Url;
@@ -94,7 +94,7 @@ impl Endpoint {
         })?;
         let options = Options {
             tls,
-            proxies: Proxies::from_env(),
+            proxies: ProxySettings::from_env(),
             timeout: Some(REQUEST_TIMEOUT),
             connect_timeout: Some(CONNECT_TIMEOUT),
             retry_window: REQUEST_TIMEOUT,

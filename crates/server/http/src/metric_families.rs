@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use klamm_env::{Counted, LATENCY_BOUNDS_S};
+use klamm_env::{Counted, LATENCY_BUCKET_BOUNDS_S};
 use prometheus_client::{
     encoding::{DescriptorEncoder, EncodeLabelSet},
     metrics::MetricType,
@@ -53,7 +53,7 @@ where
 {
     let mut family = out.encode_descriptor(name, help, None, MetricType::Histogram)?;
     for (labels, times) in values {
-        let ends = LATENCY_BOUNDS_S.into_iter().chain([f64::INFINITY]);
+        let ends = LATENCY_BUCKET_BOUNDS_S.into_iter().chain([f64::INFINITY]);
         let steps: Vec<_> = ends.zip(times.steps.iter().copied()).collect();
         family.encode_family(&labels)?.encode_histogram::<[(&str, &str); 0]>(
             times.sum_s,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use klamm_broker::CALL_KIND_MIN;
 use klamm_cluster::{IdTaken, Registration};
-use klamm_env::ClusterTime;
+use klamm_env::ClockAgreement;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
 use klamm_peer::{Repeated, Wire};
@@ -144,8 +144,8 @@ pub(crate) enum HeartbeatStatus {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HeartbeatResponse {
     pub(crate) status: HeartbeatStatus,
-    /// The cluster's agreed wall time. [`ClusterTime::Unchecked`] is encoded as no bytes.
-    pub(crate) time: ClusterTime,
+    /// The cluster's agreed wall time. [`ClockAgreement::Unchecked`] is encoded as no bytes.
+    pub(crate) time: ClockAgreement,
 }
 
 impl Wire<Kind> for HeartbeatResponse {
@@ -163,9 +163,9 @@ impl Wire<Kind> for HeartbeatResponse {
             }
         }
         let fields = match self.time {
-            ClusterTime::Unchecked => None,
-            ClusterTime::Disputed => Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true }),
-            ClusterTime::Agreed(wall_ms) => {
+            ClockAgreement::Unchecked => None,
+            ClockAgreement::Disputed => Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true }),
+            ClockAgreement::Agreed(wall_ms) => {
                 Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), is_disputed: false })
             }
         };
@@ -179,9 +179,9 @@ impl Wire<Kind> for HeartbeatResponse {
             _ => HeartbeatStatus::Unknown,
         };
         let time = match read_extension_fields(input)? {
-            Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => ClusterTime::Agreed(wall_ms),
-            Some(HeartbeatResponseExtensions { is_disputed: true, .. }) => ClusterTime::Disputed,
-            _ => ClusterTime::Unchecked,
+            Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => ClockAgreement::Agreed(wall_ms),
+            Some(HeartbeatResponseExtensions { is_disputed: true, .. }) => ClockAgreement::Disputed,
+            _ => ClockAgreement::Unchecked,
         };
         Ok(Self { status, time })
     }
@@ -316,13 +316,13 @@ mod tests {
         for wall_ms in [None, Some(1 << 40)] {
             check(heartbeat(wall_ms));
         }
-        for time in [ClusterTime::Unchecked, ClusterTime::Disputed, ClusterTime::Agreed(1 << 40)] {
+        for time in [ClockAgreement::Unchecked, ClockAgreement::Disputed, ClockAgreement::Agreed(1 << 40)] {
             check(HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time });
             let unknown = HeartbeatResponse { status: HeartbeatStatus::Unknown, time };
             assert_eq!(decode::<HeartbeatResponse>(&encode(&unknown)), Ok(unknown));
         }
         let plain =
-            HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClusterTime::Unchecked };
+            HeartbeatResponse { status: HeartbeatStatus::State(Slot(3)), time: ClockAgreement::Unchecked };
         assert_eq!(encode(&plain).len(), 9, "what earlier releases read");
         check::<Result<BrokerId, IdTaken>>(Ok(4));
         check::<Result<BrokerId, IdTaken>>(Err(IdTaken { peer: "a:1".to_owned() }));

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use klamm_cluster::Cluster;
-use klamm_env::{CLOCK_SKEW_MAX_MS, Clock as _, ClusterTime, SteadyClock};
+use klamm_env::{CLOCK_SKEW_MAX_MS, Clock as _, ClockAgreement, SteadyClock};
 use klamm_model::BrokerId;
 
 /// If a majority of the registered brokers is missing for this long, agreement among the live ones is enough. With a shared store, brokers
@@ -37,17 +37,17 @@ impl PeerClocks {
         let (now, registered) = (clock.monotonic(), cluster.brokers().count());
         self.offsets.retain(|id, _| cluster.broker(*id).is_some_and(|broker| broker.is_live()));
         let others = self.offsets.values().map(|offset| offset.saturating_add(now.as_millis() as i64));
-        let mut times: Vec<i64> = others.chain([clock.own_ms()]).collect();
+        let mut times: Vec<i64> = others.chain([clock.local_steady_ms()]).collect();
         times.sort_unstable();
         let has_waited = now >= *self.started.get_or_insert(now) + MISSING_MAJORITY_TIMEOUT;
-        let was_agreed = matches!(clock.cluster_time(), ClusterTime::Agreed(_));
+        let was_agreed = matches!(clock.cluster_time(), ClockAgreement::Agreed(_));
         clock.set_cluster_time(match agreed_time(&times, registered / 2 + 1) {
-            _ if registered <= 1 => ClusterTime::Unchecked,
-            Some(wall_ms) => ClusterTime::Agreed(wall_ms),
+            _ if registered <= 1 => ClockAgreement::Unchecked,
+            Some(wall_ms) => ClockAgreement::Agreed(wall_ms),
             None if has_waited && !was_agreed && agreed_time(&times, times.len()).is_some() => {
-                ClusterTime::Unchecked
+                ClockAgreement::Unchecked
             }
-            None => ClusterTime::Disputed,
+            None => ClockAgreement::Disputed,
         });
     }
 }

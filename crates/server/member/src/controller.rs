@@ -500,7 +500,7 @@ impl Controller {
     /// Records a broker's wall time. At format level 1 a broker sends none, and counts as agreeing with the controller.
     fn record_broker_clock(&self, common: &MemberContext, from: BrokerId, wall_ms: Option<i64>) {
         let (clock, now) = (&common.settings.clock, common.env.clock.monotonic());
-        let own_ms = clock.own_ms();
+        let own_ms = clock.local_steady_ms();
         let wall_ms = wall_ms.unwrap_or(own_ms);
         if wall_ms.abs_diff(own_ms) > CLOCK_SKEW_MAX_MS && self.skew_log_limit.allows(now) {
             let ahead_ms = wall_ms.saturating_sub(own_ms);

@@ -53,7 +53,7 @@ pub(crate) async fn run(
         let incarnation = common.registration.incarnation;
         let has_fields = follower.machine().format_level() >= FormatLevel::CALL_FIELDS;
         let fields = has_fields.then(|| HeartbeatExtensions {
-            wall_ms: Some(common.settings.clock.own_ms()),
+            wall_ms: Some(common.settings.clock.local_steady_ms()),
             loads: common.shard_loads(),
             reads_fields: true,
         });

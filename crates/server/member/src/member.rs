@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use klamm_broker::{Broker, CALL_KIND_MIN, PeerClient};
 use klamm_cluster::{BrokerStatus, Cluster, Command};
-use klamm_env::{Backoff, ClusterTime};
+use klamm_env::{Backoff, ClockAgreement};
 use klamm_machine::PayloadReader;
 use klamm_model::{BrokerId, Replica, ShardId, StorageClass};
 use klamm_peer::{
@@ -224,7 +224,7 @@ impl Member {
             false => None,
         };
         if local_shards.image.load().brokers().any(|other| other.registration.id != id) {
-            settings.clock.set_cluster_time(ClusterTime::Disputed);
+            settings.clock.set_cluster_time(ClockAgreement::Disputed);
         }
         let common = MemberContext {
             id,
@@ -566,7 +566,7 @@ impl CallHandler {
         let (controller, common) = (self.controller()?, &self.0.common);
         let status = controller.heartbeat(common, from, &heartbeat).await;
         let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
-        let time = if reads_fields { common.settings.clock.cluster_time() } else { ClusterTime::Unchecked };
+        let time = if reads_fields { common.settings.clock.cluster_time() } else { ClockAgreement::Unchecked };
         Ok(HeartbeatResponse { status, time })
     }
 

@@ -7,7 +7,7 @@ use std::{io, time::Duration};
 
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_http_client::{Client, Error, Options, Proxies, Request, Response};
+use klamm_http_client::{Client, Error, Options, ProxySettings, Request, Response};
 use url::{Position, Url};
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -30,7 +30,7 @@ pub(crate) async fn send(env: &Env, url: &Url, request: Request<Bytes>) -> io::R
 
 fn client(env: &Env) -> Client {
     let options = Options {
-        proxies: Proxies::from_env(),
+        proxies: ProxySettings::from_env(),
         retry_window: RETRY_WINDOW,
         response_bytes_max: RESPONSE_BYTES_MAX,
         ..Options::default()

@@ -130,7 +130,7 @@ async fn refresh_keys_forever(validator: Arc<JwksValidator>, url: Url, refresh: 
     loop {
         let fetched = timeout(FETCH_TIMEOUT, fetch_jwks(&validator.env, &url)).await;
         let fetched = fetched.unwrap_or_else(|elapsed| Err(io::Error::other(elapsed)));
-        let parse = if url.scheme() == "file" { KeySet::read_private } else { KeySet::read };
+        let parse = if url.scheme() == "file" { KeySet::read_with_secrets } else { KeySet::read };
         let delay = match fetched.and_then(|text| parse(&text).map_err(io::Error::other)) {
             Ok(keys) => {
                 if validator.keys.load().as_ref().is_none_or(|before| before.problems() != keys.problems()) {

@@ -174,7 +174,7 @@ impl Provider {
         let mut claims = keys
             .id_token_claims(&id_token, &rules, (&self.settings.client_id, &attempt.nonce), now_ms)
             .map_err(bad_token)?;
-        if let Some(url) = metadata.userinfo_endpoint.as_ref().filter(|_| claims.is_incomplete(&rules)) {
+        if let Some(url) = metadata.userinfo_endpoint.as_ref().filter(|_| claims.lacks_user_or_groups(&rules)) {
             let userinfo =
                 self.userinfo(url, &access_token).await.map_err(|error| provider_error("userinfo", error))?;
             claims.add_userinfo(userinfo).map_err(bad_token)?;
@@ -186,7 +186,7 @@ impl Provider {
         }
         let expires_ms =
             now_ms.saturating_add(i64::try_from(self.settings.session.as_millis()).unwrap_or(i64::MAX));
-        Ok(Bearer { expires_ms, ..claims.bearer(&rules).map_err(bad_token)? })
+        Ok(Bearer { expires_ms, ..claims.identity(&rules).map_err(bad_token)? })
     }
 
     /// Exchanges an authorization code for the ID token and the access token.

@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use klamm_model::NEWER;
+use klamm_model::NEWER_RELEASE_PHRASE;
 
 use crate::format::FormatError;
 
@@ -19,7 +19,7 @@ pub enum FolderError {
     #[error(
         "the data folder {} was {newer}: it has format {found}; this release reads formats up to {known}: use a newer release",
         path.display(),
-        newer = NEWER
+        newer = NEWER_RELEASE_PHRASE
     )]
     Newer {
         /// The data directory.
@@ -56,7 +56,7 @@ pub enum OpenError {
     #[error(
         "{} was {newer}: {what} has version {found}; this release reads up to {known}: use a newer release",
         path.display(),
-        newer = NEWER
+        newer = NEWER_RELEASE_PHRASE
     )]
     Newer {
         /// The file.

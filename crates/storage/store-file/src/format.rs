@@ -7,7 +7,7 @@ pub(crate) mod head;
 pub(crate) mod name;
 pub(crate) mod trailer;
 
-use klamm_model::NEWER;
+use klamm_model::NEWER_RELEASE_PHRASE;
 pub(crate) use klamm_store::entry::crc32c;
 
 /// An error from decoding an on-disk structure.
@@ -25,7 +25,7 @@ impl FormatError {
         match self {
             Self::Damaged(reason) => format!("{what}: {reason}"),
             Self::Newer(found) => format!(
-                "{what} was {NEWER}: it has version {found}; this release reads up to {known}: use a newer release"
+                "{what} was {NEWER_RELEASE_PHRASE}: it has version {found}; this release reads up to {known}: use a newer release"
             ),
         }
     }

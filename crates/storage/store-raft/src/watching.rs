@@ -40,7 +40,7 @@ impl Watch for DeterministicWatch {
 
 impl<T: OptionalSend + OptionalSync> WatchSender<DeterministicWatch, T> for Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
-        if !self.0.is_watched() {
+        if !self.0.has_receivers() {
             return Err(SendError(value));
         }
         self.0.send_replace(value);

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use klamm_model::{Bug, Epoch, NEWER, ShardId, Slot, planted};
+use klamm_model::{Bug, Epoch, NEWER_RELEASE_PHRASE, ShardId, Slot, planted};
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
@@ -412,7 +412,7 @@ impl<D: Driver> Journal for Carrier<D> {
                     let what = match Head::is_newer(&value) {
                         true => {
                             self.newer.insert(slot);
-                            format!("{NEWER}: the head marker has an unknown version; use a newer release")
+                            format!("{NEWER_RELEASE_PHRASE}: the head marker has an unknown version; use a newer release")
                         }
                         false => "the head marker is damaged".to_owned(),
                     };

@@ -5,7 +5,7 @@
 //! history.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{BrokerId, Bug, Epoch, NEWER, ShardId, Slot, planted};
+use klamm_model::{BrokerId, Bug, Epoch, NEWER_RELEASE_PHRASE, ShardId, Slot, planted};
 
 /// The size of an encoded header.
 pub const HEADER_BYTES: usize = 96;
@@ -88,13 +88,13 @@ pub enum EntryError {
     #[error("no entry's magic number")]
     Magic,
     /// The version is unknown, so a later release wrote the entry.
-    #[error("{newer}: an entry has version {0}, and this release reads up to 1; use a newer release", newer = NEWER)]
+    #[error("{newer}: an entry has version {0}, and this release reads up to 1; use a newer release", newer = NEWER_RELEASE_PHRASE)]
     Version(u8),
     /// A checksum does not match.
     #[error("the entry's checksum does not match its bytes")]
     Checksum,
     /// The kind is unknown although the checksum is valid, so a later release wrote the entry.
-    #[error("{newer}: an entry has the unknown kind {0}; use a newer release", newer = NEWER)]
+    #[error("{newer}: an entry has the unknown kind {0}; use a newer release", newer = NEWER_RELEASE_PHRASE)]
     Kind(u8),
 }
 

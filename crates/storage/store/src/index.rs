@@ -329,7 +329,7 @@ mod tests {
         assert!(UNKNOWN_VERSION_ERROR.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
         let message = crate::SegmentError::Damaged { id, what: UNKNOWN_VERSION_ERROR.to_string() }.to_string();
-        assert!(message.contains(klamm_model::NEWER) && !message.contains("damaged"), "{message}");
+        assert!(message.contains(klamm_model::NEWER_RELEASE_PHRASE) && !message.contains("damaged"), "{message}");
     }
 
     /// These directories have valid checksums, but impossible contents.

@@ -6,7 +6,7 @@
 
 use std::{borrow::Borrow, collections::BTreeSet};
 
-use klamm_model::NEWER;
+use klamm_model::NEWER_RELEASE_PHRASE;
 use parking_lot::Mutex;
 
 /// The slots, segments or chunks in which a store has found data of a later release. Only error paths use it.
@@ -37,5 +37,5 @@ impl<K: Ord> NewerSet<K> {
 /// Returns the verb phrase for the message of a `Damaged` error. `Display` sees only the variant's released fields, so the choice is based
 /// on the error's text. It affects only the wording.
 pub(crate) fn damage_phrase(what: &str) -> &'static str {
-    if what.contains(NEWER) { "can't be read" } else { "is damaged" }
+    if what.contains(NEWER_RELEASE_PHRASE) { "can't be read" } else { "is damaged" }
 }

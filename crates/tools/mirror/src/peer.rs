@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_client::Client;
-use klamm_mirror_api::{Mirrors, Request};
+use klamm_mirror_api::{MirrorClient, Request};
 use klamm_model::Offset;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -55,12 +55,12 @@ pub(crate) struct TopicReport {
 #[derive(Clone)]
 pub(crate) struct Peers {
     client: Client,
-    calls: Mirrors,
+    calls: MirrorClient,
 }
 
 impl Peers {
     pub(crate) fn new(client: &Client) -> Self {
-        Self { client: client.apart(), calls: Mirrors::of(client) }
+        Self { client: client.apart(), calls: MirrorClient::of(client) }
     }
 
     /// Sends `call` to all live brokers, and returns the responses by broker id. Brokers that fail or time out are omitted.

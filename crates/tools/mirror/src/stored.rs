@@ -74,7 +74,7 @@ impl StoredMirror {
         let unknown = || format!("there is no mirror {name:.64}; `klamm mirror status` lists the mirrors");
         let mirror = image.mirrors().get(name).ok_or_else(|| FailureKind::NotFound.because(unknown()))?;
         // Discard the parser's error, because it could quote a secret.
-        let newer = |_| format!("the settings of mirror {name} were {}", klamm_model::NEWER);
+        let newer = |_| format!("the settings of mirror {name} were {}", klamm_model::NEWER_RELEASE_PHRASE);
         let stored = serde_json::from_slice(&mirror.settings.0).map_err(newer);
         Ok((mirror, stored.map_err(|reason| FailureKind::Conflict.because(reason))?))
     }

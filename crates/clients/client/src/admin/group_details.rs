@@ -146,7 +146,7 @@ impl Client {
             client: member.client_id.to_string(),
             host: strip_leading_slash(&member.client_host),
             assigned: (member.assignment.topic_partitions.iter())
-                .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
+                .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
         });
         Ok(GroupDetails {
@@ -175,7 +175,7 @@ impl Client {
             client: member.client_id.to_string(),
             host: strip_leading_slash(&member.client_host),
             assigned: (member.assignment.topic_partitions.iter())
-                .flat_map(|topic| partitions(&topic.topic_name, &topic.partitions))
+                .flat_map(|topic| topic_partitions(&topic.topic_name, &topic.partitions))
                 .collect(),
         });
         Ok(GroupDetails {
@@ -209,6 +209,6 @@ fn strip_leading_slash(address: &str) -> String {
     address.trim_start_matches('/').to_owned()
 }
 
-fn partitions(topic: &str, indexes: &[i32]) -> Vec<TopicPartition> {
+fn topic_partitions(topic: &str, indexes: &[i32]) -> Vec<TopicPartition> {
     indexes.iter().map(|index| TopicPartition::new(topic, *index)).collect()
 }

@@ -207,14 +207,14 @@ impl Client {
 
     /// Creates ACLs.
     pub async fn add_acls(&self, acls: &[Acl]) -> Result<()> {
-        let creation = |acl_from_wire: &Acl| AclCreation {
-            resource_type: acl_from_wire.resource.code(),
-            resource_name: acl_from_wire.name.clone().into(),
-            resource_pattern_type: acl_from_wire.pattern.code(),
-            principal: acl_from_wire.principal.clone().into(),
-            host: acl_from_wire.host.clone().into(),
-            operation: acl_from_wire.operation.code(),
-            permission_type: acl_from_wire.permission.code(),
+        let creation = |acl: &Acl| AclCreation {
+            resource_type: acl.resource.code(),
+            resource_name: acl.name.clone().into(),
+            resource_pattern_type: acl.pattern.code(),
+            principal: acl.principal.clone().into(),
+            host: acl.host.clone().into(),
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
         };
         let request = CreateAclsRequest { creations: acls.iter().map(creation).collect() };
         let raw_response =
@@ -228,14 +228,14 @@ impl Client {
 
     /// Deletes ACLs.
     pub async fn remove_acls(&self, acls: &[Acl]) -> Result<()> {
-        let exact_filter = |acl_from_wire: &Acl| DeleteAclsFilter {
-            resource_type_filter: acl_from_wire.resource.code(),
-            resource_name_filter: Some(acl_from_wire.name.clone().into()),
-            pattern_type_filter: acl_from_wire.pattern.code(),
-            principal_filter: Some(acl_from_wire.principal.clone().into()),
-            host_filter: Some(acl_from_wire.host.clone().into()),
-            operation: acl_from_wire.operation.code(),
-            permission_type: acl_from_wire.permission.code(),
+        let exact_filter = |acl: &Acl| DeleteAclsFilter {
+            resource_type_filter: acl.resource.code(),
+            resource_name_filter: Some(acl.name.clone().into()),
+            pattern_type_filter: acl.pattern.code(),
+            principal_filter: Some(acl.principal.clone().into()),
+            host_filter: Some(acl.host.clone().into()),
+            operation: acl.operation.code(),
+            permission_type: acl.permission.code(),
         };
         let request = DeleteAclsRequest { filters: acls.iter().map(exact_filter).collect() };
         let raw_response =

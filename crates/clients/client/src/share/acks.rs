@@ -9,11 +9,11 @@ use klamm_protocol::share_fetch::{AcknowledgementBatch, AcquiredRecords};
 use crate::Record;
 
 /// Kafka's acknowledge types. A gap is an acquired offset without a record.
-const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
-const RENEW: i8 = 4;
+const ACK_TYPE_GAP: i8 = 0;
+const ACK_TYPE_ACCEPT: i8 = 1;
+const ACK_TYPE_RELEASE: i8 = 2;
+const ACK_TYPE_REJECT: i8 = 3;
+const ACK_TYPE_RENEW: i8 = 4;
 
 /// The type of acknowledgement for an acquired record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,17 +39,17 @@ impl PendingAcks {
     }
 
     pub(super) fn has_renewal(&self) -> bool {
-        self.0.values().any(|(_, kind)| *kind == RENEW)
+        self.0.values().any(|(_, kind)| *kind == ACK_TYPE_RENEW)
     }
 
     /// Acknowledges a record. That replaces its earlier acknowledgement, but a renewal replaces nothing.
     pub(super) fn add(&mut self, offset: i64, acknowledgement: Acknowledgement) {
         let kind = match acknowledgement {
-            Acknowledgement::Accept => ACCEPT,
-            Acknowledgement::Release => RELEASE,
-            Acknowledgement::Reject => REJECT,
+            Acknowledgement::Accept => ACK_TYPE_ACCEPT,
+            Acknowledgement::Release => ACK_TYPE_RELEASE,
+            Acknowledgement::Reject => ACK_TYPE_REJECT,
             Acknowledgement::Renew if self.0.contains_key(&offset) => return,
-            Acknowledgement::Renew => RENEW,
+            Acknowledgement::Renew => ACK_TYPE_RENEW,
         };
         self.set(offset..offset.saturating_add(1), kind);
     }
@@ -63,7 +63,7 @@ impl PendingAcks {
     /// Returns the records of a response that were acquired, with their delivery counts. Acquired offsets without a record, such as those
     /// of markers and compacted records, are acknowledged as gaps. Acquired offsets at or after `end`, where the response's batches end,
     /// are released instead, because they may have records.
-    pub(super) fn pick_acquired(
+    pub(super) fn select_acquired_records(
         &mut self,
         records: Vec<Record>,
         end: i64,
@@ -76,14 +76,14 @@ impl PendingAcks {
             let (mut next, range_end) = (range.first_offset, range.last_offset.saturating_add(1));
             while let Some(record) = records.next_if(|record| record.offset < range_end) {
                 if record.offset >= next {
-                    self.set(next..record.offset, GAP);
+                    self.set(next..record.offset, ACK_TYPE_GAP);
                     next = record.offset + 1;
                     picked.push((record, range.delivery_count));
                 }
             }
             let gap_end = end.min(range_end);
-            self.set(next..gap_end, GAP);
-            self.set(next.max(gap_end)..range_end, RELEASE);
+            self.set(next..gap_end, ACK_TYPE_GAP);
+            self.set(next.max(gap_end)..range_end, ACK_TYPE_RELEASE);
         }
         picked
     }
@@ -154,7 +154,7 @@ mod tests {
             delivery_count,
         };
         let mut acks = PendingAcks::default();
-        let found = acks.pick_acquired(records, end, &acquired.iter().map(range).collect::<Vec<_>>());
+        let found = acks.select_acquired_records(records, end, &acquired.iter().map(range).collect::<Vec<_>>());
         assert_eq!(found.iter().map(|(record, count)| (record.offset, *count)).collect::<Vec<_>>(), picked);
         assert_eq!(show(acks), acknowledged);
     }

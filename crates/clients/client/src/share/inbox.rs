@@ -48,7 +48,7 @@ impl Acknowledged {
 }
 
 #[derive(Default)]
-pub(super) struct Inbox {
+pub(super) struct ShareResults {
     /// The names of all topics that were ever assigned, by topic id.
     pub(super) topic_names: BTreeMap<Uuid, String>,
     pub(super) records: VecDeque<ShareRecord>,
@@ -60,7 +60,7 @@ pub(super) struct Inbox {
     pub(super) lock_timeout: Option<Duration>,
 }
 
-impl Inbox {
+impl ShareResults {
     pub(super) fn topic_partition(&self, (topic, index): PartitionId) -> TopicPartition {
         TopicPartition::new(self.topic_names.get(&topic).cloned().unwrap_or_else(|| topic.to_string()), index)
     }

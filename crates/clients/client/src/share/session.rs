@@ -20,7 +20,7 @@ use klamm_protocol::{
 use super::{
     AcquireMode, ShareOptions,
     acks::{Acknowledgement, PendingAcks},
-    inbox::{Inbox, SessionId, ShareRecord},
+    inbox::{ShareResults, SessionId, ShareRecord},
 };
 use crate::{
     Error, Result, TopicPartition,
@@ -35,9 +35,9 @@ const OPEN_EPOCH: i32 = 0;
 /// The epoch that closes a session.
 const CLOSE_EPOCH: i32 = -1;
 /// The first API version that supports lock renewals.
-const RENEW_SINCE: i16 = 2;
+const RENEW_VERSION_MIN: i16 = 2;
 /// The number of consecutive failures after which a temporary error is reported to the application.
-const FAILURES_MAX: u32 = 30;
+const CONSECUTIVE_FAILURES_MAX: u32 = 30;
 
 /// A request in a share session.
 pub(super) enum SessionRequest {
@@ -91,7 +91,7 @@ impl Session {
     }
 
     /// Whether any acknowledgement is pending or in flight.
-    pub(super) fn is_acknowledging(&self) -> bool {
+    pub(super) fn has_outstanding_acks(&self) -> bool {
         !self.pending.is_empty() || !self.sent.is_empty()
     }
 
@@ -107,7 +107,7 @@ impl Session {
     pub(super) fn add(&mut self, record: &ShareRecord, acknowledgement: Acknowledgement) -> Result<()> {
         let (code, reason) = if record.session != self.id {
             (ErrorCode::SHARE_SESSION_NOT_FOUND, "the session that acquired the record has ended")
-        } else if acknowledgement == Acknowledgement::Renew && self.version < RENEW_SINCE {
+        } else if acknowledgement == Acknowledgement::Renew && self.version < RENEW_VERSION_MIN {
             (ErrorCode::UNSUPPORTED_VERSION, "this broker can't renew locks")
         } else {
             let acks = self.pending.entry((record.topic_id, record.of.partition)).or_default();
@@ -175,7 +175,7 @@ impl Session {
     }
 
     /// Builds the request that closes the session, if it is open. The session counts as ended from here on.
-    pub(super) fn close(&mut self, inbox: &mut Inbox) -> Option<SessionRequest> {
+    pub(super) fn close(&mut self, inbox: &mut ShareResults) -> Option<SessionRequest> {
         let call = (self.epoch != OPEN_EPOCH).then(|| self.build_acknowledge_request(CLOSE_EPOCH));
         self.reset(&Error::Other("the share consumer was closed".to_owned()), inbox);
         call
@@ -211,7 +211,7 @@ impl Session {
     }
 
     /// Processes the response to the request in flight.
-    pub(super) fn receive(&mut self, reply: Result<SessionResponse>, inbox: &mut Inbox, now: Duration) {
+    pub(super) fn receive(&mut self, reply: Result<SessionResponse>, inbox: &mut ShareResults, now: Duration) {
         let read = match reply {
             Ok(SessionResponse::Fetch(raw_response)) => self.process_fetch_response(&raw_response, inbox),
             Ok(SessionResponse::Acknowledge(raw_response)) => {
@@ -243,13 +243,13 @@ impl Session {
         self.failures += 1;
         self.retry_at = now + FETCH_BACKOFF.delay(self.failures);
         inbox.needs_refresh = true;
-        if !is_temporary(&error) || self.failures > FAILURES_MAX {
+        if !is_temporary_error(&error) || self.failures > CONSECUTIVE_FAILURES_MAX {
             inbox.deferred_error.get_or_insert(error);
         }
     }
 
     /// Abandons the session, so that the next fetch opens a new one. Its acknowledgements fail, and its buffered records are dropped.
-    pub(super) fn reset(&mut self, error: &Error, inbox: &mut Inbox) {
+    pub(super) fn reset(&mut self, error: &Error, inbox: &mut ShareResults) {
         for partition in take(&mut self.sent).into_iter().chain(take(&mut self.pending).into_keys()) {
             let tp = inbox.topic_partition(partition);
             inbox.record_ack_result(tp, Err(error.clone()));
@@ -265,7 +265,7 @@ impl Session {
     fn process_fetch_response(
         &mut self,
         raw_response: &Answer<ShareFetchRequest<'static>>,
-        inbox: &mut Inbox,
+        inbox: &mut ShareResults,
     ) -> Result<Option<Error>> {
         let response = raw_response.get()?;
         let what = || format!("fetching for share group {}", self.group);
@@ -284,7 +284,7 @@ impl Session {
                 );
                 is_drained &= data.error_code.is_ok() && data.acquired_records.is_empty();
                 if let Err(error) = self.read_partition(partition, data, raw_response.frame(), inbox)
-                    && failure.as_ref().is_none_or(is_temporary)
+                    && failure.as_ref().is_none_or(is_temporary_error)
                 {
                     failure = Some(error);
                 }
@@ -299,7 +299,7 @@ impl Session {
         partition: PartitionId,
         data: &PartitionData<'_>,
         frame: &Bytes,
-        inbox: &mut Inbox,
+        inbox: &mut ShareResults,
     ) -> Result<()> {
         let tp = inbox.topic_partition(partition);
         Error::check(data.error_code, data.error_message.as_deref(), || format!("fetching {tp}"))?;
@@ -314,7 +314,7 @@ impl Session {
                 })?;
         let mut acks = self.pending.remove(&partition).unwrap_or_default();
         for (record, delivery_count) in
-            acks.pick_acquired(decoded.records, decoded.next, &data.acquired_records)
+            acks.select_acquired_records(decoded.records, decoded.next, &data.acquired_records)
         {
             let (tp, topic_id, session) = (tp.clone(), partition.0, self.id);
             inbox.records.push_back(ShareRecord { of: tp, record, delivery_count, topic_id, session });
@@ -328,7 +328,7 @@ impl Session {
     fn process_acknowledge_response(
         &mut self,
         raw_response: &Answer<ShareAcknowledgeRequest<'static>>,
-        inbox: &mut Inbox,
+        inbox: &mut ShareResults,
     ) -> Result<()> {
         let response = raw_response.get()?;
         let what = || format!("acknowledging for share group {}", self.group);
@@ -353,7 +353,7 @@ impl Session {
         partition: PartitionId,
         code: ErrorCode,
         message: Option<&str>,
-        inbox: &mut Inbox,
+        inbox: &mut ShareResults,
     ) {
         if self.sent.remove(&partition) {
             let tp = inbox.topic_partition(partition);
@@ -369,7 +369,7 @@ fn ack_error_context(tp: &TopicPartition) -> String {
 }
 
 /// Whether a later fetch may succeed, perhaps in a new session or at another leader.
-fn is_temporary(error: &Error) -> bool {
+fn is_temporary_error(error: &Error) -> bool {
     error.is_retriable()
         || matches!(error, Error::TimedOut { .. })
         || error.code() == Some(ErrorCode::FENCED_STATE_EPOCH)

@@ -11,7 +11,7 @@ fn refusal(text: &str) -> String {
 }
 
 fn equals(field: Field, text: &str) -> Condition {
-    let predicate = Predicate::OneOf(vec![Exact::new(&field, text)]);
+    let predicate = Predicate::OneOf(vec![ExactString::new(&field, text)]);
     Condition::Is(field, Box::new(predicate))
 }
 

@@ -5,7 +5,7 @@ mod servers;
 use std::time::Duration;
 
 use bytes::Bytes;
-use klamm_http_client::{Client, Error, Options, Proxies, Request, StatusCode};
+use klamm_http_client::{Client, Error, Options, ProxySettings, Request, StatusCode};
 use url::Url;
 
 use self::servers::{HOST, Server, Step, certificates, env, respond};
@@ -22,9 +22,9 @@ fn post() -> Request<Bytes> {
     Request::post("/a/../b?c=d").body(Bytes::from_static(b"payload")).unwrap()
 }
 
-fn through(proxy: &Server) -> Proxies {
+fn through(proxy: &Server) -> ProxySettings {
     let url = format!("http://ann:p%40ss@127.0.0.1:{}", proxy.port);
-    Proxies { http: url.clone(), https: url, no_proxy: String::new() }
+    ProxySettings { http: url.clone(), https: url, no_proxy: String::new() }
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn proxy_errors_name_the_proxy_without_its_password() {
 async fn loopback_and_exempt_hosts_bypass_the_proxy() {
     let server = Server::plain(vec![respond(200, "", "direct"), respond(200, "", "direct")]).await;
     let proxy = Server::plain(vec![respond(200, "", "forwarded")]).await;
-    let proxies = Proxies { no_proxy: HOST.to_owned(), ..through(&proxy) };
+    let proxies = ProxySettings { no_proxy: HOST.to_owned(), ..through(&proxy) };
     let client = client(Options { proxies, ..Options::default() });
     for url in [server.url(), Url::parse(&format!("http://127.0.0.1:{}", server.port)).unwrap()] {
         assert_eq!(client.send(&url, post()).await.unwrap().into_body(), "direct");

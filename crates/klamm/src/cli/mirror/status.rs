@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use klamm::Env;
-use klamm_mirror_api::{MirrorState, MirrorStatus, Mirrors, TopicState};
+use klamm_mirror_api::{MirrorState, MirrorStatus, MirrorClient, TopicState};
 use serde_json::json;
 
 use super::{
@@ -27,7 +27,7 @@ enum LagReason {
 /// Shows the named mirror, or all mirrors. With `wait`, it first polls until they have caught up.
 pub(super) async fn run(
     env: &Env,
-    mirrors: &Mirrors,
+    mirrors: &MirrorClient,
     name: Option<&str>,
     wait: Option<Duration>,
     list: &OutputArgs,

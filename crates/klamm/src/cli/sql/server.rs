@@ -6,7 +6,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use klamm::Env;
 use klamm_client::{Options, TokenSource};
-use klamm_http_client::{self as http, Body, Client, Proxies, Request, Response, header};
+use klamm_http_client::{self as http, Body, Client, ProxySettings, Request, Response, header};
 use klamm_sql::{ResultFormat, Statement};
 use serde_json::{Value, json};
 use url::Url;
@@ -47,7 +47,7 @@ impl Server {
     ) -> Result<Vec<String>, CliError> {
         let options = http::Options {
             tls: self.options.tls.clone(),
-            proxies: Proxies::from_env(),
+            proxies: ProxySettings::from_env(),
             response_bytes_max: ERROR_BODY_BYTES_MAX,
             ..http::Options::default()
         };

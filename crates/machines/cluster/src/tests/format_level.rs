@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Machine, PayloadReader, Record};
-use klamm_model::{BrokerId, FormatLevel, NEWER, Replica, ShardId, StorageClass, TopicId};
+use klamm_model::{BrokerId, FormatLevel, NEWER_RELEASE_PHRASE, Replica, ShardId, StorageClass, TopicId};
 
 use super::Harness;
 use crate::{
@@ -87,7 +87,7 @@ fn a_raised_level_rejects_old_brokers_and_cannot_be_lowered() {
         let Reply::Unsupported(error) = harness.submit(Command::Register(broker(id, ONE))) else {
             panic!("broker {id} is registered")
         };
-        assert!(error.to_string().contains(NEWER), "{error}");
+        assert!(error.to_string().contains(NEWER_RELEASE_PHRASE), "{error}");
     }
     assert_eq!(raise(&mut harness, ONE), Err(RaiseError::Lower(TWO)));
     assert_eq!(raise(&mut harness, FormatLevel(FormatLevel::NEWEST.0 + 1)), Err(RaiseError::Unknown));
@@ -113,11 +113,11 @@ fn unknown_levels_records_and_keys_are_reported_as_newer_data() {
     let next = FormatLevel::NEWEST.0 as u8 + 1;
     for record in [vec![26, 0, 0, 0, next], vec![200]] {
         let error = ClusterRecord::decode(&mut PayloadReader::new(record.into())).unwrap_err();
-        assert!(error.is_newer() && error.to_string().contains(NEWER), "{error}");
+        assert!(error.is_newer() && error.to_string().contains(NEWER_RELEASE_PHRASE), "{error}");
     }
     for (key, value) in [(18, vec![1, 0, 0, 0, next]), (200, vec![1]), (0, vec![2])] {
         let error = Cluster::default().restore(Bytes::from(vec![key]), value.into()).unwrap_err();
-        assert!(error.is_newer() && error.to_string().contains(NEWER), "{error}");
+        assert!(error.is_newer() && error.to_string().contains(NEWER_RELEASE_PHRASE), "{error}");
     }
 }
 

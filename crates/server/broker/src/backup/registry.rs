@@ -70,13 +70,13 @@ pub(super) async fn import(
     caller: &Caller,
     request: api::ImportRegistry,
     piece: Bytes,
-) -> Result<api::Notes, Failure> {
+) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::AlterConfigs, Resource::Cluster)?;
     match caller.broker.submit_to_registry(Command::Restore(piece)).await {
         Ok(Outcome::Done) => {
             caller.audit("schemas restored", &request.backup);
-            Ok(api::Notes::default())
+            Ok(api::RestoreWarnings::default())
         }
         Ok(Outcome::NotRestored(reason)) | Err(HostError::Refused(reason)) => {
             Err(Failure::fatal(format!("the schemas can't be restored: {reason}")))

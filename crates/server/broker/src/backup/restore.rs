@@ -27,7 +27,7 @@ const PRODUCER_ID_MAX: ProducerId = 1 << 52;
 /// The maximum length of a backup id, in bytes.
 const BACKUP_ID_BYTES_MAX: usize = 64;
 
-pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::Notes, Failure> {
+pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     broker
         .local_shards
@@ -56,7 +56,7 @@ pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result
     }
     let (configure, notes) = dynamic_config_commands(broker, &image, &request.catalog);
     if request.validate_only {
-        return Ok(api::Notes::default());
+        return Ok(api::RestoreWarnings::default());
     }
 
     submit(broker, vec![Command::set_restoring(Some(&request.backup))]).await?;
@@ -71,7 +71,7 @@ pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result
     caller.audit("restore begun", &request.backup);
     submit(broker, configure).await?;
     advance_next_producer_id(broker, request.catalog.next_producer_id).await?;
-    Ok(api::Notes { notes })
+    Ok(api::RestoreWarnings { notes })
 }
 
 /// Checks up front all permissions that the later calls need, so that the restore is not denied halfway.
@@ -241,7 +241,7 @@ async fn advance_next_producer_id(broker: &Broker, next: ProducerId) -> Result<(
     Ok(())
 }
 
-pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> Result<api::Notes, Failure> {
+pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::Create, Resource::Cluster)?;
     let broker = &caller.broker;
@@ -258,7 +258,7 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
         Err((_, reason)) => return Err(Failure::fatal(reason)),
     }
     reserve_offsets(broker, id, &request.ends).await?;
-    Ok(api::Notes { notes })
+    Ok(api::RestoreWarnings { notes })
 }
 
 /// Reserves offsets so that the partitions can reach these end offsets. Only in-memory partitions have a limit on their offsets.
@@ -301,11 +301,11 @@ pub(super) fn plan_restored_topic(broker: &Broker, topic: &api::Topic) -> Result
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
 }
 
-pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Result<api::Notes, Failure> {
+pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     let image = broker.local_shards.image.load();
     if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {
-        return Ok(api::Notes::default());
+        return Ok(api::RestoreWarnings::default());
     }
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::AlterConfigs, Resource::Cluster)?;
@@ -342,7 +342,7 @@ pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Resu
             caller.principal
         ));
     }
-    Ok(api::Notes { notes })
+    Ok(api::RestoreWarnings { notes })
 }
 
 fn decode_security_changes(encoded: &[Vec<u8>]) -> Result<Vec<SecurityChange>, Failure> {

@@ -77,7 +77,7 @@ pub(super) async fn write(
     caller: &Caller,
     request: api::WriteFile,
     bytes: Bytes,
-) -> Result<api::Notes, Failure> {
+) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     let table = table_name_in_path(&request.path)?;
     caller.require(Operation::Write, Resource::Topic(table))?;
@@ -89,5 +89,5 @@ pub(super) async fn write(
     if request.path.split('/').next() == Some(CATALOG_FOLDER) {
         caller.audit("SQL catalog entry restored", table);
     }
-    Ok(api::Notes::default())
+    Ok(api::RestoreWarnings::default())
 }

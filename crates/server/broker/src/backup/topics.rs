@@ -102,7 +102,7 @@ async fn submit_closed_topic(caller: &Caller, new: NewTopic, restore: &str) -> R
     }
 }
 
-pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopics) -> Result<api::Notes, Failure> {
+pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopics) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Alter, Resource::Cluster)?;
     require_controller(broker).await?;
@@ -117,5 +117,5 @@ pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopi
     }
     submit(broker, vec![image.unmark_restoring_topics(&ids)]).await?;
     names.into_iter().for_each(|name| caller.audit("topic restored", name));
-    Ok(api::Notes::default())
+    Ok(api::RestoreWarnings::default())
 }

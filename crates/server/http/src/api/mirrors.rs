@@ -3,7 +3,7 @@
 //! Contract: no response contains a secret from the settings, not even the error for a malformed body.
 
 use axum::Json;
-use klamm_mirror_api::{MirrorStatus, Mirrors, Plan, Promotion, Settings, Verification};
+use klamm_mirror_api::{MirrorStatus, MirrorClient, Plan, Promotion, Settings, Verification};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -62,8 +62,8 @@ pub(super) struct Stopped {
     read_only_topics: Vec<String>,
 }
 
-fn mirrors(caller: &Caller) -> Mirrors {
-    Mirrors::of(&caller.client())
+fn mirrors(caller: &Caller) -> MirrorClient {
+    MirrorClient::of(&caller.client())
 }
 
 /// List the mirrors, with their lag

@@ -77,7 +77,7 @@ pub(super) async fn show(caller: Caller) -> Json<Overview> {
         groups: totals.groups,
         lag: totals.lag,
         lagging_groups: totals.lagging,
-        latency_bounds_s: klamm_env::LATENCY_BOUNDS_S.to_vec(),
+        latency_bounds_s: klamm_env::LATENCY_BUCKET_BOUNDS_S.to_vec(),
         brokers,
         storage,
     })

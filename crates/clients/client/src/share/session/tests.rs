@@ -14,10 +14,10 @@ fn wanted(indexes: &[i32]) -> BTreeSet<PartitionId> {
 }
 
 /// Returns a session after its first fetch of partitions 0 and 1, and its inbox.
-fn open() -> (Session, Inbox) {
+fn open() -> (Session, ShareResults) {
     let session =
         Session { epoch: 1, version: 2, partitions: wanted(&[0, 1]), ..Session::new(1, "workers", "me") };
-    (session, Inbox { topic_names: [(TOPIC, "jobs".to_owned())].into(), ..Inbox::default() })
+    (session, ShareResults { topic_names: [(TOPIC, "jobs".to_owned())].into(), ..ShareResults::default() })
 }
 
 fn record(session: &Session, partition: i32, offset: i64) -> ShareRecord {
@@ -39,7 +39,7 @@ fn acknowledgements_go_with_the_next_fetch() {
     };
     assert_eq!(request.topics[0].partitions[0].acknowledgement_batches[0].first_offset, 5);
     assert_eq!(request.forgotten_topics_data[0].partitions, [1]);
-    assert!(session.is_acknowledging());
+    assert!(session.has_outstanding_acks());
     assert!(session.fetch(wanted(&[0]), &options(), Duration::ZERO).is_none(), "one request at a time");
 }
 
@@ -82,5 +82,5 @@ fn a_lost_session_fails_its_acknowledgements_and_opens_again() {
         panic!("it fetches");
     };
     assert_eq!((request.share_session_epoch, request.forgotten_topics_data.len()), (OPEN_EPOCH, 0));
-    assert!(!session.is_acknowledging());
+    assert!(!session.has_outstanding_acks());
 }
