@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use klamm_env::OsDisk;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Entry, EntryHash, EntryKind, Header, Key, Nonce, Segments as _, Written, entry::crc32c};
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use tokio::runtime::{Builder, Runtime};
 
@@ -43,7 +43,7 @@ fn entry(slot: u64, payload: &Bytes) -> Entry {
 
 /// A runtime and an empty store; the folder goes last.
 struct Store {
-    opened: Opened,
+    opened: OpenedStore,
     runtime: Runtime,
     _temp: TempDir,
 }
@@ -55,7 +55,7 @@ fn open() -> Store {
     Store { opened, runtime, _temp: temp }
 }
 
-async fn open_in(folder: &TempDir, file_bytes: u64) -> Opened {
+async fn open_in(folder: &TempDir, file_bytes: u64) -> OpenedStore {
     let fatal = Arc::new(|why: String| panic!("nothing fails here: {why}"));
     let options = Options { file_bytes, ..Options::default() };
     FileStore::open(Arc::new(OsDisk::default()), folder.path(), SHARD, options, fatal).await.unwrap()

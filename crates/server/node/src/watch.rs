@@ -64,7 +64,7 @@ impl Watchdog {
                     let Ok(space) = disk.space(folder).await else { continue };
                     // For producers, the disk is full once it reaches the minimum free space.
                     let usable =
-                        monitored.as_ref().and_then(|disk| disk.bytes_for_records()).unwrap_or(space.usable);
+                        monitored.as_ref().and_then(|disk| disk.bytes_until_records_rejected()).unwrap_or(space.usable);
                     let is_imminent = trend.observe(clock.monotonic(), usable);
                     fullness
                         .log(folder, Space { usable, ..space }, trend.time_until_full(usable), is_imminent, &broker)

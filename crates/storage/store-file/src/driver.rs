@@ -63,7 +63,7 @@ impl Driver for FileStore {
         let mut keys: Vec<Key> = Vec::new();
         for (_, file_keys) in self.shared.catalog.lock().keys() {
             match listing {
-                Listing::EntriesBelow(slot) => keys.extend(file_keys.below(slot)),
+                Listing::EntriesBelow(slot) => keys.extend(file_keys.keys_below(slot)),
                 Listing::EntriesFrom(key) => keys.extend(file_keys.from(key)),
                 Listing::Heads => unreachable!("handled above"),
             }

@@ -15,9 +15,9 @@ use tokio::time::sleep;
 
 use crate::{
     error::{is_disk_full, is_resource_exhausted},
-    load::{WINDOW, WriteLoad},
+    load::{MEASUREMENT_WINDOW, WriteLoad},
     shared::Shared,
-    staged::{self, Staged},
+    staged::{self, StagedGroup},
 };
 
 /// The delay before a write that found no space is retried.
@@ -27,14 +27,14 @@ const DISK_FULL_WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut tail = None;
     let mut load = WriteLoad::default();
-    let mut window = pin!(sleep(WINDOW));
+    let mut window = pin!(sleep(MEASUREMENT_WINDOW));
     loop {
         // A load window does not end while entries are waiting, so a saturated disk counts as heavily loaded however slow it is.
         tokio::select! {
             biased;
-            () = window.as_mut(), if load.is_measuring() => {
+            () = window.as_mut(), if load.has_recent_activity() => {
                 load.end_window();
-                window.set(sleep(WINDOW));
+                window.set(sleep(MEASUREMENT_WINDOW));
                 continue;
             }
             () = shared.flush_needed.notified() => {}
@@ -42,8 +42,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         loop {
             let next = shared.writer.lock().staged.pop_front();
             let Some(mut staged) = next else { break };
-            if !load.is_measuring() {
-                window.set(sleep(WINDOW));
+            if !load.has_recent_activity() {
+                window.set(sleep(MEASUREMENT_WINDOW));
             }
             load.record(staged.bytes);
             shared.options.consumed(staged.bytes);
@@ -61,7 +61,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 async fn flush_with_retries(
     shared: &Shared,
     tail: &mut Option<(Slot, Blocks)>,
-    staged: &mut Staged,
+    staged: &mut StagedGroup,
     load: &WriteLoad,
 ) -> io::Result<()> {
     let (mut monitor, mut has_warned) = (shared.options.space.as_ref(), false);
@@ -103,13 +103,13 @@ async fn flush_with_retries(
 async fn flush(
     shared: &Shared,
     tail: &mut Option<(Slot, Blocks)>,
-    staged: &mut Staged,
+    staged: &mut StagedGroup,
     load: &WriteLoad,
 ) -> io::Result<()> {
     let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
         _ => {
-            staged::append_state(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position)
+            staged::load_tail_block(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position)
                 .await?
         }
     };

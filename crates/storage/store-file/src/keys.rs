@@ -23,12 +23,12 @@ pub(crate) struct KeyIndex {
 }
 
 impl KeyIndex {
-    fn run(&self, epoch: Epoch) -> Option<&Vec<EntryLocation>> {
+    fn locations_of_epoch(&self, epoch: Epoch) -> Option<&Vec<EntryLocation>> {
         self.runs.iter().rev().find(|(other, _)| *other == epoch).map(|(_, run)| run)
     }
 
     pub(crate) fn get(&self, key: Key) -> Option<EntryLocation> {
-        let run = self.run(key.epoch)?;
+        let run = self.locations_of_epoch(key.epoch)?;
         if run.last().is_none_or(|last| last.slot < key.slot.0) {
             return None;
         }
@@ -87,7 +87,7 @@ impl KeyIndex {
     }
 
     /// Returns the keys of any epoch whose slots are below `slot`.
-    pub(crate) fn below(&self, slot: Slot) -> impl Iterator<Item = Key> {
+    pub(crate) fn keys_below(&self, slot: Slot) -> impl Iterator<Item = Key> {
         self.runs.iter().flat_map(move |(epoch, run)| {
             let end = run.partition_point(|location| location.slot < slot.0);
             run[..end].iter().map(|location| Key { epoch: *epoch, slot: Slot(location.slot) })
@@ -123,9 +123,9 @@ mod tests {
         assert!(!keys.insert(key(1, 4), 0, 96), "there already");
         assert_eq!(keys.get(key(1, 4)).map(|location| location.position), Some(400));
         assert_eq!([key(1, 3), key(1, 6), key(3, 1)].map(|key| keys.get(key)), [None; 3]);
-        assert_eq!(keys.below(Slot(3)).collect::<Vec<_>>(), [key(0, 0), key(1, 1), key(1, 2)]);
+        assert_eq!(keys.keys_below(Slot(3)).collect::<Vec<_>>(), [key(0, 0), key(1, 1), key(1, 2)]);
         assert_eq!(keys.from(key(1, 3)).collect::<Vec<_>>(), [key(1, 4), key(1, 5), key(2, 3)]);
         keys.remove(&[key(0, 0), key(1, 1), key(1, 2), key(1, 4), key(2, 3)]);
-        assert_eq!(keys.below(Slot(9)).collect::<Vec<_>>(), [key(1, 5)]);
+        assert_eq!(keys.keys_below(Slot(9)).collect::<Vec<_>>(), [key(1, 5)]);
     }
 }

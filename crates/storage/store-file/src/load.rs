@@ -6,9 +6,9 @@ use std::time::Duration;
 use klamm_env::BLOCK_BYTES;
 
 /// The length of one measurement window.
-pub(crate) const WINDOW: Duration = Duration::from_millis(250);
+pub(crate) const MEASUREMENT_WINDOW: Duration = Duration::from_millis(250);
 /// The minimum number of bytes in a window that counts as heavy.
-const HEAVY_BYTES_MIN: u64 = 1 << 20;
+const HEAVY_WINDOW_BYTES_MIN: u64 = 1 << 20;
 
 /// The appends in the current window, and whether the previous window was heavy.
 #[derive(Debug, Default)]
@@ -27,23 +27,23 @@ impl WriteLoad {
 
     /// Ends the current window and starts the next.
     pub(crate) fn end_window(&mut self) {
-        *self = Self { bytes: 0, appends: 0, was_heavy: self.is_window_heavy() };
+        *self = Self { bytes: 0, appends: 0, was_heavy: self.is_current_window_heavy() };
     }
 
     /// Returns true if ending the window would change the state. An idle journal needs no timer.
-    pub(crate) fn is_measuring(&self) -> bool {
+    pub(crate) fn has_recent_activity(&self) -> bool {
         self.was_heavy || self.appends > 0
     }
 
     /// Returns true if the current or the previous window is heavy.
     pub(crate) fn is_heavy(&self) -> bool {
-        self.was_heavy || self.is_window_heavy()
+        self.was_heavy || self.is_current_window_heavy()
     }
 
     /// Returns true if the current window is heavy. Appends that average less than a block never are: they gain the most from zeros written
     /// ahead, and they rewrite their last block anyway.
-    fn is_window_heavy(&self) -> bool {
-        self.bytes >= HEAVY_BYTES_MIN.max(self.appends * BLOCK_BYTES as u64)
+    fn is_current_window_heavy(&self) -> bool {
+        self.bytes >= HEAVY_WINDOW_BYTES_MIN.max(self.appends * BLOCK_BYTES as u64)
     }
 }
 
@@ -65,11 +65,11 @@ mod tests {
         load.record(16 << 10);
         assert!(load.is_heavy());
         load.end_window();
-        assert!(load.is_heavy() && load.is_measuring());
+        assert!(load.is_heavy() && load.has_recent_activity());
         load.record(100);
         assert!(load.is_heavy());
         load.end_window();
-        assert!(!load.is_heavy() && !load.is_measuring());
+        assert!(!load.is_heavy() && !load.has_recent_activity());
     }
 
     #[test]
@@ -78,7 +78,7 @@ mod tests {
             let mut load = WriteLoad::default();
             for _ in 0..10 {
                 record(&mut load, appends, bytes);
-                assert!(!load.is_heavy() && load.is_measuring(), "{appends} of {bytes}");
+                assert!(!load.is_heavy() && load.has_recent_activity(), "{appends} of {bytes}");
                 load.end_window();
             }
         }

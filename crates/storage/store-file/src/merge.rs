@@ -21,9 +21,9 @@ use crate::{FileStore, error::is_disk_full, format::trailer::Trailer, shared::Sh
 /// The name of a merged file while it is being written. Opening the shard removes it, like all temporary files.
 const TEMPORARY_FILE: &str = "merge.tmp";
 /// The bytes written between two syncs. A single sync of the complete file would delay the journal's syncs.
-const SYNC_BYTES: u64 = 4 << 20;
+const BYTES_PER_SYNC: u64 = 4 << 20;
 /// The most index bytes that are written before yielding to other tasks.
-const WRITE_BYTES: usize = 256 << 10;
+const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
 /// A merge sleeps this long after each write, which leaves disk bandwidth to the journal.
 const THROTTLE_DELAY: Duration = Duration::from_millis(1);
 
@@ -33,11 +33,11 @@ impl FileStore {
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
             return Err(SegmentError::Io(reason));
         }
-        let inputs = self.inputs(merge).await?;
+        let inputs = self.read_input_infos(merge).await?;
         let path = self.shared.journal_dir().join(TEMPORARY_FILE);
         let mut writer = MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?).await?;
         let copied = match merge.copy(self, &inputs, &mut writer).await {
-            Ok(()) => writer.finish_run().await,
+            Ok(()) => writer.write_partition_index_block().await,
             error => error,
         };
         if copied.is_err() || writer.directory.is_empty() {
@@ -73,11 +73,11 @@ impl FileStore {
         Ok(Some(SegmentInfo { id, slots, bytes, extents }))
     }
 
-    async fn inputs(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
+    async fn read_input_infos(&self, merge: &Merge) -> Result<Vec<SegmentInfo>, SegmentError> {
         let mut inputs = Vec::with_capacity(merge.inputs.len());
         for id in &merge.inputs {
             let trailer = self.shared.catalog.lock().segment(*id).cloned();
-            let info = self.read_info(*id, trailer.ok_or(SegmentError::Gone(*id))?).await?;
+            let info = self.read_segment_info(*id, trailer.ok_or(SegmentError::Gone(*id))?).await?;
             inputs.push(info.ok_or(SegmentError::Gone(*id))?);
         }
         merge.check_inputs(&inputs, self.shared.head_slot())?;
@@ -136,18 +136,18 @@ impl MergeWriter {
     }
 
     async fn write(&mut self, bytes: &[u8]) -> Result<(), SegmentError> {
-        for piece in bytes.chunks(WRITE_BYTES) {
+        for piece in bytes.chunks(INDEX_BYTES_PER_YIELD) {
             let written = self.file.write_at(self.end, &mut [IoSlice::new(piece)]);
             written.map_err(|error| self.handle_write_error(&error))?;
-            self.advance(piece.len()).await?;
+            self.record_write_and_throttle(piece.len()).await?;
         }
         Ok(())
     }
 
-    async fn advance(&mut self, bytes: usize) -> Result<(), SegmentError> {
+    async fn record_write_and_throttle(&mut self, bytes: usize) -> Result<(), SegmentError> {
         self.end += bytes as u64;
         self.shared.options.consumed(bytes as u64);
-        if self.end - self.synced >= SYNC_BYTES {
+        if self.end - self.synced >= BYTES_PER_SYNC {
             self.sync().await?;
         }
         tokio::time::sleep(THROTTLE_DELAY).await;
@@ -161,7 +161,7 @@ impl MergeWriter {
     }
 
     /// Writes the index block of the current partition.
-    async fn finish_run(&mut self) -> Result<(), SegmentError> {
+    async fn write_partition_index_block(&mut self) -> Result<(), SegmentError> {
         let run = std::mem::take(&mut self.run);
         let (block, extents) = encode_blocks(self.end, &run);
         self.directory.extend(extents);
@@ -204,7 +204,7 @@ impl MergeSink for MergeWriter {
         values: Vec<Bytes>,
     ) -> Result<(), SegmentError> {
         if self.run.last().is_some_and(|(last, _)| *last != partition) {
-            self.finish_run().await?;
+            self.write_partition_index_block().await?;
         }
         let mut position = self.end;
         for batch in batches {
@@ -215,7 +215,7 @@ impl MergeSink for MergeWriter {
         let mut slices: Vec<_> = values.iter().map(|value| IoSlice::new(value)).collect();
         let written = self.file.write_at(self.end, &mut slices);
         written.map_err(|error| self.handle_write_error(&error))?;
-        self.advance(values.iter().map(Bytes::len).sum()).await?;
+        self.record_write_and_throttle(values.iter().map(Bytes::len).sum()).await?;
         assert_eq!(self.end, position, "each batch has the size that its index records");
         Ok(())
     }

@@ -20,7 +20,7 @@ use klamm_store::{Head, SegmentId};
 
 pub use self::{
     encode::{encode_chunk, encode_head, encode_journal, encode_segment},
-    raw_file::{RawEntry, RawFile, RawIndex},
+    raw_file::{RawEntry, RawFile, RecoveredIndex},
 };
 use crate::{
     OpenError,

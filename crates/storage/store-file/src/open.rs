@@ -16,7 +16,7 @@ use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots};
 
 use self::{
     active::{create_active_file, resume_active_file},
-    candidates::{DiscoveredFile, candidates, check_slots, segment_ids},
+    candidates::{DiscoveredFile, candidates, check_slot_coverage, segment_ids},
 };
 use crate::{
     FatalHandler, FileStore, OpenError, Options,
@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// The result of opening a shard's directory.
-pub struct Opened {
+pub struct OpenedStore {
     /// The store as trait objects for the journal, the segments and the snapshots.
     pub store: ShardStore,
     /// The same store as its concrete type, for [`FileStore::close`].
@@ -79,18 +79,18 @@ impl FileStore {
         shard: ShardId,
         options: Options,
         fatal: FatalHandler,
-    ) -> Result<Opened, OpenError> {
+    ) -> Result<OpenedStore, OpenError> {
         let (journal, snapshots) = (folder.join("journal"), folder.join("snapshots"));
         for path in [&journal, &snapshots] {
             disk.create_folder(path).await.map_err(OpenError::io("create the folder", path))?;
-            remove_temporary(&disk, path).await?;
+            remove_temporary_files(&disk, path).await?;
         }
         let heads = read_heads(&disk, folder).await?;
         let head = heads.last_key_value().map(|(slot, _)| *slot);
         let ids = segment_ids(&disk, &journal, shard).await?;
         let (merged, replaced) = open_merged(&disk, &journal, shard, head, &ids).await?;
         let files = candidates(&disk, &journal, shard, ids.difference(&replaced)).await?;
-        check_slots(&files, head, &journal)?;
+        check_slot_coverage(&files, head, &journal)?;
 
         let mut report = OpenReport {
             files: files.len(),
@@ -136,7 +136,7 @@ impl FileStore {
             is_shared: false,
             replication: None,
         };
-        Ok(Opened { store, files, report })
+        Ok(OpenedStore { store, files, report })
     }
 }
 
@@ -185,7 +185,7 @@ async fn recover_file(
     Ok((JournalFile { slots_end, end, handle, sealed: file.trailer.clone(), keys }, scanned))
 }
 
-async fn remove_temporary(disk: &Arc<dyn Disk>, folder: &Path) -> Result<(), OpenError> {
+async fn remove_temporary_files(disk: &Arc<dyn Disk>, folder: &Path) -> Result<(), OpenError> {
     for name in disk.list(folder).await.map_err(OpenError::io("list", folder))? {
         if name.ends_with(".tmp") {
             let path = folder.join(name);

@@ -18,12 +18,12 @@ use crate::{
     },
     keys::KeyIndex,
     shared::Shared,
-    staged::Staged,
+    staged::StagedGroup,
     writer::{AllocationNeed, Put, QueuedOperation, SpareFile, SyncResponse, SyncWaiter, Writer},
 };
 
 /// The error message for a roll that fails because the disk has no space for the next file.
-const NO_NEXT_FILE: &str = "the next journal file could not be made";
+const NO_NEXT_FILE_MESSAGE: &str = "the next journal file could not be made";
 
 impl Shared {
     /// Stages the put immediately, or queues it if other operations are waiting or the file must grow first.
@@ -40,7 +40,7 @@ impl Shared {
         match self.try_stage(&mut writer, put) {
             Some(put) => writer.queue.push_back(QueuedOperation::Put(put)),
             None if self.allocation_paused.load(Ordering::Relaxed)
-                || matches!(writer.proactive_need(), AllocationNeed::Nothing) =>
+                || matches!(writer.proactive_allocation(), AllocationNeed::Nothing) =>
             {
                 return;
             }
@@ -73,7 +73,7 @@ impl Shared {
         let full = self.allocation_paused.load(Ordering::Relaxed);
         if full && writer.queue.is_empty() && writer.spare.is_none() && at > writer.first {
             // The preallocation task already knows that the disk is full, and retries by itself.
-            let _ = done.send(Err(SegmentError::Full(NO_NEXT_FILE.to_owned())));
+            let _ = done.send(Err(SegmentError::Full(NO_NEXT_FILE_MESSAGE.to_owned())));
             self.allocation_retry.notify_one();
             return;
         }
@@ -95,7 +95,7 @@ impl Shared {
                 Some(QueuedOperation::Put(put)) => {
                     if let Some(put) = self.try_stage(&mut writer, put) {
                         writer.queue.push_front(QueuedOperation::Put(put));
-                        return writer.queued_puts_need();
+                        return writer.allocation_for_queued_puts();
                     }
                 }
                 Some(QueuedOperation::Reservation { bytes, done }) => {
@@ -131,7 +131,7 @@ impl Shared {
                         return AllocationNeed::NextFile;
                     }
                     Some(spare) => {
-                        self.switch_to_spare(&mut writer, spare, at);
+                        self.switch_to_spare_file(&mut writer, spare, at);
                         let _ = done.send(Ok(()));
                     }
                 },
@@ -141,16 +141,16 @@ impl Shared {
 
     /// Rejects the first queued operation, because its allocation failed. A rejected put also rejects the rest of the queue; a rejected
     /// roll does not.
-    pub(crate) fn refuse_next(&self, reason: &str) {
+    pub(crate) fn reject_first_queued(&self, reason: &str) {
         let mut writer = self.writer.lock();
         match writer.queue.pop_front() {
             Some(QueuedOperation::Roll { done, .. }) => {
                 drop(done.send(Err(SegmentError::Full(reason.to_owned()))))
             }
             Some(QueuedOperation::Put(put)) => {
-                writer.record_refused(std::iter::once(put.key.slot));
+                writer.record_rejected_slots(std::iter::once(put.key.slot));
                 QueuedOperation::Put(put).refuse(reason);
-                writer.refuse_queue(reason);
+                writer.reject_queued(reason);
             }
             Some(reservation @ QueuedOperation::Reservation { .. }) => reservation.refuse(reason),
             None => {}
@@ -209,17 +209,17 @@ impl Shared {
     ///
     /// Returns false if this was the file's first write, or if the journal has rolled to another file since. The write must then be
     /// retried: otherwise, the next entries would be in a file without a header, or without a durable name.
-    pub(crate) fn abort_staged(&self, failed: &Staged, error: &io::Error) -> bool {
+    pub(crate) fn abort_staged(&self, failed: &StagedGroup, error: &io::Error) -> bool {
         let mut writer = self.writer.lock();
         if failed.first != writer.first || failed.rename.is_some() {
             return false;
         }
         let reason = format!("cannot write an entry into {}: {error}", self.path(writer.first).display());
-        let later: Vec<Staged> = writer.staged.drain(..).collect();
+        let later: Vec<StagedGroup> = writer.staged.drain(..).collect();
         let mut keys: Vec<_> =
             std::iter::once(failed).chain(&later).flat_map(|staged| staged.keys.iter().copied()).collect();
         keys.sort_unstable();
-        writer.record_refused(keys.iter().map(|key| key.slot));
+        writer.record_rejected_slots(keys.iter().map(|key| key.slot));
         {
             let mut catalog = self.catalog.lock();
             let file = catalog.get_mut(writer.first).expect("the active file is in the catalog");
@@ -229,14 +229,14 @@ impl Shared {
         for waiter in writer.waiters.drain(..) {
             let _ = waiter.done.send(Err(PutError::Refused(reason.clone())));
         }
-        writer.refuse_queue(&reason);
+        writer.reject_queued(&reason);
         (writer.end, writer.torn, writer.synced_ticket) = (failed.position, true, writer.staged_ticket);
         self.publish_gauges(&writer);
         true
     }
 
     /// Makes the spare file the active file, starting at slot `at`.
-    fn switch_to_spare(&self, writer: &mut Writer, spare: SpareFile, at: Slot) {
+    fn switch_to_spare_file(&self, writer: &mut Writer, spare: SpareFile, at: Slot) {
         assert!(at > writer.first, "files follow each other");
         let header = FileHeader { shard: self.shard, first: at }.encode();
         {

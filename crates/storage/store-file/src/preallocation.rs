@@ -14,16 +14,16 @@ use std::{
 use klamm_env::Backoff;
 use tokio::time::{Sleep, sleep};
 
-pub(crate) use self::next_file::create_spare;
+pub(crate) use self::next_file::create_spare_file;
 use crate::{shared::Shared, writer::AllocationNeed};
 
 /// The delay before a preallocation that found the disk full is retried.
 const DISK_FULL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 /// The interval at which the preallocation window shrinks to the number of bytes written during the interval.
-const SHRINK_INTERVAL: Duration = Duration::from_secs(5);
+const WINDOW_SHRINK_INTERVAL: Duration = Duration::from_secs(5);
 
-const GROW_FAILED: &str = "cannot make the journal file longer";
-const NEXT_FILE_FAILED: &str = "cannot make the next journal file";
+const GROW_FAILED_MESSAGE: &str = "cannot make the journal file longer";
+const NEXT_FILE_FAILED_MESSAGE: &str = "cannot make the next journal file";
 
 /// Runs the preallocation task until it is aborted.
 pub(crate) async fn run(shared: Arc<Shared>) {
@@ -33,7 +33,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let is_queued = !matches!(queued, AllocationNeed::Nothing);
         let need = match queued {
             AllocationNeed::Nothing if !shared.allocation_paused.load(Ordering::Relaxed) => {
-                shared.writer.lock().proactive_need()
+                shared.writer.lock().proactive_allocation()
             }
             queued => queued,
         };
@@ -43,18 +43,18 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 continue;
             }
             AllocationNeed::Space { bytes_min, bytes_total } => {
-                (GROW_FAILED, length::grow(&shared, bytes_min, bytes_total).await)
+                (GROW_FAILED_MESSAGE, length::grow(&shared, bytes_min, bytes_total).await)
             }
-            AllocationNeed::SpaceAhead => (GROW_FAILED, length::grow_ahead(&shared).await),
-            AllocationNeed::NextFile => (NEXT_FILE_FAILED, next_file::create(&shared).await),
+            AllocationNeed::SpaceAhead => (GROW_FAILED_MESSAGE, length::grow_proactively(&shared).await),
+            AllocationNeed::NextFile => (NEXT_FILE_FAILED_MESSAGE, next_file::create(&shared).await),
         };
         if let Err(error) = result {
             shared.handle_allocation_error(context, &error);
             if let Err(error) = length::restore_reserve(&shared).await {
-                shared.handle_allocation_error(GROW_FAILED, &error);
+                shared.handle_allocation_error(GROW_FAILED_MESSAGE, &error);
             }
             if is_queued {
-                shared.refuse_next(&format!("{context}: {error}"));
+                shared.reject_first_queued(&format!("{context}: {error}"));
             }
             backoff.set(sleep(DISK_FULL_BACKOFF.initial()));
         }
@@ -71,7 +71,7 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
     };
     let (has_surplus, put_bytes_before) = {
         let writer = shared.writer.lock();
-        (writer.has_surplus(), writer.put_bytes)
+        (writer.has_surplus_space(), writer.put_bytes)
     };
     tokio::select! {
         biased;
@@ -79,8 +79,8 @@ async fn wait_for_work(shared: &Shared, mut backoff: Pin<&mut Sleep>) {
         () = retry_requested, if shared.allocation_paused.load(Ordering::Relaxed) => {
             shared.allocation_paused.store(false, Ordering::Relaxed);
         }
-        () = sleep(SHRINK_INTERVAL), if has_surplus => {
-            if let Err(error) = length::release_surplus(shared, put_bytes_before).await {
+        () = sleep(WINDOW_SHRINK_INTERVAL), if has_surplus => {
+            if let Err(error) = length::release_surplus_space(shared, put_bytes_before).await {
                 shared.handle_allocation_error("cannot give back space", &error);
             }
         }

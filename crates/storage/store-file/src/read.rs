@@ -29,29 +29,29 @@ use crate::{
 const READ_AHEAD_BYTES: u64 = 1 << 20;
 const CONCURRENT_READS_MAX: usize = 8;
 /// The estimated mean size of an index block, which is used to size the cache.
-const BLOCK_BYTES_GUESS: u64 = 1 << 10;
+const INDEX_BLOCK_BYTES_ESTIMATE: u64 = 1 << 10;
 
-type IndexBlockCache = Cache<(SegmentId, u64), Bytes, BlockWeight, BuildHasherDefault<DefaultHasher>>;
+type IndexBlockCache = Cache<(SegmentId, u64), Bytes, IndexBlockWeighter, BuildHasherDefault<DefaultHasher>>;
 
 #[derive(Clone)]
-struct BlockWeight;
+struct IndexBlockWeighter;
 
-impl Weighter<(SegmentId, u64), Bytes> for BlockWeight {
+impl Weighter<(SegmentId, u64), Bytes> for IndexBlockWeighter {
     fn weight(&self, _: &(SegmentId, u64), block: &Bytes) -> u64 {
         block.len() as u64
     }
 }
 
 /// The caches of the read path: open file handles, the read-ahead buffer and index blocks.
-pub(crate) struct Reader {
+pub(crate) struct ReadCaches {
     /// Open handles of sealed files, most recently used first.
     handles: Mutex<VecDeque<(SegmentId, Arc<dyn File>)>>,
     handles_max: usize,
-    ahead: Mutex<Option<ReadAhead>>,
+    ahead: Mutex<Option<ReadAheadBuffer>>,
     blocks: IndexBlockCache,
 }
 
-struct ReadAhead {
+struct ReadAheadBuffer {
     first: Slot,
     position: u64,
     bytes: Bytes,
@@ -65,19 +65,19 @@ pub(crate) enum ReadError {
     Io(String),
 }
 
-impl Reader {
+impl ReadCaches {
     pub(crate) fn new(options: &Options) -> Self {
         let capacity = options.index_cache_bytes.max(1);
         // Use one cache shard and a fixed hasher, so that simulator runs are deterministic.
         let options_built = OptionsBuilder::new()
             .shards(1)
-            .estimated_items_capacity((capacity / BLOCK_BYTES_GUESS).max(1) as usize)
+            .estimated_items_capacity((capacity / INDEX_BLOCK_BYTES_ESTIMATE).max(1) as usize)
             .weight_capacity(capacity)
             .build()
             .expect("all options are given");
         let blocks = Cache::with_options(
             options_built,
-            BlockWeight,
+            IndexBlockWeighter,
             BuildHasherDefault::default(),
             DefaultLifecycle::default(),
         );
@@ -170,7 +170,7 @@ impl FileStore {
             return Ok(read);
         }
         let entry = Bytes::copy_from_slice(&read[..read.len().min(bytes as usize)]);
-        *self.reader.ahead.lock() = Some(ReadAhead { first, position, bytes: read });
+        *self.reader.ahead.lock() = Some(ReadAheadBuffer { first, position, bytes: read });
         Ok(entry)
     }
 
@@ -193,7 +193,7 @@ impl FileStore {
             SegmentError::Io(format!("cannot read {} at byte {}: {error}", path.display(), extent.index_at))
         })?;
         index::check_block(extent, &block, directory_at).map_err(|error| {
-            self.shared.unreadable_index(id, &format!("its index block at byte {}", extent.index_at), &error)
+            self.shared.unreadable_index_error(id, &format!("its index block at byte {}", extent.index_at), &error)
         })?;
         self.reader.blocks.insert(name, block.clone());
         Ok(block)
@@ -202,7 +202,7 @@ impl FileStore {
     /// Reads batches, and returns their bytes in the given order.
     pub(crate) async fn read_batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
         let reads: Vec<_> =
-            coalesce(self.locate_batches(batches)?).into_iter().map(|read| self.read_file(read)).collect();
+            coalesce(self.locate_batches(batches)?).into_iter().map(|read| self.read_coalesced(read)).collect();
         let groups: Vec<Vec<(usize, Bytes)>> =
             futures_util::stream::iter(reads).buffered(CONCURRENT_READS_MAX).try_collect().await?;
         let mut values = vec![Value::new(); batches.len()];
@@ -238,7 +238,7 @@ impl FileStore {
     }
 
     /// Performs one read call, and returns each batch's bytes with its index in the caller's list.
-    async fn read_file(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
+    async fn read_coalesced(&self, read: CoalescedRead) -> Result<Vec<(usize, Bytes)>, SegmentError> {
         let CoalescedRead { id, ranges, locations, .. } = read;
         let file = self.handle(id).await.map_err(|error| segment_error(id, error))?;
         let pieces = file.read_ranges(&ranges).await.map_err(|error| {

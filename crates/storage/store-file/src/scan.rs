@@ -12,14 +12,14 @@ use klamm_store::{
 };
 
 /// The number of bytes per read.
-const CHUNK_BYTES: u64 = 1 << 20;
+const READ_CHUNK_BYTES: u64 = 1 << 20;
 /// The unit in which zeros are skipped.
 const PAGE_BYTES: usize = 4096;
 const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 /// The magic number at the start of each entry.
 const ENTRY_MAGIC: [u8; 4] = *b"KLJE";
 /// A search verifies at most this multiple of the file's size, because payloads can be crafted to look like entries.
-const SEARCH_FACTOR_MAX: u64 = 4;
+const SEARCH_BUDGET_FILE_SIZE_MULTIPLE: u64 = 4;
 
 /// The result of scanning one file.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ pub(crate) async fn scan(
     range: Range<u64>,
     mut on_entry: impl FnMut(&Header, u64),
 ) -> Result<ScanResult, ScanError> {
-    let search_bytes_left = range.end.saturating_mul(SEARCH_FACTOR_MAX);
+    let search_bytes_left = range.end.saturating_mul(SEARCH_BUDGET_FILE_SIZE_MULTIPLE);
     let mut scanner =
         Scanner { file, shard, limit: range.end, chunk_at: 0, chunk: Bytes::new(), search_bytes_left };
     let mut scan = ScanResult { end: range.start, torn_end: range.start, ..ScanResult::default() };
@@ -74,7 +74,7 @@ pub(crate) async fn scan(
         };
         let header = match entry {
             Some(header) => header,
-            None => match scanner.search(position, &mut scan.torn_end).await? {
+            None => match scanner.find_next_valid_entry(position, &mut scan.torn_end).await? {
                 Some((at, header)) => {
                     position = at;
                     header
@@ -109,7 +109,7 @@ impl Scanner<'_> {
     async fn bytes(&mut self, position: u64, bytes: u64) -> Result<&[u8], ScanError> {
         let end = (position + bytes).min(self.limit);
         if position < self.chunk_at || end > self.chunk_at + self.chunk.len() as u64 {
-            let read_bytes = bytes.max(CHUNK_BYTES).min(self.limit.saturating_sub(position));
+            let read_bytes = bytes.max(READ_CHUNK_BYTES).min(self.limit.saturating_sub(position));
             let read = self.file.read_at(position, read_bytes as usize).await;
             self.chunk = read.map_err(|error| ScanError::Io(position, error))?;
             self.chunk_at = position;
@@ -137,7 +137,7 @@ impl Scanner<'_> {
         let mut at = position + HEADER_BYTES as u64;
         let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
         while at < end {
-            let read_bytes = (end - at).min(CHUNK_BYTES);
+            let read_bytes = (end - at).min(READ_CHUNK_BYTES);
             let bytes = self.bytes(at, read_bytes).await?;
             let Some(bytes) = bytes.get(..read_bytes as usize) else { return Ok(false) };
             digest.update(bytes);
@@ -148,7 +148,7 @@ impl Scanner<'_> {
 
     /// Searches for the next valid entry after `position`, which is not the start of one. Sets `torn_end` to the end of the last non-zero
     /// bytes seen.
-    async fn search(
+    async fn find_next_valid_entry(
         &mut self,
         position: u64,
         torn_end: &mut u64,

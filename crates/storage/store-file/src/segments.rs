@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// The most index bytes that are written before yielding to other tasks.
-const WRITE_BYTES: usize = 256 << 10;
+const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
 /// The number of batches whose positions are resolved before yielding to other tasks.
 const BATCHES_PER_YIELD: usize = 4096;
 const CONCURRENT_DIRECTORY_READS_MAX: usize = 16;
@@ -87,7 +87,7 @@ impl Segments for FileStore {
             directory_at,
             directory_bytes,
         };
-        if let Err(error) = write_footer(&file, &index, &trailer).await {
+        if let Err(error) = write_index_and_trailer(&file, &index, &trailer).await {
             let message = format!("cannot seal {}: {error}", self.shared.path(slots.start).display());
             if !is_disk_full(&error) {
                 self.shared.stop_with_fatal_error(message.clone());
@@ -110,7 +110,7 @@ impl Segments for FileStore {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
         let _guard = self.merge_lock.lock().await;
         let segments = self.shared.catalog.lock().segments();
-        let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.read_info(id, trailer)).collect();
+        let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.read_segment_info(id, trailer)).collect();
         let infos: Vec<Option<SegmentInfo>> =
             futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
@@ -126,7 +126,7 @@ impl Segments for FileStore {
         let mut segments = self.shared.catalog.lock().segments();
         segments.retain(|(id, _)| skipped.binary_search(id).is_err());
         let reads: Vec<_> =
-            segments.into_iter().map(|(id, trailer)| self.compressed_info(id, trailer)).collect();
+            segments.into_iter().map(|(id, trailer)| self.read_compressed_info(id, trailer)).collect();
         let infos: Vec<Option<CompressedSegment>> =
             futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())
@@ -232,18 +232,18 @@ impl FileStore {
         Ok(())
     }
 
-    async fn compressed_info(
+    async fn read_compressed_info(
         &self,
         id: SegmentId,
         trailer: Trailer,
     ) -> Result<Option<CompressedSegment>, SegmentError> {
-        let info = self.read_info(id, trailer).await?;
+        let info = self.read_segment_info(id, trailer).await?;
         Ok(info.as_ref().map(CompressedSegment::new))
     }
 
     /// Reads a segment's directory; None if the segment was deleted meanwhile. A read error is reported as damage, because it is unlikely
     /// to go away and retries would never end.
-    pub(crate) async fn read_info(
+    pub(crate) async fn read_segment_info(
         &self,
         id: SegmentId,
         trailer: Trailer,
@@ -259,7 +259,7 @@ impl FileStore {
         let path = self.shared.segment_path(id);
         let bytes = read.map_err(|error| damaged(format!("cannot read {}: {error}", path.display())))?;
         let extents = decode_directory(&bytes, trailer.directory_at)
-            .map_err(|error| self.shared.unreadable_index(id, "its directory", &error))?;
+            .map_err(|error| self.shared.unreadable_index_error(id, "its directory", &error))?;
         let bytes = trailer.file_bytes();
         Ok(Some(SegmentInfo { id, slots: trailer.slots, bytes, extents }))
     }
@@ -274,9 +274,9 @@ fn unsealed_file<'a>(catalog: &'a Catalog, slots: &Range<Slot>) -> Result<&'a Jo
 }
 
 /// Writes the index, truncates the remaining preallocated space, which also syncs the file, and then writes and syncs the trailer.
-async fn write_footer(file: &Arc<dyn File>, index: &[u8], trailer: &Trailer) -> io::Result<()> {
+async fn write_index_and_trailer(file: &Arc<dyn File>, index: &[u8], trailer: &Trailer) -> io::Result<()> {
     let mut position = trailer.entries_end;
-    for piece in index.chunks(WRITE_BYTES) {
+    for piece in index.chunks(INDEX_BYTES_PER_YIELD) {
         file.write_at(position, &mut [IoSlice::new(piece)])?;
         position += piece.len() as u64;
         tokio::task::yield_now().await;

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The reserve divided by this number is set aside for takeovers and checkpoints only.
-const FINAL_RESERVE_DIVISOR: u64 = 4;
+const TAKEOVER_RESERVE_DIVISOR: u64 = 4;
 
 /// The state of one shard's file store.
 pub(crate) struct Shared {
@@ -78,7 +78,7 @@ impl Shared {
     }
 
     /// Converts an error in `part` of a segment's index to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index(&self, id: SegmentId, part: &str, error: &IndexError) -> SegmentError {
+    pub(crate) fn unreadable_index_error(&self, id: SegmentId, part: &str, error: &IndexError) -> SegmentError {
         if error.is_newer() {
             self.newer_segments.insert(id);
         }
@@ -124,7 +124,7 @@ impl Shared {
             }
             None => {
                 let reserve = self.options.reserve();
-                (left.saturating_sub(reserve), left.saturating_sub(reserve / FINAL_RESERVE_DIVISOR))
+                (left.saturating_sub(reserve), left.saturating_sub(reserve / TAKEOVER_RESERVE_DIVISOR))
             }
         };
         self.room.store(room, Ordering::Relaxed);
@@ -139,7 +139,7 @@ impl Shared {
                 return;
             }
             writer.stop_reason = Some(message.clone());
-            writer.refuse_all(&message);
+            writer.reject_all_pending(&message);
         }
         tracing::error!(shard = self.shard.0, "{message}; the process must end");
         (self.fatal)(message);
@@ -149,7 +149,7 @@ impl Shared {
     pub(crate) fn close(&self) {
         let mut writer = self.writer.lock();
         let reason = "the store is closed".to_owned();
-        writer.refuse_all(&reason);
+        writer.reject_all_pending(&reason);
         writer.stop_reason.get_or_insert(reason);
     }
 

@@ -20,20 +20,20 @@ use klamm_store::SpacePressure;
 use tokio::{sync::Notify, task::JoinHandle, time::timeout};
 
 const RESERVE_FILE: &str = "reserve";
-/// The default threshold is the size of this many journal files, clamped to `THRESHOLD_BYTES`, and at most a quarter of the disk.
-const THRESHOLD_FILES: u64 = 8;
-const THRESHOLD_BYTES: (u64, u64) = (128 << 20, 8 << 30);
+/// The default threshold is the size of this many journal files, clamped to `DEFAULT_THRESHOLD_BYTES_RANGE`, and at most a quarter of the disk.
+const DEFAULT_THRESHOLD_JOURNAL_FILES: u64 = 8;
+const DEFAULT_THRESHOLD_BYTES_RANGE: (u64, u64) = (128 << 20, 8 << 30);
 /// A disk with this much space above the threshold needs no reserve file yet. With twice as much, an existing file is deleted.
 const AMPLE_SPACE_BYTES: u64 = 4 << 30;
 /// The measurement intervals for a disk that is under pressure, has moderate free space, and has ample free space.
-const INTERVALS: [Duration; 3] =
+const MEASUREMENT_INTERVALS: [Duration; 3] =
     [Duration::from_millis(250), Duration::from_secs(1), Duration::from_secs(10)];
 /// After the reserve file was released, or could not be created, it is not created again for this long.
-const RESERVE_COOLDOWN: Duration = Duration::from_secs(5);
+const RESERVE_FILE_COOLDOWN: Duration = Duration::from_secs(5);
 /// The longest time that a writer waits for a measurement. The monitor may be busy writing the reserve file.
 const MEASUREMENT_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The reserve file is written in pieces of this size.
-const PIECE_BYTES: usize = 1 << 20;
+const RESERVE_FILE_WRITE_BYTES: usize = 1 << 20;
 
 /// The latest measurement of a disk's available space. All stores in a data directory share it.
 pub struct DiskSpace {
@@ -55,7 +55,7 @@ impl DiskSpace {
     }
 
     /// Returns how many more bytes can be written before records are rejected; None if the disk is not measured.
-    pub fn bytes_for_records(&self) -> Option<u64> {
+    pub fn bytes_until_records_rejected(&self) -> Option<u64> {
         let available = self.available_bytes.load(Relaxed);
         (available < u64::MAX).then(|| available.saturating_sub(self.threshold_bytes.load(Relaxed)))
     }
@@ -156,14 +156,14 @@ struct MonitorTask {
 
 fn default_threshold(total_bytes: u64, file_bytes: u64) -> u64 {
     file_bytes
-        .saturating_mul(THRESHOLD_FILES)
-        .clamp(THRESHOLD_BYTES.0, THRESHOLD_BYTES.1)
+        .saturating_mul(DEFAULT_THRESHOLD_JOURNAL_FILES)
+        .clamp(DEFAULT_THRESHOLD_BYTES_RANGE.0, DEFAULT_THRESHOLD_BYTES_RANGE.1)
         .min(total_bytes / 4)
 }
 
 /// Returns the size of a larger reserve file that should replace the present one, if any. The size leaves a margin above the free space at
 /// which the reserve is released.
-fn larger_reserve(present: u64, available: u64, threshold: u64) -> Option<u64> {
+fn enlarged_reserve_bytes(present: u64, available: u64, threshold: u64) -> Option<u64> {
     let (eighth, bytes_max) = (threshold / 8, threshold / 2);
     let bytes = available.saturating_sub(3 * eighth).min(bytes_max);
     (bytes > present && (bytes == bytes_max || bytes - present >= eighth)).then_some(bytes)
@@ -173,7 +173,7 @@ impl MonitorTask {
     async fn run(mut self) {
         loop {
             // After an error, the previous measurement stays in effect until the next one.
-            let interval = self.run_once().await.unwrap_or(INTERVALS[2]);
+            let interval = self.run_once().await.unwrap_or(MEASUREMENT_INTERVALS[2]);
             let _ = timeout(interval, self.space.measurement_needed.notified()).await;
         }
     }
@@ -185,17 +185,17 @@ impl MonitorTask {
         let (path, reserve) = (self.folder.join(RESERVE_FILE), self.reserve_bytes.unwrap_or(0));
         if !has_ample_space
             && self.env.clock.monotonic() >= self.reserve_not_before
-            && let Some(bytes) = larger_reserve(reserve, available, threshold)
+            && let Some(bytes) = enlarged_reserve_bytes(reserve, available, threshold)
         {
             self.reserve_bytes = None;
             self.env.disk.remove(&path).await?;
-            if let Err(error) = self.create_reserve(bytes, available).await {
-                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_COOLDOWN;
+            if let Err(error) = self.create_reserve_file(bytes, available).await {
+                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_FILE_COOLDOWN;
                 self.env.disk.remove(&path).await?;
                 return Err(error);
             }
         }
-        Ok(INTERVALS[if self.space.pressure().is_some() { 0 } else { 1 + usize::from(has_ample_space) }])
+        Ok(MEASUREMENT_INTERVALS[if self.space.pressure().is_some() { 0 } else { 1 + usize::from(has_ample_space) }])
     }
 
     /// Publishes the available bytes and the threshold, and returns both. Deletes the reserve file if its space is needed.
@@ -220,7 +220,7 @@ impl MonitorTask {
         if reserve > 0 && (is_needed || is_outdated) {
             self.env.disk.remove(&path).await?;
             if is_needed {
-                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_COOLDOWN;
+                self.reserve_not_before = self.env.clock.monotonic() + RESERVE_FILE_COOLDOWN;
                 tracing::warn!(%data, bytes = reserve, "the disk is out of space; the broker's reserve is released");
             }
             reserve = 0;
@@ -244,7 +244,7 @@ impl MonitorTask {
         Ok((available, threshold))
     }
 
-    async fn create_reserve(&self, bytes: u64, free_before: u64) -> io::Result<()> {
+    async fn create_reserve_file(&self, bytes: u64, free_before: u64) -> io::Result<()> {
         let file = self.env.disk.open(&self.folder.join(RESERVE_FILE), OpenMode::Create).await?;
         file.allocate(bytes).await?;
         if self.env.disk.space(&self.folder).await?.usable <= free_before.saturating_sub(bytes / 2) {
@@ -253,10 +253,10 @@ impl MonitorTask {
         // The allocation reserved nothing on this file system, so write real data, which is random because the file system may compress it.
         // Truncating first keeps the file's length equal to the space that it holds.
         file.truncate(0).await?;
-        let mut piece = vec![0; PIECE_BYTES];
+        let mut piece = vec![0; RESERVE_FILE_WRITE_BYTES];
         self.env.entropy.fill(&mut piece);
-        for position in (0..bytes).step_by(PIECE_BYTES) {
-            let length = (bytes - position).min(PIECE_BYTES as u64) as usize;
+        for position in (0..bytes).step_by(RESERVE_FILE_WRITE_BYTES) {
+            let length = (bytes - position).min(RESERVE_FILE_WRITE_BYTES as u64) as usize;
             file.write_at(position, &mut [IoSlice::new(&piece[..length])])?;
             tokio::task::yield_now().await;
         }
@@ -274,10 +274,10 @@ fn the_default_threshold_follows_the_journal_files_and_small_disks() {
 
 #[test]
 fn a_reserve_grows_in_steps_with_the_available_space() {
-    let larger = |(present, available)| larger_reserve(present, available, 800);
+    let larger = |(present, available)| enlarged_reserve_bytes(present, available, 800);
     assert_eq!(
         [(0, 399), (0, 400), (100, 499), (100, 500), (350, 700)].map(larger),
         [None, Some(100), None, Some(200), Some(400)]
     );
-    assert_eq!((larger((400, 9000)), larger_reserve(0, 9000, 0)), (None, None));
+    assert_eq!((larger((400, 9000)), enlarged_reserve_bytes(0, 9000, 0)), (None, None));
 }

@@ -9,10 +9,10 @@ use klamm_model::Slot;
 use klamm_store::{Key, Written};
 
 /// The size at which a staged group is closed. A larger write would delay the acknowledgment of its first entries.
-pub(crate) const STAGED_BYTES: u64 = 8 << 20;
+pub(crate) const STAGED_GROUP_BYTES_MAX: u64 = 8 << 20;
 
 /// A group of contiguous entries that the flush task writes and syncs together.
-pub(crate) struct Staged {
+pub(crate) struct StagedGroup {
     /// The file's first slot.
     pub(crate) first: Slot,
     /// The file, opened for appending.
@@ -31,14 +31,14 @@ pub(crate) struct Staged {
     pub(crate) ticket: u64,
 }
 
-impl Staged {
+impl StagedGroup {
     pub(crate) fn end(&self) -> u64 {
         self.position + self.bytes
     }
 }
 
 /// Returns the state for appending to a file at position `end`, and reads the partial last block for it. `file` must be open for reading.
-pub(crate) async fn append_state(gate: Gate, file: &Arc<dyn File>, end: u64) -> io::Result<Blocks> {
+pub(crate) async fn load_tail_block(gate: Gate, file: &Arc<dyn File>, end: u64) -> io::Result<Blocks> {
     let partial_bytes = end % BLOCK_BYTES as u64;
     let last = match partial_bytes {
         0 => Bytes::new(),

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::Reader, shared::Shared,
+    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches, shared::Shared,
     writer::Writer,
 };
 
@@ -76,7 +76,7 @@ impl Options {
 /// The store for one shard's directory. Dropping it stops its flush and preallocation tasks.
 pub struct FileStore {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) reader: Reader,
+    pub(crate) reader: ReadCaches,
     pub(crate) head_lock: tokio::sync::Mutex<()>,
     pub(crate) seal_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
@@ -100,7 +100,7 @@ impl FileStore {
         fatal: FatalHandler,
         recovered: RecoveredState,
     ) -> Self {
-        let reader = Reader::new(&options);
+        let reader = ReadCaches::new(&options);
         let shared = Arc::new(Shared {
             disk,
             folder: folder.to_owned(),

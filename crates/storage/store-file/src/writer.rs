@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use crate::{
     ahead::PreallocationWindow,
     format::trailer::TRAILER_BYTES,
-    staged::{STAGED_BYTES, Staged},
+    staged::{STAGED_GROUP_BYTES_MAX, StagedGroup},
 };
 
 /// The append state of the journal's active file.
@@ -49,7 +49,7 @@ pub(crate) struct Writer {
     pub(crate) staged_ticket: u64,
     pub(crate) synced_ticket: u64,
     /// The groups of entries that wait for the flush task, in order.
-    pub(crate) staged: VecDeque<Staged>,
+    pub(crate) staged: VecDeque<StagedGroup>,
     /// The callers that wait for a sync, sorted by ticket.
     pub(crate) waiters: VecDeque<SyncWaiter>,
     /// The reason why the store has stopped accepting writes; None while it is running.
@@ -144,17 +144,17 @@ impl Writer {
     }
 
     /// Returns true if more space is preallocated than an idle shard needs, or than the recent load needed.
-    pub(crate) fn has_surplus(&self) -> bool {
-        self.ahead.is_above_minimum() || self.is_too_long() || self.has_surplus_spare()
+    pub(crate) fn has_surplus_space(&self) -> bool {
+        self.ahead.is_above_minimum() || self.is_active_file_oversized() || self.has_surplus_spare_file()
     }
 
     /// Returns true if the active file has much more preallocated space than it needs.
-    pub(crate) fn is_too_long(&self) -> bool {
+    pub(crate) fn is_active_file_oversized(&self) -> bool {
         self.ahead.is_oversized(self.end, self.allocated)
     }
 
     /// Returns true if there is a spare file that is too large, or is not needed soon.
-    pub(crate) fn has_surplus_spare(&self) -> bool {
+    pub(crate) fn has_surplus_spare_file(&self) -> bool {
         let is_surplus = |spare: &SpareFile| {
             self.ahead.is_oversized(0, spare.bytes) || !self.ahead.wants_next_file(self.end)
         };
@@ -162,7 +162,7 @@ impl Writer {
     }
 
     /// Returns the allocation to perform proactively, before an operation has to wait for it.
-    pub(crate) fn proactive_need(&self) -> AllocationNeed {
+    pub(crate) fn proactive_allocation(&self) -> AllocationNeed {
         if self.stop_reason.is_some() {
             AllocationNeed::Nothing
         } else if self.ahead.needs_growth(self.space_left()) {
@@ -175,7 +175,7 @@ impl Writer {
     }
 
     /// Returns the space that the puts at the front of the queue need.
-    pub(crate) fn queued_puts_need(&self) -> AllocationNeed {
+    pub(crate) fn allocation_for_queued_puts(&self) -> AllocationNeed {
         let mut bytes = self.queue.iter().map_while(|waiting| match waiting {
             QueuedOperation::Put(put) => Some(u64::from(put.bytes)),
             _ => None,
@@ -194,9 +194,9 @@ impl Writer {
         rename: Option<(PathBuf, PathBuf)>,
     ) {
         self.staged_ticket += 1;
-        let can_extend = |last: &Staged| last.first == self.first && last.bytes < STAGED_BYTES;
+        let can_extend = |last: &StagedGroup| last.first == self.first && last.bytes < STAGED_GROUP_BYTES_MAX;
         if self.staged.back().is_none_or(|last| !can_extend(last)) {
-            self.staged.push_back(Staged {
+            self.staged.push_back(StagedGroup {
                 first: self.first,
                 file: Arc::clone(&self.appender),
                 rename,
@@ -222,22 +222,22 @@ impl Writer {
     }
 
     /// Drops the staged entries, and rejects all waiters and queued operations.
-    pub(crate) fn refuse_all(&mut self, reason: &str) {
+    pub(crate) fn reject_all_pending(&mut self, reason: &str) {
         self.staged.clear();
         for waiter in self.waiters.drain(..) {
             let _ = waiter.done.send(Err(PutError::Refused(reason.to_owned())));
         }
-        self.refuse_queue(reason);
+        self.reject_queued(reason);
     }
 
     /// Rejects all queued operations. They rely on the slot of the rejected put before them: a queued roll would start the next file before
     /// the entry that later fills that slot.
-    pub(crate) fn refuse_queue(&mut self, reason: &str) {
+    pub(crate) fn reject_queued(&mut self, reason: &str) {
         self.queue.drain(..).for_each(|waiting| waiting.refuse(reason));
     }
 
     /// Records that the puts of these slots were rejected or aborted.
-    pub(crate) fn record_refused(&mut self, slots: impl Iterator<Item = Slot>) {
+    pub(crate) fn record_rejected_slots(&mut self, slots: impl Iterator<Item = Slot>) {
         self.refused_slot_min = self.refused_slot_min.into_iter().chain(slots).min();
     }
 }

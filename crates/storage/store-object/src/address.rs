@@ -32,7 +32,7 @@ impl Kind {
 
 /// A parsed store URL: the bucket, the key prefix and the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct StoreUrl {
     pub(crate) kind: Kind,
     /// The bucket, the Azure container, or the local directory.
     pub(crate) bucket: String,
@@ -42,7 +42,7 @@ pub(crate) struct Address {
 }
 
 /// Formats the address as a URL without its parameters.
-impl fmt::Display for Address {
+impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match self.kind {
             Kind::S3 => "s3",
@@ -55,7 +55,7 @@ impl fmt::Display for Address {
     }
 }
 
-impl Address {
+impl StoreUrl {
     pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
         let url = Url::parse(text).map_err(UrlError::Syntax)?;
         let kind = match url.scheme() {
@@ -92,7 +92,7 @@ impl Address {
     }
 
     /// Parses a query parameter that must be `true` or `false`.
-    pub(crate) fn flag(&self, name: &'static str) -> Result<Option<bool>, UrlError> {
+    pub(crate) fn boolean_parameter(&self, name: &'static str) -> Result<Option<bool>, UrlError> {
         match self.parameter(name) {
             None => Ok(None),
             Some("true") => Ok(Some(true)),
@@ -116,7 +116,7 @@ impl Address {
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
-            "http" if is_loopback_url(&url) || self.flag("allow_http")?.unwrap_or(allow_http) => {
+            "http" if is_loopback_url(&url) || self.boolean_parameter("allow_http")?.unwrap_or(allow_http) => {
                 Ok(Some(url))
             }
             "http" => Err(UrlError::UnencryptedEndpoint),
@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn parsed(url: &str) -> String {
-        match Address::parse(url) {
+        match StoreUrl::parse(url) {
             Ok(address) => format!("{address} {:?}", address.parameters),
             Err(error) => error.to_string(),
         }
@@ -184,7 +184,7 @@ mod tests {
     fn plain_http_needs_loopback_or_allow_http() {
         let endpoint = |url: &str, fallback| {
             let endpoint =
-                Address::parse(url).unwrap().endpoint(fallback, false).map_err(|error| error.to_string());
+                StoreUrl::parse(url).unwrap().endpoint(fallback, false).map_err(|error| error.to_string());
             endpoint.map(|endpoint| endpoint.map(|endpoint| endpoint.to_string()))
         };
         let found = |text: &str| Ok(Some(text.to_owned()));

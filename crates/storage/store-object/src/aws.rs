@@ -18,7 +18,7 @@ use object_store::{
 
 use self::{
     profile::{Profile, Profiles},
-    temporary::{Request, Temporary},
+    temporary::{Request, TemporaryCredentialProvider},
 };
 use crate::{
     environment::{Options, flag, variable},
@@ -27,10 +27,10 @@ use crate::{
 };
 
 /// A source of credentials.
-pub(crate) enum Source {
+pub(crate) enum CredentialSource {
     Keys(AwsCredential),
     WebIdentity { role: Role, token_file: String },
-    AssumeRole { role: Role, source: Box<Source> },
+    AssumeRole { role: Role, source: Box<CredentialSource> },
     Process { program: String, arguments: Vec<String> },
     Container,
     Instance,
@@ -46,22 +46,22 @@ pub(crate) struct Role {
 }
 
 /// Returns the DNS domain of a region's AWS services.
-pub(crate) fn domain(region: &str) -> &'static str {
+pub(crate) fn dns_domain_of_region(region: &str) -> &'static str {
     if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" }
 }
 
 /// Returns the credential source that the environment selects, and the profile in use. The profile is empty if none is used.
-pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigError> {
-    if let Some(source) = from_environment(options)? {
+pub(crate) fn resolve_credential_source(options: &Options) -> Result<(CredentialSource, Profile), ConfigError> {
+    if let Some(source) = source_from_environment(options)? {
         return Ok((source, Profile::default()));
     }
     let container = ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
-    let machine = if variable(options, &container).is_some() { Source::Container } else { Source::Instance };
+    let machine = if variable(options, &container).is_some() { CredentialSource::Container } else { CredentialSource::Instance };
     if let Some(name) = variable(options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
         let profiles = Profiles::load(options)?;
         return Ok((profiles.source(name)?.unwrap_or(machine), profiles.get(name)?.clone()));
     }
-    if matches!(machine, Source::Instance) {
+    if matches!(machine, CredentialSource::Instance) {
         match default_profile(options) {
             Ok(Some(found)) => return Ok(found),
             Ok(None) => {}
@@ -76,13 +76,13 @@ pub(crate) fn resolve(options: &Options) -> Result<(Source, Profile), ConfigErro
 }
 
 /// Returns the default profile and its credential source; None if the profile does not exist or has no credentials.
-fn default_profile(options: &Options) -> Result<Option<(Source, Profile)>, ProfileError> {
+fn default_profile(options: &Options) -> Result<Option<(CredentialSource, Profile)>, ProfileError> {
     let profiles = Profiles::load(options)?;
     let Ok(profile) = profiles.get("default") else { return Ok(None) };
     Ok(profiles.source("default")?.map(|source| (source, profile.clone())))
 }
 
-fn from_environment(options: &Options) -> Result<Option<Source>, ConfigError> {
+fn source_from_environment(options: &Options) -> Result<Option<CredentialSource>, ConfigError> {
     let get = |name: &str| variable(options, &[name]).map(str::to_owned);
     for (one, other) in [
         ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
@@ -94,11 +94,11 @@ fn from_environment(options: &Options) -> Result<Option<Source>, ConfigError> {
         }
     }
     if let Some((key_id, secret_key)) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")) {
-        return Ok(Some(Source::Keys(AwsCredential { key_id, secret_key, token: get("AWS_SESSION_TOKEN") })));
+        return Ok(Some(CredentialSource::Keys(AwsCredential { key_id, secret_key, token: get("AWS_SESSION_TOKEN") })));
     }
     Ok(get("AWS_ROLE_ARN").zip(get("AWS_WEB_IDENTITY_TOKEN_FILE")).map(|(arn, token_file)| {
         let role = Role { arn, session_name: get("AWS_ROLE_SESSION_NAME"), ..Role::default() };
-        Source::WebIdentity { role, token_file }
+        CredentialSource::WebIdentity { role, token_file }
     }))
 }
 
@@ -113,43 +113,43 @@ pub(crate) struct ProviderFactory<'a> {
 
 impl ProviderFactory<'_> {
     /// Creates the provider for a credential source. No request is made yet.
-    pub(crate) fn create(&self, source: Source) -> Result<AwsCredentialProvider, ConfigError> {
+    pub(crate) fn create(&self, source: CredentialSource) -> Result<AwsCredentialProvider, ConfigError> {
         match source {
-            Source::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
-            Source::WebIdentity { role, token_file } => self.built_in(&[
+            CredentialSource::Keys(keys) => Ok(Arc::new(StaticCredentialProvider::new(keys))),
+            CredentialSource::WebIdentity { role, token_file } => self.built_in_provider(&[
                 (Key::WebIdentityTokenFile, Some(token_file.as_str())),
                 (Key::RoleArn, Some(role.arn.as_str())),
                 (Key::RoleSessionName, role.session_name.as_deref()),
-                (Key::StsEndpoint, Some(self.sts().as_str())),
+                (Key::StsEndpoint, Some(self.sts_endpoint().as_str())),
             ]),
-            Source::AssumeRole { role, source } => {
-                let endpoint = self.sts().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
+            CredentialSource::AssumeRole { role, source } => {
+                let endpoint = self.sts_endpoint().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
                 let (source, region) = (self.create(*source)?, self.region.to_owned());
                 Ok(self.temporary(Request::AssumeRole { role, source, endpoint, region }))
             }
-            Source::Process { program, arguments } => {
+            CredentialSource::Process { program, arguments } => {
                 Ok(self.temporary(Request::Process { program, arguments }))
             }
-            Source::Container => self.container(),
-            Source::Instance => {
+            CredentialSource::Container => self.container_provider(),
+            CredentialSource::Instance => {
                 if flag(self.options, "AWS_EC2_METADATA_DISABLED")? {
                     return Err(ConfigError::NoCredentials);
                 }
                 let endpoint = self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-                self.built_in(&[(Key::MetadataEndpoint, endpoint.map(|url| url.trim_end_matches('/')))])
+                self.built_in_provider(&[(Key::MetadataEndpoint, endpoint.map(|url| url.trim_end_matches('/')))])
             }
         }
     }
 
-    fn container(&self) -> Result<AwsCredentialProvider, ConfigError> {
+    fn container_provider(&self) -> Result<AwsCredentialProvider, ConfigError> {
         if let Some(uri) = self.variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
-            return self.built_in(&[(Key::ContainerCredentialsRelativeUri, Some(uri))]);
+            return self.built_in_provider(&[(Key::ContainerCredentialsRelativeUri, Some(uri))]);
         }
         let uri =
             self.variable("AWS_CONTAINER_CREDENTIALS_FULL_URI").ok_or(ConfigError::InvalidContainerUri)?;
         let endpoint = uri.parse().map_err(|_| ConfigError::InvalidContainerUri)?;
         match self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
-            Some(file) => self.built_in(&[
+            Some(file) => self.built_in_provider(&[
                 (Key::ContainerCredentialsFullUri, Some(uri)),
                 (Key::ContainerAuthorizationTokenFile, Some(file)),
             ]),
@@ -165,16 +165,16 @@ impl ProviderFactory<'_> {
         variable(self.options, &[name])
     }
 
-    fn sts(&self) -> String {
-        let regional = || format!("https://sts.{}.{}", self.region, domain(self.region));
+    fn sts_endpoint(&self) -> String {
+        let regional = || format!("https://sts.{}.{}", self.region, dns_domain_of_region(self.region));
         self.variable("AWS_ENDPOINT_URL_STS").map_or_else(regional, str::to_owned)
     }
 
     fn temporary(&self, request: Request) -> AwsCredentialProvider {
-        Arc::new(Temporary::new(request, self.http.clone()))
+        Arc::new(TemporaryCredentialProvider::new(request, self.http.clone()))
     }
 
-    fn built_in(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, ConfigError> {
+    fn built_in_provider(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, ConfigError> {
         let given = settings.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
         let builder =
             given.fold(self.builder.clone(), |builder, (key, value)| builder.with_config(key, value));

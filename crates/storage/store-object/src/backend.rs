@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     ObjectDriver,
-    address::{Address, Kind},
+    address::{StoreUrl, Kind},
     blobs::ObjectBlobs,
     client::Client,
     cloud,
@@ -25,7 +25,7 @@ use crate::{
     error::ConfigError,
     failure::Failure,
     library::LibraryStore,
-    simulated::Simulated,
+    simulated::SimulatedCloudStore,
     staging,
 };
 
@@ -61,10 +61,10 @@ pub fn objects(url: &str, options: &Options) -> Result<Objects, ConnectError> {
 /// Returns an in-memory store that simulates a cloud store's latency, and counts requests as a cloud store would.
 pub fn simulated() -> Arc<dyn Backend> {
     let usage = Arc::<Usage>::default();
-    let store = Arc::new(Simulated::new(Arc::clone(&usage)));
+    let store = Arc::new(SimulatedCloudStore::new(Arc::clone(&usage)));
     let client =
         Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
-    let address = Address::parse("s3://simulated").expect("it is a URL");
+    let address = StoreUrl::parse("s3://simulated").expect("it is a URL");
     Arc::new(ObjectBackend::new(client, address, Some(usage), true))
 }
 
@@ -73,7 +73,7 @@ pub fn in_memory() -> Arc<dyn Backend> {
     let store = Arc::new(InMemory::new());
     let client =
         Client::new(Arc::clone(&store) as _).with_multipart(store).with_clock(Arc::new(OsClock::new()));
-    let address = Address::parse("s3://memory").expect("it is a URL");
+    let address = StoreUrl::parse("s3://memory").expect("it is a URL");
     Arc::new(ObjectBackend { pace: Pace::DATABASE, ..ObjectBackend::new(client, address, None, true) })
 }
 
@@ -90,7 +90,7 @@ pub async fn remove(url: &str, options: &Options) -> Result<(), ConnectError> {
 
 pub(crate) struct ObjectBackend {
     pub(crate) client: Client,
-    pub(crate) address: Address,
+    pub(crate) address: StoreUrl,
     /// The request counters; None if no requests are counted, as for a local directory.
     pub(crate) usage: Option<Arc<Usage>>,
     /// True if credentials were configured, or none are needed.
@@ -103,7 +103,7 @@ pub(crate) struct ObjectBackend {
 }
 
 impl ObjectBackend {
-    fn new(client: Client, address: Address, usage: Option<Arc<Usage>>, has_credentials: bool) -> Self {
+    fn new(client: Client, address: StoreUrl, usage: Option<Arc<Usage>>, has_credentials: bool) -> Self {
         Self {
             client,
             address,
@@ -116,7 +116,7 @@ impl ObjectBackend {
     }
 
     fn open(url: &str, options: &Options) -> Result<Self, ConnectError> {
-        let address = Address::parse(url).map_err(|error| ConnectError::Refused(error.to_string()))?;
+        let address = StoreUrl::parse(url).map_err(|error| ConnectError::Refused(error.to_string()))?;
         let named = |error: ConfigError| ConnectError::Refused(format!("{address}: {error}"));
         let usage = Arc::<Usage>::default();
         let opened = match address.kind {
@@ -151,7 +151,7 @@ impl Backend for ObjectBackend {
                 task
             });
         }
-        self.run_check().await
+        self.check_store().await
     }
 
     fn pace(&self) -> Pace {

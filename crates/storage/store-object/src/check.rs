@@ -22,12 +22,12 @@ use crate::{
 /// The number of concurrent conditional puts of one name, of which at most one may succeed.
 const RACING_PUTS: u8 = 4;
 /// The most attempts for a put that keeps failing without taking effect.
-const ATTEMPTS_MAX: u32 = 8;
+const PUT_ATTEMPTS_MAX: u32 = 8;
 /// How long a failing source of credentials is retried. A pod's metadata service may start after the pod.
-const CREDENTIALS_WAIT: Duration = Duration::from_secs(4);
+const CREDENTIALS_RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 
 impl ObjectBackend {
-    pub(crate) async fn run_check(&self) -> Result<(), ConnectError> {
+    pub(crate) async fn check_store(&self) -> Result<(), ConnectError> {
         let entropy: &dyn Entropy = &OsEntropy;
         let random = u128::from_be_bytes(entropy.bytes16());
         let folder = self.folder("check").join(format!("{random:032x}"));
@@ -36,9 +36,9 @@ impl ObjectBackend {
         // requests.
         self.create(&first, 0).await?;
         if self.is_verified.load(Ordering::Relaxed) {
-            return self.probe(first).await;
+            return self.probe_read_and_delete(first).await;
         }
-        let verified = self.verify(&folder, &first, &raced).await;
+        let verified = self.verify_conditional_puts(&folder, &first, &raced).await;
         let deleted = self.client.delete(&[first, raced]).await;
         verified.and(deleted.map_err(|failure| self.advice(&failure)))?;
         self.is_verified.store(true, Ordering::Relaxed);
@@ -46,7 +46,7 @@ impl ObjectBackend {
     }
 
     /// Reads and deletes an object that was just put, without waiting for a rate limit.
-    async fn probe(&self, path: Path) -> Result<(), ConnectError> {
+    async fn probe_read_and_delete(&self, path: Path) -> Result<(), ConnectError> {
         let read = self.read(&path).await;
         if let Err(failure) = self.client.delete_once(slice::from_ref(&path)).await {
             if failure.refused() {
@@ -66,8 +66,8 @@ impl ObjectBackend {
 
     /// Checks that exactly one of several conditional puts of a name succeeds, and that its object can be read and listed and is not
     /// overwritten. `first` must already exist.
-    async fn verify(&self, folder: &Path, first: &Path, raced: &Path) -> Result<(), ConnectError> {
-        let (overwrote, winners) = join(self.create(first, 1), self.race(raced)).await;
+    async fn verify_conditional_puts(&self, folder: &Path, first: &Path, raced: &Path) -> Result<(), ConnectError> {
+        let (overwrote, winners) = join(self.create(first, 1), self.race_conditional_puts(raced)).await;
         let winners = winners?;
         let mut overwrites = overwrote? || winners.len() > 1;
         for (path, number) in [(first, Some(0)), (raced, winners.first().copied())] {
@@ -91,7 +91,7 @@ impl ObjectBackend {
 
     /// Sends concurrent creates of one name, and returns the numbers of those that succeeded. A create that is rejected for contention
     /// counts as lost.
-    async fn race(&self, path: &Path) -> Result<Vec<u8>, ConnectError> {
+    async fn race_conditional_puts(&self, path: &Path) -> Result<Vec<u8>, ConnectError> {
         let puts = (1..=RACING_PUTS).map(|number| self.client.create(path, vec![Bytes::from(vec![number])]));
         let mut winners = Vec::new();
         for (number, put) in (1..=RACING_PUTS).zip(join_all(puts).await) {
@@ -111,15 +111,15 @@ impl ObjectBackend {
     /// Creates an object if it is absent, and returns true if it was. Retries only the failures that certainly wrote nothing.
     async fn create(&self, path: &Path, number: u8) -> Result<bool, ConnectError> {
         let clock = OsClock::new();
-        let (deadline, mut failed) = (clock.monotonic() + CREDENTIALS_WAIT, 0);
+        let (deadline, mut failed) = (clock.monotonic() + CREDENTIALS_RETRY_TIMEOUT, 0);
         loop {
             let failure = match self.client.create(path, vec![Bytes::from(vec![number])]).await {
                 Ok(was_free) => return Ok(was_free),
                 Err(failure) => failure,
             };
             failed += 1;
-            let awaits_credentials = !self.has_sent() && (failed == 1 || clock.monotonic() < deadline);
-            if failed == ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials)
+            let awaits_credentials = !self.has_sent_put() && (failed == 1 || clock.monotonic() < deadline);
+            if failed == PUT_ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials)
             {
                 return Err(self.advice(&failure));
             }
@@ -137,7 +137,7 @@ impl ObjectBackend {
     }
 
     /// Returns true if a put has been sent to the bucket. Any failure before that comes from the source of credentials.
-    fn has_sent(&self) -> bool {
+    fn has_sent_put(&self) -> bool {
         self.usage.as_ref().is_none_or(|usage| usage.count(Request::Put).requests > 0)
     }
 
@@ -146,7 +146,7 @@ impl ObjectBackend {
     }
 
     fn advice(&self, failure: &Failure) -> ConnectError {
-        let sent = self.has_sent();
+        let sent = self.has_sent_put();
         if !sent && !self.has_credentials && !failure.is_transient_response() {
             let variables = match self.address.kind {
                 Kind::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",

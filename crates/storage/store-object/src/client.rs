@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{
     failure::{Failure, is_object_missing, reclassify_conflict, refused},
-    hedge::Hedge,
+    hedge::RequestHedger,
     parts::{PART_BYTES, SINGLE_PUT_BYTES_MAX, parts},
 };
 
@@ -25,12 +25,12 @@ pub const DEADLINE: Duration = Duration::from_secs(10);
 /// A response body up to this size is copied, so that it does not pin the connection's read buffer.
 const COPIED_BODY_BYTES_MAX: usize = 64 << 10;
 /// The lowest transfer rate that timeouts allow for: 4 MiB/s.
-const BYTES_PER_MS_MIN: u64 = 4 << 10;
+const TRANSFER_BYTES_PER_MS_MIN: u64 = 4 << 10;
 /// The most attempts of an idempotent call before its failure is reported. A journal scan makes thousands of calls, and a single reported
 /// failure aborts the scan.
 const ATTEMPTS_MAX: u32 = 5;
 /// GCS and R2 accept one write to an object name per interval, and respond to further writes with 429. GCS counts deletes, too.
-pub(crate) const WRITE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const SAME_NAME_WRITE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of parts of one multipart upload that are sent concurrently.
 const CONCURRENT_PARTS_MAX: usize = 4;
 
@@ -41,23 +41,23 @@ pub(crate) struct Client {
     /// The same store, if it supports multipart uploads.
     multipart: Option<Arc<dyn MultipartStore>>,
     deadline: Duration,
-    hedges: Option<Arc<Hedges>>,
+    hedges: Option<Arc<PutAndGetHedgers>>,
 }
 
-struct Hedges {
-    puts: Hedge,
+struct PutAndGetHedgers {
+    puts: RequestHedger,
     /// Hedges gets by their time to the first response, because the size of the body is not known in advance.
-    gets: Hedge,
+    gets: RequestHedger,
 }
 
 /// Returns the time that a timeout allows for transferring `bytes` bytes.
 pub(crate) fn transfer_time_max(bytes: u64) -> Duration {
-    Duration::from_millis(bytes / BYTES_PER_MS_MIN)
+    Duration::from_millis(bytes / TRANSFER_BYTES_PER_MS_MIN)
 }
 
 /// The delay after `failures` consecutive failures. It is longer if the last one was a rate limit.
 pub(crate) fn backoff(last: &Failure, failures: u32) -> Duration {
-    Backoff::STORE.delay(failures) + if last.is_rate_limited() { WRITE_INTERVAL } else { Duration::ZERO }
+    Backoff::STORE.delay(failures) + if last.is_rate_limited() { SAME_NAME_WRITE_INTERVAL } else { Duration::ZERO }
 }
 
 /// Makes an idempotent call, and retries it with backoff unless the store refuses it.
@@ -89,7 +89,7 @@ impl Client {
 
     /// Enables hedging: a put or get that takes much longer than usual is sent a second time. `clock` measures the latencies.
     pub(crate) fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
-        let hedges = Hedges { puts: Hedge::new(Arc::clone(&clock)), gets: Hedge::new(clock) };
+        let hedges = PutAndGetHedgers { puts: RequestHedger::new(Arc::clone(&clock)), gets: RequestHedger::new(clock) };
         Self { hedges: Some(Arc::new(hedges)), ..self }
     }
 

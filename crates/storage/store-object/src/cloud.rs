@@ -14,38 +14,38 @@ use object_store::{
 use url::Url;
 
 use crate::{
-    address::{Address, is_loopback_url},
-    aws::{self, ProviderFactory, Source},
+    address::{StoreUrl, is_loopback_url},
+    aws::{self, ProviderFactory, CredentialSource},
     environment::{Options, flag, settings, variable},
     error::ConfigError,
     failure::error_summary,
-    http::Connections,
+    http::HttpConnectionPool,
     refresh::with_fallback,
 };
 
 /// An open cloud store, with its interface for multipart uploads.
-pub(crate) struct Cloud {
+pub(crate) struct CloudStore {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) multipart: Arc<dyn MultipartStore>,
     /// Whether credentials were configured explicitly. If not, they are requested from the machine's metadata service.
     pub(crate) has_credentials: bool,
 }
 
-impl Cloud {
+impl CloudStore {
     fn new(store: impl ObjectStore + MultipartStore, has_credentials: bool) -> Self {
         let store = Arc::new(store);
         Self { store: Arc::clone(&store) as _, multipart: store, has_credentials }
     }
 }
 
-const GCS_CREDENTIALS: [(&str, Gcs); 3] = [
+const GCS_CREDENTIAL_VARIABLES: [(&str, Gcs); 3] = [
     ("GOOGLE_APPLICATION_CREDENTIALS", Gcs::ApplicationCredentials),
     ("GOOGLE_SERVICE_ACCOUNT", Gcs::ServiceAccount),
     ("GOOGLE_SERVICE_ACCOUNT_KEY", Gcs::ServiceAccountKey),
 ];
 
 /// The variables with Azure credentials. The account and its key each have two names: one from the libraries and one from the `az` command.
-const AZURE_CREDENTIALS: [(&str, Azure); 10] = [
+const AZURE_CREDENTIAL_VARIABLES: [(&str, Azure); 10] = [
     ("AZURE_STORAGE_ACCOUNT_KEY", Azure::AccessKey),
     ("AZURE_STORAGE_KEY", Azure::AccessKey),
     ("AZURE_STORAGE_SAS_TOKEN", Azure::SasKey),
@@ -64,19 +64,19 @@ fn no_retries() -> RetryConfig {
 }
 
 /// Opens `s3://bucket/prefix`.
-pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
-    let (source, profile) = aws::resolve(options)?;
+pub(crate) fn s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+    let (source, profile) = aws::resolve_credential_source(options)?;
     let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
     let region = region.or(profile.get("region")).unwrap_or("us-east-1");
     let endpoint = variable(options, &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]);
     let endpoint = endpoint.or(profile.get("s3.endpoint_url")).or(profile.get("endpoint_url"));
     let endpoint = address.endpoint(endpoint, flag(options, "AWS_ALLOW_HTTP")?)?;
     let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
-    let connections = Connections::new(bundle, &address.bucket, options, Arc::clone(usage))?;
+    let connections = HttpConnectionPool::new(bundle, &address.bucket, options, Arc::clone(usage))?;
     // AWS expects the bucket in the host name. Other S3-compatible stores seldom have a DNS name for each bucket.
     let path_style =
-        address.flag("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
-    let regional = || format!("https://s3.{region}.{}", aws::domain(region)).parse::<Url>();
+        address.boolean_parameter("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
+    let regional = || format!("https://s3.{region}.{}", aws::dns_domain_of_region(region)).parse::<Url>();
     let mut endpoint = endpoint.map_or_else(regional, Ok).map_err(|_| ConfigError::InvalidRegion)?;
     if !path_style {
         let host = format!("{}.{}", address.bucket, endpoint.host_str().unwrap_or_default());
@@ -94,17 +94,17 @@ pub(crate) fn s3(address: &Address, options: &Options, usage: &Arc<Usage>) -> Re
         .with_retry(no_retries())
         .with_http_connector(connections.clone());
     let builder = aws::uploads::configure(builder, address, options)?;
-    let has_credentials = !matches!(source, Source::Instance);
+    let has_credentials = !matches!(source, CredentialSource::Instance);
     let providers =
         ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.create(source)?);
     let store = builder.with_credentials(provider).build();
-    Ok(Cloud::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
+    Ok(CloudStore::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
 }
 
 /// Opens `gs://bucket/prefix`.
-pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
-    let credentials = settings(options, &GCS_CREDENTIALS);
+pub(crate) fn gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+    let credentials = settings(options, &GCS_CREDENTIAL_VARIABLES);
     let emulator = variable(options, &["STORAGE_EMULATOR_HOST"]).map(|host| match host.contains("://") {
         true => host.to_owned(),
         false => format!("http://{host}"),
@@ -112,7 +112,7 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_bucket_name(&address.bucket)
         .with_retry(no_retries())
-        .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
+        .with_http_connector(HttpConnectionPool::new(None, &address.bucket, options, Arc::clone(usage))?);
     if let Some(endpoint) = address.endpoint(emulator.as_deref(), emulator.is_some())? {
         builder = builder.with_base_url(endpoint.as_str().trim_end_matches('/'));
     }
@@ -127,12 +127,12 @@ pub(crate) fn gcs(address: &Address, options: &Options, usage: &Arc<Usage>) -> R
         .build()
         .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
         .map_err(|error| ConfigError::GoogleCredentials(error_summary(&error)))?;
-    Ok(Cloud::new(store, emulator.is_some() || !credentials.is_empty()))
+    Ok(CloudStore::new(store, emulator.is_some() || !credentials.is_empty()))
 }
 
 /// Opens `az://container/prefix`.
-pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) -> Result<Cloud, ConfigError> {
-    let credentials = settings(options, &AZURE_CREDENTIALS);
+pub(crate) fn azure(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+    let credentials = settings(options, &AZURE_CREDENTIAL_VARIABLES);
     let account = address
         .parameter("account")
         .or(variable(options, &["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"]))
@@ -141,7 +141,7 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
         .with_container_name(&address.bucket)
         .with_account(account)
         .with_retry(no_retries())
-        .with_http_connector(Connections::new(None, &address.bucket, options, Arc::clone(usage))?);
+        .with_http_connector(HttpConnectionPool::new(None, &address.bucket, options, Arc::clone(usage))?);
     if let Some(endpoint) = address
         .endpoint(variable(options, &["AZURE_STORAGE_ENDPOINT"]), flag(options, "AZURE_ALLOW_HTTP")?)?
     {
@@ -156,7 +156,7 @@ pub(crate) fn azure(address: &Address, options: &Options, usage: &Arc<Usage>) ->
         .build()
         .and_then(|plain| builder.with_credentials(with_fallback(plain.credentials())).build())
         .map_err(|_| ConfigError::AzureCredentials)?;
-    Ok(Cloud::new(store, !credentials.is_empty()))
+    Ok(CloudStore::new(store, !credentials.is_empty()))
 }
 
 #[cfg(test)]
@@ -168,14 +168,14 @@ mod tests {
 
     /// Opens the store at `url`, with fake credentials for all three clouds.
     fn open_with_secrets(
-        open: fn(&Address, &Options, &Arc<Usage>) -> Result<Cloud, ConfigError>,
+        open: fn(&StoreUrl, &Options, &Arc<Usage>) -> Result<CloudStore, ConfigError>,
         url: &str,
-    ) -> Cloud {
+    ) -> CloudStore {
         let names = ["AWS_ACCESS_KEY_ID", "AZURE_STORAGE_ACCOUNT_NAME", "STORAGE_EMULATOR_HOST"];
         let secrets = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AZURE_STORAGE_ACCOUNT_KEY"];
         let non_secret = names.map(|name| (name.to_owned(), "localhost".to_owned()));
         let options = non_secret.into_iter().chain(secrets.map(|name| (name.to_owned(), SECRET.to_owned())));
-        open(&Address::parse(url).unwrap(), &options.collect(), &Arc::default()).unwrap()
+        open(&StoreUrl::parse(url).unwrap(), &options.collect(), &Arc::default()).unwrap()
     }
 
     #[test]

@@ -18,9 +18,9 @@ use crate::{
 
 /// The total time allowed for an append, not counting the transfer time of its bytes. If the store does not respond for this long, the
 /// append fails and the shard's owner starts over with a scan of the journal.
-const APPEND_MAX: Duration = Duration::from_secs(60);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of entries that are fetched concurrently. Entries are small, and each costs a round trip.
-const GETS_AHEAD: usize = 16;
+const CONCURRENT_GETS_MAX: usize = 16;
 
 /// The journal driver of one shard, which stores each entry and head marker as an object.
 #[derive(Debug)]
@@ -85,15 +85,15 @@ impl Driver for ObjectDriver {
     /// Lists names, then filters and sorts them: the store may return more than was requested, and in any order.
     async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
         let (folder, after) = match listing {
-            Listing::Heads => (names::heads(&self.prefix), None),
+            Listing::Heads => (names::heads_folder(&self.prefix), None),
             // The folder holds only takeovers and the untrimmed journal, so listing all of it costs no more than a scan.
-            Listing::EntriesBelow(_) => (names::entries(&self.prefix), None),
+            Listing::EntriesBelow(_) => (names::entries_folder(&self.prefix), None),
             Listing::EntriesFrom(Key { epoch, slot }) => {
                 let before = match slot.0.checked_sub(1) {
                     None => names::epoch(&self.prefix, epoch),
                     Some(before) => names::path(&self.prefix, Name::Entry(Key { epoch, slot: Slot(before) })),
                 };
-                (names::entries(&self.prefix), Some(before))
+                (names::entries_folder(&self.prefix), Some(before))
             }
         };
         let name = |location: &Path| {
@@ -111,12 +111,12 @@ impl Driver for ObjectDriver {
     }
 
     fn gets_ahead(&self) -> usize {
-        GETS_AHEAD
+        CONCURRENT_GETS_MAX
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {
         // The bytes may be transferred twice: once for the put, and once to read them back after an unknown outcome.
-        Some(APPEND_MAX + 2 * transfer_time_max(bytes as u64))
+        Some(APPEND_TIMEOUT + 2 * transfer_time_max(bytes as u64))
     }
 
     async fn rest(&self, failed: u32) {

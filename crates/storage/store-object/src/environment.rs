@@ -7,8 +7,8 @@ use crate::error::ConfigError;
 /// The environment variables that the caller passed in, by name.
 pub(crate) type Options = BTreeMap<String, String>;
 
-const PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
-const NAMES: [&str; 7] = [
+const VARIABLE_PREFIXES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
+const VARIABLE_NAMES: [&str; 7] = [
     "HOME",
     "HTTPS_PROXY",
     "https_proxy",
@@ -20,7 +20,7 @@ const NAMES: [&str; 7] = [
 
 /// Returns whether an environment variable should be passed in the options of [`open`](crate::open).
 pub fn reads_variable(name: &str) -> bool {
-    NAMES.contains(&name) || PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    VARIABLE_NAMES.contains(&name) || VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns the value of the first of `names` that is set and not empty.
@@ -30,7 +30,7 @@ pub(crate) fn variable<'a>(options: &'a Options, names: &[&str]) -> Option<&'a s
 }
 
 /// Parses a boolean variable. Returns false if it is not set.
-pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
+pub(crate) fn boolean_parameter(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
     match variable(options, &[name]).map(str::to_ascii_lowercase).as_deref() {
         Some("true" | "1" | "on" | "yes" | "y") => Ok(true),
         Some("false" | "0" | "off" | "no" | "n") | None => Ok(false),

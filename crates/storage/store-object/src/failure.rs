@@ -7,7 +7,7 @@ use http::StatusCode;
 use klamm_store::{ConnectError, DriverError};
 use object_store::Error;
 
-use crate::http::WrongRegion;
+use crate::http::WrongRegionError;
 
 /// The longest message that is passed on from a store, in characters.
 const MESSAGE_CHARS_MAX: usize = 200;
@@ -102,15 +102,15 @@ struct ErrorResponse {
 impl ErrorResponse {
     /// Extracts the store's error code and message from an XML or JSON body.
     fn new(status: u16, status_line: String, body: &str) -> Self {
-        let code = between(body, "<Code>", "</Code>").or_else(|| between(body, "\"error\":\"", "\""));
-        let message = between(body, "<Message>", "</Message>")
-            .or_else(|| between(body, "\"error_description\":\"", "\""));
+        let code = substring_between(body, "<Code>", "</Code>").or_else(|| substring_between(body, "\"error\":\"", "\""));
+        let message = substring_between(body, "<Message>", "</Message>")
+            .or_else(|| substring_between(body, "\"error_description\":\"", "\""));
         let (code, message) = (first_line(code.unwrap_or_default()), first_line(message.unwrap_or_default()));
         Self { status, status_line, code, message }
     }
 
     /// Parses an error message of `object_store`, which exposes a response's status and body only as text.
-    fn from_library_text(text: &str) -> Option<Self> {
+    fn parse_object_store_message(text: &str) -> Option<Self> {
         let (_, response) = text.split_once("Server returned non-2xx status code: ")?;
         let (status_line, body) = response.split_once(": ").unwrap_or((response.trim_end_matches(':'), ""));
         let status = status_line.split(' ').next().and_then(|status| status.parse().ok());
@@ -156,7 +156,7 @@ pub(crate) fn reclassify_conflict(error: Error) -> Error {
 }
 
 /// Returns the part of `text` between the first `before` and the next `after`.
-pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
+pub(crate) fn substring_between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     Some(text.split_once(before)?.1.split_once(after)?.0)
 }
 
@@ -180,7 +180,7 @@ fn error_response(error: &Error) -> Option<ErrorResponse> {
         Some(StatusError { status, body }) => {
             Some(ErrorResponse::new(status.as_u16(), status.to_string(), body))
         }
-        None => ErrorResponse::from_library_text(&cause.to_string()),
+        None => ErrorResponse::parse_object_store_message(&cause.to_string()),
     }
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn advice(failure: &Failure) -> ConnectError {
         return ConnectError::Unreachable("it does not respond".to_owned());
     };
     let cause = root_cause(error);
-    if let Some(WrongRegion { region }) = cause.downcast_ref() {
+    if let Some(WrongRegionError { region }) = cause.downcast_ref() {
         return ConnectError::Refused(match region {
             Some(region) => format!("the bucket is in the region {region}: set AWS_REGION to it"),
             None => "the bucket is in another region: set AWS_REGION".to_owned(),

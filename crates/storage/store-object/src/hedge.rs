@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::{failure::refused, latency_estimator::LatencyEstimator};
 
 /// Hedges one kind of call (puts or gets) to one store, and tracks its latency.
-pub(crate) struct Hedge {
+pub(crate) struct RequestHedger {
     clock: Arc<dyn Clock>,
     latency: Mutex<LatencyEstimator>,
 }
@@ -27,7 +27,7 @@ fn is_definitive<T>(response: &Result<T>) -> bool {
     }
 }
 
-impl Hedge {
+impl RequestHedger {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self { clock, latency: Mutex::default() }
     }
@@ -38,14 +38,14 @@ impl Hedge {
         F: Future<Output = Result<T>>,
     {
         let start = self.clock.monotonic();
-        let response = self.race(bytes, call).await;
+        let response = self.race_with_hedge(bytes, call).await;
         if is_definitive(&response) {
             self.latency.lock().record(bytes, self.clock.monotonic().saturating_sub(start));
         }
         response
     }
 
-    async fn race<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T>
+    async fn race_with_hedge<T, F>(&self, bytes: u64, call: impl Fn() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
@@ -55,7 +55,7 @@ impl Hedge {
         if let Ok(response) = timeout(delay, &mut first).await {
             return response;
         }
-        let may_hedge = self.latency.lock().try_hedge();
+        let may_hedge = self.latency.lock().try_spend_hedge_budget();
         if !may_hedge {
             return first.await;
         }
@@ -116,7 +116,7 @@ mod tests {
     /// Warms a hedge up with calls of 100 ms, then runs one call whose attempts behave as in `attempts`. Returns its result, the elapsed
     /// milliseconds and the number of attempts made.
     async fn run_attempts<const N: usize>(attempts: [Attempt; N]) -> (Result<u8>, u128, usize) {
-        let hedge = Hedge::new(Arc::new(VirtualClock(now())));
+        let hedge = RequestHedger::new(Arc::new(VirtualClock(now())));
         for _ in 0..100 {
             let usual = || async {
                 sleep(Duration::from_millis(100)).await;
@@ -173,7 +173,7 @@ mod tests {
     async fn hedging_cuts_tail_latency() {
         const CALLS: usize = 20_000;
         let now = now();
-        let (hedge, calls_made) = (Hedge::new(Arc::new(VirtualClock(now))), AtomicUsize::new(0));
+        let (hedge, calls_made) = (RequestHedger::new(Arc::new(VirtualClock(now))), AtomicUsize::new(0));
         let rng = Mutex::new(ChaCha8Rng::seed_from_u64(1));
         let mut times = Vec::new();
         for _ in 0..CALLS {

@@ -27,16 +27,16 @@ use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 
 use crate::{environment::Options, error::ConfigError, proxy::ProxyConnector};
 
-const CONNECT_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an idle connection stays in the pool. Stores close idle connections, and a request on a closed one fails.
-const POOL_IDLE_MAX: Duration = Duration::from_secs(15);
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
+const TCP_KEEPALIVE_IDLE_TIME: Duration = Duration::from_secs(30);
 /// The response header in which S3 names the bucket's region, if the request went to another region.
 const BUCKET_REGION_HEADER: &str = "x-amz-bucket-region";
 
 /// The HTTP connection pool of one store. It counts the requests to the bucket in `usage`.
 #[derive(Debug, Clone)]
-pub(crate) struct Connections {
+pub(crate) struct HttpConnectionPool {
     client: Client<HttpsConnector<ProxyConnector>, HttpRequestBody>,
     usage: Arc<Usage>,
     bucket: Arc<str>,
@@ -45,11 +45,11 @@ pub(crate) struct Connections {
 /// The store responded with a redirect, because the bucket is in another region.
 #[derive(Debug, thiserror::Error)]
 #[error("the bucket is in another region{}", .region.as_ref().map(|region| format!(": {region}")).unwrap_or_default())]
-pub(crate) struct WrongRegion {
+pub(crate) struct WrongRegionError {
     pub(crate) region: Option<String>,
 }
 
-impl Connections {
+impl HttpConnectionPool {
     /// Creates the pool for the store that has `bucket`. It trusts the certificates in `ca_bundle` if that is given, and otherwise the
     /// system's.
     pub(crate) fn new(
@@ -61,8 +61,8 @@ impl Connections {
         let mut tcp = Tcp::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_MAX));
-        tcp.set_keepalive(Some(KEEP_ALIVE));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        tcp.set_keepalive(Some(TCP_KEEPALIVE_IDLE_TIME));
         #[expect(deprecated, reason = "the other provider is C that takes minutes to build")]
         let crypto = ring::default_provider();
         let tls = ClientConfig::builder_with_provider(Arc::new(crypto))
@@ -76,7 +76,7 @@ impl Connections {
             .wrap_connector(ProxyConnector::new(tcp, options));
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(POOL_IDLE_MAX)
+            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
             .build(connector);
         Ok(Self { client, usage, bucket: bucket.into() })
     }
@@ -130,7 +130,7 @@ fn error(error: hyper_util::client::legacy::Error) -> HttpError {
 }
 
 #[async_trait]
-impl HttpService for Connections {
+impl HttpService for HttpConnectionPool {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let kind = kind(&request, &self.bucket);
         if let Some(kind) = kind {
@@ -151,7 +151,7 @@ impl HttpService for Connections {
             let region = head.headers.get(BUCKET_REGION_HEADER).and_then(|region| region.to_str().ok());
             return Err(HttpError::new(
                 HttpErrorKind::Unknown,
-                WrongRegion { region: region.map(str::to_owned) },
+                WrongRegionError { region: region.map(str::to_owned) },
             ));
         }
         let usage = Arc::clone(&self.usage);
@@ -166,7 +166,7 @@ impl HttpService for Connections {
     }
 }
 
-impl HttpConnector for Connections {
+impl HttpConnector for HttpConnectionPool {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }

@@ -8,16 +8,16 @@ const HEDGE_DELAY_MIN: Duration = Duration::from_millis(50);
 /// The number of size classes: up to 16 KiB, up to 64 KiB, and so on by factors of four. Latency depends on size, so each class has its own
 /// estimate.
 const SIZE_CLASSES: usize = 8;
-const SMALLEST_CLASS_BITS: u32 = 14;
+const SMALLEST_CLASS_BYTES_LOG2: u32 = 14;
 /// The number of latency samples that a size class needs before its calls are hedged.
-const SAMPLES_MIN: u32 = 16;
+const SAMPLES_BEFORE_HEDGING_MIN: u32 = 16;
 /// The window of the moving average: a new sample has a weight of one over this number. Old samples fade after a few windows.
-const WINDOW_SAMPLES: u32 = 64;
+const MOVING_AVERAGE_SAMPLES: u32 = 64;
 /// A call is hedged after the mean latency plus this many mean deviations, as for TCP's retransmissions (RFC 6298). About one in sixty
 /// calls to S3 takes longer.
-const DEVIATIONS: f64 = 4.0;
+const HEDGE_DELAY_DEVIATIONS: f64 = 4.0;
 /// The lowest deviation, as a fraction of the mean. Even if all calls take the same time, none is hedged before 1.5 times the mean.
-const DEVIATION_MIN: f64 = 0.5 / DEVIATIONS;
+const RELATIVE_DEVIATION_MIN: f64 = 0.5 / HEDGE_DELAY_DEVIATIONS;
 /// The number of completed calls that earn the budget for one hedge.
 const CALLS_PER_HEDGE: f64 = 20.0;
 /// The most hedges that the budget can hold, and so the largest burst after a quiet period.
@@ -45,7 +45,7 @@ impl Default for LatencyEstimator {
 }
 
 fn size_class(bytes: u64) -> usize {
-    let above = u64::BITS - (bytes.saturating_sub(1) >> SMALLEST_CLASS_BITS).leading_zeros();
+    let above = u64::BITS - (bytes.saturating_sub(1) >> SMALLEST_CLASS_BYTES_LOG2).leading_zeros();
     (above.div_ceil(2) as usize).min(SIZE_CLASSES - 1)
 }
 
@@ -53,15 +53,15 @@ impl LatencyEstimator {
     /// Returns how long to wait before hedging a call of `bytes` bytes, or None while its size class has too few samples.
     pub(crate) fn hedge_delay(&self, bytes: u64) -> Option<Duration> {
         let stats = &self.size_classes[size_class(bytes)];
-        let deviation = stats.deviation.max(DEVIATION_MIN * stats.mean);
-        (stats.samples >= SAMPLES_MIN)
-            .then(|| Duration::from_secs_f64(stats.mean + DEVIATIONS * deviation).max(HEDGE_DELAY_MIN))
+        let deviation = stats.deviation.max(RELATIVE_DEVIATION_MIN * stats.mean);
+        (stats.samples >= SAMPLES_BEFORE_HEDGING_MIN)
+            .then(|| Duration::from_secs_f64(stats.mean + HEDGE_DELAY_DEVIATIONS * deviation).max(HEDGE_DELAY_MIN))
     }
 
     /// Records that a call of `bytes` bytes got its response after `latency`.
     pub(crate) fn record(&mut self, bytes: u64, latency: Duration) {
         let (stats, seconds) = (&mut self.size_classes[size_class(bytes)], latency.as_secs_f64());
-        stats.samples = (stats.samples + 1).min(WINDOW_SAMPLES);
+        stats.samples = (stats.samples + 1).min(MOVING_AVERAGE_SAMPLES);
         // Until the window is full, this is a plain average.
         let weight = 1.0 / f64::from(stats.samples);
         if stats.samples > 1 {
@@ -72,7 +72,7 @@ impl LatencyEstimator {
     }
 
     /// Takes one hedge from the budget. Returns false if the budget is exhausted.
-    pub(crate) fn try_hedge(&mut self) -> bool {
+    pub(crate) fn try_spend_hedge_budget(&mut self) -> bool {
         let has_budget = self.hedge_budget >= 1.0;
         if has_budget {
             self.hedge_budget -= 1.0;
@@ -144,7 +144,7 @@ mod tests {
         let mut hedges = 0;
         for _ in 0..1000 {
             estimator.record(1, ms(60));
-            hedges += u32::from(estimator.try_hedge());
+            hedges += u32::from(estimator.try_spend_hedge_budget());
         }
         assert!((50..=54).contains(&hedges), "one in twenty, and four at once: {hedges}");
     }

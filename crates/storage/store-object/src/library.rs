@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use crate::{client::Client, failure::reclassify_conflict};
 
 /// The base timeout of calls from libraries. It is longer than the broker's own, because libraries send many parts at once.
-const DEADLINE: Duration = Duration::from_secs(60);
+const LIBRARY_CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most names that S3 deletes with one request.
 const DELETE_NAMES_MAX: usize = 1000;
 
@@ -38,7 +38,7 @@ impl LibraryStore {
     pub(crate) fn wrap(client: &Client) -> Arc<dyn ObjectStore> {
         let store = client.store();
         let Some(multipart) = client.multipart() else { return store };
-        Arc::new(Self { client: client.clone().with_deadline(DEADLINE), store, multipart })
+        Arc::new(Self { client: client.clone().with_deadline(LIBRARY_CALL_TIMEOUT), store, multipart })
     }
 }
 

@@ -6,17 +6,17 @@ use klamm_store::{Key, Name};
 use object_store::path::Path;
 
 /// The folder of all entries.
-pub(crate) fn entries(prefix: &Path) -> Path {
+pub(crate) fn entries_folder(prefix: &Path) -> Path {
     prefix.clone().join("entry")
 }
 
 /// The folder of a key-epoch's entries.
 pub(crate) fn epoch(prefix: &Path, epoch: Epoch) -> Path {
-    entries(prefix).join(format!("{:08x}", epoch.0))
+    entries_folder(prefix).join(format!("{:08x}", epoch.0))
 }
 
 /// The folder of all head markers.
-pub(crate) fn heads(prefix: &Path) -> Path {
+pub(crate) fn heads_folder(prefix: &Path) -> Path {
     prefix.clone().join("head")
 }
 
@@ -24,7 +24,7 @@ pub(crate) fn heads(prefix: &Path) -> Path {
 pub(crate) fn path(prefix: &Path, name: Name) -> Path {
     match name {
         Name::Entry(key) => epoch(prefix, key.epoch).join(format!("{:016x}", key.slot.0)),
-        Name::Head(slot) => heads(prefix).join(format!("{:016x}", slot.0)),
+        Name::Head(slot) => heads_folder(prefix).join(format!("{:016x}", slot.0)),
     }
 }
 

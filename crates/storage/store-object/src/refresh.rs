@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::failure::error_summary;
 
 /// How long credentials are used after their provider last returned them.
-const GRACE_PERIOD: Duration = Duration::from_secs(3 * 60);
+const STALE_CREDENTIALS_GRACE_PERIOD: Duration = Duration::from_secs(3 * 60);
 /// How long a request that has valid credentials waits for newer ones.
 const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The delay after a failed refresh.
@@ -24,39 +24,39 @@ type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// Wraps `provider` so that its last credentials are used while a refresh fails or hangs.
 pub(crate) fn with_fallback<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
-    let state = Mutex::new(State { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
-    Arc::new(Fallback { provider: Arc::clone(provider), clock: OsClock::new(), state })
+    let state = Mutex::new(FallbackState { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
+    Arc::new(LastCredentialsFallback { provider: Arc::clone(provider), clock: OsClock::new(), state })
 }
 
-struct Fallback<T> {
+struct LastCredentialsFallback<T> {
     provider: Provider<T>,
     clock: OsClock,
-    state: Mutex<State<T>>,
+    state: Mutex<FallbackState<T>>,
 }
 
-struct State<T> {
+struct FallbackState<T> {
     last: Option<Arc<T>>,
     valid_until: Duration,
     retry_at: Duration,
 }
 
-impl<T> fmt::Debug for Fallback<T> {
+impl<T> fmt::Debug for LastCredentialsFallback<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Fallback").finish_non_exhaustive()
     }
 }
 
-impl<T: Send + Sync + 'static> Fallback<T> {
-    fn remember(&self, current: Arc<T>) -> Arc<T> {
+impl<T: Send + Sync + 'static> LastCredentialsFallback<T> {
+    fn cache_credentials(&self, current: Arc<T>) -> Arc<T> {
         let mut state = self.state.lock();
         state.last = Some(Arc::clone(&current));
-        state.valid_until = self.clock.monotonic() + GRACE_PERIOD;
+        state.valid_until = self.clock.monotonic() + STALE_CREDENTIALS_GRACE_PERIOD;
         current
     }
 }
 
 #[async_trait]
-impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
+impl<T: Send + Sync + 'static> CredentialProvider for LastCredentialsFallback<T> {
     type Credential = T;
 
     async fn get_credential(&self) -> Result<Arc<T>> {
@@ -65,7 +65,7 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
             let state = self.state.lock();
             (state.last.clone().filter(|_| now < state.valid_until), state.retry_at)
         };
-        let Some(last) = last else { return Ok(self.remember(self.provider.get_credential().await?)) };
+        let Some(last) = last else { return Ok(self.cache_credentials(self.provider.get_credential().await?)) };
         if now < retry_at {
             return Ok(last);
         }
@@ -73,7 +73,7 @@ impl<T: Send + Sync + 'static> CredentialProvider for Fallback<T> {
         let mut refresh = Box::pin(async move { provider.get_credential().await });
         let refreshed = timeout(REFRESH_WAIT_MAX, &mut refresh).await;
         let cause = match refreshed {
-            Ok(Ok(current)) => return Ok(self.remember(current)),
+            Ok(Ok(current)) => return Ok(self.cache_credentials(current)),
             Ok(Err(error)) => error_summary(&error),
             Err(_) => {
                 // Let the slow refresh finish in the background, so that it still fills the provider's cache.

@@ -23,7 +23,7 @@ use object_store::{
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::{client::WRITE_INTERVAL, failure::StatusError};
+use crate::{client::SAME_NAME_WRITE_INTERVAL, failure::StatusError};
 
 /// The latencies of a write request and of a read request to S3 in the same region.
 const WRITE_LATENCY: Duration = Duration::from_millis(60);
@@ -32,7 +32,7 @@ const READ_LATENCY: Duration = Duration::from_millis(30);
 const NAMES_PER_REQUEST_MAX: usize = 1000;
 
 #[derive(Debug, Clone)]
-pub(crate) struct Simulated {
+pub(crate) struct SimulatedCloudStore {
     memory: Arc<InMemory>,
     usage: Arc<Usage>,
     /// The names that were put within the last second.
@@ -45,13 +45,13 @@ enum Put {
     Done,
 }
 
-impl Simulated {
+impl SimulatedCloudStore {
     pub(crate) fn new(usage: Arc<Usage>) -> Self {
         Self { memory: Arc::default(), usage, recent_puts: Arc::default() }
     }
 
     /// Admits a put, or rejects it with the error that the library would return.
-    fn admit(&self, name: &Path, mode: &PutMode) -> Result<()> {
+    fn admit_put(&self, name: &Path, mode: &PutMode) -> Result<()> {
         let response = |status, code: &str| StatusError { status, body: format!("<Code>{code}</Code>") };
         let mut recent = self.recent_puts.lock();
         match recent.get(name) {
@@ -69,7 +69,7 @@ impl Simulated {
                 tokio::spawn(async move {
                     sleep(WRITE_LATENCY).await;
                     recent.lock().insert(name.clone(), Put::Done);
-                    sleep(WRITE_INTERVAL - WRITE_LATENCY).await;
+                    sleep(SAME_NAME_WRITE_INTERVAL - WRITE_LATENCY).await;
                     recent.lock().remove(&name);
                 });
                 Ok(())
@@ -100,16 +100,16 @@ impl Simulated {
     }
 }
 
-impl fmt::Display for Simulated {
+impl fmt::Display for SimulatedCloudStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a simulated store")
     }
 }
 
 #[async_trait]
-impl ObjectStore for Simulated {
+impl ObjectStore for SimulatedCloudStore {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let admitted = self.admit(location, &options.mode);
+        let admitted = self.admit_put(location, &options.mode);
         self.simulate_request(Request::Put, payload.content_length() as u64).await;
         admitted?;
         self.memory.put_opts(location, payload, options).await
@@ -166,7 +166,7 @@ impl ObjectStore for Simulated {
 }
 
 #[async_trait]
-impl MultipartStore for Simulated {
+impl MultipartStore for SimulatedCloudStore {
     async fn create_multipart(&self, path: &Path) -> Result<MultipartId> {
         self.simulate_request(Request::Put, 0).await;
         self.memory.create_multipart(path).await

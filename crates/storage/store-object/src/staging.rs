@@ -12,7 +12,7 @@ use klamm_env::{Clock as _, Disk as _, FoundFile, OsClock, OsDisk, find_files};
 use tokio::time::sleep;
 
 use crate::{
-    address::{Address, Kind},
+    address::{StoreUrl, Kind},
     client::DEADLINE,
 };
 
@@ -22,15 +22,15 @@ const BROKER_FOLDERS: [&str; 3] = ["shard", "blob", "slatedb"];
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// How long a staging file must stay unchanged before a broker removes it. The broker uses its own timer, because a file server's clock may
 /// differ.
-const IDLE_MIN: Duration = Duration::from_secs(60);
-/// The age, by modification time, at which a staging file counts as abandoned, for commands that can't wait for `IDLE_MIN`. It allows for
+const UNCHANGED_TIME_BEFORE_REMOVAL: Duration = Duration::from_secs(60);
+/// The age, by modification time, at which a staging file counts as abandoned, for commands that can't wait for `UNCHANGED_TIME_BEFORE_REMOVAL`. It allows for
 /// any time zone's offset.
-const AGE_MS_MIN: i64 = 24 * 60 * 60 * 1000;
+const ABANDONED_AGE_MS_MIN: i64 = 24 * 60 * 60 * 1000;
 
-const _: () = assert!(IDLE_MIN.as_secs() >= 6 * DEADLINE.as_secs());
+const _: () = assert!(UNCHANGED_TIME_BEFORE_REMOVAL.as_secs() >= 6 * DEADLINE.as_secs());
 
 /// Returns whether `name` is a staging file, by the same rule that `LocalFileSystem` uses to hide such files.
-fn is_staging(name: &str) -> bool {
+fn is_staging_file(name: &str) -> bool {
     name.split_once('#')
         .is_some_and(|(_, number)| !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit()))
 }
@@ -46,12 +46,12 @@ pub(crate) async fn sweep_forever(root: PathBuf) {
 }
 
 async fn sweep(folders: Vec<PathBuf>) -> io::Result<()> {
-    let before = find_files(folders.clone(), is_staging).await?;
+    let before = find_files(folders.clone(), is_staging_file).await?;
     if before.is_empty() {
         return Ok(());
     }
-    sleep(IDLE_MIN).await;
-    let mut files = find_files(folders, is_staging).await?;
+    sleep(UNCHANGED_TIME_BEFORE_REMOVAL).await;
+    let mut files = find_files(folders, is_staging_file).await?;
     files.retain(|file| before.binary_search(file).is_ok());
     remove_all(files).await
 }
@@ -59,12 +59,12 @@ async fn sweep(folders: Vec<PathBuf>) -> io::Result<()> {
 /// Removes the files that interrupted puts left a day ago or earlier in `folder` of the store at `url`. It does nothing unless
 /// that is a `file:` URL.
 pub async fn remove_interrupted_puts(url: &str, folder: &str) -> io::Result<()> {
-    let address = Address::parse(url).map_err(io::Error::other)?;
+    let address = StoreUrl::parse(url).map_err(io::Error::other)?;
     if address.kind != Kind::Folder {
         return Ok(());
     }
-    let mut files = find_files(vec![address.folder().join(folder)], is_staging).await?;
-    let cutoff_ms = OsClock::new().wall_ms() - AGE_MS_MIN;
+    let mut files = find_files(vec![address.folder().join(folder)], is_staging_file).await?;
+    let cutoff_ms = OsClock::new().wall_ms() - ABANDONED_AGE_MS_MIN;
     files.retain(|file| file.modified_ms <= cutoff_ms);
     remove_all(files).await
 }

@@ -11,7 +11,7 @@ use tokio_postgres::{
 use crate::parameters::Parameters;
 
 /// How long a connection attempt to one host may take before the next host is tried too. It is also the default of `connect_timeout`.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const NEXT_HOST_DELAY: Duration = Duration::from_secs(2);
 
 /// The location of a PostgreSQL store and the settings for connecting to it.
 pub(crate) struct Address {
@@ -28,26 +28,26 @@ pub(crate) struct Address {
     pub(crate) display_url: String,
 }
 
-fn refused(reason: &str) -> ConnectError {
+fn refused_url_error(reason: &str) -> ConnectError {
     ConnectError::Refused(format!("the URL of PostgreSQL: {reason}"))
 }
 
 impl Address {
     pub(crate) fn parse(url: &str) -> Result<Self, ConnectError> {
-        let (scheme, rest) = url.split_once("://").ok_or_else(|| malformed("it has no scheme"))?;
+        let (scheme, rest) = url.split_once("://").ok_or_else(|| malformed_url_error("it has no scheme"))?;
         let (credentials, rest) = rest.split_at(rest.find('@').map_or(0, |at| at + 1));
         if rest.contains('@') {
             // The URL is not quoted, because the text after the first `@` may be part of the password.
-            return Err(refused("it has more than one @; write those of the password as %40"));
+            return Err(refused_url_error("it has more than one @; write those of the password as %40"));
         }
         if !["postgres", "postgresql"].contains(&scheme) {
-            return Err(malformed("its scheme is unknown"));
+            return Err(malformed_url_error("its scheme is unknown"));
         }
         let (server, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = server.split_once('/').unwrap_or((server, ""));
         let Parameters { schema, connections, is_pooled, tls, hosts, passthrough } =
-            Parameters::parse(query).map_err(|error| refused(&error.to_string()))?;
-        let (ssl_mode, mut tls) = tls.build().map_err(|error| refused(&error.to_string()))?;
+            Parameters::parse(query).map_err(|error| refused_url_error(&error.to_string()))?;
+        let (ssl_mode, mut tls) = tls.build().map_err(|error| refused_url_error(&error.to_string()))?;
 
         let mut common = config(&format!("postgres://{credentials}/{database}?{}", passthrough.join("&")))?;
         common.ssl_mode(ssl_mode).target_session_attrs(TargetSessionAttrs::ReadWrite);
@@ -55,7 +55,7 @@ impl Address {
             common.application_name("klamm");
         }
         if common.get_connect_timeout().is_none() {
-            common.connect_timeout(CONNECT_MAX);
+            common.connect_timeout(NEXT_HOST_DELAY);
         }
         if common.get_ssl_negotiation() == SslNegotiation::Direct {
             tls.alpn_protocols = vec![b"postgresql".to_vec()];
@@ -69,14 +69,14 @@ impl Address {
     }
 }
 
-fn malformed(reason: &str) -> ConnectError {
-    refused(&format!("{reason}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
+fn malformed_url_error(reason: &str) -> ConnectError {
+    refused_url_error(&format!("{reason}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
 }
 
 fn config(url: &str) -> Result<Config, ConnectError> {
     url.parse().map_err(|error: tokio_postgres::Error| {
         // The source error names at most an option, so it is safe to report.
-        malformed(&std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default())
+        malformed_url_error(&std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default())
     })
 }
 
@@ -90,10 +90,10 @@ fn configs_per_host(common: &Config, mut listed: Config) -> Result<Vec<Config>, 
     }
     let (hosts, ports) = (listed.get_hosts(), listed.get_ports());
     if hosts.is_empty() {
-        return Err(refused("it names no host"));
+        return Err(refused_url_error("it names no host"));
     }
     if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
-        return Err(refused("its hosts, ports and hostaddr differ in number; write each host as host:port"));
+        return Err(refused_url_error("its hosts, ports and hostaddr differ in number; write each host as host:port"));
     }
     let configs = hosts.iter().enumerate().map(|(index, host)| {
         let mut config = common.clone();

@@ -17,15 +17,15 @@ const DELETE_BATCH_MAX: usize = 10;
 
 /// Inserts one part. A retried put must also write: a commit without a write does not wait for the standbys, which may lack the first
 /// attempt.
-const PUT: &str =
+const INSERT_PART_SQL: &str =
     "INSERT INTO blobs VALUES ($1, $2, $3, $4) ON CONFLICT (name, part) DO UPDATE SET bytes = blobs.bytes";
 /// Selects the bytes of each part that lie in the range. Part 0 is always returned, to show that the blob exists.
-const GET: &str = "SELECT substring(value, least(greatest($2 - part * $4, 0), $4)::int + 1, \
+const SELECT_RANGE_SQL: &str = "SELECT substring(value, least(greatest($2 - part * $4, 0), $4)::int + 1, \
         greatest(least($3 - part * $4, $4) - greatest($2 - part * $4, 0), 0)::int) \
     FROM blobs WHERE name = $1 AND (part = 0 OR part BETWEEN $2 / $4 AND ($3 - 1) / $4) ORDER BY part";
-const SIZE: &str = "SELECT bytes FROM blobs WHERE name = $1 AND part = 0";
-const LIST: &str = "SELECT name, bytes FROM blobs WHERE name >= $1 AND name < $2 AND part = 0 ORDER BY name";
-const DELETE: &str = "DELETE FROM blobs WHERE name = ANY($1)";
+const SELECT_SIZE_SQL: &str = "SELECT bytes FROM blobs WHERE name = $1 AND part = 0";
+const LIST_BLOBS_SQL: &str = "SELECT name, bytes FROM blobs WHERE name >= $1 AND name < $2 AND part = 0 ORDER BY name";
+const DELETE_BLOBS_SQL: &str = "DELETE FROM blobs WHERE name = ANY($1)";
 
 /// The blob store, on the table `blobs`.
 pub(crate) struct PostgresBlobs(pub(crate) Arc<Server>);
@@ -41,7 +41,7 @@ impl PostgresBlobs {
                 let (chunk, remaining) = rest.split_at(rest.len().min(PART_BYTES as usize));
                 transaction
                     .execute_typed(
-                        PUT,
+                        INSERT_PART_SQL,
                         &[
                             (&name, Type::TEXT),
                             (&part, Type::INT8),
@@ -59,7 +59,7 @@ impl PostgresBlobs {
     }
 
     async fn size_once(&self, name: &str) -> Result<Option<u64>, Failure> {
-        let rows = self.0.query(0, SIZE, &[(&name, Type::TEXT)]).await?;
+        let rows = self.0.query(0, SELECT_SIZE_SQL, &[(&name, Type::TEXT)]).await?;
         Ok(rows.first().map(|row| row.get::<_, i64>(0) as u64))
     }
 
@@ -69,7 +69,7 @@ impl PostgresBlobs {
         let arguments: &Arguments<'_> =
             &[(&name, Type::TEXT), (&start, Type::INT8), (&end, Type::INT8), (&part, Type::INT8)];
         let mut value = None;
-        for row in self.0.query(range.end.saturating_sub(range.start), GET, arguments).await? {
+        for row in self.0.query(range.end.saturating_sub(range.start), SELECT_RANGE_SQL, arguments).await? {
             value.get_or_insert_with(BytesMut::new).extend_from_slice(row.get(0));
         }
         Ok(value.map(BytesMut::freeze))
@@ -78,12 +78,12 @@ impl PostgresBlobs {
     async fn list_once(&self, folder: &str) -> Result<Vec<BlobInfo>, Failure> {
         // '0' is the character after '/'.
         let (from, to) = (format!("{folder}/"), format!("{folder}0"));
-        let rows = self.0.query(0, LIST, &[(&from, Type::TEXT), (&to, Type::TEXT)]).await?;
+        let rows = self.0.query(0, LIST_BLOBS_SQL, &[(&from, Type::TEXT), (&to, Type::TEXT)]).await?;
         Ok(rows.iter().map(|row| BlobInfo { name: row.get(0), bytes: row.get::<_, i64>(1) as u64 }).collect())
     }
 
     async fn delete_once(&self, names: &[String]) -> Result<(), Failure> {
-        self.0.query(0, DELETE, &[(&names, Type::TEXT_ARRAY)]).await.map(drop)
+        self.0.query(0, DELETE_BLOBS_SQL, &[(&names, Type::TEXT_ARRAY)]).await.map(drop)
     }
 }
 

@@ -15,7 +15,7 @@ use tokio_postgres::{AsyncMessage, Config, error::DbError};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::{
-    address::{Address, CONNECT_MAX},
+    address::{Address, NEXT_HOST_DELAY},
     failure::failure,
     session::Session,
 };
@@ -40,7 +40,7 @@ impl Connector {
             connected.map_err(|error| failure(&self.address.display_url, &error))?;
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-                if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated(notice)) {
+                if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated_commit_warning(notice)) {
                     // The server reports success next. Closing the connection makes the outcome unknown instead.
                     break;
                 }
@@ -54,7 +54,7 @@ impl Connector {
 
 /// Returns whether a notice is the warning that a commit stopped waiting for the standby. That warning has no SQLSTATE of its own, and its
 /// text may be translated.
-fn is_unreplicated(notice: &DbError) -> bool {
+fn is_unreplicated_commit_warning(notice: &DbError) -> bool {
     notice.routine() == Some("SyncRepWaitForLSN")
         || notice.message().contains("wait for synchronous replication")
 }
@@ -63,7 +63,7 @@ impl Manager for Connector {
     type Type = Session;
     type Error = Failure;
 
-    /// Connects to the first host that accepts writes. A hung host may still accept TCP connections, so after `CONNECT_MAX` the next host
+    /// Connects to the first host that accepts writes. A hung host may still accept TCP connections, so after `NEXT_HOST_DELAY` the next host
     /// is tried concurrently.
     async fn create(&self) -> Result<Session, Failure> {
         let (count, first) = (self.address.hosts.len(), self.first.load(Ordering::Relaxed));
@@ -73,7 +73,7 @@ impl Manager for Connector {
             if let Some(host) = hosts.next() {
                 attempts.push(self.connect(host % count));
             }
-            match timeout(CONNECT_MAX, attempts.next()).await {
+            match timeout(NEXT_HOST_DELAY, attempts.next()).await {
                 Ok(Some(Ok(session))) => return Ok(session),
                 Ok(Some(Err(failure))) => failures.push(failure),
                 Ok(None) | Err(_) => {}

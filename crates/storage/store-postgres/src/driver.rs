@@ -12,16 +12,16 @@ use tokio_postgres::types::Type;
 
 use crate::{server::Server, session::Arguments};
 
-const PUT: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
+const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
 /// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
 /// and everything before it.
-const CONFIRM: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
+const CONFIRM_DURABLE_SQL: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
     AND substring(value, 1, octet_length($4)) = $4 FOR KEY SHARE";
-const GET: &str = "SELECT octet_length(value)::bigint, CASE WHEN octet_length(value) <= $4::bigint THEN value END \
+const SELECT_ROW_SQL: &str = "SELECT octet_length(value)::bigint, CASE WHEN octet_length(value) <= $4::bigint THEN value END \
     FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3";
-const LIST: &str = "SELECT key_epoch, slot FROM journal WHERE shard = $1 AND (key_epoch, slot) >= ($2, $3) \
+const LIST_ROWS_SQL: &str = "SELECT key_epoch, slot FROM journal WHERE shard = $1 AND (key_epoch, slot) >= ($2, $3) \
     AND key_epoch <= $4 AND slot < $5 ORDER BY key_epoch, slot";
-const DELETE: &str = "DELETE FROM journal WHERE shard = $1 \
+const DELETE_ROWS_SQL: &str = "DELETE FROM journal WHERE shard = $1 \
     AND (key_epoch, slot) IN (SELECT * FROM unnest($2::bigint[], $3::bigint[]))";
 
 /// The value of the column `key_epoch` for head markers, which are stored in the same table as the entries.
@@ -48,9 +48,9 @@ impl PostgresDriver {
         Self { server, shard: i64::from(shard.0) }
     }
 
-    /// Runs `PUT` or `CONFIRM`, and returns whether it wrote or locked a row.
+    /// Runs `INSERT_ROW_SQL` or `CONFIRM_DURABLE_SQL`, and returns whether it wrote or locked a row.
     async fn write_once(&self, sql: &str, name: Name, value: &[u8]) -> Result<bool, Failure> {
-        let (key_epoch, slot) = columns(name);
+        let (key_epoch, slot) = name_to_key_columns(name);
         let arguments: &Arguments<'_> = &[
             (&self.shard, Type::INT8),
             (&key_epoch, Type::INT8),
@@ -61,10 +61,10 @@ impl PostgresDriver {
     }
 
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<GetOutcome, Failure> {
-        let ((key_epoch, slot), limit) = (columns(name), bytes_max as i64);
+        let ((key_epoch, slot), limit) = (name_to_key_columns(name), bytes_max as i64);
         let arguments: &Arguments<'_> =
             &[(&self.shard, Type::INT8), (&key_epoch, Type::INT8), (&slot, Type::INT8), (&limit, Type::INT8)];
-        let rows = self.server.query(bytes_max, GET, arguments).await?;
+        let rows = self.server.query(bytes_max, SELECT_ROW_SQL, arguments).await?;
         let Some(row) = rows.first() else { return Ok(GetOutcome::Value(None)) };
         Ok(match row.get::<_, Option<&[u8]>>(1) {
             Some(value) => GetOutcome::Value(Some(vec![Bytes::copy_from_slice(value)])),
@@ -75,8 +75,8 @@ impl PostgresDriver {
     async fn list_once(&self, listing: Listing) -> Result<Vec<Name>, Failure> {
         let (from, last_epoch, below) = match listing {
             Listing::Heads => ((HEAD_KEY_EPOCH, 0), HEAD_KEY_EPOCH, i64::MAX),
-            Listing::EntriesBelow(slot) => ((0, 0), i64::MAX, column(slot)),
-            Listing::EntriesFrom(key) => (columns(Name::Entry(key)), i64::MAX, i64::MAX),
+            Listing::EntriesBelow(slot) => ((0, 0), i64::MAX, slot_to_bigint(slot)),
+            Listing::EntriesFrom(key) => (name_to_key_columns(Name::Entry(key)), i64::MAX, i64::MAX),
         };
         let arguments: &Arguments<'_> = &[
             (&self.shard, Type::INT8),
@@ -85,27 +85,27 @@ impl PostgresDriver {
             (&last_epoch, Type::INT8),
             (&below, Type::INT8),
         ];
-        let rows = self.server.query(0, LIST, arguments).await?;
+        let rows = self.server.query(0, LIST_ROWS_SQL, arguments).await?;
         Ok(rows.iter().map(|row| name(row.get(0), row.get(1))).collect())
     }
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
-        let (epochs, slots): (Vec<i64>, Vec<i64>) = names.iter().map(|name| columns(*name)).unzip();
+        let (epochs, slots): (Vec<i64>, Vec<i64>) = names.iter().map(|name| name_to_key_columns(*name)).unzip();
         let arguments: &Arguments<'_> =
             &[(&self.shard, Type::INT8), (&epochs, Type::INT8_ARRAY), (&slots, Type::INT8_ARRAY)];
-        self.server.query(0, DELETE, arguments).await.map(drop)
+        self.server.query(0, DELETE_ROWS_SQL, arguments).await.map(drop)
     }
 }
 
 /// Converts a slot to a `bigint`. Slots count up by one from 0, so no real slot exceeds that type's range.
-fn column(slot: Slot) -> i64 {
+fn slot_to_bigint(slot: Slot) -> i64 {
     i64::try_from(slot.0).unwrap_or(i64::MAX)
 }
 
-fn columns(name: Name) -> (i64, i64) {
+fn name_to_key_columns(name: Name) -> (i64, i64) {
     match name {
-        Name::Entry(Key { epoch, slot }) => (i64::from(epoch.0), column(slot)),
-        Name::Head(slot) => (HEAD_KEY_EPOCH, column(slot)),
+        Name::Entry(Key { epoch, slot }) => (i64::from(epoch.0), slot_to_bigint(slot)),
+        Name::Head(slot) => (HEAD_KEY_EPOCH, slot_to_bigint(slot)),
     }
 }
 
@@ -120,11 +120,11 @@ fn name(key_epoch: i64, slot: i64) -> Name {
 #[async_trait]
 impl Driver for PostgresDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
-        if self.write_once(PUT, name, &flatten(value)).await? { Ok(()) } else { Err(PutError::Exists) }
+        if self.write_once(INSERT_ROW_SQL, name, &flatten(value)).await? { Ok(()) } else { Err(PutError::Exists) }
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
-        Ok(retry(|| self.write_once(CONFIRM, name, prefix)).await?)
+        Ok(retry(|| self.write_once(CONFIRM_DURABLE_SQL, name, prefix)).await?)
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

@@ -6,7 +6,7 @@ use klamm_store_remote::Failure;
 use tokio_postgres::{Error, error::SqlState};
 
 /// For each SQLSTATE or prefix of one: whether the error is permanent, and advice for the user. The first match is used.
-const SQL_STATES: &[(&str, bool, &str)] = &[
+const SQL_STATE_ADVICE: &[(&str, bool, &str)] = &[
     ("28", true, "set the right user and password (or sslcert) in the URL, and allow them in pg_hba.conf"),
     ("3D", true, "create the database"),
     (
@@ -18,7 +18,7 @@ const SQL_STATES: &[(&str, bool, &str)] = &[
     ("42", true, ""),
     ("22", true, ""),
     ("54", true, ""),
-    // Raised by Klamm's own checks, such as `REQUIRE_FSYNC`.
+    // Raised by Klamm's own checks, such as `REQUIRE_FSYNC_SQL`.
     ("P0001", true, ""),
     ("53100", false, "free space on the server's disk"),
     ("53300", false, "raise max_connections of the server, or lower connections in the URL"),
@@ -26,7 +26,7 @@ const SQL_STATES: &[(&str, bool, &str)] = &[
 
 /// The messages of PgBouncer's permanent errors, each with advice. PgBouncer uses one SQLSTATE for all its own errors, so they are matched
 /// by text.
-const POOLER_REFUSALS: &[(&str, &str)] = &[
+const PGBOUNCER_PERMANENT_ERRORS: &[(&str, &str)] = &[
     ("statement pooling", "set the pooler's pool_mode to transaction or session"),
     ("authentication failed", "set the right user and password in the URL, and in the pooler"),
     ("no such database", "name a database of the pooler"),
@@ -35,20 +35,20 @@ const POOLER_REFUSALS: &[(&str, &str)] = &[
 
 /// Converts a client error into a one-line error that starts with the server's URL and ends with any advice.
 pub(crate) fn failure(display_url: &str, error: &Error) -> Failure {
-    let (message, refused, advice) = explain(error);
+    let (message, refused, advice) = classify_with_advice(error);
     let separator = if advice.is_empty() { "" } else { "; " };
     Failure { text: format!("{display_url}: {message}{separator}{advice}").replace('\n', " "), refused }
 }
 
-fn explain(error: &Error) -> (String, bool, &'static str) {
+fn classify_with_advice(error: &Error) -> (String, bool, &'static str) {
     if let Some(db_error) = error.as_db_error() {
         if let Some((_, advice)) =
-            POOLER_REFUSALS.iter().find(|(words, _)| db_error.message().contains(words))
+            PGBOUNCER_PERMANENT_ERRORS.iter().find(|(words, _)| db_error.message().contains(words))
             && *db_error.code() == SqlState::PROTOCOL_VIOLATION
         {
             return (db_error.message().to_owned(), true, advice);
         }
-        let state = SQL_STATES.iter().find(|(state, ..)| db_error.code().code().starts_with(state));
+        let state = SQL_STATE_ADVICE.iter().find(|(state, ..)| db_error.code().code().starts_with(state));
         let (_, refused, advice) = state.unwrap_or(&("", false, ""));
         return (db_error.message().to_owned(), *refused, advice);
     }

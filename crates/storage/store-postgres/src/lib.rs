@@ -29,13 +29,13 @@ use crate::{address::Address, blobs::PostgresBlobs, driver::PostgresDriver, serv
 /// Opens the store at a URL such as `postgres://user:password@host:port/database?schema=klamm&connections=16`, which may have the options
 /// of PostgreSQL's own clients. The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(Postgres(Arc::new(Server::new(Address::parse(url)?)))))
+    Ok(Arc::new(PostgresBackend(Arc::new(Server::new(Address::parse(url)?)))))
 }
 
-struct Postgres(Arc<Server>);
+struct PostgresBackend(Arc<Server>);
 
 #[async_trait]
-impl Backend for Postgres {
+impl Backend for PostgresBackend {
     async fn check(&self) -> Result<(), ConnectError> {
         Ok(tables::create(&self.0).await?)
     }

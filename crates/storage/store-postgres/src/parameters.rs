@@ -11,12 +11,12 @@ const SCHEMA_DEFAULT: &str = "klamm";
 const CONNECTIONS_DEFAULT: usize = 16;
 const CONNECTIONS_MIN: usize = 2;
 /// The longest schema name. PostgreSQL truncates longer identifiers.
-const NAME_BYTES_MAX: usize = 63;
+const SCHEMA_NAME_BYTES_MAX: usize = 63;
 /// The default TCP keepalive, with which the operating system detects a lost idle connection. The URL may override it.
-const KEEPALIVE: &str = "keepalives_idle=30";
+const DEFAULT_KEEPALIVE_PARAMETER: &str = "keepalives_idle=30";
 
 /// Parameters that are accepted only with values that have no effect: the name, those values, and the advice for any other value.
-const RESTRICTED: &[(&str, &[&str], &str)] = &[
+const NO_OP_ONLY_PARAMETERS: &[(&str, &[&str], &str)] = &[
     ("target_session_attrs", &["any", "read-write", "primary"], "Klamm writes, so use primary or read-write"),
     ("gssencmode", &["disable", "prefer"], "Klamm has no GSSAPI; use disable, and sslmode for encryption"),
     ("gssdelegation", &["0"], "Klamm has no GSSAPI; remove it"),
@@ -62,7 +62,7 @@ pub(crate) struct Parameters {
 
 impl Parameters {
     pub(crate) fn parse(query: &str) -> Result<Self, ParameterError> {
-        let passthrough = vec![KEEPALIVE.to_owned()];
+        let passthrough = vec![DEFAULT_KEEPALIVE_PARAMETER.to_owned()];
         let mut parameters = Self {
             schema: SCHEMA_DEFAULT.to_owned(),
             connections: CONNECTIONS_DEFAULT,
@@ -78,7 +78,7 @@ impl Parameters {
     fn parse_pair(&mut self, pair: &str) -> Result<(), ParameterError> {
         let (name, encoded) = pair.split_once('=').unwrap_or((pair, ""));
         let value = percent_decode_str(encoded).decode_utf8_lossy().into_owned();
-        if let Some((_, accepted, remedy)) = RESTRICTED.iter().find(|(known, ..)| *known == name) {
+        if let Some((_, accepted, remedy)) = NO_OP_ONLY_PARAMETERS.iter().find(|(known, ..)| *known == name) {
             if accepted.iter().any(|accepted| accepted.eq_ignore_ascii_case(&value)) {
                 return Ok(());
             }
@@ -122,7 +122,7 @@ impl Parameters {
 }
 
 fn is_valid_schema_name(name: &str) -> bool {
-    name.len() <= NAME_BYTES_MAX
+    name.len() <= SCHEMA_NAME_BYTES_MAX
         && name.starts_with(|first: char| first.is_ascii_lowercase())
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
 }

@@ -15,9 +15,9 @@ use tokio_postgres::{
 
 use crate::{address::Address, failure::failure};
 
-const VERSION_MIN: u32 = 15;
+const SERVER_VERSION_MIN: u32 = 15;
 
-const SETTINGS: [&str; 6] = [
+const SESSION_SETTINGS: [&str; 6] = [
     "synchronous_commit = on",
     // Only a warning reports that the wait for the standby was cancelled.
     "client_min_messages = warning",
@@ -37,7 +37,7 @@ const SERVER_SETTINGS_QUERY: &str = "SELECT current_setting('server_version_num'
 
 /// Fails the transaction if `fsync` is off. A connection to a pooler outlives the server's restarts and failovers, so each of its
 /// transactions repeats this check.
-const REQUIRE_FSYNC: &str = "DO $$BEGIN IF current_setting('fsync') <> 'on' THEN RAISE EXCEPTION \
+const REQUIRE_FSYNC_SQL: &str = "DO $$BEGIN IF current_setting('fsync') <> 'on' THEN RAISE EXCEPTION \
     'fsync is off, so the server may lose acknowledged records; run ALTER SYSTEM SET fsync = on and SELECT pg_reload_conf()'; END IF; END$$";
 
 /// The parameters of a statement, with their types.
@@ -46,10 +46,10 @@ pub(crate) type Arguments<'a> = [(&'a (dyn ToSql + Sync), Type)];
 /// A connection to a server whose version and durability settings have been checked.
 pub(crate) struct Session {
     client: ClientWrapper,
-    pooled: Option<Pooled>,
+    pooled: Option<TransactionPoolerState>,
 }
 
-struct Pooled {
+struct TransactionPoolerState {
     /// The `SET LOCAL` statements that start each transaction.
     settings: String,
     /// Prevents the statements of concurrent transactions from interleaving.
@@ -71,8 +71,8 @@ impl Session {
         }
         let is_direct = address.hosts[0].get_application_name() == Some(value(3));
         if address.is_pooled.unwrap_or(!is_direct) {
-            let settings = format!("{}; {REQUIRE_FSYNC}", settings("LOCAL", &address.schema));
-            let pooled = Pooled { settings, lock: Mutex::new(()) };
+            let settings = format!("{}; {REQUIRE_FSYNC_SQL}", settings("LOCAL", &address.schema));
+            let pooled = TransactionPoolerState { settings, lock: Mutex::new(()) };
             return Ok(Self { client, pooled: Some(pooled) });
         }
         client.batch_execute(&settings("SESSION", &address.schema)).await.map_err(failed)?;
@@ -115,14 +115,14 @@ impl Session {
 }
 
 fn settings(scope: &str, schema: &str) -> String {
-    let statements = SETTINGS.map(|setting| format!("SET {scope} {setting}")).join("; ");
+    let statements = SESSION_SETTINGS.map(|setting| format!("SET {scope} {setting}")).join("; ");
     format!("SET {scope} search_path = \"{schema}\"; {statements}")
 }
 
 /// Returns the reason why the server can't be used, or None if its version and settings are acceptable.
 fn refusal_reason(version: &str, fsync: &str, synchronous_commit: &str) -> Option<String> {
-    if version.parse().is_ok_and(|version: u32| version < VERSION_MIN) {
-        return Some(format!("it is PostgreSQL {version}; Klamm needs {VERSION_MIN} or later"));
+    if version.parse().is_ok_and(|version: u32| version < SERVER_VERSION_MIN) {
+        return Some(format!("it is PostgreSQL {version}; Klamm needs {SERVER_VERSION_MIN} or later"));
     }
     let (name, value) = match (fsync, synchronous_commit) {
         ("on", "off") => ("synchronous_commit", synchronous_commit),

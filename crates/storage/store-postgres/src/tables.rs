@@ -5,15 +5,15 @@ use klamm_store_remote::{Failure, with_deadline};
 use crate::server::Server;
 
 /// Queries whether the tables exist, and whether the schema exists and may be used.
-const EXIST: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
+const TABLES_EXIST_SQL: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
     current_schema() IS NOT NULL";
 
 /// An advisory lock that serializes table creation among brokers that start at the same time. Only Klamm uses this lock key.
-const LOCK: &str = "SELECT pg_advisory_xact_lock(5430275893)";
+const ADVISORY_LOCK_SQL: &str = "SELECT pg_advisory_xact_lock(5430275893)";
 
 /// Creates the tables. PostgreSQL's compression is off, because values are already compressed where that pays. Autovacuum runs without a
 /// cost delay: deleted rows release their space only when vacuumed, and the journal is written and deleted constantly.
-const CREATE: &str = "
+const CREATE_TABLES_SQL: &str = "
 CREATE TABLE IF NOT EXISTS journal (
     shard bigint, key_epoch bigint, slot bigint, value bytea NOT NULL, PRIMARY KEY (shard, key_epoch, slot)
 ) WITH (autovacuum_vacuum_cost_delay = 0, toast.autovacuum_vacuum_cost_delay = 0);
@@ -30,16 +30,16 @@ pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
     let mut client = server.connect().await?;
     let created = with_deadline(0, async {
         let transaction = client.transaction().await?;
-        let exist = transaction.query_typed_one(EXIST, &[]).await?;
+        let exist = transaction.query_typed_one(TABLES_EXIST_SQL, &[]).await?;
         if !exist.get::<_, bool>(0) {
-            transaction.batch_execute(LOCK).await?;
+            transaction.batch_execute(ADVISORY_LOCK_SQL).await?;
             // Even with IF NOT EXISTS, this needs a privilege on the database that the owner of a schema may lack.
             if !exist.get::<_, bool>(1) {
                 transaction
                     .batch_execute(&format!("CREATE SCHEMA IF NOT EXISTS \"{}\"", server.schema))
                     .await?;
             }
-            transaction.batch_execute(CREATE).await?;
+            transaction.batch_execute(CREATE_TABLES_SQL).await?;
         }
         transaction.commit().await
     });

@@ -91,7 +91,7 @@ impl TlsOptions {
             .with_custom_certificate_verifier(self.verifier(mode, &provider)?);
         let mut config = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => {
-                builder.with_client_cert_resolver(Arc::new(identity(&provider, certificate, key)?))
+                builder.with_client_cert_resolver(Arc::new(load_client_identity(&provider, certificate, key)?))
             }
             (None, None) => builder.with_no_client_auth(),
             _ => return Err(TlsError::IncompleteIdentity),
@@ -119,7 +119,7 @@ impl TlsOptions {
         if self.crl.is_some() {
             return Err(TlsError::CrlWithoutVerification);
         }
-        let trusted = self.root_file().map(|path| read("sslrootcert", path)).transpose()?;
+        let trusted = self.root_file().map(|path| read_pem_items("sslrootcert", path)).transpose()?;
         server_verifier(trusted, checks_host).map_err(TlsError::InvalidRoots)
     }
 
@@ -129,7 +129,7 @@ impl TlsOptions {
         provider: &Arc<CryptoProvider>,
     ) -> Result<Arc<WebPkiServerVerifier>, TlsError> {
         let certificates: Vec<CertificateDer<'static>> = match self.root_file() {
-            Some(path) => read("sslrootcert", path)?,
+            Some(path) => read_pem_items("sslrootcert", path)?,
             None => rustls_native_certs::load_native_certs().certs,
         };
         let mut roots = RootCertStore::empty();
@@ -138,7 +138,7 @@ impl TlsOptions {
             return Err(TlsError::NoRoots);
         }
         let crls: Vec<CertificateRevocationListDer<'static>> = match &self.crl {
-            Some(path) => read("sslcrl", path)?,
+            Some(path) => read_pem_items("sslcrl", path)?,
             None => Vec::new(),
         };
         let builder = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
@@ -159,7 +159,7 @@ impl TlsOptions {
 }
 
 /// Reads all items of type `T` from a PEM file. Fails if there is none.
-fn read<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, TlsError> {
+fn read_pem_items<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, TlsError> {
     match T::pem_file_iter(path).and_then(|items| items.collect::<Result<Vec<T>, _>>()) {
         Ok(items) if items.is_empty() => Err(TlsError::EmptyFile { parameter, path: path.to_owned() }),
         Ok(items) => Ok(items),
@@ -168,11 +168,11 @@ fn read<T: PemObject>(parameter: &'static str, path: &str) -> Result<Vec<T>, Tls
 }
 
 /// Loads the client's certificate and private key.
-fn identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, TlsError> {
+fn load_client_identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, TlsError> {
     let signer =
-        provider.key_provider.load_private_key(read::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
+        provider.key_provider.load_private_key(read_pem_items::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
     let signer = signer.map_err(|error| TlsError::InvalidKey { key: key.to_owned(), error })?;
-    let certified = CertifiedKey::new(read("sslcert", certificate)?, signer);
+    let certified = CertifiedKey::new(read_pem_items("sslcert", certificate)?, signer);
     // Other errors are left to the server: it accepts X.509 version 1 certificates, which rustls can't parse.
     if matches!(certified.keys_match(), Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch))) {
         return Err(TlsError::KeyMismatch { key: key.to_owned(), certificate: certificate.to_owned() });

@@ -41,11 +41,11 @@ pub(crate) async fn put_if_absent(
         Some(early_ack) => early_ack.signal_during(proposal, written).await?,
         None => proposal.await?,
     };
-    acknowledge(shard, &route, name, &value, outcome)
+    outcome_to_put_result(shard, &route, name, &value, outcome)
 }
 
 /// Converts the outcome of the committed command into the result of the shard's put.
-fn acknowledge(
+fn outcome_to_put_result(
     shard: &Shard,
     route: &Route,
     name: Name,

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Logs and publishes a call if it is an operator's request to change the cluster.
-pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &Bytes) {
+pub(crate) fn record_if_change_request(node: &Weak<Node>, address: &str, kind: u16, body: &Bytes) {
     let input = || PayloadReader::new(body.clone());
     let is_join = |caller: Introduction| caller.disk == 0 && !caller.known_addresses.is_empty();
     let (change, broker) = match Kind::from_number(kind) {
@@ -26,7 +26,7 @@ pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &
         Some(Kind::Introduce) if Introduce::decode_request(input()).is_ok_and(is_join) => ("join", None),
         Some(Kind::Retire) => {
             let Ok((disk, is_lost)) = Retire::decode_request(input()) else { return };
-            (if is_lost { "replace-disk" } else { "remove" }, broker_of(node, disk))
+            (if is_lost { "replace-disk" } else { "remove" }, broker_of_disk(node, disk))
         }
         _ => return,
     };
@@ -38,7 +38,7 @@ pub(crate) fn operator_call(node: &Weak<Node>, address: &str, kind: u16, body: &
     }
 }
 
-fn broker_of(node: &Weak<Node>, disk: u64) -> Option<BrokerId> {
+fn broker_of_disk(node: &Weak<Node>, disk: u64) -> Option<BrokerId> {
     match &*node.upgrade()?.join_state.borrow() {
         JoinState::Member(cluster) => cluster.nodes.get(&disk).map(|info| info.broker),
         _ => None,

@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// Bytes that the group does not have yet are proposed in pieces of about this size.
-const PIECE_BYTES: usize = 1 << 20;
+const PROPOSAL_PIECE_BYTES: usize = 1 << 20;
 /// Puts below this size are never refused for lack of space, because checkpoints need them.
-const LARGE_PUT_BYTES: u64 = 256 << 10;
+const SPACE_CHECKED_PUT_BYTES_MIN: u64 = 256 << 10;
 
 /// The blob store that replicates each blob in its shard's Raft group.
 pub(crate) struct RaftBlobs(pub(crate) Arc<Node>, pub(crate) Arc<Shards>);
@@ -31,34 +31,34 @@ fn shard_of(name: &str) -> u32 {
 
 /// The source of a run of bytes in a blob that is being put.
 #[derive(Debug, PartialEq)]
-enum Source {
+enum BlobPartSource {
     /// The group already stores these bytes, as part of another value.
     Existing(Part),
     New(Value),
 }
 
-/// Splits a value into parts that the group already stores, and new pieces of at most `PIECE_BYTES`. `find` recognizes the former.
-fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<Source> {
+/// Splits a value into parts that the group already stores, and new pieces of at most `PROPOSAL_PIECE_BYTES`. `find` recognizes the former.
+fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<BlobPartSource> {
     let mut sources = Vec::new();
     for bytes in value {
         if let Some(part) = find(bytes) {
             match sources.last_mut() {
-                Some(Source::Existing(last))
+                Some(BlobPartSource::Existing(last))
                     if last.value_name == part.value_name && last.offset + last.bytes == part.offset =>
                 {
                     last.bytes += part.bytes;
                 }
-                _ => sources.push(Source::Existing(part)),
+                _ => sources.push(BlobPartSource::Existing(part)),
             }
             continue;
         }
         let mut rest = bytes.clone();
         while !rest.is_empty() {
-            if !matches!(sources.last(), Some(Source::New(last)) if value_bytes(last) < PIECE_BYTES) {
-                sources.push(Source::New(Value::new()));
+            if !matches!(sources.last(), Some(BlobPartSource::New(last)) if value_bytes(last) < PROPOSAL_PIECE_BYTES) {
+                sources.push(BlobPartSource::New(Value::new()));
             }
-            let Some(Source::New(last)) = sources.last_mut() else { unreachable!("it was pushed") };
-            let free_bytes = PIECE_BYTES - value_bytes(last);
+            let Some(BlobPartSource::New(last)) = sources.last_mut() else { unreachable!("it was pushed") };
+            let free_bytes = PROPOSAL_PIECE_BYTES - value_bytes(last);
             last.push(rest.split_to(rest.len().min(free_bytes)));
         }
     }
@@ -69,16 +69,16 @@ impl RaftBlobs {
     async fn try_put(&self, name: &str, value: &Value) -> Result<(), Failure> {
         let id = shard_of(name);
         let (group, shard) = (self.0.route(id).await?, self.1.get(id));
-        if !self.compose(&group, name, value, shard.as_deref()).await? {
+        if !self.put_composed(&group, name, value, shard.as_deref()).await? {
             // A value that the blob referred to has been deleted, so send all bytes as new ones.
-            self.compose(&group, name, value, None).await?;
+            self.put_composed(&group, name, value, None).await?;
         }
         Ok(())
     }
 
     /// Puts a blob, composed of new pieces and of bytes that the group already stores according to `shard`. Returns false if a value that
     /// it refers to has been deleted.
-    async fn compose(
+    async fn put_composed(
         &self,
         group: &Route,
         name: &str,
@@ -88,11 +88,11 @@ impl RaftBlobs {
         let blob_name = ValueName::Blob(name.into());
         let mut sources = split(value, |bytes| shard.and_then(|shard| shard.origins.lock().find(bytes)));
         let new_bytes = sources.iter().map(|source| match source {
-            Source::New(value) => value_bytes(value) as u64,
-            Source::Existing(_) => 0,
+            BlobPartSource::New(value) => value_bytes(value) as u64,
+            BlobPartSource::Existing(_) => 0,
         });
         let _guard = self.reserve_space(shard_of(name), new_bytes.sum()).await?;
-        if let [Source::New(value)] = &mut sources[..] {
+        if let [BlobPartSource::New(value)] = &mut sources[..] {
             let value = std::mem::take(value);
             group.propose(Command::Put { name: blob_name, value }).await?;
             return Ok(true);
@@ -106,8 +106,8 @@ impl RaftBlobs {
         let (mut parts, mut pieces, attempt_id) = (Vec::new(), Vec::new(), self.0.env.entropy.u64());
         for source in sources {
             parts.push(match source {
-                Source::Existing(part) => part,
-                Source::New(value) => {
+                BlobPartSource::Existing(part) => part,
+                BlobPartSource::New(value) => {
                     let value_name =
                         ValueName::Blob(format!("{name}#{attempt_id:x}-{}", pieces.len()).into());
                     let bytes = value_bytes(&value) as u64;
@@ -127,7 +127,7 @@ impl RaftBlobs {
     /// Refuses a large put for which the disks may lack space. A replica's log can't skip an entry, so a put that filled the disk would
     /// block the deletions after it. The caller holds the returned guard during the put.
     async fn reserve_space(&self, shard: u32, bytes: u64) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
-        if bytes < LARGE_PUT_BYTES || self.0.pressure_of(shard).is_none() {
+        if bytes < SPACE_CHECKED_PUT_BYTES_MIN || self.0.pressure_of(shard).is_none() {
             return Ok(None);
         }
         let guard = self.0.large_put_lock.lock().await;
@@ -227,12 +227,12 @@ fn splits_values_into_existing_parts_and_new_pieces() {
     };
     let new = |bytes| Bytes::from(vec![2; bytes]);
     let value =
-        vec![known.slice(..10), known.slice(10..30), new(5), new(PIECE_BYTES), new(7), known.slice(50..60)];
+        vec![known.slice(..10), known.slice(10..30), new(5), new(PROPOSAL_PIECE_BYTES), new(7), known.slice(50..60)];
     let sizes = split(&value, find).into_iter().map(|source| match source {
-        Source::Existing(part) => (part.offset, part.bytes),
-        Source::New(value) => (u64::MAX, value_bytes(&value) as u64),
+        BlobPartSource::Existing(part) => (part.offset, part.bytes),
+        BlobPartSource::New(value) => (u64::MAX, value_bytes(&value) as u64),
     });
-    let piece = PIECE_BYTES as u64;
+    let piece = PROPOSAL_PIECE_BYTES as u64;
     assert_eq!(sizes.collect::<Vec<_>>(), [(0, 30), (u64::MAX, piece), (u64::MAX, 12), (50, 10)]);
     assert_eq!(split(&Value::new(), find), []);
 }

@@ -25,7 +25,7 @@ pub(crate) struct RpcHandler(pub(crate) Weak<Node>);
 
 impl PeerHandler for RpcHandler {
     fn audit(&self, address: &str, kind: u16, body: &Bytes) {
-        audit::operator_call(&self.0, address, kind, body);
+        audit::record_if_change_request(&self.0, address, kind, body);
     }
 
     /// The fast path for AppendEntries to a running replica, which preserves the connection's order. All other calls, and all errors, are

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use klamm_env::Env;
 use klamm_model::Slot;
 use klamm_store::{AppendError, Head, Journal, ReadError, ShardStore, Tail, TrimError, Written};
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use openraft::{
     EntryPayload, StorageError,
@@ -30,7 +30,7 @@ use crate::{
 
 const FILE_BYTES: u64 = 1 << 20;
 
-async fn log(folder: &Path) -> Opened {
+async fn log(folder: &Path) -> OpenedStore {
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
     let opened = FileStore::open(Env::os().disk, &folder.join("log"), LOG_SHARD, options, fatal).await;
@@ -72,7 +72,7 @@ async fn group(
     start: u8,
     wrap: impl FnOnce(Arc<dyn Journal>) -> Arc<dyn Journal>,
 ) -> (Arc<FileStore>, GroupLog) {
-    let (Opened { store, files, .. }, index) =
+    let (OpenedStore { store, files, .. }, index) =
         (log(folder).await, Arc::new(Mutex::new(GroupIndex::default())));
     let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };
     let replay =

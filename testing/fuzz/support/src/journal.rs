@@ -14,7 +14,7 @@ use bytes::Bytes;
 use klamm_env::Disk;
 use klamm_model::{Epoch, Offset, PartitionId, ShardId, Slot};
 use klamm_store::{Claim, Merge, Nonce, SegmentInfo, ShardStore, acquire, flatten};
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 
 use crate::{disk::MemoryDisk, mend};
 
@@ -39,7 +39,7 @@ pub(crate) fn folder() -> &'static Path {
     Path::new("/shard")
 }
 
-pub(crate) async fn open(disk: &Arc<MemoryDisk>, fatal: &Arc<AtomicBool>) -> Option<Opened> {
+pub(crate) async fn open(disk: &Arc<MemoryDisk>, fatal: &Arc<AtomicBool>) -> Option<OpenedStore> {
     let options = Options { file_bytes: FILE_BYTES, reserve_bytes: FILE_BYTES / 4, ..Options::default() };
     let fatal = Arc::clone(fatal);
     let fatal = Arc::new(move |_: String| fatal.store(true, Ordering::Relaxed));

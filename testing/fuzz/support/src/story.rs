@@ -7,7 +7,7 @@ use klamm_store::{
     BatchAt, BatchTime, Entry, EntryKind, Head, Header, Key, Merge, Ownership, Place, SegmentId, Written,
     acquire,
 };
-use klamm_store_file::Opened;
+use klamm_store_file::OpenedStore;
 
 use crate::{
     disk::MemoryDisk,
@@ -42,7 +42,7 @@ pub fn images() -> Vec<(&'static str, Vec<u8>, Found)> {
 }
 
 struct Shard {
-    opened: Opened,
+    opened: OpenedStore,
     owned: Ownership,
     batches: Vec<(PartitionId, BatchAt)>,
     next: i64,

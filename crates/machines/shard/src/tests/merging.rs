@@ -18,7 +18,7 @@ use klamm_records::{RecordIter, batches};
 use klamm_store::{
     BatchAt, Extent, Merge, SegmentError, SegmentId, SegmentInfo, Segments, ShardStore, Value, flatten,
 };
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_testing::TempDir;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -28,7 +28,7 @@ use crate::{Ack, PartitionView, TimestampQuery};
 
 const FILE_BYTES: u64 = 256 << 10;
 
-pub(super) async fn open(folder: &TempDir) -> Opened {
+pub(super) async fn open(folder: &TempDir) -> OpenedStore {
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
     let fatal = Arc::new(|message| panic!("nothing is fatal here: {message}"));
     FileStore::open(Arc::new(OsDisk::default()), folder.path(), SHARD, options, fatal).await.unwrap()

@@ -28,13 +28,13 @@ pub(crate) fn encode(heads: &Heads) -> Vec<u8> {
 }
 
 pub(crate) fn decode(bytes: &[u8]) -> Result<Heads, FormatError> {
-    const SHORT: FormatError = FormatError::Damaged("it is cut short");
+    const TRUNCATED_ERROR: FormatError = FormatError::Damaged("it is cut short");
     let mut body = validated_frame_body(bytes, MAGIC, VERSION)?;
     let mut heads = Heads::new();
-    for _ in 0..body.try_get_u32().map_err(|_| SHORT)? {
-        let slot = Slot(body.try_get_u64().map_err(|_| SHORT)?);
-        let length = body.try_get_u32().map_err(|_| SHORT)? as usize;
-        let value = body.get(..length).ok_or(SHORT)?;
+    for _ in 0..body.try_get_u32().map_err(|_| TRUNCATED_ERROR)? {
+        let slot = Slot(body.try_get_u64().map_err(|_| TRUNCATED_ERROR)?);
+        let length = body.try_get_u32().map_err(|_| TRUNCATED_ERROR)? as usize;
+        let value = body.get(..length).ok_or(TRUNCATED_ERROR)?;
         heads.insert(slot, Bytes::copy_from_slice(value));
         body.advance(length);
     }

@@ -21,9 +21,9 @@ use crate::{
 };
 
 const ENTRY_MAGIC: &[u8] = b"KLJE";
-const BLOCK_MAGIC: &[u8] = b"KLBX";
+const INDEX_BLOCK_MAGIC: &[u8] = b"KLBX";
 /// A search for index blocks verifies at most this multiple of the file's size, because payloads can be crafted to look like blocks.
-const SEARCH_FACTOR_MAX: u64 = 4;
+const SEARCH_BUDGET_FILE_SIZE_MULTIPLE: u64 = 4;
 
 /// The possibly damaged contents of a journal file or a merged segment.
 pub struct RawFile {
@@ -46,7 +46,7 @@ pub struct RawEntry {
 
 /// The parts of a file's index that could be recovered.
 #[derive(Debug, Default)]
-pub struct RawIndex {
+pub struct RecoveredIndex {
     /// The extents in the segment's directory; None if the directory is missing or damaged.
     pub extents: Option<Vec<Extent>>,
     /// The intact index blocks, each with its partition.
@@ -126,9 +126,9 @@ impl RawFile {
                         entries.push(RawEntry { header, payload, position });
                     }
                 }
-                Err(EntryError::Version(found)) => return Err(self.newer_error("an entry", found, 1)),
+                Err(EntryError::Version(found)) => return Err(self.newer_version_error("an entry", found, 1)),
                 Err(EntryError::Kind(found)) => {
-                    return Err(self.newer_error("the kind of an entry", found, 3));
+                    return Err(self.newer_version_error("the kind of an entry", found, 3));
                 }
                 _ => at = self.find(ENTRY_MAGIC, at + 1).unwrap_or(limit),
             }
@@ -137,18 +137,18 @@ impl RawFile {
     }
 
     /// Recovers the index of a segment. The blocks of a merged segment are found even if its directory is lost.
-    pub fn index(&self) -> Result<RawIndex, OpenError> {
+    pub fn index(&self) -> Result<RecoveredIndex, OpenError> {
         let Some((extents, directory_at)) = self.directory()? else {
-            let blocks = if self.listed.id.generation > 0 { self.search_blocks() } else { Vec::new() };
-            return Ok(RawIndex { blocks, ..RawIndex::default() });
+            let blocks = if self.listed.id.generation > 0 { self.search_index_blocks() } else { Vec::new() };
+            return Ok(RecoveredIndex { blocks, ..RecoveredIndex::default() });
         };
-        let mut index = RawIndex::default();
+        let mut index = RecoveredIndex::default();
         for extent in &extents {
             let block = self.slice(extent.index_at, block_bytes(extent));
             match check_block(extent, &block, directory_at) {
                 Ok(()) => index.blocks.push((extent.partition, decode_block(self.listed.id, &block))),
-                Err(_) if has_checksum(&block) => {
-                    return Err(self.newer_error("an index block", block[3], BLOCK_MAGIC[3]));
+                Err(_) if has_valid_checksum(&block) => {
+                    return Err(self.newer_version_error("an index block", block[3], INDEX_BLOCK_MAGIC[3]));
                 }
                 Err(_) => index.damaged.push(*extent),
             }
@@ -162,17 +162,17 @@ impl RawFile {
         let directory = self.slice(trailer.directory_at, trailer.directory_bytes);
         match decode_directory(&directory, trailer.directory_at) {
             Ok(extents) => Ok(Some((extents, trailer.directory_at))),
-            Err(_) if has_checksum(&directory) => Err(self.newer_error("the directory", directory[3], b'2')),
+            Err(_) if has_valid_checksum(&directory) => Err(self.newer_version_error("the directory", directory[3], b'2')),
             Err(_) => Ok(None),
         }
     }
 
     /// Searches the file for intact index blocks. A block starts with its magic number, its partition and its number of batches.
-    fn search_blocks(&self) -> Vec<(PartitionId, Vec<BatchAt>)> {
+    fn search_index_blocks(&self) -> Vec<(PartitionId, Vec<BatchAt>)> {
         let size = self.bytes.len() as u64;
-        let (mut blocks, mut from, mut budget) = (Vec::new(), 0, size * SEARCH_FACTOR_MAX);
-        while let Some(at) = self.find(BLOCK_MAGIC, from) {
-            from = at + BLOCK_MAGIC.len();
+        let (mut blocks, mut from, mut budget) = (Vec::new(), 0, size * SEARCH_BUDGET_FILE_SIZE_MULTIPLE);
+        while let Some(at) = self.find(INDEX_BLOCK_MAGIC, from) {
+            from = at + INDEX_BLOCK_MAGIC.len();
             let Some((partition, rest)) = self.bytes[from..].split_first_chunk::<{ PartitionId::BYTES }>()
             else {
                 break;
@@ -211,13 +211,13 @@ impl RawFile {
         windows.position(|window| window[0] == magic[0] && window == magic).map(|at| from + at)
     }
 
-    fn newer_error(&self, what: &'static str, found: u8, known: u8) -> OpenError {
+    fn newer_version_error(&self, what: &'static str, found: u8, known: u8) -> OpenError {
         OpenError::Newer { path: self.listed.path.clone(), what, found, known }
     }
 }
 
 /// Returns true if `bytes` are long enough for a magic number, and end with the CRC32C of the preceding bytes.
-fn has_checksum(bytes: &[u8]) -> bool {
+fn has_valid_checksum(bytes: &[u8]) -> bool {
     bytes
         .split_last_chunk::<4>()
         .is_some_and(|(body, crc)| body.len() >= 4 && *crc == crc32c([body]).to_be_bytes())

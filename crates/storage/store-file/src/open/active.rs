@@ -17,7 +17,7 @@ use crate::{
         trailer::TRAILER_BYTES,
     },
     keys::KeyIndex,
-    preallocation::create_spare,
+    preallocation::create_spare_file,
     scan::ScanResult,
     writer::Writer,
 };
@@ -61,7 +61,7 @@ pub(super) async fn create_active_file(
     catalog: &mut Catalog,
 ) -> Result<Writer, OpenError> {
     let ahead = PreallocationWindow::new(options);
-    let spare = create_spare(disk, journal, ahead.length_to_allocate(0)).await;
+    let spare = create_spare_file(disk, journal, ahead.length_to_allocate(0)).await;
     let spare = spare.map_err(OpenError::io("make the first file in", journal))?;
     let header = FileHeader { shard, first }.encode();
     let end = FILE_HEADER_BYTES as u64;

@@ -110,7 +110,7 @@ async fn inspect_file(
 }
 
 /// Checks that the files' slot ranges don't overlap, and that they cover every slot from the head marker on.
-pub(super) fn check_slots(
+pub(super) fn check_slot_coverage(
     files: &[DiscoveredFile],
     head: Option<Slot>,
     journal: &Path,

@@ -5,7 +5,7 @@ use std::{io, sync::Arc};
 
 use klamm_env::{BLOCK_BYTES, File};
 
-use super::{GROW_FAILED, next_file};
+use super::{GROW_FAILED_MESSAGE, next_file};
 use crate::{error::is_disk_full, format::trailer::TRAILER_BYTES, shared::Shared, writer::Writer};
 
 /// Grows the file for at least `bytes_min` of entries and, if the disk has the space, for the `bytes_total` that are queued plus the
@@ -19,7 +19,7 @@ pub(super) async fn grow(shared: &Shared, bytes_min: u64, bytes_total: u64) -> i
     if let Err(error) = &grown
         && is_disk_full(error)
     {
-        shared.handle_allocation_error(GROW_FAILED, error);
+        shared.handle_allocation_error(GROW_FAILED_MESSAGE, error);
         next_file::discard(shared).await?;
         grown = ensure_space(shared, bytes_min + shared.options.reserve()).await;
     }
@@ -34,7 +34,7 @@ pub(super) async fn grow(shared: &Shared, bytes_min: u64, bytes_total: u64) -> i
 }
 
 /// Grows the file proactively, before a put has to wait.
-pub(super) async fn grow_ahead(shared: &Shared) -> io::Result<()> {
+pub(super) async fn grow_proactively(shared: &Shared) -> io::Result<()> {
     truncate_torn_tail(shared).await?;
     grow_with_larger_window(shared, 0).await
 }
@@ -58,14 +58,14 @@ pub(super) async fn restore_reserve(shared: &Shared) -> io::Result<()> {
 
 /// Releases the preallocated space that the recent load does not need. `put_bytes_before` is the writer's `put_bytes` at the start of the
 /// interval.
-pub(super) async fn release_surplus(shared: &Shared, put_bytes_before: u64) -> io::Result<()> {
+pub(super) async fn release_surplus_space(shared: &Shared, put_bytes_before: u64) -> io::Result<()> {
     let (next_file, cut) = {
         let mut writer = shared.writer.lock();
         let put_bytes = writer.put_bytes - put_bytes_before;
         writer.ahead.shrink_to(put_bytes);
-        let next_file = if writer.has_surplus_spare() { writer.spare.take() } else { None };
+        let next_file = if writer.has_surplus_spare_file() { writer.spare.take() } else { None };
         // Truncate only when no write is in flight, because a write may put zeros ahead of its entries, up to the old length.
-        let cut = (writer.is_quiescent() && writer.is_too_long()).then(|| {
+        let cut = (writer.is_quiescent() && writer.is_active_file_oversized()).then(|| {
             writer.allocated = writer.ahead.length_to_allocate(writer.end);
             (start_resize(&mut writer), writer.allocated)
         });

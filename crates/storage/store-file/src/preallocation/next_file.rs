@@ -8,16 +8,16 @@ use klamm_env::{Disk, OpenMode};
 use crate::{ahead::PreallocationWindow, error::is_disk_full, shared::Shared, writer::SpareFile};
 
 /// The number of temporary names to skip before giving up, if files from an earlier run still occupy them.
-const NAME_RETRIES_MAX: u64 = 1000;
+const TEMPORARY_NAME_RETRIES_MAX: u64 = 1000;
 
 /// Creates a spare file under a temporary name, and preallocates `bytes` for it.
-pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<SpareFile> {
+pub(crate) async fn create_spare_file(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<SpareFile> {
     let mut number = 0;
     let (path, file) = loop {
         let path = journal.join(format!("next-{number}.tmp"));
         match disk.open(&path, OpenMode::Create).await {
             Ok(file) => break (path, file),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < NAME_RETRIES_MAX => {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < TEMPORARY_NAME_RETRIES_MAX => {
                 number += 1
             }
             Err(error) => return Err(error),
@@ -41,9 +41,9 @@ pub(crate) async fn create_spare(disk: &Arc<dyn Disk>, journal: &Path, bytes: u6
 pub(super) async fn create(shared: &Shared) -> io::Result<()> {
     let bytes = shared.writer.lock().ahead.capped_at(shared.options.headroom_bytes()).length_to_allocate(0);
     let bytes_min = PreallocationWindow::new(&shared.options).length_to_allocate(0);
-    let mut spare = create_spare(&shared.disk, &shared.journal_dir(), bytes).await;
+    let mut spare = create_spare_file(&shared.disk, &shared.journal_dir(), bytes).await;
     if bytes > bytes_min && spare.as_ref().is_err_and(is_disk_full) {
-        spare = create_spare(&shared.disk, &shared.journal_dir(), bytes_min).await;
+        spare = create_spare_file(&shared.disk, &shared.journal_dir(), bytes_min).await;
     }
     let spare = spare?;
     shared.options.consumed(spare.bytes);

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use klamm_env::{Disk, File, FolderLock, OpenMode, OsDisk};
 use klamm_model::Slot;
 use klamm_store::{Driver, Name, PutError, Segments, Written};
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -165,14 +165,14 @@ impl File for FaultyFile {
 pub(crate) type Messages = Arc<Mutex<Vec<String>>>;
 
 /// Reopens an existing store on a faulty disk, without putting an entry.
-pub(crate) async fn reopen(temp: &Temp) -> (Opened, Arc<Faults>) {
+pub(crate) async fn reopen(temp: &Temp) -> (OpenedStore, Arc<Faults>) {
     let faults = Arc::new(Faults::default());
     let disk = Arc::new(FaultyDisk(OsDisk::default(), Arc::clone(&faults)));
     let opened = FileStore::open(disk, temp.path(), SHARD, small_files(), no_fatal()).await.unwrap();
     (opened, faults)
 }
 
-pub(crate) async fn open(temp: &Temp) -> (Opened, Arc<Faults>, Messages) {
+pub(crate) async fn open(temp: &Temp) -> (OpenedStore, Arc<Faults>, Messages) {
     let (faults, messages) = (Arc::new(Faults::default()), Messages::default());
     let fatal = {
         let messages = Arc::clone(&messages);

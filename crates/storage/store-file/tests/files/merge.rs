@@ -18,7 +18,7 @@ use klamm_model::{PartitionId, Slot, TopicId};
 use klamm_store::{
     BatchAt, BatchTime, Merge, Place, SegmentError, SegmentId, SegmentInfo, Segments, flatten,
 };
-use klamm_store_file::{FileStore, Opened};
+use klamm_store_file::{FileStore, OpenedStore};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -206,7 +206,7 @@ async fn check_retained_batches(store: &FileStore) {
     }
 }
 
-async fn open(temp: &Temp, changes: u64) -> (Opened, Arc<CrashState>) {
+async fn open(temp: &Temp, changes: u64) -> (OpenedStore, Arc<CrashState>) {
     let state = Arc::new(CrashState {
         changes_left: u64::MAX.into(),
         full: false.into(),

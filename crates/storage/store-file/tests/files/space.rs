@@ -4,7 +4,7 @@ use std::{os::unix::fs::MetadataExt as _, sync::Arc, time::Duration};
 
 use klamm_model::Slot;
 use klamm_store::Segments;
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use tokio::sync::Semaphore;
 
 use crate::{
@@ -22,7 +22,7 @@ fn allocated(temp: &Temp) -> u64 {
     files.map(|file| file.unwrap().metadata().unwrap().blocks() * 512).sum()
 }
 
-async fn open_with(temp: &Temp, file_bytes: u64) -> Opened {
+async fn open_with(temp: &Temp, file_bytes: u64) -> OpenedStore {
     let options = Options { file_bytes, ..Options::default() };
     FileStore::open(disk(), temp.path(), SHARD, options, no_fatal()).await.unwrap()
 }
@@ -45,7 +45,7 @@ async fn new_store_preallocates_little() {
 }
 
 /// Opens a store with files of 16 MiB, and writes 12 MiB to it.
-async fn open_and_load(temp: &Temp) -> Opened {
+async fn open_and_load(temp: &Temp) -> OpenedStore {
     let opened = open_with(temp, 16 * MIB).await;
     for slot in 0..12 {
         put(&opened.files, &entry(1, slot, &vec![slot as u8; MIB as usize])).await.unwrap();

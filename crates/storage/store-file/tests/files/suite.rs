@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use klamm_store::{Name, suite::Harness};
-use klamm_store_file::{FileStore, Opened};
+use klamm_store_file::{FileStore, OpenedStore};
 use tokio::sync::Mutex;
 
 use crate::temp::Temp;
 
 struct FileHarness {
     temp: Temp,
-    opened: Mutex<Option<Opened>>,
+    opened: Mutex<Option<OpenedStore>>,
 }
 
 #[async_trait]

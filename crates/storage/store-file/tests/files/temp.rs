@@ -11,7 +11,7 @@ use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
     Driver, Entry, EntryHash, EntryKind, Header, Key, Listing, Name, Nonce, PutError, Written, entry::crc32c,
 };
-use klamm_store_file::{FatalHandler, FileStore, OpenError, Opened, Options};
+use klamm_store_file::{FatalHandler, FileStore, OpenError, OpenedStore, Options};
 use klamm_testing::TempDir;
 
 pub(crate) const SHARD: ShardId = klamm_store::suite::SHARD;
@@ -57,11 +57,11 @@ impl Temp {
         None
     }
 
-    pub(crate) async fn open(&self) -> Opened {
+    pub(crate) async fn open(&self) -> OpenedStore {
         self.try_open(small_files()).await.unwrap()
     }
 
-    pub(crate) async fn try_open(&self, options: Options) -> Result<Opened, OpenError> {
+    pub(crate) async fn try_open(&self, options: Options) -> Result<OpenedStore, OpenError> {
         FileStore::open(disk(), self.path(), SHARD, options, no_fatal()).await
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use object_store::aws::AwsCredential;
 
-use super::{Role, Source};
+use super::{Role, CredentialSource};
 use crate::{
     environment::{Options, variable},
     error::ProfileError,
@@ -43,7 +43,7 @@ impl Profiles {
             match klamm_env::read_config_file(&path) {
                 Ok(text) => {
                     let syntax_error = |line| ProfileError::Syntax { path: path.clone(), line };
-                    profiles.add(&parse_sections(&text).map_err(syntax_error)?, file == "config");
+                    profiles.add_sections(&parse_sections(&text).map_err(syntax_error)?, file == "config");
                     profiles.files.push(shown.to_string());
                 }
                 // A service often runs with a home directory that it may not enter.
@@ -56,15 +56,15 @@ impl Profiles {
         Ok(profiles)
     }
 
-    fn add(&mut self, parse_sections: &BTreeMap<String, Profile>, is_config: bool) {
-        for (header, section) in parse_sections {
+    fn add_sections(&mut self, sections: &BTreeMap<String, Profile>, is_config: bool) {
+        for (header, section) in sections {
             let name = match header.strip_prefix("profile ") {
                 Some(name) if is_config => name.trim_matches('"'),
                 None if is_config && header != "default" => continue,
                 _ => header.as_str(),
             };
             let services =
-                section.get("services").and_then(|name| parse_sections.get(&format!("services {name}")));
+                section.get("services").and_then(|name| sections.get(&format!("services {name}")));
             let profile = self.by_name.entry(name.to_owned()).or_default();
             profile.0.extend(section.0.clone());
             profile.0.extend(services.cloned().unwrap_or_default().0);
@@ -77,12 +77,12 @@ impl Profiles {
     }
 
     /// Returns a profile's source of credentials, if it has one.
-    pub(super) fn source(&self, name: &str) -> Result<Option<Source>, ProfileError> {
-        self.source_at(name, 0)
+    pub(super) fn source(&self, name: &str) -> Result<Option<CredentialSource>, ProfileError> {
+        self.source_at_depth(name, 0)
     }
 
     /// Resolves a profile's source of credentials. `depth` is the number of `source_profile` links that were followed to reach it.
-    fn source_at(&self, name: &str, depth: usize) -> Result<Option<Source>, ProfileError> {
+    fn source_at_depth(&self, name: &str, depth: usize) -> Result<Option<CredentialSource>, ProfileError> {
         let profile = self.get(name)?;
         let get = |key: &str| profile.get(key).map(str::to_owned);
         let interactive = |needs| ProfileError::Interactive { name: name.to_owned(), needs };
@@ -97,26 +97,26 @@ impl Profiles {
             let (session_name, external_id) = (get("role_session_name"), get("external_id"));
             let role = Role { arn, session_name, external_id, duration_s: get("duration_seconds") };
             if let Some(token_file) = get("web_identity_token_file") {
-                return Ok(Some(Source::WebIdentity { role, token_file }));
+                return Ok(Some(CredentialSource::WebIdentity { role, token_file }));
             }
             let source = match (profile.get("source_profile"), profile.get("credential_source")) {
-                (Some(other), None) => self.source_at(other, depth + 1)?,
-                (None, Some("Ec2InstanceMetadata")) => Some(Source::Instance),
-                (None, Some("EcsContainer")) => Some(Source::Container),
+                (Some(other), None) => self.source_at_depth(other, depth + 1)?,
+                (None, Some("Ec2InstanceMetadata")) => Some(CredentialSource::Instance),
+                (None, Some("EcsContainer")) => Some(CredentialSource::Container),
                 _ => None,
             };
             let source = source.ok_or_else(|| ProfileError::RoleWithoutSource(name.to_owned()))?;
-            return Ok(Some(Source::AssumeRole { role, source: Box::new(source) }));
+            return Ok(Some(CredentialSource::AssumeRole { role, source: Box::new(source) }));
         }
         match (get("aws_access_key_id"), get("aws_secret_access_key"), profile.get("credential_process")) {
             (Some(key_id), Some(secret_key), _) => {
-                Ok(Some(Source::Keys(AwsCredential { key_id, secret_key, token: get("aws_session_token") })))
+                Ok(Some(CredentialSource::Keys(AwsCredential { key_id, secret_key, token: get("aws_session_token") })))
             }
             (Some(_), None, _) | (None, Some(_), _) => Err(ProfileError::IncompleteKeys(name.to_owned())),
             (None, None, Some(command)) => {
                 let mut words = shlex::split(command).unwrap_or_default().into_iter();
                 let program = words.next().ok_or_else(|| ProfileError::UnclosedQuote(name.to_owned()))?;
-                Ok(Some(Source::Process { program, arguments: words.collect() }))
+                Ok(Some(CredentialSource::Process { program, arguments: words.collect() }))
             }
             _ if ["sso_session", "sso_start_url", "login_session"]
                 .into_iter()

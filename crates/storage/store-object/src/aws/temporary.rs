@@ -21,10 +21,10 @@ use tokio::{process::Command, sync::Mutex};
 use url::{Url, form_urlencoded};
 
 use super::Role;
-use crate::failure::{StatusError, between};
+use crate::failure::{StatusError, substring_between};
 
 /// Credentials are refreshed this long before they expire.
-const REFRESH_BEFORE_MS: i64 = 5 * 60 * 1000;
+const REFRESH_BEFORE_EXPIRY_MS: i64 = 5 * 60 * 1000;
 /// The minimum time between fetches from a source that keeps returning nearly expired credentials.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10 * 1000;
 
@@ -58,7 +58,7 @@ struct CachedCredentials {
     refresh_at_ms: i64,
 }
 
-pub(super) struct Temporary {
+pub(super) struct TemporaryCredentialProvider {
     request: Request,
     http: HttpClient,
     clock: OsClock,
@@ -66,7 +66,7 @@ pub(super) struct Temporary {
     cached: Mutex<Option<CachedCredentials>>,
 }
 
-impl Temporary {
+impl TemporaryCredentialProvider {
     pub(super) fn new(request: Request, http: HttpClient) -> Self {
         Self { request, http, clock: OsClock::new(), cached: Mutex::new(None) }
     }
@@ -89,7 +89,7 @@ impl Temporary {
                     .body(HttpRequestBody::from(assume_role_form(role)))?;
                 AwsAuthorizer::new(&keys, "sts", region).try_authorize(&mut request, None)?;
                 let xml = self.send(request).await?;
-                self.parse(|name| Some(between(&xml, &format!("<{name}>"), "<")?.trim().to_owned()))
+                self.parse(|name| Some(substring_between(&xml, &format!("<{name}>"), "<")?.trim().to_owned()))
             }
             Request::Container { endpoint, token } => {
                 let mut request = http::Request::get(endpoint.as_str());
@@ -140,7 +140,7 @@ impl Temporary {
         let earliest_ms = expires_ms.min(self.clock.wall_ms() + REFRESH_INTERVAL_MS_MIN);
         Ok(CachedCredentials {
             keys: Arc::new(keys),
-            refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_MS),
+            refresh_at_ms: earliest_ms.max(expires_ms - REFRESH_BEFORE_EXPIRY_MS),
         })
     }
 }
@@ -156,14 +156,14 @@ fn assume_role_form(role: &Role) -> String {
         .finish()
 }
 
-impl fmt::Debug for Temporary {
+impl fmt::Debug for TemporaryCredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Temporary").finish_non_exhaustive()
     }
 }
 
 #[async_trait]
-impl CredentialProvider for Temporary {
+impl CredentialProvider for TemporaryCredentialProvider {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> Result<Arc<AwsCredential>, Error> {

@@ -3,7 +3,7 @@
 use object_store::aws::{AmazonS3Builder, Checksum};
 
 use crate::{
-    address::Address,
+    address::StoreUrl,
     environment::{Options, variable},
     error::ConfigError,
     failure::error_summary,
@@ -12,7 +12,7 @@ use crate::{
 /// Configures `builder` to send the requested checksum and encryption headers.
 pub(crate) fn configure(
     mut builder: AmazonS3Builder,
-    address: &Address,
+    address: &StoreUrl,
     options: &Options,
 ) -> Result<AmazonS3Builder, ConfigError> {
     let setting = |parameter: &str, name: &str| address.parameter(parameter).or(variable(options, &[name]));

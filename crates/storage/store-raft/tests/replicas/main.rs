@@ -11,7 +11,7 @@ use std::{fmt::Display, path::Path, sync::Arc, time::Duration};
 use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
 use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire};
-use klamm_store_file::{FileStore, Opened, Options};
+use klamm_store_file::{FileStore, OpenedStore, Options};
 use klamm_store_raft::{LOG_SHARD, Settings, open};
 use klamm_testing::{TempDir, servers::free_port};
 use parking_lot::Mutex;
@@ -46,7 +46,7 @@ async fn retried<T, E: Display, F: Future<Output = Result<T, E>>>(call: impl Fn(
     result.unwrap_or_else(|_| panic!("the call does not succeed: {last}"))
 }
 
-async fn log(folder: &Path) -> Opened {
+async fn log(folder: &Path) -> OpenedStore {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::default());
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
