@@ -22,7 +22,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     Renderer, ResultFormat, Statement, TableSchema, Warnings,
-    exact::{self, Widening},
+    exact::{self, OverflowRetry},
     functions, json,
 };
 use tokio::runtime::{Builder, Runtime};
@@ -39,7 +39,7 @@ pub struct Engine {
     context: SessionContext,
     tables: BTreeMap<String, Rows>,
     warnings: Arc<Warnings>,
-    widening: Widening,
+    widening: OverflowRetry,
 }
 
 /// A change to one table, which has not been applied yet.
@@ -99,7 +99,7 @@ impl Engine {
             .with_target_partitions(1)
             .with_information_schema(true)
             .with_default_catalog_and_schema("klamm", "public");
-        let (warnings, widening) = (Arc::default(), Widening::default());
+        let (warnings, widening) = (Arc::default(), OverflowRetry::default());
         let state =
             SessionStateBuilder::new_with_default_features().with_config(config).with_runtime_env(limits);
         let context = SessionContext::new_with_state(exact::configure(state, &warnings, &widening).build());
@@ -124,7 +124,7 @@ impl Engine {
     pub fn execute(&self, statement: &str, form: &str) -> Result<Outcome, Failure> {
         self.widening.allow_retry();
         let (result, write) = match self.runtime.block_on(self.run(statement)) {
-            Err(error) if self.widening.widens_after(&error) => {
+            Err(error) if self.widening.should_retry_after(&error) => {
                 self.warnings.clear();
                 self.runtime.block_on(self.run(statement))?
             }

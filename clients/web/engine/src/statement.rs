@@ -15,7 +15,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     Change, Statement, exact, names,
-    windows::{self, Assigner},
+    windows::{self, WindowAssigner},
 };
 
 use crate::{Engine, Rows, Write};
@@ -23,8 +23,8 @@ use crate::{Engine, Rows, Write};
 impl Engine {
     pub(crate) async fn run(&self, text: &str) -> Result<(Rows, Option<Write>)> {
         let mut parsed = Statement::one(text)?.parse()?;
-        exact::rewrite(&mut parsed)?;
-        windows::expand(&mut parsed, Assigner::Query)?;
+        exact::rewrite_literals(&mut parsed)?;
+        windows::expand_windows(&mut parsed, WindowAssigner::Query)?;
         let state = self.context.state();
         let mut plan = names::plan(&state, parsed).await?;
         if matches!(plan, LogicalPlan::Dml(_)) {

@@ -16,7 +16,7 @@ use datafusion::arrow::{
     error::ArrowError,
     temporal_conversions::date32_to_datetime,
 };
-use klamm_sql::as_text;
+use klamm_sql::unsupported_columns_as_text;
 use pgwire::{api::Type, error::PgWireResult};
 
 use crate::{
@@ -40,7 +40,7 @@ pub(crate) struct ColumnEncoder {
 
 /// Creates an encoder for each column of `rows`. `formats` has one flag per column, which is true for the binary format.
 pub(crate) fn column_encoders(rows: &RecordBatch, formats: &[bool]) -> PgWireResult<Vec<ColumnEncoder>> {
-    let rows = as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none())
+    let rows = unsupported_columns_as_text(rows, |data_type| types::postgres_equivalent(data_type).is_none())
         .map_err(sql_to_wire_error)?;
     let inputs = rows.schema_ref().fields().iter().zip(rows.columns()).zip(formats);
     inputs

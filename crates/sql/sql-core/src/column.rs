@@ -24,7 +24,7 @@ pub(crate) use self::object::Object;
 use self::scalar::{ValueFit, Scalars};
 use crate::{
     excerpt,
-    infer::{Class, Inference},
+    infer::{ValueCategory, Inference},
 };
 
 /// A value that could not be stored exactly: it does not fit its column's type, was rounded, or has no column.
@@ -252,6 +252,6 @@ fn resize_offsets(offsets: &mut Vec<i32>, rows: usize) -> usize {
 }
 
 /// Returns whether a text column of this class stores values other than strings as their JSON text. `None` is a declared column.
-fn accepts_any_json(class: Option<&Class>) -> bool {
-    matches!(class, None | Some(Class::Any | Class::List | Class::Object))
+fn accepts_any_json(class: Option<&ValueCategory>) -> bool {
+    matches!(class, None | Some(ValueCategory::Any | ValueCategory::List | ValueCategory::Object))
 }

@@ -1,7 +1,7 @@
 //! Preserves the values of numbers and timestamps in literals, casts, arithmetic and sums (`docs/reference/sql-numbers.md`).
 //!
 //! Contract: a statement has DataFusion's result types and column names as long as those types can hold its values. Otherwise it fails, is
-//! retried with wider types ([`Widening`]), or gets a warning.
+//! retried with wider types ([`OverflowRetry`]), or gets a warning.
 //!
 //! Code map: `literals` rewrites the parsed statement. `coercion` runs before DataFusion's type coercion, and chooses the common types of
 //! operands with the rules in `numbers` and `times`. `checks` runs after it, and substitutes the checked versions in `operation`, `convert`
@@ -34,25 +34,25 @@ use datafusion::{
     optimizer::Analyzer,
 };
 
-use self::overflow::Reporter;
+use self::overflow::PrecisionLossReporter;
 pub use self::{
-    literals::{floats_as_reals, plan_constant, rewrite},
-    overflow::Widening,
+    literals::{floats_as_reals, plan_constant, rewrite_literals},
+    overflow::OverflowRetry,
 };
 use crate::Warnings;
 
-/// Adds the rules for exact numbers to a session. The caller must also pass each statement through [`rewrite`]. Lost digits are reported in
+/// Adds the rules for exact numbers to a session. The caller must also pass each statement through [`rewrite_literals`]. Lost digits are reported in
 /// `warnings`.
 pub fn configure(
     mut builder: SessionStateBuilder,
     warnings: &Arc<Warnings>,
-    widening: &Widening,
+    widening: &OverflowRetry,
 ) -> SessionStateBuilder {
-    let reporter = Reporter { warnings: Arc::clone(warnings), widening: widening.clone() };
+    let reporter = PrecisionLossReporter { warnings: Arc::clone(warnings), widening: widening.clone() };
     let rules = &mut builder.analyzer().get_or_insert_with(Analyzer::new).rules;
     let position = rules.iter().position(|rule| rule.name() == "type_coercion").unwrap_or(0);
-    rules.insert(position, Arc::new(coercion::Coercion(reporter.clone())));
-    rules.push(Arc::new(checks::OverflowChecks(reporter)));
+    rules.insert(position, Arc::new(coercion::ExactCoercionRule(reporter.clone())));
+    rules.push(Arc::new(checks::OverflowCheckRule(reporter)));
     builder.expr_planners().get_or_insert_default().push(Arc::new(numbers::DecimalProductPlanner));
     builder.with_type_planner(Arc::new(literals::FloatTypePlanner))
 }
@@ -86,9 +86,9 @@ fn rewrite_node(
 }
 
 /// Returns the value of a literal or of a bound parameter.
-fn literal(expr: &Expr) -> Option<&datafusion::common::ScalarValue> {
+fn literal_value(expr: &Expr) -> Option<&datafusion::common::ScalarValue> {
     match expr {
-        Expr::Alias(alias) => literal(&alias.expr),
+        Expr::Alias(alias) => literal_value(&alias.expr),
         _ => expr.as_literal(),
     }
 }

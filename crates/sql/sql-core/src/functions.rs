@@ -30,35 +30,35 @@ use datafusion::{
     prelude::SessionContext,
 };
 
-pub use crate::time::event_times;
+pub use crate::time::to_event_times;
 use crate::{Warnings, bytes, excerpt, quantified};
 
 /// Registers Klamm's functions in a session. Time windows count the rows that they skip in `warnings`.
 pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
-    let time = function("event_time(time)", &[DataType::Null], time_type(), |call| {
-        Ok(Arc::new(event_times(&call.column(0)?)?))
+    let time = scalar_udf("event_time(time)", &[DataType::Null], time_type(), |call| {
+        Ok(Arc::new(to_event_times(&call.column(0)?)?))
     });
-    let raw = function("raw_bytes(text)", &[DataType::Utf8], DataType::Binary, |call| {
+    let raw = scalar_udf("raw_bytes(text)", &[DataType::Utf8], DataType::Binary, |call| {
         let texts = call.column(0)?;
         Ok(Arc::new(
             texts.as_string::<i32>().iter().map(|text| text.map(bytes::from_text)).collect::<BinaryArray>(),
         ))
     });
-    let custom = [time, has_event_time(Arc::clone(warnings)), raw, quantified::equals_any()];
-    for function in
+    let custom = [time, has_event_time_udf(Arc::clone(warnings)), raw, quantified::equals_any()];
+    for scalar_udf in
         custom.into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
     {
-        context.register_udf(function);
+        context.register_udf(scalar_udf);
     }
-    json::all().into_iter().chain(patterns::all(context)).for_each(|function| context.register_udf(function));
+    json::all().into_iter().chain(patterns::all(context)).for_each(|scalar_udf| context.register_udf(scalar_udf));
     learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
 }
 
-/// Creates `has_event_time`, the filter that drops the rows that can't be in any window and counts them in a warning.
-fn has_event_time(warnings: Arc<Warnings>) -> ScalarUDF {
-    function("has_event_time(time)", &[DataType::Null], DataType::Boolean, move |call| {
+/// Creates `has_event_time_udf`, the filter that drops the rows that can't be in any window and counts them in a warning.
+fn has_event_time_udf(warnings: Arc<Warnings>) -> ScalarUDF {
+    scalar_udf("has_event_time(time)", &[DataType::Null], DataType::Boolean, move |call| {
         let given = call.column(0)?;
-        let times = event_times(&given)?;
+        let times = to_event_times(&given)?;
         let example = || {
             let row = times.iter().position(|time| time.is_none()).filter(|row| given.is_valid(*row));
             let text = row.and_then(|row| array_value_to_string(&given, row).ok());
@@ -80,14 +80,14 @@ pub fn time_type() -> DataType {
 
 /// Creates a scalar function whose name is the start of `usage`. A parameter of type `Null` accepts any type. The last parameter may be
 /// repeated if `usage` contains `…`.
-fn function(
+fn scalar_udf(
     usage: &'static str,
     parameter_types: &[DataType],
     result_type: DataType,
-    body: impl Fn(&Call) -> Result<ArrayRef> + Send + Sync + 'static,
+    body: impl Fn(&CallArguments) -> Result<ArrayRef> + Send + Sync + 'static,
 ) -> ScalarUDF {
     let signature = Signature::user_defined(Volatility::Immutable);
-    Function {
+    ClosureUdf {
         usage,
         parameter_types: parameter_types.to_vec(),
         result_type,
@@ -98,16 +98,16 @@ fn function(
 }
 
 /// The arguments of one call of a scalar function, for a batch of rows.
-struct Call(ScalarFunctionArgs);
+struct CallArguments(ScalarFunctionArgs);
 
-impl Call {
+impl CallArguments {
     fn column(&self, index: usize) -> Result<ArrayRef> {
         self.0.args[index].to_array(self.0.number_rows)
     }
 
     /// Returns an argument without repeating a constant for each row, since it may be large. A constant has only one row, so index the
     /// array by `row % len`.
-    fn unexpanded(&self, index: usize) -> Result<ArrayRef> {
+    fn unexpanded_argument(&self, index: usize) -> Result<ArrayRef> {
         self.0.args[index].to_array(1)
     }
 
@@ -141,17 +141,17 @@ fn map_numbers<T>(
     (0..columns[0].len()).map(row).collect()
 }
 
-type Body = dyn Fn(&Call) -> Result<ArrayRef> + Send + Sync;
+type FunctionBody = dyn Fn(&CallArguments) -> Result<ArrayRef> + Send + Sync;
 
-struct Function {
+struct ClosureUdf {
     usage: &'static str,
     parameter_types: Vec<DataType>,
     result_type: DataType,
     signature: Signature,
-    body: Box<Body>,
+    body: Box<FunctionBody>,
 }
 
-impl ScalarUDFImpl for Function {
+impl ScalarUDFImpl for ClosureUdf {
     fn name(&self) -> &str {
         self.usage.split('(').next().unwrap_or_default()
     }
@@ -180,25 +180,25 @@ impl ScalarUDFImpl for Function {
     }
 
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        (self.body)(&Call(arguments)).map(ColumnarValue::Array)
+        (self.body)(&CallArguments(arguments)).map(ColumnarValue::Array)
     }
 }
 
-impl fmt::Debug for Function {
+impl fmt::Debug for ClosureUdf {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.usage)
     }
 }
 
-impl PartialEq for Function {
+impl PartialEq for ClosureUdf {
     fn eq(&self, other: &Self) -> bool {
         self.usage == other.usage
     }
 }
 
-impl Eq for Function {}
+impl Eq for ClosureUdf {}
 
-impl Hash for Function {
+impl Hash for ClosureUdf {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.usage.hash(state);
     }

@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use jiter::{Jiter, JiterError, Peek};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::types::Class;
+pub(crate) use self::types::ValueCategory;
 use crate::{
-    number::{NOT_FINITE, Number, not_finite},
-    time::{Time, date},
+    number::{NOT_FINITE, Number, parse_non_finite},
+    time::{ParsedTime, parse_date},
 };
 
 /// A nested object with this many distinct keys is assumed to be a map, and stays JSON text.
-const FIELDS_MAX: usize = 256;
+const OBJECT_FIELDS_MAX: usize = 256;
 /// The maximum number of top-level fields that an inference tracks. `NESTED_FIELDS_MAX` limits the total of all nested fields.
 const COLUMNS_MAX: usize = 4096;
 const NESTED_FIELDS_MAX: usize = 8192;
@@ -38,21 +38,21 @@ mod flag {
     pub(super) const LIST: u32 = 1 << 7;
     pub(super) const OBJECT: u32 = 1 << 8;
     /// The mask of all the kinds above. The flags below add details about those kinds.
-    pub(super) const KINDS: u32 = (1 << 9) - 1;
+    pub(super) const KIND_MASK: u32 = (1 << 9) - 1;
     pub(super) const FRACTION: u32 = 1 << 9;
     pub(super) const BEYOND_I64: u32 = 1 << 10;
     pub(super) const BEYOND_DOUBLE: u32 = 1 << 11;
     pub(super) const NOT_FINITE: u32 = 1 << 12;
     pub(super) const NANOSECONDS: u32 = 1 << 13;
     /// A timestamp outside the range of 64-bit nanoseconds.
-    pub(super) const FAR_TIME: u32 = 1 << 14;
+    pub(super) const BEYOND_NANOSECOND_RANGE: u32 = 1 << 14;
     /// A number with a leading zero or plus sign, such as a postal code. It is deliberately read as text, without a warning.
-    pub(super) const CODE: u32 = 1 << 15;
+    pub(super) const LEADING_ZERO_OR_PLUS: u32 = 1 << 15;
     /// A value that has too many fields, or is nested too deeply, to be split into columns.
-    pub(super) const OVERFLOW: u32 = 1 << 16;
+    pub(super) const TOO_WIDE_OR_DEEP: u32 = 1 << 16;
     pub(super) const TIMES_AS_TEXT: u32 = 1 << 17;
     /// The values are CSV cells. They have no JSON types, so a mix of kinds is not unusual.
-    pub(super) const CELL: u32 = 1 << 18;
+    pub(super) const CSV_CELL: u32 = 1 << 18;
 }
 
 /// A summary of the observed values of one column or of entire records, from which their type is inferred.
@@ -93,12 +93,12 @@ impl Inference {
     pub fn observe_cell(&mut self, cell: &str) {
         let text = cell.trim_ascii();
         self.count += 1;
-        self.flags |= flag::CELL;
+        self.flags |= flag::CSV_CELL;
         if ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(text)) {
             self.flags |= flag::BOOLEAN;
-        } else if date(text).is_some() {
+        } else if parse_date(text).is_some() {
             self.flags |= flag::DATE;
-        } else if not_finite(text).is_some() {
+        } else if parse_non_finite(text).is_some() {
             self.observe_number(text);
         } else {
             self.observe_text(text, flag::NUMBER);
@@ -116,8 +116,8 @@ impl Inference {
     }
 
     /// Returns whether all observed values were NULL.
-    pub fn is_unknown(&self) -> bool {
-        self.class() == Class::Unknown
+    pub fn is_all_null(&self) -> bool {
+        self.class() == ValueCategory::Unknown
     }
 
     /// Returns the number of known fields.
@@ -155,8 +155,8 @@ impl Inference {
             Peek::Null => json.known_null()?,
             Peek::True | Peek::False => self.flags |= json.known_bool(next).map(|_| flag::BOOLEAN)?,
             Peek::String => self.observe_text(json.known_str()?, flag::QUOTED_NUMBER),
-            Peek::Array | Peek::Object if depth >= DEPTH_MAX || depth > 0 && self.has(flag::OVERFLOW) => {
-                self.flags |= flag::OVERFLOW | if next == Peek::Array { flag::LIST } else { flag::OBJECT };
+            Peek::Array | Peek::Object if depth >= DEPTH_MAX || depth > 0 && self.has(flag::TOO_WIDE_OR_DEEP) => {
+                self.flags |= flag::TOO_WIDE_OR_DEEP | if next == Peek::Array { flag::LIST } else { flag::OBJECT };
                 json.known_skip(next)?;
             }
             Peek::Array => {
@@ -186,13 +186,13 @@ impl Inference {
             if !self.fields.contains_key(name) {
                 let is_below_limit = match depth {
                     0 => self.fields.len() < COLUMNS_MAX,
-                    _ => self.fields.len() + 1 < FIELDS_MAX && *nested < NESTED_FIELDS_MAX,
+                    _ => self.fields.len() + 1 < OBJECT_FIELDS_MAX && *nested < NESTED_FIELDS_MAX,
                 };
                 if is_below_limit {
                     *nested += usize::from(depth > 0);
                     self.fields.insert(name.to_owned(), self.child());
                 } else {
-                    self.flags |= flag::OVERFLOW;
+                    self.flags |= flag::TOO_WIDE_OR_DEEP;
                 }
             }
             match self.fields.get_mut(name) {
@@ -209,7 +209,7 @@ impl Inference {
             }
             key = json.next_key()?;
         }
-        if depth > 0 && self.has(flag::OVERFLOW) {
+        if depth > 0 && self.has(flag::TOO_WIDE_OR_DEEP) {
             self.fields.clear();
         }
         Ok(())
@@ -217,14 +217,14 @@ impl Inference {
 
     /// Updates the inference with a string. If the string contains a number, it is recorded with the flag `number_kind`.
     fn observe_text(&mut self, text: &str, number_kind: u32) {
-        self.flags |= match (Number::parse(text), Time::rfc3339(text)) {
-            (Some(code), _) if code.looks_like_code() => flag::TEXT | flag::CODE,
+        self.flags |= match (Number::parse(text), ParsedTime::parse_rfc3339(text)) {
+            (Some(code), _) if code.looks_like_code() => flag::TEXT | flag::LEADING_ZERO_OR_PLUS,
             (Some(value), _) => self.record_digits(&value) | number_kind,
             _ if NOT_FINITE.contains(&text) => number_kind | flag::FRACTION | flag::NOT_FINITE,
             (_, Some(time)) if time.is_exact => {
                 let zone = if time.has_zone { flag::ZONED_TIME } else { flag::LOCAL_TIME };
                 zone | flag_if(time.nanos % 1000 != 0, flag::NANOSECONDS)
-                    | flag_if(i64::try_from(time.nanos).is_err(), flag::FAR_TIME)
+                    | flag_if(i64::try_from(time.nanos).is_err(), flag::BEYOND_NANOSECOND_RANGE)
             }
             _ => {
                 self.texts += 1;
@@ -237,7 +237,7 @@ impl Inference {
         self.flags |= flag::NUMBER
             | match Number::parse(text) {
                 Some(number) => self.record_digits(&number),
-                None if not_finite(text).is_some() => flag::FRACTION | flag::NOT_FINITE,
+                None if parse_non_finite(text).is_some() => flag::FRACTION | flag::NOT_FINITE,
                 None => flag::FRACTION | flag::NOT_FINITE | flag::BEYOND_DOUBLE,
             };
     }

@@ -22,7 +22,7 @@ use crate::{ValueFault, ValueFaultKind, column::Object, infer::Inference, json_s
 /// The decoded columns, with the errors and faults of their rows.
 #[derive(Debug, Default)]
 pub struct Decoded {
-    /// One array for each field in `Reader::wanted`.
+    /// One array for each field in `ObjectDecoder::wanted`.
     pub columns: Vec<ArrayRef>,
     /// The rows that could not be decoded at all, each with the reason.
     pub errors: Vec<(usize, String)>,
@@ -32,7 +32,7 @@ pub struct Decoded {
 
 /// Decodes JSON objects into a subset of their columns.
 #[derive(Debug, Clone, Copy)]
-pub struct Reader<'a> {
+pub struct ObjectDecoder<'a> {
     /// All columns of the table. A field that matches none of them is a new field.
     pub all: &'a Fields,
     /// The subset of `all` to decode.
@@ -41,7 +41,7 @@ pub struct Reader<'a> {
     pub inference: Option<&'a Inference>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ObjectDecoder<'a> {
     /// Creates a reader that decodes all of these declared columns.
     pub fn declared(fields: &'a Fields) -> Self {
         Self { all: fields, wanted: fields, inference: None }
@@ -88,7 +88,7 @@ pub fn rows(schema: &SchemaRef, rows: &[Value]) -> Result<RecordBatch> {
         }
     }
     let texts: Vec<_> = rows.iter().map(Value::to_string).collect();
-    let decoded = Reader::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
+    let decoded = ObjectDecoder::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
     let misfits = decoded.faults.iter().filter(|fault| matches!(fault.kind, ValueFaultKind::Misfit(_)));
     match misfits.map(|fault| (fault.row, fault.reason())).chain(decoded.errors).min() {
         Some((row, reason)) => exec_err!("row {row}: {reason}"),
@@ -107,7 +107,7 @@ mod tests {
     fn check(data_type: &str, cases: &[(&str, &str)]) {
         let fields = vec![Field::new("a", data_type.parse().unwrap(), true)].into();
         let decoded =
-            Reader::declared(&fields).decode(cases.iter().map(|(value, _)| Some(value.as_bytes()))).unwrap();
+            ObjectDecoder::declared(&fields).decode(cases.iter().map(|(value, _)| Some(value.as_bytes()))).unwrap();
         for (row, (value, expected)) in cases.iter().enumerate() {
             let faults = decoded.faults.iter().map(|fault| fault.row);
             let error = if faults.chain(decoded.errors.iter().map(|(at, _)| *at)).any(|at| at == row) {
@@ -261,7 +261,7 @@ mod tests {
             {
                 let record = format!(r#"{{"a":{value}, "z": 1}}"#);
                 let second = |first: Option<&str>| {
-                    let reader = Reader { all: &all, wanted: &wanted.into(), inference: None };
+                    let reader = ObjectDecoder { all: &all, wanted: &wanted.into(), inference: None };
                     let decoded = reader
                         .decode([first.map(str::as_bytes), Some(record.as_bytes())].into_iter())
                         .unwrap();
@@ -321,7 +321,7 @@ mod tests {
             let pair: Vec<_> =
                 pair.into_iter().filter(|record| inference.observe_json(record.as_bytes())).collect();
             let fields = inference.fields(10);
-            let reader = Reader { all: &fields, wanted: &fields, inference: Some(&inference) };
+            let reader = ObjectDecoder { all: &fields, wanted: &fields, inference: Some(&inference) };
             let decoded = reader.decode(pair.iter().map(|record| Some(record.as_bytes()))).unwrap();
             assert_eq!((decoded.errors, decoded.faults), (vec![], vec![]), "{pair:?}");
         }

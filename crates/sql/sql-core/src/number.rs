@@ -5,7 +5,7 @@
 use datafusion::arrow::datatypes::{DataType, i256};
 
 /// The maximum precisions of Arrow's `Decimal128` and `Decimal256`.
-const DECIMAL_DIGITS: [u32; 2] = [38, 76];
+const DECIMAL_PRECISIONS_MAX: [u32; 2] = [38, 76];
 /// The number of significant digits that a double always preserves.
 const DOUBLE_DIGITS: usize = 15;
 
@@ -97,10 +97,10 @@ impl<'a> Number<'a> {
     /// Returns `None` beyond 76 digits.
     pub fn scaled(&self, scale: i8) -> Option<(i256, bool)> {
         let kept = if self.significant_count() == 0 { 0 } else { self.point + i64::from(scale) };
-        if kept > DECIMAL_DIGITS[1].into() {
+        if kept > DECIMAL_PRECISIONS_MAX[1].into() {
             return None;
         }
-        let mut digits = self.significant().chain(std::iter::repeat(0));
+        let mut digits = self.significant_digits().chain(std::iter::repeat(0));
         let push = |value: i256, digit: u8| value * i256::from_i128(10) + i256::from_i128(digit.into());
         let mut value = digits.by_ref().take(kept.max(0) as usize).fold(i256::ZERO, push);
         if kept >= 0 && digits.next() >= Some(5) {
@@ -113,12 +113,12 @@ impl<'a> Number<'a> {
         self.digits[0].len() + self.digits[1].len()
     }
 
-    fn significant(&self) -> impl Iterator<Item = u8> {
+    fn significant_digits(&self) -> impl Iterator<Item = u8> {
         self.digits[0].bytes().chain(self.digits[1].bytes()).map(|byte| byte - b'0')
     }
 
     pub(crate) fn has_same_digits(&self, other: &Number<'_>) -> bool {
-        self.point == other.point && self.significant().eq(other.significant())
+        self.point == other.point && self.significant_digits().eq(other.significant_digits())
     }
 }
 
@@ -126,14 +126,14 @@ impl<'a> Number<'a> {
 /// `None` beyond 76 digits.
 pub fn decimal_type(whole_digits: u32, scale: u32) -> Option<DataType> {
     match whole_digits.saturating_add(scale) {
-        digits if digits <= DECIMAL_DIGITS[0] => Some(DataType::Decimal128(38, scale as i8)),
-        digits if digits <= DECIMAL_DIGITS[1] => Some(DataType::Decimal256(76, scale as i8)),
+        digits if digits <= DECIMAL_PRECISIONS_MAX[0] => Some(DataType::Decimal128(38, scale as i8)),
+        digits if digits <= DECIMAL_PRECISIONS_MAX[1] => Some(DataType::Decimal256(76, scale as i8)),
         _ => None,
     }
 }
 
 /// Parses NaN and the infinities, as JSON dialects and CSV files spell them.
-pub fn not_finite(text: &str) -> Option<f64> {
+pub fn parse_non_finite(text: &str) -> Option<f64> {
     let is_word = text.trim_start_matches(['-', '+']).starts_with(['n', 'N', 'i', 'I']);
     is_word.then(|| text.parse().ok()).flatten()
 }

@@ -13,7 +13,7 @@ use datafusion::sql::sqlparser::{
     tokenizer::Token,
 };
 
-const FUNCTIONS: [(&str, &str); 5] = [
+const JSON_OPERATOR_FUNCTIONS: [(&str, &str); 5] = [
     ("->", "json_get"),
     ("->>", "json_get_text"),
     ("#>", "json_get_path"),
@@ -42,7 +42,7 @@ pub(crate) fn mask_json_operators(text: &str, tokens: &[(usize, Token)]) -> Stri
 
 /// Returns whether the expression calls one of the JSON functions, which read all fields of an object.
 pub fn is_json_call(expr: &Expr) -> bool {
-    matches!(expr, Expr::Function(call) if FUNCTIONS.iter().any(|(_, name)| call.name.to_string() == *name))
+    matches!(expr, Expr::Function(call) if JSON_OPERATOR_FUNCTIONS.iter().any(|(_, name)| call.name.to_string() == *name))
 }
 
 /// Rewrites the parsed `%` forms of the JSON operators, and casts to `json`, to function calls.
@@ -57,7 +57,7 @@ impl VisitorMut for JsonOperatorRewriter {
             Expr::BinaryOp { left, op: BinaryOperator::Modulo, right: key } => {
                 if let Expr::BinaryOp { left: json, op: BinaryOperator::Modulo, right } = &mut **left
                     && let Expr::Identifier(Ident { value, quote_style: Some('`'), .. }) = &**right
-                    && FUNCTIONS.iter().any(|(symbol, _)| symbol == value)
+                    && JSON_OPERATOR_FUNCTIONS.iter().any(|(symbol, _)| symbol == value)
                 {
                     (value.clone(), vec![take(json), take(key)])
                 } else {
@@ -72,7 +72,7 @@ impl VisitorMut for JsonOperatorRewriter {
             } => ("::".to_owned(), vec![take(value)]),
             _ => return ControlFlow::Continue(()),
         };
-        let (_, name) = FUNCTIONS.iter().find(|(known, _)| *known == symbol).expect("it was found above");
+        let (_, name) = JSON_OPERATOR_FUNCTIONS.iter().find(|(known, _)| *known == symbol).expect("it was found above");
         *expr = call(name, arguments);
         ControlFlow::Continue(())
     }

@@ -84,8 +84,8 @@ pub(crate) fn in_list(needle: Expr, mut items: Vec<Expr>, is_negated: bool) -> E
 
 /// Inserts a neutral operand between two list tests of the same `x` in an `AND` or an `OR`, and returns whether it did. DataFusion would
 /// intersect the lists, and simplify an empty result to true or false even where `x` is NULL.
-pub(crate) fn keep_lists_apart(BinaryExpr { left, op, right }: &mut BinaryExpr) -> bool {
-    let (Some((needle, is_negated)), Some((other, is_other_negated))) = (list_test(left), list_test(right))
+pub(crate) fn prevent_in_list_merge(BinaryExpr { left, op, right }: &mut BinaryExpr) -> bool {
+    let (Some((needle, is_negated)), Some((other, is_other_negated))) = (in_list_candidate(left), in_list_candidate(right))
     else {
         return false;
     };
@@ -106,7 +106,7 @@ pub(crate) fn keep_lists_apart(BinaryExpr { left, op, right }: &mut BinaryExpr) 
 }
 
 /// If the optimizer may turn the test into an `IN` list, returns the tested expression and whether the test is negated.
-fn list_test(mut test: &Expr) -> Option<(&Expr, bool)> {
+fn in_list_candidate(mut test: &Expr) -> Option<(&Expr, bool)> {
     let (mut is_negated, mut is_in_or) = (false, false);
     loop {
         match test {

@@ -21,7 +21,7 @@ use datafusion::{
 };
 use serde_json::json;
 
-pub use self::text::as_text;
+pub use self::text::unsupported_columns_as_text;
 use self::{csv::Csv, frame::Frame, text::cells};
 
 /// The output format of a query's result.
@@ -118,7 +118,7 @@ impl Renderer {
                 (FormatWriter::Arrow(Box::new(StreamWriter::try_new(Vec::new(), schema)?)), Vec::new())
             }
             ResultFormat::Json => {
-                let columns = json::keys(schema.fields())
+                let columns = json::unique_keys(schema.fields())
                     .into_iter()
                     .zip(schema.fields())
                     .map(|(key, field)| json!({"name": key, "type": field.data_type().to_string()}));

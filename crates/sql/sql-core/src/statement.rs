@@ -22,7 +22,7 @@ use datafusion::{
     },
 };
 
-use crate::{operators, quoted, windows::SHORT_FORMS};
+use crate::{operators, quoted, windows::WINDOW_KEYWORD_FUNCTIONS};
 
 /// The maximum number of identifiers, keywords and operators in a statement. Each row of `VALUES` is counted separately.
 const WORDS_MAX: usize = 4000;
@@ -47,7 +47,7 @@ impl Statement {
                 tokens => (text.len(), tokens),
             };
             let Some((start, _)) = tokens.first() else { continue };
-            check_size(tokens)?;
+            check_token_count(tokens)?;
             let word = |(_, token): &(usize, Token)| match token {
                 Token::Word(word) => Some(normalized_name(&word.to_ident(Span::empty()))),
                 _ => None,
@@ -86,7 +86,7 @@ impl Statement {
         };
         for (index, (at, _)) in tokens.iter().enumerate().rev() {
             let is_table = token_is(1, index, &["from", "join"])
-                || token_is(2, index, &SHORT_FORMS.map(|(_, function)| function))
+                || token_is(2, index, &WINDOW_KEYWORD_FUNCTIONS.map(|(_, exact_average_udaf)| exact_average_udaf))
                 || token_is(0, index + 1, &["."]);
             if is_table && token_is(0, index, &[old]) {
                 text.replace_range(*at..at + old.len(), &quoted(new));
@@ -95,7 +95,7 @@ impl Statement {
         Self::one(&text)
     }
 
-    /// Parses the statement. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand`](crate::windows::expand) later expands.
+    /// Parses the statement. `WINDOW TUMBLING (…)` becomes a named window, which [`windows::expand_windows`](crate::windows::expand_windows) later expands.
     ///
     /// # Errors
     /// If the text is not valid SQL.
@@ -128,7 +128,7 @@ impl Statement {
             }
             if let [(_, Token::Word(window)), (_, Token::Word(kind)), (at, Token::LParen)] = triple
                 && window.keyword == Keyword::WINDOW
-                && SHORT_FORMS.iter().any(|(name, _)| kind.value.eq_ignore_ascii_case(name))
+                && WINDOW_KEYWORD_FUNCTIONS.iter().any(|(name, _)| kind.value.eq_ignore_ascii_case(name))
             {
                 text.replace_range(*at..=*at, "$ AS (PARTITION BY ");
                 text.replace_range(triple[1].0..*at, &kind.value);
@@ -192,7 +192,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>> {
 
 /// Rejects a statement with too many tokens. The parser limits the nesting of parentheses, but a chain such as `1 + 1 + …` creates a deep
 /// tree without any.
-fn check_size(tokens: &[(usize, Token)]) -> Result<()> {
+fn check_token_count(tokens: &[(usize, Token)]) -> Result<()> {
     let (mut count, mut depth) = (0, 0);
     // While inside a `VALUES` list: its parenthesis depth, and the token count at its start.
     let mut values_list = None;

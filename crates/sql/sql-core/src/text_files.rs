@@ -5,8 +5,8 @@
 //! record.
 //!
 //! Code map: a [`Splitter`] receives the bytes of one file in order. It decodes them (`encoding`), detects the dialect (`sniff`), finds the
-//! records (`csv`, `objects`), and returns [`Piece`]s. [`Columns`] infers types and regional formats (`spelling`) from pieces, and a
-//! [`Decoder`] converts pieces to rows, in any order and on any thread. [`LineDialect`] is the equivalent for the CSV records of a topic.
+//! records (`csv`, `objects`), and returns [`FilePiece`]s. [`InferredColumns`] infers types and regional formats (`spelling`) from pieces, and a
+//! [`Decoder`] converts pieces to rows, in any order and on any thread. [`TopicCsvDialect`] is the equivalent for the CSV records of a topic.
 
 mod columns;
 mod csv;
@@ -24,12 +24,12 @@ use std::sync::Arc;
 use datafusion::{arrow::array::RecordBatch, error::Result};
 
 pub use self::{
-    columns::Columns,
-    decode::{Decoder, Rows},
-    encoding::foreign_format,
-    line::LineDialect,
+    columns::InferredColumns,
+    decode::{Decoder, DecodedRows},
+    encoding::describe_unsupported_format,
+    line::TopicCsvDialect,
     options::{ReadOptions, TextFormat},
-    split::{Piece, Splitter},
+    split::{FilePiece, Splitter},
 };
 use crate::Warnings;
 
@@ -46,7 +46,7 @@ pub fn read_all(
 ) -> Result<Vec<RecordBatch>> {
     let options = Arc::new(options);
     let mut splitter = Splitter::new(name, format, Arc::clone(&options), Arc::clone(warnings));
-    let (mut columns, mut pieces) = (Columns::new(format, options), Vec::new());
+    let (mut columns, mut pieces) = (InferredColumns::new(format, options), Vec::new());
     for chunk in bytes.chunks(split::PIECE_BYTES).map(Some).chain([None]) {
         splitter.push(chunk)?;
         while let Some(piece) = splitter.next_piece()? {
@@ -60,8 +60,8 @@ pub fn read_all(
     }
     let decoder = Decoder::new(columns, fields);
     decoder.type_warnings(name).iter().for_each(|warning| warnings.note(warning));
-    let decode = |piece: Piece| {
-        let Rows { batch, misfits, new_fields } = decoder.decode(&piece, warnings)?;
+    let decode = |piece: FilePiece| {
+        let DecodedRows { batch, misfits, new_fields } = decoder.decode(&piece, warnings)?;
         match misfits.iter().chain(&new_fields).next() {
             Some(fault) => {
                 datafusion::common::exec_err!("{}", fault.contradiction(&piece.location(fault.row)))

@@ -26,7 +26,7 @@ const PLAUSIBLE_EPOCH_S: Range<i64> = 1_000_000_000..YEAR_2200_S;
 
 /// A parsed timestamp, with a range beyond that of 64-bit nanoseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Time {
+pub(crate) struct ParsedTime {
     /// Nanoseconds since the Unix epoch. A text without a time zone is assumed to be in UTC.
     pub(crate) nanos: i128,
     /// False if digits beyond nanosecond precision were dropped, or if the time is a leap second.
@@ -34,9 +34,9 @@ pub(crate) struct Time {
     pub(crate) has_zone: bool,
 }
 
-impl Time {
+impl ParsedTime {
     /// Parses a date and a time of day with at least seconds, with or without a UTC offset.
-    pub(crate) fn rfc3339(text: &str) -> Option<Self> {
+    pub(crate) fn parse_rfc3339(text: &str) -> Option<Self> {
         let [_, _, _, _, b'-', _, _, b'-', _, _, b'T' | b't' | b' ', _, _, b':', _, _, b':', _, _, rest @ ..] =
             text.as_bytes()
         else {
@@ -57,8 +57,8 @@ impl Time {
 
     /// Parses any supported form of a timestamp: also a date alone, a named time zone, or a number of at least ten digits.
     pub(crate) fn any(text: &str) -> Option<Self> {
-        Self::rfc3339(text)
-            .or_else(|| any_date(text))
+        Self::parse_rfc3339(text)
+            .or_else(|| parse_date_leniently(text))
             .or_else(|| {
                 Self::from_epoch_number(&Number::parse(text).filter(|number| number.whole_digits() >= 10)?)
             })
@@ -83,15 +83,15 @@ impl Time {
 }
 
 /// Parses a date such as `2026-01-31`, and returns its midnight in UTC.
-pub(crate) fn date(text: &str) -> Option<Time> {
+pub(crate) fn parse_date(text: &str) -> Option<ParsedTime> {
     let [_, _, _, _, b'-', _, _, b'-', _, _] = text.as_bytes() else { return None };
-    Some(Time { nanos: parse_with_arrow(text)?, is_exact: true, has_zone: false })
+    Some(ParsedTime { nanos: parse_with_arrow(text)?, is_exact: true, has_zone: false })
 }
 
-/// Like `date`, but also accepts forms such as `20260131` and `2026-1-31`.
-pub(crate) fn any_date(text: &str) -> Option<Time> {
+/// Like `parse_date`, but also accepts forms such as `20260131` and `2026-1-31`.
+pub(crate) fn parse_date_leniently(text: &str) -> Option<ParsedTime> {
     let days = Date32Type::parse(text).filter(|_| text.len() <= 10)?;
-    Some(Time { nanos: i128::from(days) * DAY_NANOS, is_exact: true, has_zone: false })
+    Some(ParsedTime { nanos: i128::from(days) * DAY_NANOS, is_exact: true, has_zone: false })
 }
 
 pub(crate) fn unit_nanos(unit: TimeUnit) -> i128 {
@@ -109,12 +109,12 @@ fn parse_utc_fast(text: &[u8], fraction: &[u8]) -> Option<i128> {
     let number = |digits: &[u8]| {
         digits.iter().try_fold(0, |number: u32, digit| Some(number * 10 + char::from(*digit).to_digit(10)?))
     };
-    let date = NaiveDate::from_ymd_opt(
+    let parse_date = NaiveDate::from_ymd_opt(
         number(&text[..4])?.cast_signed(),
         number(&text[5..7])?,
         number(&text[8..10])?,
     )?;
-    let time = date.and_hms_opt(number(&text[11..13])?, number(&text[14..16])?, number(&text[17..19])?)?;
+    let time = parse_date.and_hms_opt(number(&text[11..13])?, number(&text[14..16])?, number(&text[17..19])?)?;
     let fraction = &fraction[..fraction.len().min(9)];
     let nanos = number(fraction)? * 10_u32.pow(9 - fraction.len() as u32);
     Some(i128::from(time.and_utc().timestamp()) * 1_000_000_000 + i128::from(nanos))
@@ -138,7 +138,7 @@ fn guess_unit_exponent(number: i64) -> u32 {
 ///
 /// # Errors
 /// If the column's type can't be converted to a timestamp.
-pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
+pub fn to_event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
     let valid = |ms: i64| (0..YEAR_2200_S * 1000).contains(&ms).then(|| ms * 1_000_000);
     let nanos: TimestampNanosecondArray = match column.data_type() {
         integer if integer.is_integer() || matches!(integer, DataType::Decimal128(_, 0)) => {
@@ -162,7 +162,7 @@ pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
                 .unary_opt(|number| valid(convert(number)).filter(|_| number >= 0.0))
         }
         text if text.is_string() => {
-            let convert = |text: &str| valid(Time::any(text.trim())?.in_units_of(1_000_000)?.0);
+            let convert = |text: &str| valid(ParsedTime::any(text.trim())?.in_units_of(1_000_000)?.0);
             cast(column, &DataType::Utf8)?.as_string::<i32>().iter().map(|text| convert(text?)).collect()
         }
         _ => {
@@ -178,7 +178,7 @@ pub fn event_times(column: &dyn Array) -> Result<TimestampNanosecondArray> {
 fn detects_unit_of_epoch_numbers() {
     use datafusion::arrow::array::{Float64Array, Int64Array, StringArray};
     let ms = |column: &dyn Array| {
-        event_times(column).unwrap().iter().map(|nanos| Some(nanos? / 1_000_000)).collect::<Vec<_>>()
+        to_event_times(column).unwrap().iter().map(|nanos| Some(nanos? / 1_000_000)).collect::<Vec<_>>()
     };
     let now = 1_767_225_600_i64;
     let units = Int64Array::from([1, 1000, 1_000_000, 1_000_000_000].map(|unit| now * unit).to_vec());

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of distinct warnings. Further ones are replaced by a single notice.
-const KINDS_MAX: usize = 20;
+const DISTINCT_WARNINGS_MAX: usize = 20;
 
 /// The warnings of one statement.
 #[derive(Debug, Default)]
@@ -52,10 +52,10 @@ impl Warnings {
         let mut all = self.lock();
         match all.iter().position(|warning| warning.message == message) {
             Some(index) => change(&mut all[index].occurrences),
-            None if all.len() < KINDS_MAX => change(
+            None if all.len() < DISTINCT_WARNINGS_MAX => change(
                 &mut all.push_mut(Warning { message: message.to_owned(), occurrences: None }).occurrences,
             ),
-            None if all.len() == KINDS_MAX => {
+            None if all.len() == DISTINCT_WARNINGS_MAX => {
                 all.push(Warning { message: "there are further warnings".to_owned(), occurrences: None });
             }
             None => {}

@@ -31,13 +31,13 @@ pub const START: &str = "window_start";
 pub const END: &str = "window_end";
 
 /// The keywords of the short form `GROUP BY … WINDOW TUMBLING (…)`, each with its equivalent table function.
-pub(crate) const SHORT_FORMS: [(&str, &str); 3] =
+pub(crate) const WINDOW_KEYWORD_FUNCTIONS: [(&str, &str); 3] =
     [("tumbling", "tumble"), ("hopping", "hop"), ("session", "session")];
 /// The maximum number of hopping windows to which one row may belong.
-const HOPS_MAX: i64 = 100;
+const WINDOWS_PER_ROW_MAX: i64 = 100;
 /// The limit on the SQL text that expansion generates. A session window repeats parts of its query, which may contain further session
 /// windows.
-const EXPANDED_BYTES_MAX: usize = 64 << 10;
+const GENERATED_SQL_BYTES_MAX: usize = 64 << 10;
 /// The longest allowed interval, ten years.
 const INTERVAL_MS_MAX: i64 = 3653 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
@@ -61,7 +61,7 @@ pub enum WindowShape {
 
 impl WindowShape {
     /// Returns the maximum number of windows to which one row belongs.
-    pub fn hops(self) -> i64 {
+    pub fn windows_per_row(self) -> i64 {
         match self {
             Self::Fixed { slide_ms, size_ms } => (size_ms + slide_ms - 1) / slide_ms,
             Self::Session { .. } => 1,
@@ -71,7 +71,7 @@ impl WindowShape {
 
 /// A parsed call of `TUMBLE`, `HOP` or `SESSION` over a table.
 #[derive(Debug, Clone)]
-pub struct Window {
+pub struct WindowCall {
     /// The table whose rows are assigned to windows.
     pub table: Ident,
     /// The event time, as an expression over the table's columns.
@@ -83,7 +83,7 @@ pub struct Window {
 
 /// Selects whether the generated SQL or the caller assigns rows to windows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Assigner {
+pub enum WindowAssigner {
     /// The generated query assigns the windows, over all rows at once.
     Query,
     /// The caller assigns the windows row by row. The generated query sets both window columns to the event time.
@@ -94,7 +94,7 @@ pub enum Assigner {
 ///
 /// # Errors
 /// If the arguments of a window are invalid.
-pub fn expand(statement: &mut Statement, assigner: Assigner) -> Result<Vec<Window>> {
+pub fn expand_windows(statement: &mut Statement, assigner: WindowAssigner) -> Result<Vec<WindowCall>> {
     let mut expander = WindowExpander { assigner, found: Vec::new(), generated_bytes: 0 };
     visit(statement, &mut expander).break_value().map_or(Ok(expander.found), Err)
 }
@@ -115,8 +115,8 @@ pub fn interval_ms(text: &str) -> Result<i64> {
 }
 
 struct WindowExpander {
-    assigner: Assigner,
-    found: Vec<Window>,
+    assigner: WindowAssigner,
+    found: Vec<WindowCall>,
     /// The total length of the SQL that has been generated so far.
     generated_bytes: usize,
 }
@@ -131,15 +131,15 @@ impl VisitorMut for WindowExpander {
 
 impl WindowExpander {
     fn select(&mut self, select: &mut Select) -> Result<()> {
-        expand_short_form(select)?;
+        expand_window_clause(select)?;
         let mut from = select.from.clone();
         let tables = from.iter_mut().flat_map(|item| {
             std::iter::once(&mut item.relation).chain(item.joins.iter_mut().map(|join| &mut join.relation))
         });
         for table in tables {
-            let Some(window) = Window::from_table(table)? else { continue };
+            let Some(window) = WindowCall::from_table(table)? else { continue };
             let assigns_after_filter =
-                self.assigner == Assigner::Caller || matches!(window.shape, WindowShape::Session { .. });
+                self.assigner == WindowAssigner::Caller || matches!(window.shape, WindowShape::Session { .. });
             if assigns_after_filter
                 && (mentions_window_column(&select.selection) || mentions_window_column(&select.from))
             {
@@ -152,7 +152,7 @@ impl WindowExpander {
             }
             let query = format!("({}) AS {}", window.query(self.assigner, select), window.alias);
             self.generated_bytes += query.len();
-            if self.generated_bytes > EXPANDED_BYTES_MAX {
+            if self.generated_bytes > GENERATED_SQL_BYTES_MAX {
                 return plan_err!(
                     "the statement has too many windows, or too long conditions on its sessions"
                 );
@@ -165,7 +165,7 @@ impl WindowExpander {
     }
 }
 
-impl Window {
+impl WindowCall {
     /// Parses a window function in a `FROM` clause. Returns `None` for any other table.
     ///
     /// # Errors
@@ -173,7 +173,7 @@ impl Window {
     pub fn from_table(table: &TableFactor) -> Result<Option<Self>> {
         let TableFactor::Table { name, alias, args: Some(arguments), .. } = table else { return Ok(None) };
         let function = name.to_string().to_lowercase();
-        if !SHORT_FORMS.iter().any(|(_, known)| *known == function) {
+        if !WINDOW_KEYWORD_FUNCTIONS.iter().any(|(_, known)| *known == function) {
             return Ok(None);
         }
         let usage_error = || {
@@ -201,10 +201,10 @@ impl Window {
             ("session", &[gap_ms @ (1..)]) => WindowShape::Session { gap_ms },
             _ => return Err(usage_error()),
         };
-        if shape.hops() > HOPS_MAX {
+        if shape.windows_per_row() > WINDOWS_PER_ROW_MAX {
             return plan_err!(
-                "each row would be in {} windows, and {HOPS_MAX} is the limit; let them slide further",
-                shape.hops()
+                "each row would be in {} windows, and {WINDOWS_PER_ROW_MAX} is the limit; let them slide further",
+                shape.windows_per_row()
             );
         }
         let alias = alias.as_ref().map_or(table, |alias| &alias.name).clone();
@@ -212,29 +212,29 @@ impl Window {
     }
 
     /// Returns a query that adds the two window columns to the table.
-    fn query(&self, assigner: Assigner, select: &Select) -> String {
+    fn query(&self, assigner: WindowAssigner, select: &Select) -> String {
         let Self { table, time, shape, alias } = self;
         let rows = format!("{table} AS {alias} WHERE has_event_time({time})");
         let time = format!("event_time({time})");
         let interval = |ms: i64| format!("INTERVAL '{ms} milliseconds'");
         match (assigner, *shape) {
-            (Assigner::Caller, _) => {
+            (WindowAssigner::Caller, _) => {
                 format!("SELECT *, {time} AS {START}, {time} AS {END} FROM {table} AS {alias}")
             }
-            (Assigner::Query, WindowShape::Fixed { slide_ms, size_ms }) => {
+            (WindowAssigner::Query, WindowShape::Fixed { slide_ms, size_ms }) => {
                 let (last, size) = (format!("date_bin({}, {time})", interval(slide_ms)), interval(size_ms));
                 if slide_ms == size_ms {
                     return format!("SELECT *, {last} AS {START}, {last} + {size} AS {END} FROM {rows}");
                 }
                 let hops: Vec<_> =
-                    (0..shape.hops()).map(|hop| format!("({})", interval(hop * slide_ms))).collect();
+                    (0..shape.windows_per_row()).map(|hop| format!("({})", interval(hop * slide_ms))).collect();
                 let (hops, start) = (hops.join(", "), format!("{last} - __back"));
                 format!(
                     "SELECT {alias}.*, {start} AS {START}, {start} + {size} AS {END} \
                      FROM (VALUES {hops}) AS __hops (__back), {rows} AND {start} + {size} > {time}"
                 )
             }
-            (Assigner::Query, WindowShape::Session { gap_ms }) => {
+            (WindowAssigner::Query, WindowShape::Session { gap_ms }) => {
                 let (gap, keys) = (interval(gap_ms), session_keys(select));
                 let condition = select.selection.as_ref().map_or("true".to_owned(), ToString::to_string);
                 let in_order = format!("OVER (PARTITION BY {keys} ORDER BY {time})");
@@ -280,13 +280,13 @@ fn session_keys(select: &Select) -> String {
 
 /// Rewrites `GROUP BY … WINDOW TUMBLING (…)` to the table function form. The window columns are prepended to the result, unless it already
 /// selects one of them.
-fn expand_short_form(select: &mut Select) -> Result<()> {
+fn expand_window_clause(select: &mut Select) -> Result<()> {
     let Some(NamedWindowDefinition(name, NamedWindowExpr::WindowSpec(spec))) = select.named_window.first()
     else {
         return Ok(());
     };
     let is_named = |(word, _): &&(&str, &str)| normalized_name(name).strip_suffix('$') == Some(word);
-    let Some((_, function)) = SHORT_FORMS.iter().find(is_named) else { return Ok(()) };
+    let Some((_, function)) = WINDOW_KEYWORD_FUNCTIONS.iter().find(is_named) else { return Ok(()) };
     let intervals: Vec<_> = spec.partition_by.iter().map(ToString::to_string).collect();
     let (Some(TableFactor::Table { name, alias, args: None, .. }), GroupByExpr::Expressions(grouped, _)) =
         (select.from.first().map(|first| &first.relation), &mut select.group_by)

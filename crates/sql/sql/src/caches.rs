@@ -7,9 +7,9 @@ use std::{any::Any, sync::Arc};
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(crate) struct Caches(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
+pub(crate) struct CachesByType(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
 
-impl Caches {
+impl CachesByType {
     pub(crate) fn get<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         let mut caches = self.0.lock();
         if let Some(existing) = caches.iter().find_map(|cache| Arc::clone(cache).downcast().ok()) {

@@ -48,7 +48,7 @@ use crate::{
 };
 
 /// The options that `WITH (…)` accepts for a materialized view.
-pub(crate) const OPTIONS: &[&str] = &[
+pub(crate) const VIEW_OPTIONS: &[&str] = &[
     "topic",
     "partitions",
     "emit",

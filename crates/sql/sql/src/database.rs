@@ -14,7 +14,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     Caller, Dialect, Error, FileAccess, Host, OpenStore, Session,
-    caches::Caches,
+    caches::CachesByType,
     continuous,
     file_access::FileStores,
     gc,
@@ -72,7 +72,7 @@ impl Database {
             view_runtime: with_pool(Arc::new(GreedyMemoryPool::new(limits.memory_bytes))),
             store,
             files,
-            caches: Caches::default(),
+            caches: CachesByType::default(),
             runs_views,
             views_changed: Notify::new(),
             view_metrics: ViewMetricsRegistry::default(),

@@ -12,14 +12,14 @@ use std::{
 
 use datafusion::error::{DataFusionError, Result};
 use futures_util::future::BoxFuture;
-use klamm_sql_core::exact::Widening;
+use klamm_sql_core::exact::OverflowRetry;
 use parking_lot::Mutex;
 
 use crate::ErrorKind;
 
 /// The current statement's assumptions about column types, which decide whether the statement is retried.
 #[derive(Default)]
-pub(crate) struct Guesses(Mutex<State>, Widening);
+pub(crate) struct Guesses(Mutex<State>, OverflowRetry);
 
 #[derive(Default)]
 struct State {
@@ -88,7 +88,7 @@ impl Guesses {
     }
 
     /// Returns the state of the assumption that no sum or other result overflows DataFusion's default types.
-    pub(crate) fn widening(&self) -> &Widening {
+    pub(crate) fn widening(&self) -> &OverflowRetry {
         &self.1
     }
 
@@ -158,7 +158,7 @@ impl Guesses {
             return Some(take(&mut state.attempt.passes));
         }
         let error = error.filter(|_| state.attempt.can_retry)?;
-        if self.1.widens_after(error) {
+        if self.1.should_retry_after(error) {
             return Some(Vec::new());
         }
         if state.attempt.has_inferred_times && !state.keeps_times_as_text && uses_time_as_text(error) {

@@ -71,7 +71,7 @@ pub use file_access::FileAccess;
 pub use host::{Access, Caller, Host, OverClient};
 pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
-    ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat, as_text,
+    ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat, unsupported_columns_as_text,
     json::values as json_rows, quoted, terminal,
 };
 pub use parameters::{InexactNumber, exact_numbers};

@@ -22,7 +22,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     EQUALS_ANY, excerpt, json,
-    number::{Number, not_finite},
+    number::{Number, parse_non_finite},
 };
 
 use crate::{
@@ -254,7 +254,7 @@ pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, Inex
         return Ok(decimals);
     }
     let double = |text: &str| {
-        not_finite(text)
+        parse_non_finite(text)
             .or_else(|| Number::parse(text)?.to_exact_f64())
             .ok_or_else(|| InexactNumber { excerpt: excerpt(text.as_bytes()) })
     };

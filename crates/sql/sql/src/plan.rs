@@ -13,7 +13,7 @@ use datafusion::{
         sqlparser::ast::{self, ObjectName, ObjectType, Statement as Ansi},
     },
 };
-use klamm_sql_core::{json, quoted, windows::Assigner};
+use klamm_sql_core::{json, quoted, windows::WindowAssigner};
 use serde_json::Value;
 
 use crate::{
@@ -136,7 +136,7 @@ impl Scope {
             },
             _ => {}
         }
-        Ok(Action::Run(Box::new(self.plan_parsed(parsed, Assigner::Query).await?.0)))
+        Ok(Action::Run(Box::new(self.plan_parsed(parsed, WindowAssigner::Query).await?.0)))
     }
 
     async fn plan_table(&self, table: &ast::CreateTable) -> Result<Action> {
@@ -161,7 +161,7 @@ impl Scope {
     /// Plans a `CREATE TABLE` without options.
     pub(crate) async fn plan_columns(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
         let parsed = Parsed::Statement(Box::new(Ansi::CreateTable(table)));
-        match Box::bind_table(self.plan_parsed(parsed, Assigner::Query)).await?.0 {
+        match Box::bind_table(self.plan_parsed(parsed, WindowAssigner::Query)).await?.0 {
             LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) => Ok(plan),
             _ => plan_err!("this form of CREATE TABLE is not supported"),
         }
@@ -169,7 +169,7 @@ impl Scope {
 
     async fn plan_view(&self, view: &ast::CreateView) -> Result<Action> {
         let (query, options) =
-            (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::OPTIONS)?);
+            (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::VIEW_OPTIONS)?);
         if !view.columns.is_empty() || view.temporary || !view.materialized && !options.is_empty() {
             return plan_err!(
                 "expected CREATE VIEW name AS SELECT …, or CREATE MATERIALIZED VIEW name WITH (…) AS SELECT …"

@@ -22,7 +22,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     exact, names, normalized_name, operators, visit,
-    windows::{self, Assigner, Window},
+    windows::{self, WindowAssigner, WindowCall},
 };
 
 use crate::{
@@ -35,7 +35,7 @@ use crate::{
 
 impl Scope {
     pub(crate) async fn plan_text(&self, text: &str) -> Result<LogicalPlan> {
-        Ok(Box::bind_table(self.plan_parsed(Statement::one(text)?.parse()?, Assigner::Query)).await?.0)
+        Ok(Box::bind_table(self.plan_parsed(Statement::one(text)?.parse()?, WindowAssigner::Query)).await?.0)
     }
 
     /// Resolves the target of an `INSERT`. A topic's inferred timestamp columns become text, so that strings are written exactly as given.
@@ -59,7 +59,7 @@ impl Scope {
             && source.visit(&mut ValuesFinder).is_break()
         {
             let query = Parsed::Statement(Box::new(Ansi::Query(source.clone())));
-            let (plan, _) = Box::bind_table(self.plan_parsed(query, Assigner::Query)).await?;
+            let (plan, _) = Box::bind_table(self.plan_parsed(query, WindowAssigner::Query)).await?;
             // The source becomes a temporary view, whose columns need distinct names.
             let columns = plan
                 .schema()
@@ -96,17 +96,17 @@ impl Scope {
     pub(crate) async fn plan_parsed(
         &self,
         mut parsed: Parsed,
-        assigner: Assigner,
-    ) -> Result<(LogicalPlan, Vec<Window>)> {
+        assigner: WindowAssigner,
+    ) -> Result<(LogicalPlan, Vec<WindowCall>)> {
         check_cte_expansion(&mut parsed)?;
         Box::bind_table(self.plan_insert_source(&mut parsed)).await?;
         Box::bind_table(self.resolve_file_calls(&mut parsed)).await?;
-        exact::rewrite(&mut parsed)?;
+        exact::rewrite_literals(&mut parsed)?;
         let state = Box::new(self.context.state());
         let mut missing = Vec::new();
         if !matches!(parsed, Parsed::CreateExternalTable(_)) {
             let mut expanded = parsed.clone();
-            windows::expand(&mut expanded, assigner)?;
+            windows::expand_windows(&mut expanded, assigner)?;
             for name in state.resolve_table_references(&expanded)? {
                 match name.schema() {
                     Some("information_schema" | "pg_catalog") => self.resolve_all().await?,
@@ -127,7 +127,7 @@ impl Scope {
         if has_star(&mut parsed) {
             self.progress.guesses.note_takes_all_fields();
         }
-        natural::rewrite(&mut parsed, |name| {
+        natural::rewrite_literals(&mut parsed, |name| {
             let table = self.resolved_table(name)?;
             let topic = table.downcast_ref::<TopicTable>();
             let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
@@ -136,7 +136,7 @@ impl Scope {
         hidden::exclude_from_wildcards(&mut parsed, |name| {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
         });
-        let windows = windows::expand(&mut parsed, assigner)?;
+        let windows = windows::expand_windows(&mut parsed, assigner)?;
         match Box::bind_table(names::plan(&state, parsed)).await {
             Ok(plan) => {
                 check_plan_size(&plan)?;

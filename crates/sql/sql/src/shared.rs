@@ -15,7 +15,7 @@ use tokio::{
 };
 
 use crate::{
-    Access, Caller, ErrorKind, Host, caches::Caches, file_access::FileStores, store::Store,
+    Access, Caller, ErrorKind, Host, caches::CachesByType, file_access::FileStores, store::Store,
     view_metrics::ViewMetricsRegistry,
 };
 
@@ -56,7 +56,7 @@ pub(crate) struct Shared {
     pub(crate) view_runtime: Arc<RuntimeEnv>,
     pub(crate) store: Option<Store>,
     pub(crate) files: FileStores,
-    pub(crate) caches: Caches,
+    pub(crate) caches: CachesByType,
     pub(crate) runs_views: bool,
     pub(crate) views_changed: Notify,
     pub(crate) view_metrics: ViewMetricsRegistry,

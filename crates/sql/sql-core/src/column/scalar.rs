@@ -23,9 +23,9 @@ use jiter::{Jiter, JiterError, Peek};
 use super::{accepts_any_json, resize_offsets};
 use crate::{
     bytes,
-    infer::Class,
-    number::{NOT_FINITE, Number, not_finite},
-    time::{self, DAY_NANOS, Time},
+    infer::ValueCategory,
+    number::{NOT_FINITE, Number, parse_non_finite},
+    time::{self, DAY_NANOS, ParsedTime},
 };
 
 /// The largest number that a declared `DATE` column reads as days since 1970. It is 9999-12-31.
@@ -71,7 +71,7 @@ enum ScalarValues {
 }
 
 impl Scalars {
-    pub(super) fn new(data_type: &DataType, class: Option<&Class>, capacity: usize) -> Self {
+    pub(super) fn new(data_type: &DataType, class: Option<&ValueCategory>, capacity: usize) -> Self {
         let values = match data_type {
             DataType::UInt64 => ScalarValues::Decimals(Vec::with_capacity(capacity), 0),
             integer if integer.is_integer() => ScalarValues::Integers(Vec::with_capacity(capacity)),
@@ -88,7 +88,7 @@ impl Scalars {
             DataType::Binary => ScalarValues::Bytes(vec![0], Vec::new()),
             _ => ScalarValues::Texts(vec![0], Vec::new()),
         };
-        let accepts_only_null = class == Some(&Class::Unknown);
+        let accepts_only_null = class == Some(&ValueCategory::Unknown);
         let is_time_of_day = matches!(data_type, DataType::Time32(_) | DataType::Time64(_));
         Self {
             values,
@@ -192,10 +192,10 @@ impl Scalars {
                     (false, DAY_NANOS) if Number::parse(trimmed).is_some() => {
                         return self.push_number(trimmed);
                     }
-                    (false, _) => Time::any(trimmed),
-                    (true, DAY_NANOS) => time::date(trimmed),
-                    (true, _) => Time::rfc3339(trimmed)
-                        .or_else(|| time::date(trimmed).filter(|_| is_cell))
+                    (false, _) => ParsedTime::any(trimmed),
+                    (true, DAY_NANOS) => time::parse_date(trimmed),
+                    (true, _) => ParsedTime::parse_rfc3339(trimmed)
+                        .or_else(|| time::parse_date(trimmed).filter(|_| is_cell))
                         .filter(|time| time.has_zone == *has_zone),
                 };
                 push(values, time.and_then(|time| time.in_units_of(*unit_nanos)), self.is_inferred)
@@ -222,7 +222,7 @@ impl Scalars {
                 let value = match number() {
                     Some(number) if is_inferred => number.to_exact_f64(),
                     Some(_) => text.parse::<f64>().ok().filter(|value| value.abs() <= *magnitude_max),
-                    None => not_finite(text),
+                    None => parse_non_finite(text),
                 };
                 push(values, value.map(|value| (value, true)), true)
             }
@@ -235,8 +235,8 @@ impl Scalars {
                     Some(days) if *unit_nanos == DAY_NANOS && days.unsigned_abs() <= EPOCH_DAYS_MAX => {
                         Some((days, true))
                     }
-                    _ if *unit_nanos == DAY_NANOS => Time::any(text)?.in_units_of(DAY_NANOS),
-                    _ => Time::from_epoch_number(&number)?.in_units_of(*unit_nanos),
+                    _ if *unit_nanos == DAY_NANOS => ParsedTime::any(text)?.in_units_of(DAY_NANOS),
+                    _ => ParsedTime::from_epoch_number(&number)?.in_units_of(*unit_nanos),
                 });
                 push(values, count, false)
             }

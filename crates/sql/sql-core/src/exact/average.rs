@@ -26,7 +26,7 @@ const SUM_TYPE: DataType = DataType::Decimal128(38, 0);
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct ExactAverage(Signature);
 
-pub(super) fn function() -> Arc<AggregateUDF> {
+pub(super) fn exact_average_udaf() -> Arc<AggregateUDF> {
     Arc::new(ExactAverage(Signature::exact(vec![DataType::Int64], Volatility::Immutable)).into())
 }
 
@@ -50,7 +50,7 @@ impl AggregateUDFImpl for ExactAverage {
     }
 
     fn accumulator(&self, _: AccumulatorArgs<'_>) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::<Mean>::default())
+        Ok(Box::<MeanAccumulator>::default())
     }
 
     fn groups_accumulator_supported(&self, _: AccumulatorArgs<'_>) -> bool {
@@ -72,12 +72,12 @@ impl AggregateUDFImpl for ExactAverage {
 
 /// The accumulator of one average. The sum can't overflow before the count does.
 #[derive(Debug, Clone, Copy, Default)]
-struct Mean {
+struct MeanAccumulator {
     count: i64,
     sum: i128,
 }
 
-impl Mean {
+impl MeanAccumulator {
     fn of(value: i64) -> Self {
         Self { count: 1, sum: value.into() }
     }
@@ -96,23 +96,23 @@ impl Mean {
 fn means_from_rows<'a>(
     values: &'a ArrayRef,
     filter: Option<&'a BooleanArray>,
-) -> impl Iterator<Item = Mean> + 'a {
+) -> impl Iterator<Item = MeanAccumulator> + 'a {
     let is_selected = move |row| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
     let values = values.as_primitive::<Int64Type>().iter().enumerate();
-    values.map(move |(row, value)| value.filter(|_| is_selected(row)).map(Mean::of).unwrap_or_default())
+    values.map(move |(row, value)| value.filter(|_| is_selected(row)).map(MeanAccumulator::of).unwrap_or_default())
 }
 
-fn means_from_states(states: &[ArrayRef]) -> impl Iterator<Item = Mean> + '_ {
+fn means_from_states(states: &[ArrayRef]) -> impl Iterator<Item = MeanAccumulator> + '_ {
     let (counts, sums) = (states[0].as_primitive::<Int64Type>(), states[1].as_primitive::<Decimal128Type>());
-    counts.iter().zip(sums).map(|(count, sum)| Mean { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
+    counts.iter().zip(sums).map(|(count, sum)| MeanAccumulator { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
 }
 
-fn to_states(means: impl Iterator<Item = Mean>) -> Vec<ArrayRef> {
+fn to_states(means: impl Iterator<Item = MeanAccumulator>) -> Vec<ArrayRef> {
     let (counts, sums): (Vec<_>, Vec<_>) = means.map(|mean| (mean.count, mean.sum)).unzip();
     vec![Arc::new(Int64Array::from(counts)), Arc::new(Decimal128Array::from(sums).with_data_type(SUM_TYPE))]
 }
 
-impl Accumulator for Mean {
+impl Accumulator for MeanAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         means_from_rows(&values[0], None).for_each(|row| self.add(row));
         Ok(())
@@ -147,11 +147,11 @@ impl Accumulator for Mean {
 
 /// The accumulators of a grouped average, by group index.
 #[derive(Default)]
-struct GroupedMeans(Vec<Mean>);
+struct GroupedMeans(Vec<MeanAccumulator>);
 
 impl GroupedMeans {
-    fn add(&mut self, means: impl Iterator<Item = Mean>, groups: &[usize], count: usize) -> Result<()> {
-        self.0.resize(count, Mean::default());
+    fn add(&mut self, means: impl Iterator<Item = MeanAccumulator>, groups: &[usize], count: usize) -> Result<()> {
+        self.0.resize(count, MeanAccumulator::default());
         means.zip(groups).for_each(|(mean, group)| self.0[*group].add(mean));
         Ok(())
     }
@@ -173,7 +173,7 @@ impl GroupsAccumulator for GroupedMeans {
     }
 
     fn evaluate(&mut self, emit: EmitTo) -> Result<ArrayRef> {
-        Ok(Arc::new(emit.take_needed(&mut self.0).into_iter().map(Mean::value).collect::<Float64Array>()))
+        Ok(Arc::new(emit.take_needed(&mut self.0).into_iter().map(MeanAccumulator::value).collect::<Float64Array>()))
     }
 
     fn state(&mut self, emit: EmitTo) -> Result<Vec<ArrayRef>> {
@@ -185,6 +185,6 @@ impl GroupsAccumulator for GroupedMeans {
     }
 
     fn size(&self) -> usize {
-        self.0.capacity() * size_of::<Mean>()
+        self.0.capacity() * size_of::<MeanAccumulator>()
     }
 }

@@ -19,18 +19,18 @@ use datafusion::{
 
 use super::{
     convert::{self, TieRounding},
-    literal,
+    literal_value,
     operation::{CheckedOperation, OperationKind},
-    overflow::{Reporter, describe_columns},
+    overflow::{PrecisionLossReporter, describe_columns},
     rewrite_node,
     sum::CheckedSum,
 };
 use crate::quantified;
 
 #[derive(Debug)]
-pub(super) struct OverflowChecks(pub(super) Reporter);
+pub(super) struct OverflowCheckRule(pub(super) PrecisionLossReporter);
 
-impl AnalyzerRule for OverflowChecks {
+impl AnalyzerRule for OverflowCheckRule {
     fn name(&self) -> &str {
         "exact_checks"
     }
@@ -44,7 +44,7 @@ impl AnalyzerRule for OverflowChecks {
     }
 }
 
-impl OverflowChecks {
+impl OverflowCheckRule {
     fn expr(&self, mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
         let has_changed = match &mut expr {
             Expr::InList(test) if test.list.iter().any(quantified::is_null) => {
@@ -55,12 +55,12 @@ impl OverflowChecks {
                 ));
             }
             Expr::BinaryExpr(both @ BinaryExpr { op: Operator::And | Operator::Or, .. }) => {
-                quantified::keep_lists_apart(both)
+                quantified::prevent_in_list_merge(both)
             }
-            Expr::AggregateFunction(call) => check_sum(&mut call.func, &call.params.args, schema),
+            Expr::AggregateFunction(call) => use_checked_sum(&mut call.func, &call.params.args, schema),
             Expr::WindowFunction(call) => match &mut call.fun {
                 WindowFunctionDefinition::AggregateUDF(function) => {
-                    check_sum(function, &call.params.args, schema)
+                    use_checked_sum(function, &call.params.args, schema)
                 }
                 WindowFunctionDefinition::WindowUDF(_) => false,
             },
@@ -71,7 +71,7 @@ impl OverflowChecks {
                 op: Operator::BitwiseShiftLeft | Operator::BitwiseShiftRight,
                 right,
                 ..
-            }) => self.check_shift(right, schema),
+            }) => self.add_shift_count_check(right, schema),
             _ => false,
         };
         let Some((kind, to)) = checked_operation(&expr, schema) else {
@@ -90,7 +90,7 @@ impl OverflowChecks {
     }
 
     /// Adds a range check to the count of a bit shift, which DataFusion would take modulo the bit width of the type.
-    fn check_shift(&self, count: &mut Expr, schema: &DFSchema) -> bool {
+    fn add_shift_count_check(&self, count: &mut Expr, schema: &DFSchema) -> bool {
         let Some(to) = count.get_type(schema).ok().filter(DataType::is_integer) else { return false };
         *count = CheckedOperation::call(OperationKind::CheckShiftCount, vec![count.clone()], &to, &self.0);
         true
@@ -133,16 +133,16 @@ fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(OperationKind, D
         }
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
             // Round a literal as a decimal, because PostgreSQL and DuckDB parse 2.5 as one.
-            let ties = if literal(value).is_some() { TieRounding::AwayFromZero } else { TieRounding::ToEven };
+            let ties = if literal_value(value).is_some() { TieRounding::AwayFromZero } else { TieRounding::ToEven };
             let kind = OperationKind::Cast { ties, is_try: matches!(expr, Expr::TryCast(_)) };
-            convert::differs_from_arrow(&value.get_type(schema).ok()?, field.data_type())
+            convert::needs_custom_cast(&value.get_type(schema).ok()?, field.data_type())
                 .then(|| (kind, field.data_type().clone()))
         }
         _ => None,
     }
 }
 
-fn check_sum(function: &mut Arc<AggregateUDF>, args: &[Expr], schema: &DFSchema) -> bool {
+fn use_checked_sum(function: &mut Arc<AggregateUDF>, args: &[Expr], schema: &DFSchema) -> bool {
     let is_exact = |arg: &Expr| {
         arg.get_type(schema).is_ok_and(|data_type| data_type.is_integer() || data_type.is_decimal())
     };

@@ -19,19 +19,19 @@ use datafusion::{
 };
 
 use super::{
-    average, literal, numbers,
-    operand::{Context, Operand},
-    overflow::Reporter,
+    average, literal_value, numbers,
+    operand::{CoercionContext, Operand},
+    overflow::PrecisionLossReporter,
     rewrite_node, times,
 };
 
 /// The functions that return one of their arguments or a list of them, so that all arguments need a common type.
-const MERGING_FUNCTIONS: [&str; 6] = ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
+const COMMON_TYPE_FUNCTIONS: [&str; 6] = ["coalesce", "nvl", "nullif", "greatest", "least", "make_array"];
 
 #[derive(Debug)]
-pub(super) struct Coercion(pub(super) Reporter);
+pub(super) struct ExactCoercionRule(pub(super) PrecisionLossReporter);
 
-impl AnalyzerRule for Coercion {
+impl AnalyzerRule for ExactCoercionRule {
     fn name(&self) -> &str {
         "exact_coercion"
     }
@@ -44,7 +44,7 @@ impl AnalyzerRule for Coercion {
         let mut has_changed = false;
         let changed = plan.transform_up_with_subqueries(|node| {
             let is_dml_condition = is_update_or_delete && matches!(node, LogicalPlan::Filter(_));
-            let context = Context {
+            let context = CoercionContext {
                 reporter: &self.0,
                 is_wide,
                 keeps_default_types: !is_wide && !writes,
@@ -75,7 +75,7 @@ fn coerce_operands<'e>(
     true
 }
 
-impl Context<'_> {
+impl CoercionContext<'_> {
     fn compare(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
         numbers::compare(operands, self).or_else(|| times::compare(operands, self))
     }
@@ -106,7 +106,7 @@ impl Context<'_> {
                 }
                 Plus | Minus | Multiply | Divide | Modulo => {
                     coerce_operands([&mut **left, &mut **right], schema, |operands| {
-                        numbers::arithmetic(operands, *op, self)
+                        numbers::coerce_for_arithmetic(operands, *op, self)
                             .or_else(|| times::merge(operands, self).filter(|_| *op == Minus))
                     })
                 }
@@ -118,7 +118,7 @@ impl Context<'_> {
                 })
             }
             Expr::Between(between) => {
-                return Ok(self.between(between, schema).map_or(Transformed::no(expr), Transformed::yes));
+                return Ok(self.split_between(between, schema).map_or(Transformed::no(expr), Transformed::yes));
             }
             Expr::Case(case) => {
                 if let Some(subject) = &mut case.expr {
@@ -134,7 +134,7 @@ impl Context<'_> {
                 // Coerce the `CASE` now, because until it is coerced it reports the type of its first branch.
                 return TypeCoercionRewriter::new(schema).f_up(expr);
             }
-            Expr::ScalarFunction(call) if MERGING_FUNCTIONS.contains(&call.func.name()) => {
+            Expr::ScalarFunction(call) if COMMON_TYPE_FUNCTIONS.contains(&call.func.name()) => {
                 coerce_operands(&mut call.args, schema, |operands| self.merge(operands))
             }
             Expr::InSubquery(test) => {
@@ -155,13 +155,13 @@ impl Context<'_> {
             Expr::AggregateFunction(call)
                 if !call.params.distinct && is_average(call.func.name(), &call.params.args) =>
             {
-                call.func = average::function();
+                call.func = average::exact_average_udaf();
                 true
             }
             Expr::WindowFunction(call)
                 if !call.params.distinct && is_average(call.fun.name(), &call.params.args) =>
             {
-                call.fun = WindowFunctionDefinition::AggregateUDF(average::function());
+                call.fun = WindowFunctionDefinition::AggregateUDF(average::exact_average_udaf());
                 true
             }
             Expr::AggregateFunction(call) if self.is_wide => {
@@ -181,7 +181,7 @@ impl Context<'_> {
     }
 
     /// Splits `BETWEEN` into two comparisons, since each may need its own type. Returns `None` if neither needs a cast.
-    fn between(&self, between: &Between, schema: &DFSchema) -> Option<Expr> {
+    fn split_between(&self, between: &Between, schema: &DFSchema) -> Option<Expr> {
         let [mut low, mut high] =
             [&between.low, &between.high].map(|bound| [(*between.expr).clone(), (**bound).clone()]);
         let changes = [&mut low, &mut high]
@@ -245,7 +245,7 @@ impl Context<'_> {
             let operand = |(input, row): (&Arc<LogicalPlan>, &Vec<Expr>)| {
                 let value = match &**input {
                     LogicalPlan::Projection(projection) => {
-                        projection.expr.get(index).filter(|expr| literal(expr).is_some())
+                        projection.expr.get(index).filter(|expr| literal_value(expr).is_some())
                     }
                     _ => None,
                 };

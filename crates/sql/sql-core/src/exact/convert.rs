@@ -22,7 +22,7 @@ use super::{
 use crate::number::Number;
 
 /// The exponent of the largest power of ten that a double represents exactly.
-const EXACT_POWER_MAX: i8 = 22;
+const EXACT_POWER_OF_TEN_MAX: i8 = 22;
 
 /// The rounding mode for a floating-point number that lies halfway between two integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -31,16 +31,16 @@ pub(super) enum TieRounding {
     ToEven,
 }
 
-pub(super) struct Converted {
+pub(super) struct CastOutput {
     pub(super) values: ArrayRef,
     /// Whether any value lost digits. This is detected only for casts to decimals, and from exact numbers to doubles.
     pub(super) is_rounded: bool,
 }
 
 /// Returns whether a cast must use [`convert`] instead of Arrow's kernel.
-pub(super) fn differs_from_arrow(from: &DataType, to: &DataType) -> bool {
+pub(super) fn needs_custom_cast(from: &DataType, to: &DataType) -> bool {
     if let (DataType::List(from), DataType::List(to)) = (from, to) {
-        return differs_from_arrow(from.data_type(), to.data_type());
+        return needs_custom_cast(from.data_type(), to.data_type());
     }
     match (Digits::of_type(from).filter(|_| from.is_decimal()), Digits::of_type(to)) {
         // Narrowing casts are also replaced because the optimizer drops them from comparisons, as if they did not round.
@@ -53,7 +53,7 @@ pub(super) fn differs_from_arrow(from: &DataType, to: &DataType) -> bool {
     }
 }
 
-pub(super) fn convert(input: &ArrayRef, to: &DataType, ties: TieRounding) -> Result<Converted> {
+pub(super) fn convert(input: &ArrayRef, to: &DataType, ties: TieRounding) -> Result<CastOutput> {
     let from = input.data_type();
     let (values, is_rounded) = match precision_and_scale(to) {
         Some((_, scale)) if from.is_floating() || from.is_string() => {
@@ -77,7 +77,7 @@ pub(super) fn convert(input: &ArrayRef, to: &DataType, ties: TieRounding) -> Res
         }
         None => (cast_to_floats(input, to)?, false),
     };
-    Ok(Converted { values, is_rounded })
+    Ok(CastOutput { values, is_rounded })
 }
 
 fn cast_to_doubles(input: &ArrayRef) -> Result<Float64Array> {
@@ -109,7 +109,7 @@ fn parse_decimals(input: &ArrayRef, scale: i8) -> Result<(Decimal256Array, bool)
 fn nearest_doubles(input: &ArrayRef) -> Result<(Float64Array, bool)> {
     let scale = precision_and_scale(input.data_type()).map_or(0, |(_, scale)| scale);
     let exact_below =
-        if scale > EXACT_POWER_MAX { 0.0 } else { 10_f64.powi(DOUBLE_DIGITS as i32 - i32::from(scale)) };
+        if scale > EXACT_POWER_OF_TEN_MAX { 0.0 } else { 10_f64.powi(DOUBLE_DIGITS as i32 - i32::from(scale)) };
     let approximate = cast_to_doubles(input)?;
     if approximate.values().iter().all(|value| value.abs() < exact_below) {
         return Ok((approximate, false));

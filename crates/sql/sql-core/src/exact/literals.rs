@@ -21,7 +21,7 @@ use datafusion::{
 };
 
 use super::{
-    digits::{Digits, NUMERIC},
+    digits::{Digits, DEFAULT_NUMERIC_DIGITS},
     times,
 };
 use crate::{excerpt, number::Number, quantified, visit};
@@ -50,7 +50,7 @@ impl TypePlanner for FloatTypePlanner {
 ///
 /// # Errors
 /// If no type can preserve a numeric literal.
-pub fn rewrite(statement: &mut Statement) -> Result<()> {
+pub fn rewrite_literals(statement: &mut Statement) -> Result<()> {
     let _ = visit(statement, &mut quantified::AnyRewriter);
     let mut literals = LiteralRewriter::default();
     let mut pass =
@@ -124,12 +124,12 @@ impl VisitorMut for LiteralRewriter {
         // Cast from a string instead of a numeric literal, so that no digits are lost before the cast.
         if let Expr::Cast { expr, data_type, .. } = expr
             && is_fractional(data_type)
-            && let Some(text) = number_text(expr).filter(|text| !is_preserved(text))
+            && let Some(text) = number_text(expr).filter(|text| !default_type_preserves(text))
         {
             **expr = Expr::value(Value::SingleQuotedString(text));
         }
         let Some(text) = number_text(expr) else { return ControlFlow::Continue(()) };
-        if !is_preserved(&text) {
+        if !default_type_preserves(&text) {
             let Some(digits) = Digits::of_text(&text).filter(|digits| digits.fits_decimal()) else {
                 return ControlFlow::Break(DataFusionError::Plan(format!(
                     "no type keeps the number {}: a DECIMAL has up to 76 digits, and a DOUBLE about 16, up to 1.8e308; CAST it to DOUBLE to round it",
@@ -150,7 +150,7 @@ impl LiteralRewriter {
             SqlType::Numeric(size @ ExactNumberInfo::None)
             | SqlType::Decimal(size @ ExactNumberInfo::None) => {
                 if let Some(digits) = Digits::of_text(&text)
-                    .filter(|digits| digits.fits_decimal() && !NUMERIC.can_hold(*digits))
+                    .filter(|digits| digits.fits_decimal() && !DEFAULT_NUMERIC_DIGITS.can_hold(*digits))
                 {
                     *size = size_of_decimal(digits);
                 }
@@ -175,7 +175,7 @@ fn unify_values_column(column: Vec<&mut Expr>) {
     let Some(numbers) = numbers.collect::<Option<Vec<_>>>() else { return };
     let texts = || numbers.iter().map(|(text, _)| text.as_str());
     let is_double = |text: &str| Number::parse(text).is_none_or(|number| number.to_exact_f64().is_some());
-    if texts().all(is_integer) || texts().all(|text| is_preserved(text) && is_double(text)) {
+    if texts().all(is_integer) || texts().all(|text| default_type_preserves(text) && is_double(text)) {
         return;
     }
     if let Some(digits) =
@@ -206,7 +206,7 @@ fn is_integer(text: &str) -> bool {
 }
 
 /// Returns whether the type that DataFusion gives this numeric literal preserves its value.
-fn is_preserved(text: &str) -> bool {
+fn default_type_preserves(text: &str) -> bool {
     let is_double = |number: Number<'_>| {
         number.to_exact_f64().is_some()
             && !(number.is_integer_literal() && Digits::of(&number).fits_decimal())

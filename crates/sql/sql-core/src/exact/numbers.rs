@@ -18,8 +18,8 @@ use datafusion::{
 
 use super::{
     digits::{DOUBLE_DIGITS, Digits},
-    literal,
-    operand::{Context, Operand},
+    literal_value,
+    operand::{CoercionContext, Operand},
     operation::{CheckedOperation, OperationKind},
     overflow::precision_and_scale,
 };
@@ -30,7 +30,7 @@ const REAL_DIGITS: u32 = 6;
 impl Operand {
     /// Returns the digits that the operand needs, or `None` for a floating-point column or a value that no decimal can hold.
     fn digits(&self) -> Option<Digits> {
-        match literal(&self.expr) {
+        match literal_value(&self.expr) {
             Some(value) if value.is_null() => Some(Digits { whole: 0, scale: 0 }),
             Some(value) if !self.data_type.is_decimal() => {
                 Digits::of_text(&value.to_string()).filter(|digits| digits.fits_decimal())
@@ -59,7 +59,7 @@ impl Operand {
     /// Returns whether the operand is a numeric literal that became a decimal only because a double would not preserve it.
     fn is_literal_exceeding_double(&self) -> bool {
         let Expr::Cast(cast) = &self.expr else { return false };
-        let written = literal(&cast.expr).and_then(|text| Digits::of_text(text.try_as_str()??));
+        let written = literal_value(&cast.expr).and_then(|text| Digits::of_text(text.try_as_str()??));
         self.exceeds_double() && written.is_some_and(|digits| digits.data_type() == self.data_type)
     }
 
@@ -80,7 +80,7 @@ impl Operand {
     }
 
     /// Casts the operand to a type that may be too narrow, with a check that reports lost digits at run time.
-    fn checked_cast(&self, to: &DataType, context: &Context<'_>) -> Expr {
+    fn checked_cast(&self, to: &DataType, context: &CoercionContext<'_>) -> Expr {
         CheckedOperation::call(OperationKind::Coerce, vec![self.expr.clone()], to, context.reporter)
     }
 }
@@ -96,15 +96,15 @@ fn common_digits(operands: &[Operand]) -> Option<Digits> {
 }
 
 /// Returns whether all operands are numbers, and their types are not all the same.
-fn are_mixed(operands: &[Operand]) -> bool {
+fn have_mixed_numeric_types(operands: &[Operand]) -> bool {
     let is_number = |operand: &Operand| operand.data_type.is_numeric() || operand.digits().is_some();
     operands.iter().all(is_number)
         && operands.iter().any(|operand| operand.data_type != operands[0].data_type)
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`.
-pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
-    if !are_mixed(operands) {
+pub(super) fn compare(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+    if !have_mixed_numeric_types(operands) {
         return None;
     }
     let any = |test: &dyn Fn(&Operand) -> bool| operands.iter().any(test);
@@ -115,7 +115,7 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
     match common_digits(operands) {
         Some(digits) => {
             let has_large_float = any(&|operand| operand.data_type.is_floating())
-                && any(&|operand| literal(&operand.expr).is_some() && exceeds(operand, DOUBLE_DIGITS));
+                && any(&|operand| literal_value(&operand.expr).is_some() && exceeds(operand, DOUBLE_DIGITS));
             let whole = if context.is_dml_condition {
                 digits.whole.min(38_u32.saturating_sub(digits.scale))
             } else {
@@ -137,10 +137,10 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
 }
 
 /// Coerces values that end up in one column, as in `CASE`, `coalesce` or `UNION`.
-pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
+pub(super) fn merge(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
     let mut types =
         operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
-    if !are_mixed(operands) || !types.clone().all(DataType::is_numeric) {
+    if !have_mixed_numeric_types(operands) || !types.clone().all(DataType::is_numeric) {
         return None;
     }
     let first = types.next()?.clone();
@@ -154,7 +154,7 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
         )
     };
     let is_float_column = |one: &Operand| one.digits().is_none();
-    let has_long_literal = operands.iter().any(|one| one.exceeds_double() && literal(&one.expr).is_some());
+    let has_long_literal = operands.iter().any(|one| one.exceeds_double() && literal_value(&one.expr).is_some());
     let default_type = default_type.filter(|default_type| !(default_type.is_floating() && has_long_literal));
     if default_type.as_ref().is_some_and(|default_type| !default_type.is_decimal()) {
         let digits = common_digits(operands).filter(|_| {
@@ -193,7 +193,7 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
 }
 
 /// Coerces the operands of `+`, `-`, `*`, `/` or `%`.
-pub(super) fn arithmetic(operands: &[Operand], op: Operator, context: &Context<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_arithmetic(operands: &[Operand], op: Operator, context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
     let [left, right] = operands else { return None };
     let any = |test: fn(&Operand) -> bool| test(left) || test(right);
     if context.is_wide && op == Operator::Minus && !any(|operand| !operand.data_type.is_unsigned_integer()) {

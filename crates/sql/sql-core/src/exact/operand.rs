@@ -6,12 +6,12 @@ use datafusion::{
     logical_expr::{Expr, ExprSchemable as _, cast, lit},
 };
 
-use super::{digits::Digits, literal, overflow::Reporter};
+use super::{digits::Digits, literal_value, overflow::PrecisionLossReporter};
 use crate::number::Number;
 
 /// The properties of a statement that determine how its operands are coerced.
-pub(super) struct Context<'a> {
-    pub(super) reporter: &'a Reporter,
+pub(super) struct CoercionContext<'a> {
+    pub(super) reporter: &'a PrecisionLossReporter,
     /// Whether the statement is being retried with wider types after an overflow.
     pub(super) is_wide: bool,
     /// Whether the results must have DataFusion's types. The values of an `INSERT` or an `UPDATE` are cast to their columns, so they may
@@ -51,7 +51,7 @@ impl Operand {
         if self.data_type == *to {
             return self.expr.clone();
         }
-        literal(&self.expr)
+        literal_value(&self.expr)
             .and_then(|value| decimal_literal(value, to))
             .unwrap_or_else(|| cast(self.expr.clone(), to.clone()))
     }

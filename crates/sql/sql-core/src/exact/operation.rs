@@ -23,9 +23,9 @@ use datafusion::{
 };
 
 use super::{
-    convert::{Converted, TieRounding, convert},
-    digits::NUMERIC,
-    overflow::{Reporter, describe_columns, is_within_precision, overflow, sql_name, wider_name},
+    convert::{CastOutput, TieRounding, convert},
+    digits::DEFAULT_NUMERIC_DIGITS,
+    overflow::{PrecisionLossReporter, describe_columns, is_within_precision, overflow, sql_name, wider_type_name},
 };
 use crate::excerpt;
 
@@ -55,12 +55,12 @@ pub(super) struct CheckedOperation {
     to: DataType,
     /// The names of the operands' columns, formatted for error messages and warnings.
     columns: String,
-    reporter: Reporter,
+    reporter: PrecisionLossReporter,
     signature: Signature,
 }
 
 impl CheckedOperation {
-    pub(super) fn call(kind: OperationKind, args: Vec<Expr>, to: &DataType, reporter: &Reporter) -> Expr {
+    pub(super) fn call(kind: OperationKind, args: Vec<Expr>, to: &DataType, reporter: &PrecisionLossReporter) -> Expr {
         let signature = Signature::any(args.len(), Volatility::Immutable);
         let operation = Self {
             kind,
@@ -73,7 +73,7 @@ impl CheckedOperation {
     }
 
     /// Builds `left op right`. If `left` is already checked arithmetic, its call is extended instead of nested.
-    pub(super) fn chain(left: Expr, op: Operator, right: Expr, to: &DataType, reporter: &Reporter) -> Expr {
+    pub(super) fn chain(left: Expr, op: Operator, right: Expr, to: &DataType, reporter: &PrecisionLossReporter) -> Expr {
         let (mut ops, mut args) = match left {
             Expr::ScalarFunction(call) => match call.func.inner().downcast_ref::<Self>() {
                 Some(Self { kind: OperationKind::Arithmetic(ops), .. }) => (ops.clone(), call.args),
@@ -111,7 +111,7 @@ impl CheckedOperation {
             self.columns,
             operands.map_or(String::new(), |(_, operands)| format!(" ({operands})")),
             sql_name(&self.to),
-            wider_name(&self.to)
+            wider_type_name(&self.to)
         );
         // An overflow of a signed integer is not retried with a wider type, which matches PostgreSQL.
         if self.to.is_signed_integer() { DataFusionError::Execution(message) } else { overflow(message) }
@@ -145,7 +145,7 @@ impl CheckedOperation {
                 lists.nulls().cloned(),
             )?));
         }
-        let Converted { values, is_rounded } = convert(input, target, ties)?;
+        let CastOutput { values, is_rounded } = convert(input, target, ties)?;
         let (columns, to) = (&self.columns, || sql_name(target));
         if !is_try && values.null_count() > input.null_count() {
             let row = (0..input.len()).find(|row| values.is_null(*row) && input.is_valid(*row)).unwrap_or(0);
@@ -161,14 +161,14 @@ impl CheckedOperation {
             return Err(if may_widen { overflow(message) } else { DataFusionError::Execution(message) });
         }
         if is_rounded && self.kind == OperationKind::Coerce {
-            self.reporter.lost_digits(format!(
+            self.reporter.report_lost_digits(format!(
                 "values{columns} lose digits as {}, in which decimals and floating-point numbers meet; CAST all to one type",
                 to()
             ))?;
-        } else if is_rounded && *target == NUMERIC.data_type() {
+        } else if is_rounded && *target == DEFAULT_NUMERIC_DIGITS.data_type() {
             self.reporter.warnings.note(&format!(
                 "values{columns} are rounded to the {} decimals of NUMERIC; NUMERIC(precision, scale) keeps more",
-                NUMERIC.scale
+                DEFAULT_NUMERIC_DIGITS.scale
             ));
         }
         Ok(values)

@@ -38,9 +38,9 @@ const LIBRARY_OVERFLOW_MESSAGES: [&str; 4] = [
 /// Tracks whether a session's current statement may be retried with wider types, or is already being retried. Initially it may not. Clones
 /// share the state.
 #[derive(Debug, Clone, Default)]
-pub struct Widening(Arc<AtomicU8>);
+pub struct OverflowRetry(Arc<AtomicU8>);
 
-impl Widening {
+impl OverflowRetry {
     /// Allows one retry with wider types for the statement that is starting.
     pub fn allow_retry(&self) {
         self.0.store(MAY_RETRY, Relaxed);
@@ -53,7 +53,7 @@ impl Widening {
 
     /// Returns whether the statement must be planned and run again with wider types after this error. It returns true at most once for each
     /// statement.
-    pub fn widens_after(&self, error: &DataFusionError) -> bool {
+    pub fn should_retry_after(&self, error: &DataFusionError) -> bool {
         is_overflow(error) && self.0.compare_exchange(MAY_RETRY, RETRYING, Relaxed, Relaxed).is_ok()
     }
 
@@ -70,7 +70,7 @@ impl Widening {
 /// An overflow error that a retry with wider types may fix.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Overflow(String);
+struct OverflowError(String);
 
 /// Returns whether a retry with wider types may fix an error.
 ///
@@ -79,25 +79,25 @@ struct Overflow(String);
 fn is_overflow(error: &DataFusionError) -> bool {
     let mut causes = std::iter::successors(Some(error as &dyn Error), |&cause| cause.source());
     let message = error.to_string();
-    causes.any(|cause| cause.is::<Overflow>())
+    causes.any(|cause| cause.is::<OverflowError>())
         || LIBRARY_OVERFLOW_MESSAGES.iter().any(|text| message.contains(text))
 }
 
 pub(super) fn overflow(message: String) -> DataFusionError {
-    DataFusionError::External(Box::new(Overflow(message)))
+    DataFusionError::External(Box::new(OverflowError(message)))
 }
 
 /// The session's state through which expressions report lost digits. Comparisons and hashes of expressions ignore it.
 #[derive(Clone)]
-pub(super) struct Reporter {
+pub(super) struct PrecisionLossReporter {
     pub(super) warnings: Arc<Warnings>,
-    pub(super) widening: Widening,
+    pub(super) widening: OverflowRetry,
 }
 
-impl Reporter {
+impl PrecisionLossReporter {
     /// Reports that an implicit conversion lost digits. This is an error if the statement can still be retried with wider types, and
     /// otherwise a warning.
-    pub(super) fn lost_digits(&self, message: String) -> Result<()> {
+    pub(super) fn report_lost_digits(&self, message: String) -> Result<()> {
         if self.widening.0.load(Relaxed) == MAY_RETRY {
             return Err(overflow(message));
         }
@@ -106,21 +106,21 @@ impl Reporter {
     }
 }
 
-impl fmt::Debug for Reporter {
+impl fmt::Debug for PrecisionLossReporter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Reporter")
     }
 }
 
-impl PartialEq for Reporter {
+impl PartialEq for PrecisionLossReporter {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Reporter {}
+impl Eq for PrecisionLossReporter {}
 
-impl Hash for Reporter {
+impl Hash for PrecisionLossReporter {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -158,7 +158,7 @@ pub(super) fn sql_name(data_type: &DataType) -> String {
 }
 
 /// Returns the SQL name of a wider type, to suggest in an overflow error.
-pub(super) fn wider_name(data_type: &DataType) -> String {
+pub(super) fn wider_type_name(data_type: &DataType) -> String {
     match precision_and_scale(data_type) {
         None => "DECIMAL(38, 0)".into(),
         Some((76, _)) => "DOUBLE, which rounds".into(),

@@ -27,7 +27,7 @@ use datafusion::{
     physical_expr::NullState,
 };
 
-use super::overflow::{is_within_precision, overflow, sql_name, wider_name};
+use super::overflow::{is_within_precision, overflow, sql_name, wider_type_name};
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct CheckedSum {
@@ -107,7 +107,7 @@ struct SumOutput {
 
 impl SumOutput {
     fn overflow(&self) -> DataFusionError {
-        let (name, wider) = (sql_name(&self.data_type), wider_name(&self.data_type));
+        let (name, wider) = (sql_name(&self.data_type), wider_type_name(&self.data_type));
         overflow(format!("the sum{} is out of range for {name}; CAST its argument to {wider}", self.columns))
     }
 

@@ -10,24 +10,24 @@ use datafusion::{
 };
 
 use super::{
-    literal,
-    operand::{Context, Operand},
+    literal_value,
+    operand::{CoercionContext, Operand},
     operation::{CheckedOperation, OperationKind},
 };
 
-const NANOSECONDS: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);
-const MICROSECONDS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
+const NANOSECOND_TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Nanosecond, None);
+const MICROSECOND_TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 /// Returns whether the value is a timestamp that is outside the range of nanoseconds, but within that of microseconds.
 pub(super) fn exceeds_nanosecond_range(value: &ScalarValue) -> bool {
     let is_time = value.data_type().is_temporal() || value.data_type().is_string();
-    is_time && value.cast_to(&NANOSECONDS).is_err() && value.cast_to(&MICROSECONDS).is_ok()
+    is_time && value.cast_to(&NANOSECOND_TIMESTAMP).is_err() && value.cast_to(&MICROSECOND_TIMESTAMP).is_ok()
 }
 
 /// Returns whether the value is a timestamp that a cast to microseconds would round.
 pub(super) fn has_nanoseconds(value: &ScalarValue) -> bool {
     (value.data_type().is_temporal() || value.data_type().is_string())
-        && matches!(value.cast_to(&NANOSECONDS), Ok(ScalarValue::TimestampNanosecond(Some(ns), _)) if ns % 1000 != 0)
+        && matches!(value.cast_to(&NANOSECOND_TIMESTAMP), Ok(ScalarValue::TimestampNanosecond(Some(ns), _)) if ns % 1000 != 0)
 }
 
 impl Operand {
@@ -53,7 +53,7 @@ impl Operand {
     }
 
     /// Returns the operand's timestamp type with the given unit. A string or a date gets the time zone of `first`.
-    fn type_in(&self, unit: TimeUnit, first: &DataType) -> DataType {
+    fn timestamp_type_in(&self, unit: TimeUnit, first: &DataType) -> DataType {
         match (&self.data_type, first) {
             (DataType::Timestamp(_, zone), _) | (_, DataType::Timestamp(_, zone)) => {
                 DataType::Timestamp(unit, zone.clone())
@@ -65,7 +65,7 @@ impl Operand {
 
 /// Returns the type of the first timestamp operand, if DataFusion would coerce the operands to nanoseconds and some may be outside that
 /// range.
-fn first_timestamp(operands: &[Operand]) -> Option<&DataType> {
+fn timestamp_type_if_overflow_possible(operands: &[Operand]) -> Option<&DataType> {
     let types = || operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
     let is_timestamp = |data_type: &&DataType| matches!(data_type, DataType::Timestamp(..));
     let first = types().find(is_timestamp)?;
@@ -81,12 +81,12 @@ fn first_timestamp(operands: &[Operand]) -> Option<&DataType> {
 }
 
 fn cast_to_microseconds(operands: &[Operand], first: &DataType) -> Vec<Expr> {
-    operands.iter().map(|operand| operand.cast(&operand.type_in(TimeUnit::Microsecond, first))).collect()
+    operands.iter().map(|operand| operand.cast(&operand.timestamp_type_in(TimeUnit::Microsecond, first))).collect()
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`. The first operand is compared with each of the others.
-pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
-    let first = first_timestamp(operands)?;
+pub(super) fn compare(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+    let first = timestamp_type_if_overflow_possible(operands)?;
     if !operands.iter().any(Operand::needs_nanoseconds) {
         return Some(cast_to_microseconds(operands, first));
     }
@@ -94,11 +94,11 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
     // be far.
     let clamp = |operand: &Operand| match operand.may_exceed_nanosecond_range() {
         true => {
-            let time = operand.cast(&operand.type_in(TimeUnit::Microsecond, first));
+            let time = operand.cast(&operand.timestamp_type_in(TimeUnit::Microsecond, first));
             CheckedOperation::call(
                 OperationKind::ClampToNanoseconds,
                 vec![time],
-                &operand.type_in(TimeUnit::Nanosecond, first),
+                &operand.timestamp_type_in(TimeUnit::Nanosecond, first),
                 context.reporter,
             )
         }
@@ -110,8 +110,8 @@ pub(super) fn compare(operands: &[Operand], context: &Context<'_>) -> Option<Vec
 }
 
 /// Coerces values that end up in one column, or the operands of `-`.
-pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<Expr>> {
-    let first = first_timestamp(operands)?;
+pub(super) fn merge(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+    let first = timestamp_type_if_overflow_possible(operands)?;
     let has_far_constant =
         operands.iter().any(|operand| operand.is_constant() && operand.may_exceed_nanosecond_range());
     let may_change_unit = !context.keeps_default_types && !operands.iter().any(Operand::needs_nanoseconds);
@@ -119,10 +119,10 @@ pub(super) fn merge(operands: &[Operand], context: &Context<'_>) -> Option<Vec<E
 }
 
 /// Replaces a cast to nanosecond `TIMESTAMP` with one to microseconds, if the operand is or may be outside the range of nanoseconds.
-pub(super) fn convert(operand: &Operand, to: &DataType, context: &Context<'_>) -> Option<Expr> {
+pub(super) fn convert(operand: &Operand, to: &DataType, context: &CoercionContext<'_>) -> Option<Expr> {
     let DataType::Timestamp(TimeUnit::Nanosecond, zone) = to else { return None };
     let may_be_far =
         operand.may_exceed_nanosecond_range() || operand.data_type.is_string() && !operand.is_constant();
-    (literal(&operand.expr).is_some_and(exceeds_nanosecond_range) || context.is_wide && may_be_far)
+    (literal_value(&operand.expr).is_some_and(exceeds_nanosecond_range) || context.is_wide && may_be_far)
         .then(|| cast(operand.expr.clone(), DataType::Timestamp(TimeUnit::Microsecond, zone.clone())))
 }

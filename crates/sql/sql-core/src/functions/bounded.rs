@@ -21,13 +21,13 @@ const RESULT_MIB_MAX: u32 = 64;
 
 pub(super) fn all(context: &SessionContext) -> Vec<ScalarUDF> {
     let names = ["repeat", "array_repeat", "lpad", "rpad", "array_resize", "range", "generate_series"];
-    names.into_iter().filter_map(|name| Some(SizeLimited(context.udf(name).ok()?).into())).collect()
+    names.into_iter().filter_map(|name| Some(SizeLimitedFunction(context.udf(name).ok()?).into())).collect()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct SizeLimited(Arc<ScalarUDF>);
+struct SizeLimitedFunction(Arc<ScalarUDF>);
 
-impl SizeLimited {
+impl SizeLimitedFunction {
     /// Estimates the size of the result in bytes. A constant argument has only one row here, since it may be large.
     fn estimate_result_bytes(&self, arguments: &[ArrayRef]) -> Result<f64> {
         let rows = arguments.iter().map(|column| column.len()).max().unwrap_or(0);
@@ -77,7 +77,7 @@ fn to_doubles(column: &ArrayRef) -> Result<Vec<f64>> {
     Ok(doubles.as_primitive::<Float64Type>().iter().map(|number| number.unwrap_or(f64::NAN)).collect())
 }
 
-impl ScalarUDFImpl for SizeLimited {
+impl ScalarUDFImpl for SizeLimitedFunction {
     fn name(&self) -> &str {
         self.0.name()
     }

@@ -18,20 +18,20 @@ use datafusion::{
 use geo::{Contains as _, Coord, Distance as _, Geometry, Haversine, MultiPolygon, Point};
 use wkt::TryFromWkt as _;
 
-use super::{Call, function};
+use super::{CallArguments, exact_average_udaf};
 
 pub(super) fn all() -> [ScalarUDF; 5] {
     [
-        function(
+        exact_average_udaf(
             "geo_distance(lon1, lat1, lon2, lat2)",
             &[Float64, Float64, Float64, Float64],
             Float64,
-            distance,
+            great_circle_distance,
         ),
-        function("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, contains),
-        function("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, hash),
-        function("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
-        function("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),
+        exact_average_udaf("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, area_contains_point),
+        exact_average_udaf("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, encode_geohash),
+        exact_average_udaf("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
+        exact_average_udaf("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),
     ]
 }
 
@@ -40,15 +40,15 @@ fn valid_point(numbers: &[f64]) -> Option<Point> {
 }
 
 /// Returns the great-circle distance in meters.
-fn distance(call: &Call) -> Result<ArrayRef> {
+fn great_circle_distance(call: &CallArguments) -> Result<ArrayRef> {
     let meters = call.map_numbers(0, |_, row| {
         Ok(valid_point(row).zip(valid_point(&row[2..])).map(|(from, to)| Haversine.distance(from, to)))
     })?;
     Ok(Arc::new(Float64Array::from(meters)))
 }
 
-fn contains(call: &Call) -> Result<ArrayRef> {
-    let texts = call.unexpanded(0)?;
+fn area_contains_point(call: &CallArguments) -> Result<ArrayRef> {
+    let texts = call.unexpanded_argument(0)?;
     let (texts, mut parsed) = (texts.as_string::<i32>(), HashMap::new());
     let inside = call.map_numbers(1, |row, numbers| {
         let row = row % texts.len();
@@ -74,16 +74,16 @@ fn parse_area(text: &str) -> Result<MultiPolygon> {
     }
 }
 
-fn hash(call: &Call) -> Result<ArrayRef> {
+fn encode_geohash(call: &CallArguments) -> Result<ArrayRef> {
     let hashes = call.map_numbers(0, |_, row| {
-        let hash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
-        hash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
+        let encode_geohash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
+        encode_geohash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
     })?;
     Ok(Arc::new(StringArray::from(hashes)))
 }
 
-fn geohash_center(call: &Call, part: fn(Coord) -> f64) -> Result<ArrayRef> {
+fn geohash_center(call: &CallArguments, part: fn(Coord) -> f64) -> Result<ArrayRef> {
     let center =
-        |hash: Option<&str>| Some(part(geohash::decode(hash.filter(|hash| !hash.is_empty())?).ok()?.0));
+        |encode_geohash: Option<&str>| Some(part(geohash::decode(encode_geohash.filter(|encode_geohash| !encode_geohash.is_empty())?).ok()?.0));
     Ok(Arc::new(call.column(0)?.as_string::<i32>().iter().map(center).collect::<Float64Array>()))
 }

@@ -19,22 +19,22 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError, Peek};
 
-use super::{Call, function};
+use super::{CallArguments, exact_average_udaf};
 use crate::excerpt;
 
 pub(super) fn all() -> Vec<ScalarUDF> {
     let getter = |usage, is_path, as_text| {
-        function(usage, &[DataType::Null, DataType::Null], DataType::Utf8, move |call| {
-            get(call, is_path, as_text)
+        exact_average_udaf(usage, &[DataType::Null, DataType::Null], DataType::Utf8, move |call| {
+            extract_value(call, is_path, as_text)
         })
     };
-    let checked = function("as_json(value)", &[DataType::Null], DataType::Utf8, |call| {
-        let documents = documents(&call.column(0)?)?;
-        for document in documents.iter().flatten() {
+    let checked = exact_average_udaf("as_json(value)", &[DataType::Null], DataType::Utf8, |call| {
+        let to_json_documents = to_json_documents(&call.column(0)?)?;
+        for document in to_json_documents.iter().flatten() {
             let mut parser = Jiter::new(document.as_bytes());
-            parser.next_skip().and_then(|()| parser.finish()).or_else(|error| invalid(document, &error))?;
+            parser.next_skip().and_then(|()| parser.finish()).or_else(|error| invalid_json_error(document, &error))?;
         }
-        Ok(Arc::new(documents))
+        Ok(Arc::new(to_json_documents))
     });
     vec![
         getter("json_get(json, key)", false, false),
@@ -52,8 +52,8 @@ struct PathStep<'a> {
     index: Option<i64>,
 }
 
-fn get(call: &Call, is_path: bool, as_text: bool) -> Result<ArrayRef> {
-    let (documents, selector) = (documents(&call.column(0)?)?, call.unexpanded(1)?);
+fn extract_value(call: &CallArguments, is_path: bool, as_text: bool) -> Result<ArrayRef> {
+    let (to_json_documents, selector) = (to_json_documents(&call.column(0)?)?, call.unexpanded_argument(1)?);
     let is_index = selector.data_type().is_integer();
     if !is_path && !is_index && !selector.data_type().is_string() && !selector.data_type().is_null() {
         return exec_err!("-> and ->> take a text or a whole number, and not {}", selector.data_type());
@@ -69,13 +69,13 @@ fn get(call: &Call, is_path: bool, as_text: bool) -> Result<ArrayRef> {
             texts(&selector)?.iter().map(|text| text.map(parts).transpose()).collect::<Result<_>>()?
         }
     };
-    let found = documents.iter().zip(steps.iter().cycle()).map(|pair| {
+    let found = to_json_documents.iter().zip(steps.iter().cycle()).map(|pair| {
         let (Some(document), Some(steps)) = pair else { return Ok(None) };
         let steps = steps.iter().map(|step| PathStep {
             key: (!is_index).then_some(step.as_str()),
             index: step.parse().ok().filter(|_| is_path || is_index),
         });
-        find(document, steps, as_text).or_else(|error| invalid(document, &error))
+        find_at_path(document, steps, as_text).or_else(|error| invalid_json_error(document, &error))
     });
     Ok(Arc::new(found.collect::<Result<StringArray>>()?))
 }
@@ -88,11 +88,11 @@ fn parse_path(text: &str) -> Result<Vec<String>> {
     Ok(inner.split_terminator(',').map(|part| part.trim().to_owned()).collect())
 }
 
-fn invalid<T>(document: &str, error: &JiterError) -> Result<T> {
+fn invalid_json_error<T>(document: &str, error: &JiterError) -> Result<T> {
     exec_err!("{} is no JSON: {error}; leave such rows out with WHERE", excerpt(document.as_bytes()))
 }
 
-fn find<'a>(
+fn find_at_path<'a>(
     mut json: &str,
     steps: impl Iterator<Item = PathStep<'a>>,
     as_text: bool,
@@ -143,7 +143,7 @@ fn texts(column: &dyn Array) -> Result<StringArray> {
 }
 
 /// Converts a column to JSON documents. Strings are assumed to be JSON already.
-fn documents(column: &ArrayRef) -> Result<StringArray> {
+fn to_json_documents(column: &ArrayRef) -> Result<StringArray> {
     if column.data_type().is_nested() { encode(column) } else { texts(column) }
 }
 

@@ -24,28 +24,28 @@ use smartcore::{
     linear::{linear_regression::LinearRegression, logistic_regression::LogisticRegression},
 };
 
-use super::{Call, function, map_numbers};
+use super::{CallArguments, exact_average_udaf, map_numbers};
 
 /// The limit on the training input, as rows times arguments. It is needed because training can't be interrupted.
 const TRAINING_VALUES_MAX: usize = 5_000_000;
-const CENTERS_MAX: f64 = 1000.0;
+const KMEANS_CENTERS_MAX: f64 = 1000.0;
 
 pub(super) fn trainers() -> [AggregateUDF; 3] {
-    [Method::Linear, Method::Logistic, Method::KMeans]
-        .map(|method| Trainer { method, signature: Signature::user_defined(Volatility::Immutable) }.into())
+    [TrainingMethod::Linear, TrainingMethod::Logistic, TrainingMethod::KMeans]
+        .map(|method| TrainingAggregate { method, signature: Signature::user_defined(Volatility::Immutable) }.into())
 }
 
 pub(super) fn predictors() -> [ScalarUDF; 3] {
     let parameter_types = [model_type(), DataType::Float64];
-    let logistic = |model: &[f64], row: &[f64]| linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
+    let logistic = |model: &[f64], row: &[f64]| predict_linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
     [
-        function("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
-            Ok(Arc::new(Float64Array::from(predict(call, linear)?)))
+        exact_average_udaf("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
+            Ok(Arc::new(Float64Array::from(predict(call, predict_linear)?)))
         }),
-        function("logistic_predict(model, x, …)", &parameter_types, DataType::Float64, move |call| {
+        exact_average_udaf("logistic_predict(model, x, …)", &parameter_types, DataType::Float64, move |call| {
             Ok(Arc::new(Float64Array::from(predict(call, logistic)?)))
         }),
-        function("kmeans_predict(model, x, …)", &parameter_types, DataType::Int64, |call| {
+        exact_average_udaf("kmeans_predict(model, x, …)", &parameter_types, DataType::Int64, |call| {
             Ok(Arc::new(Int64Array::from(predict(call, nearest_center)?)))
         }),
     ]
@@ -55,8 +55,8 @@ fn model_type() -> DataType {
     DataType::new_list(DataType::Float64, true)
 }
 
-fn predict<T>(call: &Call, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec<Option<T>>> {
-    let models = call.unexpanded(0)?;
+fn predict<T>(call: &CallArguments, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec<Option<T>>> {
+    let models = call.unexpanded_argument(0)?;
     let models = models.as_list::<i32>();
     let (offsets, numbers) = (models.value_offsets(), models.values().as_primitive::<Float64Type>().values());
     call.map_numbers(1, |row, features| {
@@ -71,7 +71,7 @@ fn predict<T>(call: &Call, apply: fn(&[f64], &[f64]) -> Option<T>) -> Result<Vec
     })
 }
 
-fn linear(model: &[f64], features: &[f64]) -> Option<f64> {
+fn predict_linear(model: &[f64], features: &[f64]) -> Option<f64> {
     let (intercept, weights) = model.split_first().filter(|(_, weights)| weights.len() == features.len())?;
     Some(intercept + weights.iter().zip(features).map(|(weight, feature)| weight * feature).sum::<f64>())
 }
@@ -84,24 +84,24 @@ fn nearest_center(model: &[f64], features: &[f64]) -> Option<i64> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Method {
+enum TrainingMethod {
     Linear,
     Logistic,
     KMeans,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Trainer {
-    method: Method,
+struct TrainingAggregate {
+    method: TrainingMethod,
     signature: Signature,
 }
 
-impl AggregateUDFImpl for Trainer {
+impl AggregateUDFImpl for TrainingAggregate {
     fn name(&self) -> &str {
         match self.method {
-            Method::Linear => "linear_regression",
-            Method::Logistic => "logistic_regression",
-            Method::KMeans => "kmeans",
+            TrainingMethod::Linear => "linear_regression",
+            TrainingMethod::Logistic => "logistic_regression",
+            TrainingMethod::KMeans => "kmeans",
         }
     }
 
@@ -114,7 +114,7 @@ impl AggregateUDFImpl for Trainer {
             ..2 => plan_err!(
                 "expected {}({}, x, …)",
                 self.name(),
-                if self.method == Method::KMeans { "k" } else { "y" }
+                if self.method == TrainingMethod::KMeans { "k" } else { "y" }
             ),
             count => Ok(vec![DataType::Float64; count]),
         }
@@ -143,7 +143,7 @@ impl AggregateUDFImpl for Trainer {
 /// The accumulator of a training aggregate. It buffers the arguments of all rows in row-major order.
 #[derive(Debug)]
 struct TrainingAccumulator {
-    method: Method,
+    method: TrainingMethod,
     width: usize,
     numbers: Vec<f64>,
 }
@@ -170,14 +170,14 @@ impl TrainingAccumulator {
             [intercept].into_iter().chain(weights.iterator(0)).copied().collect()
         };
         match self.method {
-            Method::KMeans => kmeans_centers(&rows, &features),
+            TrainingMethod::KMeans => kmeans_centers(&rows, &features),
             _ if rows.len() < self.width => None,
-            Method::Linear => {
+            TrainingMethod::Linear => {
                 let targets: Vec<_> = rows.iter().map(|row| row[0]).collect();
                 let fitted = LinearRegression::fit(&features, &targets, Default::default()).ok()?;
                 Some(model(fitted.intercept(), fitted.coefficients()))
             }
-            Method::Logistic => {
+            TrainingMethod::Logistic => {
                 let classes: Vec<_> = rows.iter().map(|row| row[0] as i32).collect();
                 let fitted = LogisticRegression::fit(&features, &classes, Default::default()).ok()?;
                 Some(model(fitted.intercept().get((0, 0)), fitted.coefficients()))
@@ -206,7 +206,7 @@ fn kmeans_centers(rows: &[&[f64]], features: &DenseMatrix<f64>) -> Option<Vec<f6
     Some(centers.concat())
 }
 
-fn list(numbers: Option<&[f64]>) -> ScalarValue {
+fn to_list_scalar(numbers: Option<&[f64]>) -> ScalarValue {
     let numbers = numbers.map(|numbers| numbers.iter().copied().map(Some));
     ScalarValue::List(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>([numbers])))
 }
@@ -214,11 +214,11 @@ fn list(numbers: Option<&[f64]>) -> ScalarValue {
 impl Accumulator for TrainingAccumulator {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let add = |_, row: &[f64]| match self.method {
-            Method::Logistic if row[0] != 0.0 && row[0] != 1.0 => {
+            TrainingMethod::Logistic if row[0] != 0.0 && row[0] != 1.0 => {
                 exec_err!("logistic_regression learns true and false, or 1 and 0, and got {}", row[0])
             }
-            Method::KMeans if !(2.0..=CENTERS_MAX).contains(&row[0]) => {
-                exec_err!("kmeans finds 2 to {CENTERS_MAX} centres, not {}", row[0])
+            TrainingMethod::KMeans if !(2.0..=KMEANS_CENTERS_MAX).contains(&row[0]) => {
+                exec_err!("kmeans finds 2 to {KMEANS_CENTERS_MAX} centres, not {}", row[0])
             }
             _ => self.add(row).map(Some),
         };
@@ -234,11 +234,11 @@ impl Accumulator for TrainingAccumulator {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        Ok(vec![list(Some(&self.numbers))])
+        Ok(vec![to_list_scalar(Some(&self.numbers))])
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        Ok(list(self.train().as_deref()))
+        Ok(to_list_scalar(self.train().as_deref()))
     }
 
     fn size(&self) -> usize {

@@ -6,11 +6,11 @@ use super::{Inference, flag};
 use crate::number::decimal_type;
 
 /// List items with more leaf columns than this stay JSON text, because even an empty object uses memory in each of its columns.
-const ITEM_LEAVES_MAX: usize = 32;
+const LIST_ITEM_LEAF_COLUMNS_MAX: usize = 32;
 
 /// The category of values that an inferred column accepts.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Class {
+pub(crate) enum ValueCategory {
     /// Only NULL has been observed.
     Unknown,
     /// Scalar values of this type.
@@ -45,74 +45,74 @@ impl Inference {
     /// Returns the inferred type. It is text if the values have no common type, or if only NULL was observed.
     pub fn data_type(&self) -> DataType {
         match self.class() {
-            Class::Scalar(data_type) => data_type,
-            Class::Unknown | Class::Text | Class::Any => DataType::Utf8,
-            Class::List => {
+            ValueCategory::Scalar(data_type) => data_type,
+            ValueCategory::Unknown | ValueCategory::Text | ValueCategory::Any => DataType::Utf8,
+            ValueCategory::List => {
                 let item =
-                    self.item().map(Self::data_type).filter(|item| leaf_count(item) <= ITEM_LEAVES_MAX);
+                    self.item().map(Self::data_type).filter(|item| leaf_count(item) <= LIST_ITEM_LEAF_COLUMNS_MAX);
                 DataType::new_list(item.unwrap_or(DataType::Utf8), true)
             }
-            Class::Object => DataType::Struct(self.fields(super::FIELDS_MAX)),
+            ValueCategory::Object => DataType::Struct(self.fields(super::OBJECT_FIELDS_MAX)),
         }
     }
 
     /// Returns whether this column or any nested field is inferred as a timestamp.
     pub fn has_times(&self) -> bool {
-        matches!(self.class(), Class::Scalar(DataType::Timestamp(..)))
+        matches!(self.class(), ValueCategory::Scalar(DataType::Timestamp(..)))
             || self.fields.values().chain(self.item()).any(Self::has_times)
     }
 
     /// Returns warnings for the column `name` if it is read as text although all or most of its values are not text. Such a column sorts
     /// and compares as text.
     pub fn text_fallback_warnings(&self, name: &str) -> Vec<String> {
-        let is_mostly_typed = self.texts * 2 < self.count && !self.has(flag::CODE | flag::TIMES_AS_TEXT);
-        let is_mixed = (self.flags & flag::KINDS).count_ones() > 1;
-        let as_text = |reason: &str| {
+        let is_mostly_typed = self.texts * 2 < self.count && !self.has(flag::LEADING_ZERO_OR_PLUS | flag::TIMES_AS_TEXT);
+        let is_mixed = (self.flags & flag::KIND_MASK).count_ones() > 1;
+        let unsupported_columns_as_text = |reason: &str| {
             vec![format!("{name} {reason}, and is read as text; use CAST or try_cast to compare or add it")]
         };
         match self.class() {
-            Class::Object => self
+            ValueCategory::Object => self
                 .fields
                 .iter()
                 .flat_map(|(inner, field)| field.text_fallback_warnings(&format!("{name}.{inner}")))
                 .collect(),
-            Class::List => {
+            ValueCategory::List => {
                 self.item().map(|item| item.text_fallback_warnings(&format!("{name}[]"))).unwrap_or_default()
             }
-            Class::Any if self.flags & flag::KINDS == flag::NUMBER => {
-                as_text("has numbers that no type holds together")
+            ValueCategory::Any if self.flags & flag::KIND_MASK == flag::NUMBER => {
+                unsupported_columns_as_text("has numbers that no type holds together")
             }
-            Class::Any if is_mixed && (!self.has(flag::CELL) || is_mostly_typed) => {
-                as_text("has values of several types")
+            ValueCategory::Any if is_mixed && (!self.has(flag::CSV_CELL) || is_mostly_typed) => {
+                unsupported_columns_as_text("has values of several types")
             }
-            Class::Text if is_mixed && is_mostly_typed && self.has(flag::ZONED_TIME | flag::LOCAL_TIME) => {
-                as_text("has times of several forms, or other texts among them")
+            ValueCategory::Text if is_mixed && is_mostly_typed && self.has(flag::ZONED_TIME | flag::LOCAL_TIME) => {
+                unsupported_columns_as_text("has times of several forms, or other texts among them")
             }
             _ => Vec::new(),
         }
     }
 
-    pub(crate) fn class(&self) -> Class {
-        const STRINGS: u32 = flag::TEXT | flag::QUOTED_NUMBER | flag::ZONED_TIME | flag::LOCAL_TIME;
-        let kinds = self.flags & flag::KINDS;
+    pub(crate) fn class(&self) -> ValueCategory {
+        const STRING_KINDS: u32 = flag::TEXT | flag::QUOTED_NUMBER | flag::ZONED_TIME | flag::LOCAL_TIME;
+        let kinds = self.flags & flag::KIND_MASK;
         let only = |allowed: u32| kinds & !allowed == 0;
         match kinds {
-            0 => Class::Unknown,
-            _ if self.has(flag::OVERFLOW) => Class::Any,
-            flag::BOOLEAN => Class::Scalar(DataType::Boolean),
-            flag::DATE => Class::Scalar(DataType::Date32),
-            flag::LIST => Class::List,
-            flag::OBJECT if !self.fields.is_empty() => Class::Object,
+            0 => ValueCategory::Unknown,
+            _ if self.has(flag::TOO_WIDE_OR_DEEP) => ValueCategory::Any,
+            flag::BOOLEAN => ValueCategory::Scalar(DataType::Boolean),
+            flag::DATE => ValueCategory::Scalar(DataType::Date32),
+            flag::LIST => ValueCategory::List,
+            flag::OBJECT if !self.fields.is_empty() => ValueCategory::Object,
             _ if self.has(flag::NUMBER) && only(flag::NUMBER | flag::QUOTED_NUMBER) => {
-                self.number_type().map_or(Class::Any, Class::Scalar)
+                self.number_type().map_or(ValueCategory::Any, ValueCategory::Scalar)
             }
             _ if (kinds == flag::ZONED_TIME || only(flag::LOCAL_TIME | flag::DATE))
                 && let Some(data_type) = self.time_type() =>
             {
-                Class::Scalar(data_type)
+                ValueCategory::Scalar(data_type)
             }
-            _ if only(STRINGS) => Class::Text,
-            _ => Class::Any,
+            _ if only(STRING_KINDS) => ValueCategory::Text,
+            _ => ValueCategory::Any,
         }
     }
 
@@ -125,7 +125,7 @@ impl Inference {
     }
 
     fn time_type(&self) -> Option<DataType> {
-        let unit = match (self.has(flag::NANOSECONDS), self.has(flag::FAR_TIME)) {
+        let unit = match (self.has(flag::NANOSECONDS), self.has(flag::BEYOND_NANOSECOND_RANGE)) {
             _ if self.has(flag::TIMES_AS_TEXT) => return None,
             (true, true) => return None,
             (true, false) => TimeUnit::Nanosecond,

@@ -7,9 +7,9 @@ use std::mem::take;
 use super::terminal::escaped;
 
 /// The number of leading rows that are buffered to determine the column widths.
-const ALIGNED_ROWS: usize = 1000;
+const WIDTH_SAMPLE_ROWS: usize = 1000;
 /// The limit on the size of those buffered rows. If they reach it, fewer rows determine the widths.
-const ALIGNED_BYTES: usize = 1 << 20;
+const WIDTH_SAMPLE_BYTES_MAX: usize = 1 << 20;
 /// The maximum width of a column. A wider value overflows its cell.
 const WIDTH_MAX: usize = 200;
 
@@ -34,13 +34,13 @@ impl Frame {
 
     pub(super) fn push(&mut self, rows: Vec<Vec<String>>) -> String {
         self.pending_rows.extend(rows.into_iter().map(printable));
-        let is_below_limits = self.pending_rows.len() < ALIGNED_ROWS
-            && self.pending_rows.iter().flatten().map(String::len).sum::<usize>() < ALIGNED_BYTES;
+        let is_below_limits = self.pending_rows.len() < WIDTH_SAMPLE_ROWS
+            && self.pending_rows.iter().flatten().map(String::len).sum::<usize>() < WIDTH_SAMPLE_BYTES_MAX;
         if self.widths.is_empty() && is_below_limits { String::new() } else { self.flush() }
     }
 
     pub(super) fn finish(mut self) -> String {
-        self.flush() + &self.rule(2)
+        self.flush() + &self.horizontal_rule(2)
     }
 
     fn flush(&mut self) -> String {
@@ -51,13 +51,13 @@ impl Frame {
             };
             self.widths =
                 (0..rows[0].len()).map(|column| width(column).unwrap_or(0).min(WIDTH_MAX)).collect();
-            text = self.rule(0) + &self.row(&rows.remove(0)) + &self.rule(1);
+            text = self.horizontal_rule(0) + &self.row(&rows.remove(0)) + &self.horizontal_rule(1);
         }
         text.extend(rows.iter().map(|row| self.row(row)));
         text
     }
 
-    fn rule(&self, rule_index: usize) -> String {
+    fn horizontal_rule(&self, rule_index: usize) -> String {
         let corner = |position: usize| self.border_chars[2 + 3 * rule_index + position].to_string();
         let parts: Vec<_> =
             self.widths.iter().map(|width| self.border_chars[0].to_string().repeat(width + 2)).collect();

@@ -21,7 +21,7 @@ use datafusion::{
 };
 use serde_json::Value;
 
-use super::text::{formatter, unwritable};
+use super::text::{formatter, unwritable_column_error};
 use crate::number::Number;
 
 /// The default options, which select Arrow's built-in encoders.
@@ -32,7 +32,7 @@ static DEFAULT_OPTIONS: LazyLock<EncoderOptions> = LazyLock::new(EncoderOptions:
 /// # Errors
 /// If a value can't be written as JSON.
 pub fn lines(rows: &RecordBatch) -> Result<Vec<u8>> {
-    write(rows, Encoders::default())
+    write(rows, LosslessEncoders::default())
 }
 
 /// Converts each row to a JSON object. A decimal becomes a string if a numeric [`Value`] would change it.
@@ -40,13 +40,13 @@ pub fn lines(rows: &RecordBatch) -> Result<Vec<u8>> {
 /// # Errors
 /// As [`lines`].
 pub fn values(rows: &RecordBatch) -> Result<Vec<Value>> {
-    let lines = write(rows, Encoders { quotes_long_decimals: true, ..Encoders::default() })?;
+    let lines = write(rows, LosslessEncoders { quotes_long_decimals: true, ..LosslessEncoders::default() })?;
     let values = serde_json::Deserializer::from_slice(&lines).into_iter().collect::<Result<_, _>>();
     values.map_err(|error| exec_datafusion_err!("the rows can't be given as JSON: {error}"))
 }
 
 /// Returns a unique key for each field. A second `id` becomes `id_1`, because a JSON parser would keep only one of the two values.
-pub(super) fn keys(fields: &Fields) -> Vec<String> {
+pub(super) fn unique_keys(fields: &Fields) -> Vec<String> {
     let mut taken: HashSet<_> = fields.iter().map(|field| field.name().clone()).collect();
     let mut seen = HashSet::new();
     let mut key = |name: &String| match seen.insert(name.clone()) {
@@ -59,15 +59,15 @@ pub(super) fn keys(fields: &Fields) -> Vec<String> {
     fields.iter().map(|field| key(field.name())).collect()
 }
 
-fn write(rows: &RecordBatch, encoders: Encoders) -> Result<Vec<u8>> {
+fn write(rows: &RecordBatch, encoders: LosslessEncoders) -> Result<Vec<u8>> {
     let (fields, failure, mut out) = (rows.schema_ref().fields(), Arc::clone(&encoders.failure), Vec::new());
     let options =
         EncoderOptions::default().with_explicit_nulls(true).with_encoder_factory(Arc::new(encoders));
     let mut object = ObjectEncoder::new(fields, rows.columns(), &options)
-        .map_err(|(field, error)| unwritable(field, &error))?;
+        .map_err(|(field, error)| unwritable_column_error(field, &error))?;
     for row in 0..rows.num_rows() {
         object.write(row, &mut out, |index| {
-            failure.get().map_or(Ok(()), |error| Err(unwritable(&fields[index], error)))
+            failure.get().map_or(Ok(()), |error| Err(unwritable_column_error(&fields[index], error)))
         })?;
         out.push(b'\n');
     }
@@ -76,13 +76,13 @@ fn write(rows: &RecordBatch, encoders: Encoders) -> Result<Vec<u8>> {
 
 /// The custom encoders for the types whose values Arrow's encoders would change.
 #[derive(Debug, Default)]
-struct Encoders {
+struct LosslessEncoders {
     quotes_long_decimals: bool,
     /// The first encoding error. It is stored here because an [`Encoder`] can't return one.
     failure: Arc<OnceLock<ArrowError>>,
 }
 
-impl EncoderFactory for Encoders {
+impl EncoderFactory for LosslessEncoders {
     fn make_default_encoder<'a>(
         &self,
         field: &'a FieldRef,
@@ -98,9 +98,9 @@ impl EncoderFactory for Encoders {
             // The dictionary's values may contain a NULL, in addition to its keys.
             DataType::Dictionary(..) if array.logical_null_count() > array.null_count() => {
                 let dictionary = array.as_any_dictionary();
-                let (keys, mut values) =
+                let (unique_keys, mut values) =
                     (dictionary.normalized_keys(), make_encoder(field, dictionary.values(), options)?);
-                encoder(move |row, out| values.encode(keys[row], out))
+                encoder(move |row, out| values.encode(unique_keys[row], out))
             }
             float if float.is_floating() => {
                 let doubles = cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().values().clone();
@@ -112,16 +112,16 @@ impl EncoderFactory for Encoders {
                     _ => finite.encode(row, out),
                 })
             }
-            other if other.is_temporal() || other.is_decimal() => self.formatted(array)?,
+            other if other.is_temporal() || other.is_decimal() => self.display_text_encoder(array)?,
             _ => return Ok(None),
         };
         Ok(Some(NullableEncoder::new(encoder, array.logical_nulls())))
     }
 }
 
-impl Encoders {
+impl LosslessEncoders {
     /// Creates an encoder that writes the display text of timestamps or decimals, which needs no JSON escaping.
-    fn formatted<'a>(&self, array: &'a dyn Array) -> Result<Box<dyn Encoder + 'a>, ArrowError> {
+    fn display_text_encoder<'a>(&self, array: &'a dyn Array) -> Result<Box<dyn Encoder + 'a>, ArrowError> {
         let (formatter, failure, mut text) = (formatter(array)?, Arc::clone(&self.failure), String::new());
         let (is_time, quotes_long_decimals) = (array.data_type().is_temporal(), self.quotes_long_decimals);
         Ok(encoder(move |row, out| {
@@ -150,7 +150,7 @@ impl<'a> ObjectEncoder<'a> {
         columns: &'a [ArrayRef],
         options: &'a EncoderOptions,
     ) -> Result<Self, (&'a FieldRef, ArrowError)> {
-        let members = keys(fields).into_iter().zip(fields).zip(columns).map(|((key, field), column)| {
+        let members = unique_keys(fields).into_iter().zip(fields).zip(columns).map(|((key, field), column)| {
             let values = make_encoder(field, column, options).map_err(|error| (field, error))?;
             Ok((format!("{}:", Value::from(key)), values))
         });

@@ -23,7 +23,7 @@ use datafusion::{
 ///
 /// # Errors
 /// If a value in such a column can't be formatted.
-pub fn as_text(rows: &RecordBatch, is_unsupported: impl Fn(&DataType) -> bool) -> Result<RecordBatch> {
+pub fn unsupported_columns_as_text(rows: &RecordBatch, is_unsupported: impl Fn(&DataType) -> bool) -> Result<RecordBatch> {
     let (mut fields, mut columns) = (rows.schema_ref().fields().to_vec(), rows.columns().to_vec());
     for (field, column) in
         fields.iter_mut().zip(&mut columns).filter(|(field, _)| is_unsupported(field.data_type()))
@@ -53,16 +53,16 @@ pub(super) fn cells(rows: &RecordBatch) -> Result<Vec<Vec<String>>> {
 }
 
 fn texts(field: &Field, column: &dyn Array) -> Result<StringArray> {
-    let unwritable = |error| unwritable(field, &error);
-    let (formatter, nulls) = (formatter(column).map_err(unwritable)?, column.logical_nulls());
+    let unwritable_column_error = |error| unwritable_column_error(field, &error);
+    let (formatter, nulls) = (formatter(column).map_err(unwritable_column_error)?, column.logical_nulls());
     let cell = |row| {
         let is_valid = nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
         is_valid.then(|| formatter.value(row).try_to_string()).transpose()
     };
-    (0..column.len()).map(cell).collect::<Result<_, _>>().map_err(unwritable)
+    (0..column.len()).map(cell).collect::<Result<_, _>>().map_err(unwritable_column_error)
 }
 
-pub(super) fn unwritable(field: &Field, error: &ArrowError) -> DataFusionError {
+pub(super) fn unwritable_column_error(field: &Field, error: &ArrowError) -> DataFusionError {
     exec_datafusion_err!(
         "the column {} can't be written in this format: {error}; cast it to another type, or request the arrow format",
         field.name()

@@ -5,8 +5,8 @@ use std::{collections::HashMap, sync::Arc};
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
 
 use super::{
-    Piece, ReadOptions, TextFormat,
-    spelling::{ColumnInterpretation, ColumnObservations, FileContext},
+    FilePiece, ReadOptions, TextFormat,
+    spelling::{ColumnInterpretation, ColumnObservations, SpellingHints},
 };
 use crate::infer::Inference;
 
@@ -15,7 +15,7 @@ const JSON_COLUMNS_MAX: usize = 4096;
 
 /// The column names and types that have been inferred from the records observed so far.
 #[derive(Debug, Clone)]
-pub struct Columns {
+pub struct InferredColumns {
     pub(super) format: TextFormat,
     pub(super) options: Arc<ReadOptions>,
     names: Vec<String>,
@@ -28,7 +28,7 @@ pub struct Columns {
     delimiter: Option<u8>,
 }
 
-impl Columns {
+impl InferredColumns {
     /// Creates an empty set of columns.
     pub fn new(format: TextFormat, options: Arc<ReadOptions>) -> Self {
         let (names, name_indexes, objects, cells) = Default::default();
@@ -36,7 +36,7 @@ impl Columns {
     }
 
     /// Updates the inference with the given records of a piece. Malformed records are ignored.
-    pub fn observe(&mut self, piece: &Piece, records: impl Iterator<Item = usize>) {
+    pub fn observe(&mut self, piece: &FilePiece, records: impl Iterator<Item = usize>) {
         let Some(dialect) = &piece.dialect else {
             return records.for_each(|record| self.observe_object(piece.record(record).as_bytes()));
         };
@@ -93,14 +93,14 @@ impl Columns {
         self.cells.iter_mut().for_each(|(observed, _)| observed.keep_times_as_text());
     }
 
-    pub(super) fn context(&self) -> FileContext {
-        FileContext::from_columns(
+    pub(super) fn context(&self) -> SpellingHints {
+        SpellingHints::from_columns(
             self.delimiter.unwrap_or(b','),
             self.cells.iter().map(|(observed, _)| observed),
         )
     }
 
-    pub(super) fn interpretation(&self, name: &str, context: FileContext) -> ColumnInterpretation<'_> {
+    pub(super) fn interpretation(&self, name: &str, context: SpellingHints) -> ColumnInterpretation<'_> {
         match self.name_indexes.get(name).and_then(|index| self.cells.get(*index)) {
             Some((observed, _)) => observed.interpretation(context, &self.options),
             None => ColumnInterpretation {

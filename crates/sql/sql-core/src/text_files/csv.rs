@@ -9,7 +9,7 @@ use memchr::{memchr, memchr2, memchr3};
 
 /// The special characters of a CSV dialect, all of which are ASCII.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Syntax {
+pub(super) struct CsvSyntax {
     pub(super) delimiter: u8,
     pub(super) quote: Option<u8>,
     /// The escape character within quotes. Doubled quotes are accepted in any case.
@@ -29,7 +29,7 @@ pub(super) enum QuoteError {
     TextAfterQuote,
 }
 
-impl Syntax {
+impl CsvSyntax {
     pub(super) fn new(delimiter: u8) -> Self {
         Self { delimiter, quote: Some(b'"'), escape: None, skips_spaces: false }
     }

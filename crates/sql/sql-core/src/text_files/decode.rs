@@ -15,8 +15,8 @@ use datafusion::{
     error::Result,
 };
 
-use super::{Columns, Piece, TextFormat, sniff::Dialect};
-use crate::{ValueFault, ValueFaultKind, Warnings, cells::CsvColumnBuilder, excerpt, json::Reader};
+use super::{InferredColumns, FilePiece, TextFormat, sniff::CsvDialect};
+use crate::{ValueFault, ValueFaultKind, Warnings, cells::CsvColumnBuilder, excerpt, json::ObjectDecoder};
 
 /// The number of rows at the end of a piece that are checked for a spreadsheet's totals row.
 const FOOTER_ROWS: usize = 4;
@@ -24,7 +24,7 @@ const FOOTER_ROWS: usize = 4;
 /// Decodes the pieces of text files into the columns that a query reads.
 #[derive(Debug)]
 pub struct Decoder {
-    columns: Columns,
+    columns: InferredColumns,
     all: Fields,
     projected: Fields,
     /// Whether the columns are declared rather than inferred.
@@ -32,7 +32,7 @@ pub struct Decoder {
 }
 
 /// The decoded rows of a piece, with their faults. The `row` of a fault is the index of its record in the piece.
-pub struct Rows {
+pub struct DecodedRows {
     /// The columns that the query reads.
     pub batch: RecordBatch,
     /// The values that don't fit the types of their columns.
@@ -49,7 +49,7 @@ pub(super) enum SkipReason {
     Malformed(String),
 }
 
-impl Dialect {
+impl CsvDialect {
     /// Splits a record into `cells`, or returns why it produces no row. The record may have extra cells if they are empty, and may lack
     /// trailing cells of unnamed columns.
     pub(super) fn split_record<'a>(
@@ -83,13 +83,13 @@ impl Dialect {
 }
 
 impl Decoder {
-    /// Creates a decoder for `projected`, which is a subset of [`Columns::fields`].
-    pub fn new(columns: Columns, projected: Fields) -> Self {
+    /// Creates a decoder for `projected`, which is a subset of [`InferredColumns::fields`].
+    pub fn new(columns: InferredColumns, projected: Fields) -> Self {
         Self { all: columns.fields(), columns, projected, is_declared: false }
     }
 
     /// Creates a decoder for JSON with declared columns.
-    pub fn declared(columns: Columns, all: Fields, projected: Fields) -> Self {
+    pub fn declared(columns: InferredColumns, all: Fields, projected: Fields) -> Self {
         Self { columns, all, projected, is_declared: true }
     }
 
@@ -111,21 +111,21 @@ impl Decoder {
     ///
     /// # Errors
     /// If a record is malformed and `ignore_errors` is not set.
-    pub fn decode(&self, piece: &Piece, warnings: &Warnings) -> Result<Rows> {
+    pub fn decode(&self, piece: &FilePiece, warnings: &Warnings) -> Result<DecodedRows> {
         let (batch, mut faults) = match &piece.dialect {
             Some(dialect) => self.decode_csv(piece, dialect, warnings)?,
             None => self.decode_json(piece, warnings)?,
         };
         faults.sort_by_key(|fault| fault.row);
         let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
-        Ok(Rows { batch, misfits, new_fields })
+        Ok(DecodedRows { batch, misfits, new_fields })
     }
 
-    fn decode_json(&self, piece: &Piece, warnings: &Warnings) -> Result<(RecordBatch, Vec<ValueFault>)> {
+    fn decode_json(&self, piece: &FilePiece, warnings: &Warnings) -> Result<(RecordBatch, Vec<ValueFault>)> {
         debug_assert_eq!(self.columns.format, TextFormat::Json);
         let inference = (!self.is_declared).then_some(&self.columns.objects);
         let records = (0..piece.record_count()).map(|record| Some(piece.record(record).as_bytes()));
-        let decoded = Reader { all: &self.all, wanted: &self.projected, inference }.decode(records)?;
+        let decoded = ObjectDecoder { all: &self.all, wanted: &self.projected, inference }.decode(records)?;
         let mut batch = self.batch(decoded.columns, piece.record_count())?;
         if !decoded.errors.is_empty() {
             let mut is_kept = vec![true; piece.record_count()];
@@ -140,8 +140,8 @@ impl Decoder {
 
     fn decode_csv(
         &self,
-        piece: &Piece,
-        dialect: &Dialect,
+        piece: &FilePiece,
+        dialect: &CsvDialect,
         warnings: &Warnings,
     ) -> Result<(RecordBatch, Vec<ValueFault>)> {
         let (context, options) = (self.columns.context(), &self.columns.options);
@@ -230,7 +230,7 @@ impl Decoder {
 
     fn report_malformed(
         &self,
-        piece: &Piece,
+        piece: &FilePiece,
         record: usize,
         reason: &str,
         warnings: &Warnings,

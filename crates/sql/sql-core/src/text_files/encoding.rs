@@ -9,7 +9,7 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, W
 const SNIFF_BYTES: usize = 64;
 
 /// If a file's first bytes show an unsupported format, returns a description of it with the remedy, for an error message.
-pub fn foreign_format(start: &[u8]) -> Option<&'static str> {
+pub fn describe_unsupported_format(start: &[u8]) -> Option<&'static str> {
     Some(match start {
         [b'P', b'K', 3, 4, ..] => {
             "a spreadsheet (.xlsx, .ods) or another ZIP archive; save the sheet as CSV, or unpack the archive"
@@ -51,7 +51,7 @@ pub(super) fn detect_utf16(start: &[u8]) -> Option<&'static Encoding> {
 /// Why a file cannot be decoded as text.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EncodingError {
-    /// The file has the signature of another format. The description comes from [`foreign_format`].
+    /// The file has the signature of another format. The description comes from [`describe_unsupported_format`].
     #[error("the file is {description}")]
     NotText { description: &'static str },
     #[error("the bytes here are not {encoding}; state the encoding, such as encoding => 'windows-1252'")]
@@ -90,7 +90,7 @@ impl Transcoder {
             if self.pending.len() < SNIFF_BYTES && !is_last {
                 return Ok(());
             }
-            if let Some(description) = foreign_format(&self.pending).filter(|_| self.specified.is_none()) {
+            if let Some(description) = describe_unsupported_format(&self.pending).filter(|_| self.specified.is_none()) {
                 return Err(EncodingError::NotText { description });
             }
             let bom = Encoding::for_bom(&self.pending);

@@ -8,10 +8,10 @@ use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    csv::Syntax,
+    csv::CsvSyntax,
     encoding::detect_utf16,
     sniff::{DELIMITERS, sniff_delimiter},
-    spelling::{ColumnObservations, FileContext, Spelling, is_typed},
+    spelling::{ColumnObservations, SpellingHints, LocaleSpelling, is_typed},
 };
 
 /// The number of lines that are passed to `csv-nose` to choose between delimiters.
@@ -20,7 +20,7 @@ const SNIFF_LINES: usize = 100;
 /// The CSV dialect of a topic's records: their delimiter, decimal separator, encoding and header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LineDialect {
+pub struct TopicCsvDialect {
     delimiter: u8,
     has_decimal_commas: bool,
     /// Whether some column has only numbers that are valid with either decimal separator.
@@ -31,7 +31,7 @@ pub struct LineDialect {
     header: Option<Vec<String>>,
 }
 
-impl Default for LineDialect {
+impl Default for TopicCsvDialect {
     fn default() -> Self {
         Self {
             delimiter: b',',
@@ -43,7 +43,7 @@ impl Default for LineDialect {
     }
 }
 
-impl LineDialect {
+impl TopicCsvDialect {
     /// Detects the dialect from a sample of record values. `width` is the number of declared columns, if any.
     pub fn sniff(values: &[&[u8]], width: Option<usize>) -> Self {
         let is_not_utf16 = |value: &&&[u8]| detect_utf16(value).is_none();
@@ -88,8 +88,8 @@ impl LineDialect {
             let filled = columns.iter_mut().zip(row).filter(|(_, cell)| !cell.is_empty());
             filled.for_each(|(column, cell)| column.observe(cell));
         }
-        let context = FileContext::from_columns(delimiter, columns.iter());
-        dialect.has_decimal_commas = context.decimal == Some(Spelling::Comma);
+        let context = SpellingHints::from_columns(delimiter, columns.iter());
+        dialect.has_decimal_commas = context.decimal == Some(LocaleSpelling::Comma);
         dialect.has_doubtful_numbers = columns.iter().any(|column| column.has_doubtful_numbers(context));
         dialect
     }
@@ -156,12 +156,12 @@ impl LineDialect {
 
     /// Converts a number with a decimal comma to standard notation, if the dialect has decimal commas. Other cells are unchanged.
     pub fn normalize<'a>(&self, cell: &'a str) -> Cow<'a, str> {
-        self.has_decimal_commas.then(|| Spelling::Comma.normalize(cell)).flatten().unwrap_or(cell.into())
+        self.has_decimal_commas.then(|| LocaleSpelling::Comma.normalize(cell)).flatten().unwrap_or(cell.into())
     }
 }
 
 fn cells(text: &str, delimiter: u8) -> Option<Vec<Cow<'_, str>>> {
-    let (syntax, mut cells) = (Syntax::new(delimiter), Vec::new());
+    let (syntax, mut cells) = (CsvSyntax::new(delimiter), Vec::new());
     let (end, next) = syntax.record_end(text.as_bytes(), true)?;
     (text[next..].trim_ascii().is_empty() && syntax.split(&text[..end], &mut cells).is_ok()).then_some(cells)
 }

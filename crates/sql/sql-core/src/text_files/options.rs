@@ -3,7 +3,7 @@
 use datafusion::{common::plan_err, error::Result};
 use encoding_rs::Encoding;
 
-use super::spelling::Spelling;
+use super::spelling::LocaleSpelling;
 
 const OPTION_NAMES: &str = "delimiter, quote, escape, header, skip, decimal, dates, encoding, nullstr, empty_rows, all_varchar, ignore_errors and sample_size";
 
@@ -36,8 +36,8 @@ pub struct ReadOptions {
     pub(super) escape: Option<Option<u8>>,
     pub(super) header: Option<bool>,
     pub(super) skip: Option<usize>,
-    pub(super) decimal: Option<Spelling>,
-    pub(super) dates: Option<Spelling>,
+    pub(super) decimal: Option<LocaleSpelling>,
+    pub(super) dates: Option<LocaleSpelling>,
     pub(super) encoding: Option<&'static Encoding>,
     pub(super) null: Option<String>,
     pub(super) keeps_empty_rows: Option<bool>,
@@ -76,11 +76,11 @@ impl ReadOptions {
                 Err(_) => return invalid("a number of lines"),
             },
             "decimal" | "decimal_separator" => {
-                self.decimal = Some(if either(".", ",")? { Spelling::Comma } else { Spelling::Point });
+                self.decimal = Some(if either(".", ",")? { LocaleSpelling::Comma } else { LocaleSpelling::Point });
             }
             "dates" => {
                 self.dates =
-                    Some(if either("dmy", "mdy")? { Spelling::MonthFirst } else { Spelling::DayFirst });
+                    Some(if either("dmy", "mdy")? { LocaleSpelling::MonthFirst } else { LocaleSpelling::DayFirst });
             }
             "encoding" => {
                 match Encoding::for_label_no_replacement(value.replace("latin-", "latin").as_bytes()) {

@@ -9,8 +9,8 @@ use csv_nose::Sniffer;
 
 use super::{
     ReadOptions,
-    csv::{QuoteError, Syntax},
-    spelling::{Spelling, is_typed},
+    csv::{QuoteError, CsvSyntax},
+    spelling::{LocaleSpelling, is_typed},
 };
 use crate::{Warnings, excerpt};
 
@@ -20,8 +20,8 @@ const TITLE_ROWS_MAX: usize = 30;
 
 /// The detected CSV dialect and column names of one file.
 #[derive(Debug)]
-pub(super) struct Dialect {
-    pub(super) syntax: Syntax,
+pub(super) struct CsvDialect {
+    pub(super) syntax: CsvSyntax,
     /// The unique column names, each with a flag that is true if the name was generated for an empty header cell.
     pub(super) names: Vec<(String, bool)>,
     /// The header line, if no data row can look like it. It is used to skip the repeated headers of concatenated files.
@@ -40,8 +40,8 @@ struct SampleRow<'a> {
 }
 
 /// The first rows of a file, as parsed with one candidate syntax.
-struct Candidate<'a> {
-    syntax: Syntax,
+struct SyntaxCandidate<'a> {
+    syntax: CsvSyntax,
     rows: Vec<SampleRow<'a>>,
     /// The number of title rows above the header.
     title_rows: usize,
@@ -56,7 +56,7 @@ pub(super) enum SniffError {
     Quote(QuoteError),
 }
 
-impl Dialect {
+impl CsvDialect {
     /// Returns the dialect and the byte offset of the first record. An error comes with its byte offset.
     pub(super) fn sniff(
         file: &str,
@@ -67,7 +67,7 @@ impl Dialect {
     ) -> Result<(Self, usize), (usize, SniffError)> {
         let (start, declared) = skip_preamble(text, options.skip.unwrap_or(0));
         let warn = |description: &str| warnings.count(description, 1, || file.to_owned());
-        let read = |delimiter| Candidate::best(&text[start..], is_eof, delimiter, options);
+        let read = |delimiter| SyntaxCandidate::best(&text[start..], is_eof, delimiter, options);
         let candidate = match options.delimiter.or(declared) {
             Some(delimiter) => read(delimiter),
             None => {
@@ -92,7 +92,7 @@ impl Dialect {
         });
         let has_header = options.header.unwrap_or_else(|| {
             let is_data = is_data(first, below);
-            let has_labels = has_years(first) || has_numbers_as_names(first, below);
+            let has_labels = has_ascending_years(first) || has_numbers_as_names(first, below);
             if is_data && has_labels {
                 warn("files whose first row has years or counts from 0, and is read as the header (otherwise state header => false)");
             } else if is_data {
@@ -102,7 +102,7 @@ impl Dialect {
         });
         // In plain CSV, a row of empty cells is a row of NULLs that a program wrote. Spreadsheet exports have another syntax, title rows or
         // CRLF line endings.
-        let is_plain = candidate.syntax == Syntax::new(b',')
+        let is_plain = candidate.syntax == CsvSyntax::new(b',')
             && start + first.start == 0
             && !text[..first.next].ends_with("\r\n");
         let dialect = Self {
@@ -117,7 +117,7 @@ impl Dialect {
 
 /// Skips the first `lines` lines, and Excel's `sep=;` line. Returns the offset of the remaining text, and the delimiter from that line.
 fn skip_preamble(text: &str, lines: usize) -> (usize, Option<u8>) {
-    let (plain, bytes) = (Syntax { quote: None, ..Syntax::new(b',') }, text.as_bytes());
+    let (plain, bytes) = (CsvSyntax { quote: None, ..CsvSyntax::new(b',') }, text.as_bytes());
     let (mut start, mut declared) = (0, None);
     for line in 0.. {
         let Some((end, next)) = plain.record_end(&bytes[start..], true) else { break };
@@ -133,11 +133,11 @@ fn skip_preamble(text: &str, lines: usize) -> (usize, Option<u8>) {
 
 /// Returns the candidate whose delimiter fits the rows best, or the one with `default_delimiter` if none splits them.
 fn choose_delimiter<'a>(
-    mut candidates: Vec<Candidate<'a>>,
+    mut candidates: Vec<SyntaxCandidate<'a>>,
     default_delimiter: u8,
     warn: &dyn Fn(&str),
-) -> Candidate<'a> {
-    let rank = |candidate: &Candidate<'_>| {
+) -> SyntaxCandidate<'a> {
+    let rank = |candidate: &SyntaxCandidate<'_>| {
         let is_only_in_header = candidate.syntax.delimiter != default_delimiter
             && candidate.mismatched_rows() > 0
             && candidate.rows.iter().skip(1).all(|row| row.error.is_none() && row.cells.len() == 1);
@@ -146,7 +146,7 @@ fn choose_delimiter<'a>(
     };
     let best = candidates.iter().map(rank).max().flatten();
     if best.is_none() {
-        let is_split = |candidate: &Candidate<'_>| {
+        let is_split = |candidate: &SyntaxCandidate<'_>| {
             let below = candidate.rows.get(1..).unwrap_or_default();
             below.len() > 1 && below.iter().all(|row| row.cells.len() == below[0].cells.len().max(2))
         };
@@ -177,26 +177,26 @@ pub(super) fn sniff_delimiter(lines: &[&str]) -> Option<u8> {
     Sniffer::new().sniff_bytes(lines.join("\n").as_bytes()).ok().map(|found| found.dialect.delimiter)
 }
 
-impl<'a> Candidate<'a> {
+impl<'a> SyntaxCandidate<'a> {
     /// Parses the sample with this delimiter, and with the quote, escape and space handling that fit it best.
     fn best(text: &'a str, is_eof: bool, delimiter: u8, options: &ReadOptions) -> Self {
         let read = |syntax| Self::read(text, is_eof, syntax, options);
         let quote = options.quote.unwrap_or(Some(b'"'));
         let mut candidate =
-            read(Syntax { quote, escape: options.escape.flatten(), ..Syntax::new(delimiter) });
+            read(CsvSyntax { quote, escape: options.escape.flatten(), ..CsvSyntax::new(delimiter) });
         let has_all = |candidate: &Self, from: usize, predicate: fn(&str) -> bool| {
             candidate.width() > 1
                 && candidate.rows[candidate.title_rows].cells[from..].iter().all(|cell| predicate(cell))
         };
         if delimiter != b' ' && has_all(&candidate, 1, |cell| cell.starts_with(' ')) {
-            candidate = read(Syntax { skips_spaces: true, ..candidate.syntax });
+            candidate = read(CsvSyntax { skips_spaces: true, ..candidate.syntax });
         }
         let is_in_apostrophes = |cell: &str| cell.len() > 1 && cell.starts_with('\'') && cell.ends_with('\'');
         if options.quote.is_none() && has_all(&candidate, 0, is_in_apostrophes) {
-            candidate = read(Syntax { quote: Some(b'\''), ..candidate.syntax });
+            candidate = read(CsvSyntax { quote: Some(b'\''), ..candidate.syntax });
         }
         if options.escape.is_none() && candidate.mismatched_rows() > 0 && text.contains("\\\"") {
-            let escaped = read(Syntax { escape: Some(b'\\'), ..candidate.syntax });
+            let escaped = read(CsvSyntax { escape: Some(b'\\'), ..candidate.syntax });
             if escaped.mismatched_rows() == 0 {
                 return escaped;
             }
@@ -204,7 +204,7 @@ impl<'a> Candidate<'a> {
         candidate
     }
 
-    fn read(text: &'a str, is_eof: bool, syntax: Syntax, options: &ReadOptions) -> Self {
+    fn read(text: &'a str, is_eof: bool, syntax: CsvSyntax, options: &ReadOptions) -> Self {
         let (mut rows, mut start, mut follows_blank) = (Vec::new(), 0, false);
         while rows.len() < SAMPLE_ROWS
             && let Some((end, next)) = syntax.record_end(&text.as_bytes()[start..], is_eof)
@@ -219,11 +219,11 @@ impl<'a> Candidate<'a> {
             (start, follows_blank) = (start + next, is_blank);
         }
         // Detect plain CSV as `COPY` writes it. In such a file, a row of NULLs does not separate a title from the header.
-        let is_plain = syntax == Syntax::new(b',')
+        let is_plain = syntax == CsvSyntax::new(b',')
             && rows.first().is_some_and(|first| {
                 first.start == 0
                     && !text[..first.next].ends_with("\r\n")
-                    && first.filled().count() == first.cells.len()
+                    && first.non_empty_cells().count() == first.cells.len()
                     && rows.iter().all(|row| row.cells.len() == first.cells.len())
             })
             && !text[..start].contains("\n\n");
@@ -250,13 +250,13 @@ impl<'a> Candidate<'a> {
 }
 
 impl SampleRow<'_> {
-    fn filled(&self) -> impl Iterator<Item = (usize, &str)> {
+    fn non_empty_cells(&self) -> impl Iterator<Item = (usize, &str)> {
         self.cells.iter().map(|cell| cell.trim_ascii()).enumerate().filter(|(_, cell)| !cell.is_empty())
     }
 
     /// Returns the number of cells, not counting the empty ones at the end.
     fn used_width(&self) -> usize {
-        self.filled().last().map_or(0, |(at, _)| at + 1)
+        self.non_empty_cells().last().map_or(0, |(at, _)| at + 1)
     }
 }
 
@@ -281,7 +281,7 @@ fn count_title_rows(rows: &[SampleRow<'_>], delimiter: u8) -> usize {
     }
     let (above, header) = (&rows[..first], &rows[first]);
     let has_data_above = above.windows(2).any(|pair| {
-        pair[0].filled().count() > 1
+        pair[0].non_empty_cells().count() > 1
             && pair[0].used_width() == pair[1].used_width()
             && is_header(&pair[0], &pair[1..])
     });
@@ -292,19 +292,19 @@ fn count_title_rows(rows: &[SampleRow<'_>], delimiter: u8) -> usize {
     // title.
     let is_apart = header.follows_blank || delimiter == b',' && reach > 2 && rows.len() > first + 2;
     let is_title = |row: &SampleRow<'_>| {
-        row.filled().count() == 1 && row.used_width() < reach && (is_apart || row.cells.len() == width)
+        row.non_empty_cells().count() == 1 && row.used_width() < reach && (is_apart || row.cells.len() == width)
     };
     if above.iter().all(is_title) && has_only_names(header) && first + 1 < rows.len() { first } else { 0 }
 }
 
 fn has_only_names(row: &SampleRow<'_>) -> bool {
-    has_years(row) || !row.filled().any(|(_, cell)| is_typed(cell))
+    has_ascending_years(row) || !row.non_empty_cells().any(|(_, cell)| is_typed(cell))
 }
 
 /// Returns whether the row looks like the header of a table with one column for each year, in ascending order.
-fn has_years(row: &SampleRow<'_>) -> bool {
+fn has_ascending_years(row: &SampleRow<'_>) -> bool {
     let years: Vec<_> =
-        row.filled().filter(|(_, cell)| is_typed(cell)).map(|(_, cell)| cell.parse().unwrap_or(0)).collect();
+        row.non_empty_cells().filter(|(_, cell)| is_typed(cell)).map(|(_, cell)| cell.parse().unwrap_or(0)).collect();
     years.len() > 1
         && years.iter().all(|year| (1900..2100).contains(year))
         && years.is_sorted_by(|a, b| a < b)
@@ -318,8 +318,8 @@ fn has_numbers_as_names(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
         is_year(cell) && !below.iter().filter_map(|row| row.cells.get(column)).any(|cell| is_year(cell))
     };
     let counts =
-        row.cells.len() > 2 && row.filled().enumerate().all(|(at, (_, cell))| cell == at.to_string());
-    !below.is_empty() && (counts || row.filled().filter(|(_, cell)| is_typed(cell)).all(names_a_year))
+        row.cells.len() > 2 && row.non_empty_cells().enumerate().all(|(at, (_, cell))| cell == at.to_string());
+    !below.is_empty() && (counts || row.non_empty_cells().filter(|(_, cell)| is_typed(cell)).all(names_a_year))
 }
 
 /// Returns whether most values in a column of the rows below are numbers, timestamps or booleans.
@@ -331,13 +331,13 @@ fn is_typed_below(column: usize, below: &[SampleRow<'_>]) -> bool {
 
 /// Returns whether the row is clearly a header: it has only names, and at least one of them is above a column of typed values.
 fn is_header(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
-    has_only_names(row) && row.filled().any(|(column, _)| is_typed_below(column, below))
+    has_only_names(row) && row.non_empty_cells().any(|(column, _)| is_typed_below(column, below))
 }
 
 /// Returns whether the row looks like data: it has typed values in the same columns as the rows below it.
 fn is_data(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
     let is_number = |cell: &str| {
-        [Spelling::Point, Spelling::Comma].iter().any(|spelling| spelling.normalize(cell).is_some())
+        [LocaleSpelling::Point, LocaleSpelling::Comma].iter().any(|spelling| spelling.normalize(cell).is_some())
     };
     let has_only_numbers = |column: usize| {
         below.iter().filter_map(|row| row.cells.get(column)).all(|cell| cell.is_empty() || is_number(cell))
@@ -346,8 +346,8 @@ fn is_data(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
     let is_alike = |(column, cell): (usize, &str)| {
         !is_typed_below(column, below) || is_typed(cell) && (is_number(cell) || !has_only_numbers(column))
     };
-    row.filled().any(|(column, cell)| is_typed(cell) && (below.is_empty() || is_typed_below(column, below)))
-        && row.filled().all(is_alike)
+    row.non_empty_cells().any(|(column, cell)| is_typed(cell) && (below.is_empty() || is_typed_below(column, below)))
+        && row.non_empty_cells().all(is_alike)
 }
 
 fn column_names(cells: &[Cow<'_, str>], has_header: bool) -> Vec<(String, bool)> {

@@ -11,17 +11,17 @@ use super::ReadOptions;
 use crate::{
     excerpt,
     infer::Inference,
-    number::{Number, not_finite},
-    time::{Time, date},
+    number::{Number, parse_non_finite},
+    time::{ParsedTime, parse_date},
 };
 
 /// The spaces and apostrophes that separate thousands with either decimal separator.
 const THOUSANDS_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 const MONTH_NAME_FORMATS: [&str; 4] = ["%d %B %Y", "%d-%B-%Y", "%B %d, %Y", "%B %d %Y"];
-const SPELLINGS: [Spelling; 4] = [Spelling::Point, Spelling::Comma, Spelling::DayFirst, Spelling::MonthFirst];
+const SPELLINGS: [LocaleSpelling; 4] = [LocaleSpelling::Point, LocaleSpelling::Comma, LocaleSpelling::DayFirst, LocaleSpelling::MonthFirst];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Spelling {
+pub(super) enum LocaleSpelling {
     /// Numbers with a decimal point: `1,234.5`.
     Point,
     /// Numbers with a decimal comma: `1.234,5`.
@@ -34,7 +34,7 @@ pub(super) enum Spelling {
     EitherOrder,
 }
 
-impl Spelling {
+impl LocaleSpelling {
     /// Converts a cell to standard notation, such as `1234.5` or `2026-12-31`. Returns `None` if the cell does not match this spelling.
     pub(super) fn normalize(self, cell: &str) -> Option<Cow<'_, str>> {
         match self {
@@ -43,13 +43,13 @@ impl Spelling {
             Self::DayFirst | Self::MonthFirst => normalize_time(cell.trim_ascii(), self).map(Cow::Owned),
             Self::EitherOrder => Self::DayFirst
                 .normalize(cell)
-                .filter(|date| Self::MonthFirst.normalize(cell).as_ref() == Some(date)),
+                .filter(|parse_date| Self::MonthFirst.normalize(cell).as_ref() == Some(parse_date)),
         }
     }
 }
 
 fn normalize_number(text: &str, point: char, thousands: char) -> Option<Cow<'_, str>> {
-    if !text.contains([',', thousands]) && (Number::parse(text).is_some() || not_finite(text).is_some()) {
+    if !text.contains([',', thousands]) && (Number::parse(text).is_some() || parse_non_finite(text).is_some()) {
         return Some(text.into());
     }
     let unsigned = text.strip_prefix(['-', '−']).unwrap_or(text);
@@ -79,7 +79,7 @@ fn digits(part: &str, length_max: usize) -> Option<u32> {
 }
 
 /// Parses the numeric date at the start of a text. Returns it in ISO format, with the rest of the text.
-fn parse_numeric_date(text: &str, order: Spelling) -> Option<(String, &str)> {
+fn parse_numeric_date(text: &str, order: LocaleSpelling) -> Option<(String, &str)> {
     let (day, clock) = text.split_once(' ').unwrap_or((text, ""));
     let character = day
         .chars()
@@ -87,7 +87,7 @@ fn parse_numeric_date(text: &str, order: Spelling) -> Option<(String, &str)> {
         .filter(|character| "./-".contains(*character))?;
     let (year, month, day) = match day.split(character).collect::<Vec<_>>()[..] {
         [year, month, day] if year.len() == 4 && character != '.' => (year, month, day),
-        [day, month, year] if year.len() == 4 && order == Spelling::DayFirst => (year, month, day),
+        [day, month, year] if year.len() == 4 && order == LocaleSpelling::DayFirst => (year, month, day),
         [month, day, year] if year.len() == 4 && character != '.' => (year, month, day),
         _ => return None,
     };
@@ -103,7 +103,7 @@ fn parse_named_month_date(text: &str) -> Option<(String, &str)> {
 }
 
 /// Returns whether a cell is a number, possibly with a unit or currency symbol, or a date with a two-digit year.
-fn is_nearly_typed(cell: &str) -> bool {
+fn resembles_number_or_date(cell: &str) -> bool {
     let is_symbol = |character: char| "$€£¥₹%".contains(character) || character.is_whitespace();
     let amount = match cell.rsplit_once(' ') {
         Some((amount, unit)) if unit.len() <= 3 && unit.chars().all(char::is_alphabetic) => amount,
@@ -118,10 +118,10 @@ fn is_nearly_typed(cell: &str) -> bool {
         || ['/', '.', '-'].into_iter().any(is_short_date)
 }
 
-fn normalize_time(text: &str, order: Spelling) -> Option<String> {
+fn normalize_time(text: &str, order: LocaleSpelling) -> Option<String> {
     let (day, clock) = parse_numeric_date(text, order).or_else(|| parse_named_month_date(text))?;
     if clock.is_empty() {
-        return date(&day).map(|_| day);
+        return parse_date(&day).map(|_| day);
     }
     let (clock, half) = clock.split_once(' ').unwrap_or((clock, ""));
     let (hour, rest) = clock.split_once(':')?;
@@ -132,14 +132,14 @@ fn normalize_time(text: &str, order: Spelling) -> Option<String> {
         _ => return None,
     };
     let time = format!("{day} {hour:02}:{rest}{}", if rest.len() == 2 { ":00" } else { "" });
-    Time::rfc3339(&time).map(|_| time)
+    ParsedTime::parse_rfc3339(&time).map(|_| time)
 }
 
 /// Returns whether a cell is a number, a timestamp or a boolean in any spelling.
 pub(super) fn is_typed(cell: &str) -> bool {
     ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(cell.trim_ascii()))
         || cell.bytes().any(|byte| byte.is_ascii_digit())
-            && (Time::rfc3339(cell.trim_ascii()).is_some()
+            && (ParsedTime::parse_rfc3339(cell.trim_ascii()).is_some()
                 || SPELLINGS.iter().any(|spelling| spelling.normalize(cell).is_some()))
 }
 
@@ -170,27 +170,27 @@ struct SpellingObservations {
 pub(super) struct ColumnInterpretation<'a> {
     /// The inference that gives the column's type, or `None` to read the column as text.
     pub(super) inference: Option<&'a Inference>,
-    pub(super) spelling: Option<Spelling>,
+    pub(super) spelling: Option<LocaleSpelling>,
     /// A warning about this decision, worded to follow the column's name.
     pub(super) warning: Option<String>,
 }
 
 /// The evidence from the rest of the file that helps to choose a column's spelling.
 #[derive(Clone, Copy)]
-pub(super) struct FileContext {
+pub(super) struct SpellingHints {
     pub(super) delimiter: u8,
     /// The decimal separator, if some columns prove it and none contradicts it.
-    pub(super) decimal: Option<Spelling>,
+    pub(super) decimal: Option<LocaleSpelling>,
 }
 
-impl FileContext {
+impl SpellingHints {
     pub(super) fn from_columns<'a>(
         delimiter: u8,
         columns: impl Iterator<Item = &'a ColumnObservations>,
     ) -> Self {
         let mut proven = columns.filter_map(|column| match &column.by_spelling {
-            [Some(point), None, ..] if point.has_fractions => Some(Spelling::Point),
-            [None, Some(comma), ..] if comma.has_fractions => Some(Spelling::Comma),
+            [Some(point), None, ..] if point.has_fractions => Some(LocaleSpelling::Point),
+            [None, Some(comma), ..] if comma.has_fractions => Some(LocaleSpelling::Comma),
             _ => None,
         });
         Self { delimiter, decimal: proven.next().filter(|first| proven.all(|other| other == *first)) }
@@ -219,7 +219,7 @@ impl ColumnObservations {
     pub(super) fn observe(&mut self, cell: &str) {
         self.plain.observe_cell(cell);
         self.has_values = true;
-        self.has_words = self.has_words || !is_nearly_typed(cell);
+        self.has_words = self.has_words || !resembles_number_or_date(cell);
         let mut values = SPELLINGS.map(|_| None);
         for ((spelling, slot), value) in SPELLINGS.into_iter().zip(&mut self.by_spelling).zip(&mut values) {
             *value = slot.as_ref().and_then(|_| spelling.normalize(cell));
@@ -242,7 +242,7 @@ impl ColumnObservations {
         }
     }
 
-    pub(super) fn has_doubtful_numbers(&self, context: FileContext) -> bool {
+    pub(super) fn has_doubtful_numbers(&self, context: SpellingHints) -> bool {
         self.by_spelling[1].is_some()
             && self.interpretation(context, &ReadOptions::default()).warning.is_some()
     }
@@ -254,12 +254,12 @@ impl ColumnObservations {
 
     pub(super) fn interpretation(
         &self,
-        context: FileContext,
+        context: SpellingHints,
         options: &ReadOptions,
     ) -> ColumnInterpretation<'_> {
         let plain = ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() };
         let example = self.ambiguous_example.as_deref().unwrap_or_default();
-        let spelled = |spelling: Spelling| match &self.by_spelling[spelling as usize] {
+        let spelled = |spelling: LocaleSpelling| match &self.by_spelling[spelling as usize] {
             Some(observed) if !observed.changes_cells => {
                 ColumnInterpretation { inference: Some(&self.plain), ..ColumnInterpretation::default() }
             }
@@ -274,7 +274,7 @@ impl ColumnObservations {
                 ColumnInterpretation { warning: Some(warning.to_owned()), ..ColumnInterpretation::default() }
             }
         };
-        let guessed = |spelling: Spelling| {
+        let guessed = |spelling: LocaleSpelling| {
             let value = spelling.normalize(example).unwrap_or_default();
             let warning = format!(
                 "is read with {example} as {value}; state decimal => '.' or ',', or all_varchar => true"
@@ -298,16 +298,16 @@ impl ColumnObservations {
             ([Some(point), None, ..], ..) if self.has_commas && !point.has_fractions => {
                 text("numbers", "decimal => '.' if its commas separate thousands")
             }
-            ([Some(_), None, ..], ..) => spelled(Spelling::Point),
+            ([Some(_), None, ..], ..) => spelled(LocaleSpelling::Point),
             ([None, Some(comma), ..], ..) => match (comma.has_fractions, has_commas_between) {
-                (true, false) => spelled(Spelling::Comma),
+                (true, false) => spelled(LocaleSpelling::Comma),
                 (false, true) => text("numbers", "decimal => ',' if they are numbers"),
-                _ => guessed(Spelling::Comma),
+                _ => guessed(LocaleSpelling::Comma),
             },
             ([Some(point), Some(_), ..], ..) => match context.decimal {
                 _ if self.ambiguous_example.is_none() || !point.changes_cells && has_commas_between => plain,
                 None if !point.changes_cells && context.delimiter != b';' => plain,
-                Some(Spelling::Comma) if self.has_commas && !self.has_points => spelled(Spelling::Comma),
+                Some(LocaleSpelling::Comma) if self.has_commas && !self.has_points => spelled(LocaleSpelling::Comma),
                 Some(decimal) if self.has_commas || self.has_points => guessed(decimal),
                 _ => text("numbers", "decimal => '.' or decimal => ','"),
             },
@@ -315,14 +315,14 @@ impl ColumnObservations {
                 text("dates", "dates => 'dmy' or dates => 'mdy'")
             }
             ([_, _, Some(_), Some(_)], ..) => {
-                let reading = spelled(Spelling::DayFirst);
+                let reading = spelled(LocaleSpelling::DayFirst);
                 ColumnInterpretation {
-                    spelling: reading.spelling.and(Some(Spelling::EitherOrder)),
+                    spelling: reading.spelling.and(Some(LocaleSpelling::EitherOrder)),
                     ..reading
                 }
             }
-            ([_, _, Some(_), _], ..) => spelled(Spelling::DayFirst),
-            ([.., Some(_)], ..) => spelled(Spelling::MonthFirst),
+            ([_, _, Some(_), _], ..) => spelled(LocaleSpelling::DayFirst),
+            ([.., Some(_)], ..) => spelled(LocaleSpelling::MonthFirst),
             _ if !self.has_words
                 && self.plain.data_type().is_string()
                 && self.plain.text_fallback_warnings("").is_empty() =>

@@ -15,7 +15,7 @@ use super::{
     ReadOptions, TextFormat,
     encoding::Transcoder,
     objects::{JsonScanState, ScanStep},
-    sniff::Dialect,
+    sniff::CsvDialect,
 };
 use crate::Warnings;
 
@@ -26,16 +26,16 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// A run of consecutive, complete records of a file, which can be decoded independently.
 #[derive(Debug)]
-pub struct Piece {
+pub struct FilePiece {
     file: Arc<str>,
     /// The file's CSV dialect, or `None` for JSON.
-    pub(super) dialect: Option<Arc<Dialect>>,
+    pub(super) dialect: Option<Arc<CsvDialect>>,
     text: String,
     first_line: usize,
     records: Vec<Range<usize>>,
 }
 
-impl Piece {
+impl FilePiece {
     /// Returns the number of records in the piece.
     pub fn record_count(&self) -> usize {
         self.records.len()
@@ -51,7 +51,7 @@ impl Piece {
         format!(
             "{} line {}",
             self.file,
-            self.first_line + line_ends(&self.text[..self.records[record].start])
+            self.first_line + count_line_ends(&self.text[..self.records[record].start])
         )
     }
 
@@ -65,7 +65,7 @@ impl Piece {
 }
 
 enum RecordScanner {
-    Csv(Arc<Dialect>),
+    Csv(Arc<CsvDialect>),
     Json(JsonScanState),
 }
 
@@ -125,7 +125,7 @@ impl Splitter {
     ///
     /// # Errors
     /// If the end of a record can't be found.
-    pub fn next_piece(&mut self) -> Result<Option<Piece>> {
+    pub fn next_piece(&mut self) -> Result<Option<FilePiece>> {
         if self.text.len() - self.start < self.search_threshold_bytes && !self.is_eof {
             return Ok(None);
         }
@@ -176,7 +176,7 @@ impl Splitter {
             Some(RecordScanner::Csv(dialect)) => Some(Arc::clone(dialect)),
             _ => None,
         };
-        let piece = Piece { file: Arc::clone(&self.file), dialect, text, first_line, records };
+        let piece = FilePiece { file: Arc::clone(&self.file), dialect, text, first_line, records };
         Ok((is_first || !piece.records.is_empty()).then_some(piece))
     }
 
@@ -191,7 +191,7 @@ impl Splitter {
             return Ok(true);
         }
         let is_all = self.text.len() < PIECE_BYTES;
-        let (dialect, bytes) = Dialect::sniff(&self.file, start, is_all, &self.options, &self.warnings)
+        let (dialect, bytes) = CsvDialect::sniff(&self.file, start, is_all, &self.options, &self.warnings)
             .map_err(|(at, reason)| self.error(at, &reason))?;
         self.records = Some(RecordScanner::Csv(Arc::new(dialect)));
         self.advance(bytes);
@@ -199,7 +199,7 @@ impl Splitter {
     }
 
     fn advance(&mut self, bytes: usize) {
-        self.line += line_ends(&self.text[self.start..self.start + bytes]);
+        self.line += count_line_ends(&self.text[self.start..self.start + bytes]);
         self.start += bytes;
     }
 
@@ -207,12 +207,12 @@ impl Splitter {
         exec_datafusion_err!(
             "{} line {}: {reason}",
             self.file,
-            self.line + line_ends(&self.text[self.start..at])
+            self.line + count_line_ends(&self.text[self.start..at])
         )
     }
 }
 
-fn line_ends(text: &str) -> usize {
+fn count_line_ends(text: &str) -> usize {
     let bytes = text.as_bytes();
     memchr_iter(b'\n', bytes).count()
         + memchr_iter(b'\r', bytes).filter(|at| bytes.get(at + 1) != Some(&b'\n')).count()

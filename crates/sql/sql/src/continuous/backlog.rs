@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use datafusion::{common::runtime::JoinSet, error::Result};
 use klamm_client::{Client, Fetched, Fetcher, Isolation};
 
-use super::{View, event_time::EventTime, pipeline::Pipeline};
+use super::{View, event_time::EventTimeExtractor, pipeline::Pipeline};
 use crate::{ErrorKind, error::broker_error};
 
 const FETCH_BYTES: usize = 1 << 20;
@@ -17,9 +17,9 @@ const FETCH_BYTES: usize = 1 << 20;
 /// The minimum event time of each suffix of a partition, as `(until, ms)` pairs that ascend in both fields. While the read offset is below
 /// `until`, the earliest unread record has the time `ms`.
 #[derive(Default)]
-struct SuffixMinima(Vec<(i64, i64)>);
+struct EventTimeSuffixMinima(Vec<(i64, i64)>);
 
-impl SuffixMinima {
+impl EventTimeSuffixMinima {
     fn push(&mut self, until: i64, ms: i64) {
         self.0.truncate(self.0.partition_point(|(_, earlier)| *earlier < ms));
         self.0.push((until, ms));
@@ -35,8 +35,8 @@ impl SuffixMinima {
 pub(super) struct Backlog {
     /// The offset at which the backlog ends, for each partition that still has one.
     end_offsets: BTreeMap<i32, i64>,
-    look_ahead_task: JoinSet<Result<BTreeMap<i32, SuffixMinima>>>,
-    minima: Option<BTreeMap<i32, SuffixMinima>>,
+    look_ahead_task: JoinSet<Result<BTreeMap<i32, EventTimeSuffixMinima>>>,
+    minima: Option<BTreeMap<i32, EventTimeSuffixMinima>>,
 }
 
 impl Backlog {
@@ -45,7 +45,7 @@ impl Backlog {
     }
 
     /// Returns the highest watermark that the backlog allows at these read offsets, or `None` if the watermark must not advance.
-    pub(super) fn limit_ms(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<Option<i64>> {
+    pub(super) fn watermark_limit_ms(&mut self, offsets: &BTreeMap<i32, i64>) -> Result<Option<i64>> {
         self.end_offsets.retain(|partition, end| offsets[partition] < *end);
         if self.end_offsets.is_empty() {
             *self = Self::default();
@@ -54,7 +54,7 @@ impl Backlog {
         if let Some(found) = self.look_ahead_task.try_join_next() {
             self.minima = Some(found.map_err(|panic| ErrorKind::Internal.because(panic))??);
         }
-        let least = |minima: &BTreeMap<i32, SuffixMinima>| {
+        let least = |minima: &BTreeMap<i32, EventTimeSuffixMinima>| {
             let per_partition =
                 minima.iter().filter_map(|(partition, minima)| minima.min_from(offsets[partition]));
             per_partition.min().unwrap_or(i64::MAX)
@@ -84,7 +84,7 @@ impl Backlog {
         let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, start_offsets);
         fetcher.limit(FETCH_BYTES);
         self.look_ahead_task.spawn(async move {
-            let mut minima = BTreeMap::<_, SuffixMinima>::new();
+            let mut minima = BTreeMap::<_, EventTimeSuffixMinima>::new();
             while !ends.is_empty() {
                 for mut fetched in fetcher.poll().await.map_err(broker_error)? {
                     let number = view.partition_number(&fetched.of);
@@ -126,7 +126,7 @@ impl Backlog {
 
 /// Returns the earliest event time among the records that are not already late. If the times cannot be decoded yet they could be anything,
 /// so the result is `i64::MIN`; the runner handles those records when it reaches them.
-async fn min_time_ms(time: &Arc<EventTime>, fetched: &Fetched, watermark_ms: i64) -> Option<i64> {
+async fn min_time_ms(time: &Arc<EventTimeExtractor>, fetched: &Fetched, watermark_ms: i64) -> Option<i64> {
     let decoded =
         time.decoder.decode(&fetched.of, &fetched.records).await.ok().filter(|rows| rows.misfits.is_empty());
     match decoded.and_then(|decoded| time.millis(&decoded.rows).ok()) {
@@ -138,7 +138,7 @@ async fn min_time_ms(time: &Arc<EventTime>, fetched: &Fetched, watermark_ms: i64
 #[cfg(test)]
 #[test]
 fn early_time_lowers_minimum_of_earlier_offsets() {
-    let mut minima = SuffixMinima::default();
+    let mut minima = EventTimeSuffixMinima::default();
     [(10, 100), (20, 300), (30, 200), (40, 400)].into_iter().for_each(|(until, ms)| minima.push(until, ms));
     let least = [9, 10, 29, 30, 40].map(|offset| minima.min_from(offset));
     assert_eq!(least, [Some(100), Some(200), Some(200), Some(400), None]);

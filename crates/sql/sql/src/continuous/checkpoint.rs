@@ -90,7 +90,7 @@ pub(super) struct Checkpoint {
     pub(super) results: BTreeMap<i64, RecordBatch>,
 }
 
-pub(super) fn position_record(position: &ViewProgress) -> Record {
+pub(super) fn progress_record(position: &ViewProgress) -> Record {
     Record::new(serde_json::to_vec(position).expect("it has numbers and texts")).key("p")
 }
 
@@ -126,7 +126,7 @@ pub(super) fn results_record(number: i64, rows: Option<&RecordBatch>) -> Result<
 }
 
 /// Appends a view's error to its state topic, ignoring failures. The error is also logged, so nothing is lost.
-pub(super) async fn write_error(client: &Client, topic: &str, error: String) {
+pub(super) async fn append_error_record(client: &Client, topic: &str, error: String) {
     let _ = client
         .append(&TopicPartition::new(topic, 0), &[Record::new(error).key("e")], Compression::default())
         .await;

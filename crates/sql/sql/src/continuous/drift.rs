@@ -48,7 +48,7 @@ pub(super) fn fits_in_doubles(column: &ArrayRef) -> bool {
 
 /// Describes each operation of an analyzed plan by its name and by those aspects of its operand types that affect its result. Equal lists
 /// mean that widening has not changed what the plan computes.
-pub(super) fn operations(plan: &LogicalPlan) -> Result<Vec<String>> {
+pub(super) fn describe_operations(plan: &LogicalPlan) -> Result<Vec<String>> {
     let mut descriptions = Vec::new();
     plan.apply_with_subqueries(|node| {
         let schema = merge_schema(&node.inputs());

@@ -13,7 +13,7 @@ use datafusion::{
     error::Result,
 };
 use klamm_client::Record;
-use klamm_sql_core::{as_text, windows::START};
+use klamm_sql_core::{unsupported_columns_as_text, windows::START};
 
 use super::{
     Emit,
@@ -67,7 +67,7 @@ impl StepOutput {
 
     /// Like `add_rows`, for rows that end with their source partition and offset. The records at the positions in `tombstones` become
     /// tombstones, and all records are emitted in source order.
-    pub(super) fn add_in_order(
+    pub(super) fn add_rows_in_source_order(
         &mut self,
         mut rows: RecordBatch,
         tombstones: Option<RecordBatch>,
@@ -89,7 +89,7 @@ impl StepOutput {
     }
 
     /// Stores the groups that new rows have changed, and removes merged sessions. A view with `emit = 'change_rows'` also emits their results.
-    pub(super) async fn add_changed(
+    pub(super) async fn add_changed_groups(
         &mut self,
         grouped: &GroupByPlan,
         emit: Emit,
@@ -122,7 +122,7 @@ impl StepOutput {
     }
 
     /// Removes the groups whose windows are complete from the stored state, and outputs their final results.
-    pub(super) async fn add_closed(
+    pub(super) async fn add_closed_groups(
         &mut self,
         grouped: &GroupByPlan,
         emit: Emit,
@@ -157,7 +157,7 @@ impl GroupByPlan {
             vec![Record::new("{}")]
         } else {
             // Encode floats as text, because JSON would write null for NaN and both infinities.
-            Format::Json.encode(&as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
+            Format::Json.encode(&unsupported_columns_as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
         };
         let mut records: Vec<_> = record_keys
             .into_iter()

@@ -15,12 +15,12 @@ use datafusion::{
     physical_expr::PhysicalExpr,
     prelude::{Expr, ident},
 };
-use klamm_sql_core::{functions::event_times, windows::WindowShape};
+use klamm_sql_core::{functions::to_event_times, windows::WindowShape};
 
 use super::{grouping::is_late, lineage::replace_columns, stage::project_by_name};
 use crate::topic::{Decoder, TopicTable};
 
-pub(super) struct EventTime {
+pub(super) struct EventTimeExtractor {
     /// The indexes of the topic columns that the expression reads.
     pub(super) columns_read: Vec<usize>,
     /// A decoder that produces only the columns that the expression reads.
@@ -30,7 +30,7 @@ pub(super) struct EventTime {
     shape: Option<WindowShape>,
 }
 
-impl EventTime {
+impl EventTimeExtractor {
     pub(super) fn new(
         state: &SessionState,
         topic: &TopicTable,
@@ -54,7 +54,7 @@ impl EventTime {
             .expr
             .evaluate(&project_by_name(rows, self.decoder.schema())?)?
             .into_array(rows.num_rows())?;
-        Ok(event_times(&times)?.iter().map(|nanos| Some(nanos? / 1_000_000)).collect())
+        Ok(to_event_times(&times)?.iter().map(|nanos| Some(nanos? / 1_000_000)).collect())
     }
 
     pub(super) fn is_late(&self, time_ms: i64, watermark_ms: i64) -> bool {

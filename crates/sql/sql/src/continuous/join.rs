@@ -25,7 +25,7 @@ use datafusion::{
     physical_expr::PhysicalExpr,
     prelude::{Expr, ident, lit},
 };
-use klamm_sql_core::functions::event_times;
+use klamm_sql_core::functions::to_event_times;
 
 pub(super) use self::buffers::{BufferedRow, JoinBuffers, RowId};
 use super::{
@@ -198,7 +198,7 @@ impl Join {
         let keys = self.keys.encode(keys.iter().map(normalize_zero).collect(), rows.num_rows())?;
         let columns = side.columns.encode(columns.to_vec(), rows.num_rows())?;
         let mut pairs = Vec::new();
-        for (row, nanos) in event_times(rows.column(0))?.values().iter().enumerate() {
+        for (row, nanos) in to_event_times(rows.column(0))?.values().iter().enumerate() {
             let has_key = nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
             if !has_key && !side.is_preserved {
                 continue;

@@ -22,12 +22,12 @@ use klamm_sql_core::{
     Warnings,
     functions::time_type,
     normalized_name,
-    windows::{Assigner, END, START, WindowShape},
+    windows::{WindowAssigner, END, START, WindowShape},
 };
 
 use super::{
     drift,
-    event_time::{EventTime, strip_event_time},
+    event_time::{EventTimeExtractor, strip_event_time},
     folding::{Aggregator, GroupByRole},
     join::{Join, TIME_BOUND_REQUIRED},
     lineage::{append_topic_columns, has_topic, in_topic_columns, is_topic, joins_topics, scans},
@@ -63,7 +63,7 @@ pub(super) struct Pipeline {
     pub(super) truncation_warnings: Arc<Warnings>,
     /// True if the query selects every field, as `*` does, so that a record field without a column is lost from the results.
     pub(super) takes_all_fields: bool,
-    /// The type-sensitive operations of the plan, from [`drift::operations`].
+    /// The type-sensitive operations of the plan, from [`drift::describe_operations`].
     pub(super) operations: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ pub(super) struct Input {
     pub(super) source: Source,
     pub(super) decoder: Decoder,
     /// The event time of the input's records. `None` if the view has neither a window nor a join.
-    pub(super) time: Option<Arc<EventTime>>,
+    pub(super) time: Option<Arc<EventTimeExtractor>>,
 }
 
 pub(super) struct GroupByPlan {
@@ -85,7 +85,7 @@ pub(super) struct GroupByPlan {
 
 impl Pipeline {
     pub(super) async fn plan(scope: &Scope, query: &str) -> Result<Self> {
-        let (plan, windows) = scope.plan_parsed(Statement::one(query)?.parse()?, Assigner::Caller).await?;
+        let (plan, windows) = scope.plan_parsed(Statement::one(query)?.parse()?, WindowAssigner::Caller).await?;
         let mut state = scope.context.state();
         state.config_mut().options_mut().execution.target_partitions = 1;
         // Capture the plan right after type coercion. Later rules add checks for integers but not for doubles, which would look like a
@@ -96,7 +96,7 @@ impl Pipeline {
                 coerced.clone_from(plan);
             }
         })?;
-        let operations = drift::operations(&coerced)?;
+        let operations = drift::describe_operations(&coerced)?;
         let truncation_warnings = Arc::default();
         let (state, plan) =
             storable(lossless::check_new_table(DataFrame::new(state, plan), &truncation_warnings)?)?
@@ -169,7 +169,7 @@ impl Pipeline {
                 Some(join) => (&join.sides[number].stage, Some(join.sides[number].time.clone()), None),
                 None => (&per_record, window_time.clone(), window),
             };
-            let time = time.map(|time| EventTime::new(&state, topic, time, shape)).transpose()?;
+            let time = time.map(|time| EventTimeExtractor::new(&state, topic, time, shape)).transpose()?;
             let mut reads = BTreeSet::from_iter(stage.columns_read.iter().copied());
             reads.extend(time.iter().flat_map(|time| &time.columns_read));
             reads.extend(tombstones.iter().flat_map(|stage| &stage.columns_read));

@@ -19,7 +19,7 @@ use self::intake::StepInput;
 use super::{
     View,
     backlog::Backlog,
-    checkpoint::{Checkpoint, position_record, row_record},
+    checkpoint::{Checkpoint, progress_record, row_record},
     emit::StepOutput,
     outbox::Outbox,
     pipeline::Pipeline,
@@ -156,9 +156,9 @@ impl Runner {
             let rows = pipeline.per_record.run(input).await?;
             match (&pipeline.grouped, &pipeline.tombstones) {
                 (None, None) => output.add_rows(rows)?,
-                (None, Some(_)) if intake.tombstones.is_empty() => output.add_in_order(rows, None)?,
+                (None, Some(_)) if intake.tombstones.is_empty() => output.add_rows_in_source_order(rows, None)?,
                 (None, Some(stage)) => {
-                    output.add_in_order(rows, Some(stage.run(intake.tombstones).await?))?
+                    output.add_rows_in_source_order(rows, Some(stage.run(intake.tombstones).await?))?
                 }
                 (Some(grouped), _) => {
                     let folded = grouped.aggregator.fold(
@@ -166,12 +166,12 @@ impl Runner {
                         &rows,
                         previous_watermark_ms.map_or(i64::MIN, window_watermark),
                     )?;
-                    output.add_changed(grouped, view.emit, groups, folded).await?;
+                    output.add_changed_groups(grouped, view.emit, groups, folded).await?;
                 }
             }
         }
         if let (Some(grouped), Some(watermark_ms)) = (&pipeline.grouped, position.watermark.ms()) {
-            output.add_closed(grouped, view.emit, groups.close(window_watermark(watermark_ms))).await?;
+            output.add_closed_groups(grouped, view.emit, groups.close(window_watermark(watermark_ms))).await?;
         }
         position.has_cut_times |= !pipeline.truncation_warnings.texts().is_empty();
         position.written += output.records.len();
@@ -188,7 +188,7 @@ impl Runner {
             return Ok(());
         }
         self.view.check_permissions(&self.scope)?;
-        output.state.push(position_record(&self.checkpoint.position));
+        output.state.push(progress_record(&self.checkpoint.position));
         let (state, offsets) = (self.view.state_topic(), self.offsets());
         let (producer, first_error) = &mut self.producer;
         let to_outputs = self

@@ -71,7 +71,7 @@ async fn run_with_restarts(shared: Arc<Shared>, client: Client, id: String) {
                     "a materialized view failed; it restarts from its last commit"
                 );
             }
-            checkpoint::write_error(&client, &format!("{VIEW_PREFIX}{id}"), error).await;
+            checkpoint::append_error_record(&client, &format!("{VIEW_PREFIX}{id}"), error).await;
         }
         failures = failures.saturating_add(1);
         sleep(RESTART_BACKOFF.delay(failures)).await;

@@ -40,7 +40,7 @@ pub(super) fn incompatibility(old: &Pipeline, new: &Pipeline) -> Option<String> 
     let were_null = old.inputs.iter().zip(&new.inputs).all(|(old, new)| {
         let inference = old.source.layout.inference.as_deref();
         let was_null =
-            |name| inference.and_then(|all| all.field(name)).is_some_and(|field| field.is_unknown());
+            |name| inference.and_then(|all| all.field(name)).is_some_and(|field| field.is_all_null());
         let is_same = |field| new.decoder.schema().fields().iter().any(|new| new == field);
         old.decoder.schema().fields().iter().all(|field| is_same(field) || was_null(field.name()))
     });

@@ -19,7 +19,7 @@ use datafusion::{
     physical_plan::{ExecutionPlan, execute_stream, sorts::sort::SortExec},
 };
 use futures_util::{Stream, TryStreamExt as _, stream::try_unfold};
-use klamm_sql_core::{ValueFaultKind, json::Reader};
+use klamm_sql_core::{ValueFaultKind, json::ObjectDecoder};
 use parking_lot::Mutex;
 
 use super::{
@@ -163,7 +163,7 @@ impl Scan {
         let rows = take(&mut current.rows);
         let objects =
             rows.iter().map(|(origin, row)| self.row_json(origin, row)).collect::<Result<Vec<_>>>()?;
-        let reader = Reader::declared(self.wanted.fields());
+        let reader = ObjectDecoder::declared(self.wanted.fields());
         let decoded = reader.decode(objects.iter().map(|object| Some(object.as_bytes())))?;
         let place = |row: usize| self.location(rows[row].0.partition, rows[row].0.offset);
         if let Some((row, reason)) = decoded.errors.first() {

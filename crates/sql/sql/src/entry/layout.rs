@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use klamm_sql_core::{infer::Inference, text_files::LineDialect};
+use klamm_sql_core::{infer::Inference, text_files::TopicCsvDialect};
 use serde::{Deserialize, Serialize};
 
 /// How the values of a topic are encoded.
@@ -49,8 +49,8 @@ pub(crate) struct Layout {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) schema_id: Option<u32>,
     /// The delimiter and other conventions of the lines, for the format CSV.
-    #[serde(default, skip_serializing_if = "LineDialect::is_default")]
-    pub(crate) dialect: LineDialect,
+    #[serde(default, skip_serializing_if = "TopicCsvDialect::is_default")]
+    pub(crate) dialect: TopicCsvDialect,
     /// The number of columns before each `ADD COLUMN`. CSV lines with one of these field counts are also valid.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) earlier_widths: Vec<usize>,

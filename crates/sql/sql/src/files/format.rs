@@ -4,7 +4,7 @@ use datafusion::{common::plan_err, error::Result};
 use futures_util::TryStreamExt as _;
 use klamm_sql_core::{
     Warnings,
-    text_files::{TextFormat, foreign_format},
+    text_files::{TextFormat, describe_unsupported_format},
 };
 
 use super::{FileRequest, chunks::chunks, file::File};
@@ -58,7 +58,7 @@ impl Format {
     async fn detect_from_content(file: &File) -> Result<Self> {
         let (name, start) = (&file.name, chunks(file).try_next().await?.unwrap_or_default());
         let text = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start).trim_ascii_start();
-        match (&start[..], foreign_format(&start)) {
+        match (&start[..], describe_unsupported_format(&start)) {
             ([b'P', b'A', b'R', b'1', ..], Some(_)) => Ok(Self::Parquet),
             ([b'O', b'b', b'j', 1, ..], _) => Ok(Self::Avro),
             (_, Some(what)) => plan_err!("{name} is {what}"),

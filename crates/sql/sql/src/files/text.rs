@@ -20,7 +20,7 @@ use futures_util::{
 };
 use klamm_sql_core::{
     ValueFaultKind, Warnings,
-    text_files::{Columns, Decoder, Piece, ReadOptions, Rows, Splitter, TextFormat},
+    text_files::{InferredColumns, Decoder, FilePiece, ReadOptions, DecodedRows, Splitter, TextFormat},
 };
 use parking_lot::Mutex;
 
@@ -39,7 +39,7 @@ const CACHED_TABLES_MAX: usize = 64;
 
 /// A cache of the most recently widened columns, oldest first. The key is a hash of the table's files and options.
 #[derive(Debug, Default)]
-struct WidenedColumnsCache(Mutex<VecDeque<(u64, Columns)>>);
+struct WidenedColumnsCache(Mutex<VecDeque<(u64, InferredColumns)>>);
 
 /// The format, options and columns with which a table's CSV or JSON files are read.
 #[derive(Debug)]
@@ -49,8 +49,8 @@ pub(super) struct TextReader {
     declared: Option<Fields>,
     /// The sampled or cached columns from which widening starts. The statement reads with `columns`, a copy that may have its timestamps as
     /// text.
-    initial_columns: Columns,
-    columns: Columns,
+    initial_columns: InferredColumns,
+    columns: InferredColumns,
     cache_key: u64,
     cache: Arc<WidenedColumnsCache>,
     progress: Arc<Progress>,
@@ -83,7 +83,7 @@ impl TextReader {
         let cached =
             cache.0.lock().iter().find(|(own, _)| *own == cache_key).map(|(_, columns)| columns.clone());
         let initial_columns = match cached {
-            _ if declared.is_some() => Columns::new(format, Arc::clone(&options)),
+            _ if declared.is_some() => InferredColumns::new(format, Arc::clone(&options)),
             Some(columns) => columns,
             None => sample(files, format, &options).await?,
         };
@@ -134,7 +134,7 @@ impl TextReader {
 
     /// Widens the cached columns to fit `rows`, for later attempts and statements. Returns `None` if no widening is needed, or else an
     /// error message with the mismatch and the remedy for a statement that can't be retried.
-    fn widen_columns(&self, piece: &Piece, rows: &Rows) -> Option<String> {
+    fn widen_columns(&self, piece: &FilePiece, rows: &DecodedRows) -> Option<String> {
         let accepts_new_fields =
             self.progress.guesses.takes_all_fields() && self.columns.accepts_new_fields();
         let faults = || rows.misfits.iter().chain(rows.new_fields.iter().filter(|_| accepts_new_fields));
@@ -173,7 +173,7 @@ impl Scan {
             .boxed()
     }
 
-    fn check(&self, piece: &Piece, rows: &Rows, wants_pass: &mut bool) -> Result<()> {
+    fn check(&self, piece: &FilePiece, rows: &DecodedRows, wants_pass: &mut bool) -> Result<()> {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
         if let Some(message) = self.text.widen_columns(piece, rows) {
             let pass = std::mem::take(wants_pass)
@@ -212,7 +212,7 @@ impl Scan {
         Ok(first)
     }
 
-    fn decoded(&self, warnings: Arc<Warnings>) -> BoxStream<'static, Result<(usize, Piece, Rows)>> {
+    fn decoded(&self, warnings: Arc<Warnings>) -> BoxStream<'static, Result<(usize, FilePiece, DecodedRows)>> {
         let Self { text, decoder, files, cores } = self.clone();
         let jobs = stream::iter(0..files.len()).flat_map(move |file| {
             let (decoder, warnings) = (Arc::clone(&decoder), Arc::clone(&warnings));
@@ -225,13 +225,13 @@ impl Scan {
     }
 }
 
-async fn sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<Columns> {
+async fn sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
     let records_per_file =
         options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };
     let open = |number: usize| pieces(&files[number], format, options, Arc::default()).into_future();
     let mut opened = stream::iter(0..files.len()).map(open).buffered(CONCURRENT_FILES_MAX).boxed();
-    let mut columns = Columns::new(format, Arc::clone(options));
+    let mut columns = InferredColumns::new(format, Arc::clone(options));
     while let Some((first, rest)) = opened.next().await {
         let (mut pieces, mut records, mut bytes) = (stream::iter(first).chain(rest), 0, 0);
         while records < records_per_file
@@ -254,7 +254,7 @@ fn pieces(
     format: TextFormat,
     options: &Arc<ReadOptions>,
     warnings: Arc<Warnings>,
-) -> BoxStream<'static, Result<Piece>> {
+) -> BoxStream<'static, Result<FilePiece>> {
     let splitter = Splitter::new(&file.name, format, Arc::clone(options), warnings);
     stream::try_unfold((splitter, chunks(file), false), async |(mut splitter, mut chunks, mut is_at_end)| {
         loop {

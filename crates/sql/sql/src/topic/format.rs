@@ -19,8 +19,8 @@ use datafusion::{
 use klamm_client::Record;
 use klamm_sql_core::{
     bytes::{from_text, to_text},
-    json::{self, Decoded, Reader},
-    text_files::LineDialect,
+    json::{self, Decoded, ObjectDecoder},
+    text_files::TopicCsvDialect,
 };
 
 use crate::entry::{Format, Layout};
@@ -47,7 +47,7 @@ impl Layout {
                 Arc::new(parts.collect::<BinaryArray>())
             }
         };
-        let reader = Reader { all, wanted, inference: self.inference.as_deref() };
+        let reader = ObjectDecoder { all, wanted, inference: self.inference.as_deref() };
         match &self.format {
             Format::Json => reader.decode(values),
             Format::Csv => csv::decode(&self.dialect, &self.earlier_widths, reader, values),
@@ -74,7 +74,7 @@ impl Format {
                     .map(|line| lines.slice_ref(line))
                     .collect()
             }
-            Self::Csv => csv::encode(&LineDialect::default(), rows)?,
+            Self::Csv => csv::encode(&TopicCsvDialect::default(), rows)?,
             Self::Avro(schema) => avro::encode(schema, rows)?,
             Self::AvroConfluent(_) | Self::Registry(_) => {
                 return internal_err!("framed records need a schema of the registry");

@@ -18,7 +18,7 @@ use datafusion::{
         },
     },
 };
-use klamm_sql_core::{normalized_name, visit, windows::Window};
+use klamm_sql_core::{normalized_name, visit, windows::WindowCall};
 
 pub(crate) const TOPIC: &str = "_topic";
 pub(crate) const PARTITION: &str = "_partition";
@@ -167,7 +167,7 @@ impl<F: Fn(&str) -> Option<Fields>> HiddenColumnRewriter<F> {
                 (alias, self.visible_columns(name).is_some(), Some(name.clone()))
             }
             TableFactor::Table { alias, .. } => {
-                let windowed = Window::from_table(table).ok()?.map(|window| window.table.into());
+                let windowed = WindowCall::from_table(table).ok()?.map(|window| window.table.into());
                 (alias, windowed.as_ref().is_some_and(|name| self.visible_columns(name).is_some()), windowed)
             }
             TableFactor::Derived { alias, .. } => (alias, false, None),

@@ -10,7 +10,7 @@ use datafusion::{
 };
 use futures_util::FutureExt as _;
 use klamm_client::{ConfigOwner, ErrorCode, Isolation, Record};
-use klamm_sql_core::{bytes::to_text, infer::Inference, text_files::LineDialect};
+use klamm_sql_core::{bytes::to_text, infer::Inference, text_files::TopicCsvDialect};
 
 use super::{
     format::{avro, csv},
@@ -47,7 +47,7 @@ impl Layout {
             columns: columns.collect(),
             inference: None,
             schema_id: None,
-            dialect: LineDialect::default(),
+            dialect: TopicCsvDialect::default(),
             earlier_widths: Vec::new(),
         }
     }
@@ -172,7 +172,7 @@ impl Layout {
                 Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
                 sample => sample.map_err(|error| error.kind.because(error))?,
             };
-            layout.dialect = LineDialect::sniff(&values(&sample), Some(columns.len()));
+            layout.dialect = TopicCsvDialect::sniff(&values(&sample), Some(columns.len()));
         }
         let fields = layout.fields()?;
         check_type_sizes(&fields)?;
@@ -197,7 +197,7 @@ impl Layout {
     fn inferred(topic: &str, format: &str, values: &[&[u8]], known: Option<Self>) -> Result<Self> {
         let plain = |format| Self::new(format, &Fields::empty());
         let is_csv = format == "csv";
-        let dialect = if is_csv { LineDialect::sniff(values, None) } else { LineDialect::default() };
+        let dialect = if is_csv { TopicCsvDialect::sniff(values, None) } else { TopicCsvDialect::default() };
         let known = known
             .filter(|known| matches!(known.format, Format::Csv) == is_csv && known.dialect == dialect)
             .and_then(|known| known.inference);

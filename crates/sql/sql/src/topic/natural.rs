@@ -16,7 +16,7 @@ use datafusion::sql::{
         parser::Parser,
     },
 };
-use klamm_sql_core::{join_constraint, normalized_name, visit, windows::Window};
+use klamm_sql_core::{join_constraint, normalized_name, visit, windows::WindowCall};
 
 use super::hidden;
 
@@ -136,7 +136,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
                 }
                 TableFactor::Table { alias, .. } => {
                     let alias = alias.clone();
-                    (Window::from_table(table).ok().flatten().map(|window| window.table), alias)
+                    (WindowCall::from_table(table).ok().flatten().map(|window| window.table), alias)
                 }
                 _ => continue,
             };

@@ -15,7 +15,7 @@ pub(super) const FIELDS: &[&str] = &[
     "YYYY", "YYY", "YY", "Y", "IYYY", "IYY", "IY", "IW", "IDDD", "ID", "MONTH", "MON", "MM", "DAY", "DY", "DDD", "DD", "D", "WW", "W",
     "CC", "J", "Q", "TZH", "TZM", "TZ", "OF",
 ];
-const MONTHS: [&str; 12] = [
+const MONTH_NAMES: [&str; 12] = [
     "January",
     "February",
     "March",
@@ -29,7 +29,7 @@ const MONTHS: [&str; 12] = [
     "November",
     "December",
 ];
-const DAYS: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+const WEEKDAY_NAMES: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 /// The Julian day number of the day before 0001-01-01.
 const JULIAN_DAY_OFFSET: u32 = 1_721_425;
 
@@ -47,7 +47,7 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[PatternToken<'_>]) ->
         return exec_err!("to_char takes no time before the year 1, such as {time}");
     }
     let (year, week, weekday) = (time.year().unsigned_abs(), time.iso_week(), time.weekday());
-    let (month, day) = (MONTHS[time.month0() as usize], DAYS[weekday.num_days_from_monday() as usize]);
+    let (month, day) = (MONTH_NAMES[time.month0() as usize], WEEKDAY_NAMES[weekday.num_days_from_monday() as usize]);
     let offset_minutes = time.offset().local_minus_utc() / 60;
     let (sign, hours, minutes) = (
         if offset_minutes < 0 { '-' } else { '+' },
@@ -159,10 +159,10 @@ pub(super) fn parse(text: &str, parts: &[PatternToken<'_>], is_date: bool) -> Re
             "YYYY" => year = number(&mut rest, 4)?,
             "YY" => year = number(&mut rest, 2).map(|year| year + if year < 70 { 2000 } else { 1900 })?,
             "MM" => month = number(&mut rest, 2)?,
-            "MONTH" => month = name(&mut rest, &MONTHS, usize::MAX)? + 1,
-            "MON" => month = name(&mut rest, &MONTHS, 3)? + 1,
-            "DAY" => _ = name(&mut rest, &DAYS, usize::MAX)?,
-            "DY" => _ = name(&mut rest, &DAYS, 3)?,
+            "MONTH" => month = name(&mut rest, &MONTH_NAMES, usize::MAX)? + 1,
+            "MON" => month = name(&mut rest, &MONTH_NAMES, 3)? + 1,
+            "DAY" => _ = name(&mut rest, &WEEKDAY_NAMES, usize::MAX)?,
+            "DY" => _ = name(&mut rest, &WEEKDAY_NAMES, 3)?,
             "DD" => day = number(&mut rest, 2)?,
             "DDD" => ordinal = Some(number(&mut rest, 3)?),
             "HH24" | "HH12" | "HH" => (hour, is_12_hour_clock) = (number(&mut rest, 2)?, field != "HH24"),

@@ -98,7 +98,7 @@ impl Runner {
     /// Fetches the records that arrive within one commit interval, up to the size limit of a step.
     pub(super) async fn fetch(&mut self, fetcher: &mut Fetcher) -> Result<Records> {
         let deadline = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
-        let bytes_max = STEP_BYTES / self.pipeline.window.map_or(1, |shape| shape.hops() as usize);
+        let bytes_max = STEP_BYTES / self.pipeline.window.map_or(1, |shape| shape.windows_per_row() as usize);
         let (mut records, mut bytes, mut remaining) = (Records::new(), 0, Duration::MAX);
         while bytes < bytes_max
             && !remaining.is_zero()
@@ -126,7 +126,7 @@ impl Runner {
         watermark.catch_up(scope.shared.env.clock.wall_ms());
         let candidate =
             watermark.candidate_ms(offsets.keys().copied(), view.watermark_delay_ms, view.idle_timeout());
-        let next = candidate.min(backlog.limit_ms(offsets)?);
+        let next = candidate.min(backlog.watermark_limit_ms(offsets)?);
         if next > watermark.ms() {
             match view.partitions(scope.client()?).await?.len() > offsets.len() {
                 true => self.next_refresh = Duration::ZERO,

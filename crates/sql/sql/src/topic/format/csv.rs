@@ -16,12 +16,12 @@ use klamm_sql_core::{
     cells::CsvColumnBuilder,
     infer::Inference,
     json::{self, Decoded},
-    text_files::LineDialect,
+    text_files::TopicCsvDialect,
 };
 
 /// Updates `inference` from sample values. The number of columns is the most common field count, and the inference restarts if that
 /// changes. Returns false if no value is a CSV line.
-pub(in crate::topic) fn infer(dialect: &LineDialect, inference: &mut Inference, values: &[&[u8]]) -> bool {
+pub(in crate::topic) fn infer(dialect: &TopicCsvDialect, inference: &mut Inference, values: &[&[u8]]) -> bool {
     let count = |value: &&[u8]| Some(dialect.cells(&dialect.text(value)?)?.len());
     let mut counts: Vec<_> = values.iter().filter_map(count).collect();
     counts.sort_unstable();
@@ -38,7 +38,7 @@ pub(in crate::topic) fn infer(dialect: &LineDialect, inference: &mut Inference, 
 
 /// Updates the column types from `values`, skipping headers and lines with a different number of fields.
 pub(in crate::topic) fn observe<'a>(
-    dialect: &LineDialect,
+    dialect: &TopicCsvDialect,
     inference: &mut Inference,
     values: impl Iterator<Item = &'a [u8]>,
 ) {
@@ -70,7 +70,7 @@ enum LineError {
 }
 
 fn cells<'a>(
-    dialect: &LineDialect,
+    dialect: &TopicCsvDialect,
     text: Option<&'a str>,
     count: usize,
     earlier_widths: &[usize],
@@ -85,9 +85,9 @@ fn cells<'a>(
 }
 
 pub(super) fn decode<'a>(
-    dialect: &LineDialect,
+    dialect: &TopicCsvDialect,
     earlier_widths: &[usize],
-    json::Reader { all, wanted, inference }: json::Reader<'_>,
+    json::ObjectDecoder { all, wanted, inference }: json::ObjectDecoder<'_>,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
 ) -> Result<Decoded> {
     let column = |field: &Field| {
@@ -120,7 +120,7 @@ pub(super) fn decode<'a>(
 }
 
 /// Encodes each row as a UTF-8 line, with the dialect's delimiter and decimal separator.
-pub(super) fn encode(dialect: &LineDialect, rows: &RecordBatch) -> Result<Vec<Bytes>> {
+pub(super) fn encode(dialect: &TopicCsvDialect, rows: &RecordBatch) -> Result<Vec<Bytes>> {
     let localize = |column: &ArrayRef| -> Result<ArrayRef> {
         if !dialect.has_decimal_commas() || !column.data_type().is_numeric() {
             return Ok(Arc::clone(column));

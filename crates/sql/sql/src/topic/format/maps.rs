@@ -10,15 +10,15 @@ use datafusion::{
     },
     error::Result,
 };
-use klamm_sql_core::json::{Decoded, Reader};
+use klamm_sql_core::json::{Decoded, ObjectDecoder};
 
-/// Decodes declared columns like [`Reader::decode`], and also supports map types.
+/// Decodes declared columns like [`ObjectDecoder::decode`], and also supports map types.
 pub(super) fn decode<'a>(
     all: &Fields,
     wanted: &Fields,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
 ) -> Result<Decoded> {
-    let mut decoded = Reader { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }
+    let mut decoded = ObjectDecoder { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }
         .decode(values)?;
     for (column, field) in decoded.columns.iter_mut().zip(wanted) {
         *column = lists_to_maps(column, field.data_type())?;
