@@ -39,7 +39,7 @@ use hyper::{header::AUTHORIZATION, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use klamm_broker::{Broker, audit};
 use klamm_env::{Clock, Connection, Listener};
-use klamm_net::serve_each;
+use klamm_net::serve_connections;
 use tokio::{task::JoinHandle, time::timeout};
 use tonic::{Request, Response, Status, Streaming};
 use tonic_health::pb::health_server::{self, HealthServer};
@@ -128,7 +128,7 @@ impl Drop for Grpc {
 async fn serve(listener: Box<dyn Listener>, service: Service, reflection: BoxedService) {
     let handle = |connection, peer| serve_connection(connection, peer, service.clone(), reflection.clone());
     let failed = |error| tracing::warn!(%error, "cannot accept gRPC connections; trying again");
-    serve_each(listener, CONNECTIONS_MAX, handle, failed).await;
+    serve_connections(listener, CONNECTIONS_MAX, handle, failed).await;
 }
 
 /// Serves the calls on one connection.

@@ -52,7 +52,7 @@ use hyper_util::{
 };
 use klamm_broker::Broker;
 use klamm_env::{Connection, Env, Listener, LogLimit};
-use klamm_net::{Server, serve_each};
+use klamm_net::{Server, serve_connections};
 use klamm_registry_client::RegistryClient;
 use tokio::task::JoinHandle;
 use tower::ServiceExt as _;
@@ -177,7 +177,7 @@ async fn serve(listener: Box<dyn Listener>, started: Arc<OnceLock<LazyRouter>>) 
     let router = || started.get().map_or(&starting, |routes| &**routes).clone();
     let handle = |connection, peer| serve_connection(connection, peer, router());
     let failed = |error| tracing::warn!(%error, "cannot accept HTTP connections; trying again");
-    serve_each(listener, CONNECTIONS_MAX, handle, failed).await;
+    serve_connections(listener, CONNECTIONS_MAX, handle, failed).await;
 }
 
 /// Serves the requests on one connection.

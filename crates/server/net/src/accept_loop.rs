@@ -10,7 +10,7 @@ const ACCEPT_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
 /// Serves each connection of a listener, at most `count_max` at a time; further ones wait to be accepted. `failed` is called with each
 /// error from `accept`. The future never completes, and dropping it closes all connections.
-pub async fn serve_each<F: Future<Output = ()> + Send + 'static>(
+pub async fn serve_connections<F: Future<Output = ()> + Send + 'static>(
     listener: Box<dyn Listener>,
     count_max: usize,
     serve: impl Fn(Box<dyn Connection>, SocketAddr) -> F,

@@ -20,28 +20,28 @@ const RETAINED_CAPACITY_MAX: usize = 16;
 
 /// The in-flight calls of one connection.
 #[derive(Default)]
-pub(crate) struct Calls {
-    slots: VecDeque<Slot>,
+pub(crate) struct InFlightCalls {
+    slots: VecDeque<InFlightCall>,
     frame_bytes: usize,
 }
 
-struct Slot {
+struct InFlightCall {
     is_exclusive: bool,
     started: bool,
     frame_bytes: usize,
-    state: State,
+    state: CallState,
 }
 
-enum State {
+enum CallState {
     Pending(ResponseFuture),
     Ready(Response),
-    Panicked(Panic),
+    Panicked(CaughtPanic),
 }
 
 /// The message of a caught panic.
-pub(crate) struct Panic(pub(crate) String);
+pub(crate) struct CaughtPanic(pub(crate) String);
 
-impl Calls {
+impl InFlightCalls {
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
@@ -70,8 +70,8 @@ impl Calls {
         assert!(!self.has_exclusive_call(), "a call that runs alone is the last");
         self.frame_bytes += frame_bytes;
         let may_start = call.overlaps || self.slots.is_empty();
-        let state = State::Pending(call.response);
-        let mut slot = Slot { is_exclusive: !call.overlaps, started: false, frame_bytes, state };
+        let state = CallState::Pending(call.response);
+        let mut slot = InFlightCall { is_exclusive: !call.overlaps, started: false, frame_bytes, state };
         if may_start {
             slot.poll(cx);
         }
@@ -89,43 +89,43 @@ impl Calls {
 
     /// Removes and returns the first call's response if it is ready, or an error if that call panicked. Starts the first call if it was
     /// waiting to run alone.
-    pub(crate) fn pop(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>, Panic> {
+    pub(crate) fn pop(&mut self, cx: &mut Context<'_>) -> Result<Option<Response>, CaughtPanic> {
         if let Some(slot) = self.slots.front_mut().filter(|slot| !slot.started) {
             slot.poll(cx);
         }
-        let done = |slot: &mut Slot| !matches!(slot.state, State::Pending(_));
+        let done = |slot: &mut InFlightCall| !matches!(slot.state, CallState::Pending(_));
         let Some(slot) = self.slots.pop_front_if(done) else { return Ok(None) };
         self.frame_bytes -= slot.frame_bytes;
         if self.slots.is_empty() && self.slots.capacity() > RETAINED_CAPACITY_MAX {
             self.slots = VecDeque::new();
         }
         match slot.state {
-            State::Ready(response) => Ok(Some(response)),
-            State::Panicked(panic) => Err(panic),
-            State::Pending(_) => unreachable!("taken only when done"),
+            CallState::Ready(response) => Ok(Some(response)),
+            CallState::Panicked(panic) => Err(panic),
+            CallState::Pending(_) => unreachable!("taken only when done"),
         }
     }
 }
 
-impl Slot {
+impl InFlightCall {
     /// Polls the call once, unless it is finished.
     fn poll(&mut self, cx: &mut Context<'_>) {
-        let State::Pending(future) = &mut self.state else { return };
+        let CallState::Pending(future) = &mut self.state else { return };
         self.started = true;
         match catch_panic(|| future.as_mut().poll(cx)) {
             Ok(Poll::Pending) => {}
-            Ok(Poll::Ready(response)) => self.state = State::Ready(response),
-            Err(panic) => self.state = State::Panicked(panic),
+            Ok(Poll::Ready(response)) => self.state = CallState::Ready(response),
+            Err(panic) => self.state = CallState::Panicked(panic),
         }
     }
 }
 
 /// Runs the service's code, and converts a panic into an error.
-pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, Panic> {
-    catch_unwind(AssertUnwindSafe(run)).map_err(|payload| Panic(message(payload.as_ref())))
+pub(crate) fn catch_panic<T>(run: impl FnOnce() -> T) -> Result<T, CaughtPanic> {
+    catch_unwind(AssertUnwindSafe(run)).map_err(|payload| CaughtPanic(panic_message(payload.as_ref())))
 }
 
-fn message(payload: &(dyn Any + Send)) -> String {
+fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| payload.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
 }

@@ -21,7 +21,7 @@ pub(crate) enum CloseReason {
 
 impl CloseReason {
     /// Returns whether the peer is given time to read its last responses before the socket is dropped.
-    pub(crate) fn lingers(&self) -> bool {
+    pub(crate) fn should_linger(&self) -> bool {
         matches!(self, Self::Service(_) | Self::Shutdown)
     }
 

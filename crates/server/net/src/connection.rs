@@ -22,34 +22,34 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tracing::{debug, info, warn};
 
 use crate::{
-    calls::Calls,
+    calls::InFlightCalls,
     close_reason::CloseReason,
     connection::deadline::Timer,
     framer::Framer,
-    limits::{DRAIN_MAX, LINGER_MAX, PARKED_AFTER_CLOSE_MAX},
-    memory::HeldBytes,
-    outgoing::Outgoing,
-    registry::{Admitted, Shared},
+    limits::{DRAIN_AFTER_PEER_CLOSE_MAX, LINGER_MAX, SOLE_CALL_AFTER_PEER_CLOSE_MAX},
+    memory::RequestMemoryLease,
+    outgoing::ResponseQueue,
+    registry::{AdmittedConnection, ServerState},
     service::Session,
     signals::ServerCommand,
 };
 
 /// The maximum number of read and write rounds in one wake-up, before the task yields to other tasks.
-const ROUNDS_MAX: usize = 32;
+const IO_ROUNDS_PER_WAKE_MAX: usize = 32;
 /// Once this many bytes of responses are queued, they are written before more is read.
-const WRITE_AT_BYTES: usize = 64 << 10;
+const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 
 /// A connection with all its state.
-pub(crate) struct Driver<S> {
+pub(crate) struct ConnectionDriver<S> {
     // The fields are dropped in this order: calls, session, socket, and last the connection's slot in the registry.
-    calls: Calls,
-    held: HeldBytes,
+    calls: InFlightCalls,
+    held: RequestMemoryLease,
     /// The time at which the partially received frame got a large buffer.
     reserved_since: Option<Duration>,
     session: S,
     stream: Box<dyn Connection>,
     framer: Framer,
-    outgoing: Outgoing,
+    outgoing: ResponseQueue,
     calls_waker: Waker,
     timer: Timer,
     peer: SocketAddr,
@@ -74,21 +74,21 @@ pub(crate) struct Driver<S> {
     close_reason: Option<CloseReason>,
     /// The deadline by which a closing connection is dropped.
     close_deadline: Option<Duration>,
-    admitted: Admitted,
+    admitted: AdmittedConnection,
 }
 
-impl<S: Session> Driver<S> {
-    pub(crate) fn new(stream: Box<dyn Connection>, session: S, admitted: Admitted, peer: SocketAddr) -> Self {
+impl<S: Session> ConnectionDriver<S> {
+    pub(crate) fn new(stream: Box<dyn Connection>, session: S, admitted: AdmittedConnection, peer: SocketAddr) -> Self {
         let now = admitted.shared.clock.monotonic();
         stream.reset_at_end(true);
         Self {
-            calls: Calls::default(),
-            held: admitted.shared.memory.hold(),
+            calls: InFlightCalls::default(),
+            held: admitted.shared.memory.new_lease(),
             reserved_since: None,
             session,
             stream,
             framer: Framer::default(),
-            outgoing: Outgoing::default(),
+            outgoing: ResponseQueue::default(),
             calls_waker: Arc::clone(&admitted.signals).into(),
             timer: Timer::default(),
             peer,
@@ -107,7 +107,7 @@ impl<S: Session> Driver<S> {
         }
     }
 
-    fn shared(&self) -> &Shared {
+    fn shared(&self) -> &ServerState {
         &self.admitted.shared
     }
 
@@ -122,7 +122,7 @@ impl<S: Session> Driver<S> {
             }
             self.stream.reset_at_end(false);
         }
-        if reason.lingers() && !self.write_closed {
+        if reason.should_linger() && !self.write_closed {
             Box::pin(self.linger()).await;
         }
     }
@@ -167,7 +167,7 @@ impl<S: Session> Driver<S> {
         loop {
             let mut progress = self.advance_calls();
             progress |= self.read(cx);
-            if !progress || self.outgoing.bytes() >= WRITE_AT_BYTES {
+            if !progress || self.outgoing.bytes() >= FLUSH_THRESHOLD_BYTES {
                 progress |= self.write(cx);
             }
             if self.is_finished() {
@@ -177,7 +177,7 @@ impl<S: Session> Driver<S> {
                 break;
             }
             rounds += 1;
-            if rounds == ROUNDS_MAX {
+            if rounds == IO_ROUNDS_PER_WAKE_MAX {
                 self.write(cx);
                 cx.waker().wake_by_ref();
                 break;
@@ -192,7 +192,7 @@ impl<S: Session> Driver<S> {
         self.read_closed = true;
         let only_parked =
             self.calls.has_exclusive_call() && self.calls.len() == 1 && !self.framer.has_buffered_frame();
-        let grace = if only_parked { PARKED_AFTER_CLOSE_MAX } else { DRAIN_MAX };
+        let grace = if only_parked { SOLE_CALL_AFTER_PEER_CLOSE_MAX } else { DRAIN_AFTER_PEER_CLOSE_MAX };
         self.limit_close_deadline(Some(grace));
         if let Some(error) = error {
             self.write_closed = true;

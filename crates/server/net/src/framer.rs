@@ -2,7 +2,7 @@
 //! no I/O.
 //!
 //! Contract: the frames do not depend on how the stream is divided into pieces (the bytes of one read). If at least [`DIRECT_READ_BYTES_MIN`]
-//! bytes of a frame are missing, they are read from the socket directly into the frame's own buffer ([`Framer::direct_buffer`]). This buffer grows
+//! bytes of a frame are missing, they are read from the socket directly into the frame's own buffer ([`Framer::direct_read_buffer`]). This buffer grows
 //! with the received bytes, not with the claimed length. Each such read requests four bytes beyond the frame, so that a stream of large
 //! frames needs one read per frame. If a frame may not start yet ([`FrameBudget`]), at most one piece of it is buffered.
 
@@ -11,11 +11,11 @@ use std::fmt;
 use bytes::{Buf as _, BufMut as _, Bytes, buf::Limit};
 
 /// The size of one read when no large frame is being received. It also bounds the unparsed bytes that are buffered.
-pub(crate) const PIECE_BYTES: usize = 8192;
+pub(crate) const READ_CHUNK_BYTES: usize = 8192;
 /// A frame is read directly into its own buffer while at least this many of its bytes are missing.
 const DIRECT_READ_BYTES_MIN: usize = 4096;
 /// The bytes of a frame that must have arrived before its buffer may grow beyond [`EAGER_BUFFER_BYTES_MAX`].
-const GROW_AFTER_BYTES: usize = 4096;
+const RECEIVED_BYTES_BEFORE_GROWTH: usize = 4096;
 /// The largest frame whose buffer is allocated on the strength of its length prefix alone.
 const EAGER_BUFFER_BYTES_MAX: usize = 16 << 10;
 /// The initial size of a large frame's buffer. It fits the usual largest request of 1 MiB, and doubles from there.
@@ -70,7 +70,7 @@ struct PartialFrame {
 
 impl Framer {
     /// Whether a frame is partially received, or unparsed bytes are buffered.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub(crate) fn has_partial_frame(&self) -> bool {
         self.body.is_some() || !self.buffered.is_empty()
     }
 
@@ -99,9 +99,9 @@ impl Framer {
         self.body.is_none() && length.is_some_and(|length| length > budget.bytes)
     }
 
-    /// Returns the maximum size of the next piece, so that the buffered bytes stay within `PIECE_BYTES`.
-    pub(crate) fn piece_bytes_max(&self) -> usize {
-        PIECE_BYTES - self.buffered.len()
+    /// Returns the maximum size of the next piece, so that the buffered bytes stay within `READ_CHUNK_BYTES`.
+    pub(crate) fn read_chunk_bytes_max(&self) -> usize {
+        READ_CHUNK_BYTES - self.buffered.len()
     }
 
     /// Removes the buffered bytes and returns them followed by `piece`. The caller passes the bytes that [`Framer::next_frame`] does not consume
@@ -112,13 +112,13 @@ impl Framer {
     }
 
     /// Whether unparsed bytes are buffered: an incomplete length prefix, or a frame that could not start yet.
-    pub(crate) fn has_buffered(&self) -> bool {
+    pub(crate) fn has_unparsed_bytes(&self) -> bool {
         !self.buffered.is_empty()
     }
 
     /// Buffers the bytes of frames that may not start yet.
     pub(crate) fn buffer_remainder(&mut self, rest: Bytes) {
-        assert!(self.buffered.is_empty() && rest.len() <= PIECE_BYTES, "at most one piece is buffered");
+        assert!(self.buffered.is_empty() && rest.len() <= READ_CHUNK_BYTES, "at most one piece is buffered");
         self.buffered = rest;
     }
 
@@ -177,7 +177,7 @@ impl Framer {
     }
 
     /// Returns the partial frame's own buffer for the next read, if enough of the frame is missing to justify a direct read.
-    pub(crate) fn direct_buffer(&mut self) -> Option<Limit<&mut Vec<u8>>> {
+    pub(crate) fn direct_read_buffer(&mut self) -> Option<Limit<&mut Vec<u8>>> {
         let body = self.body.as_mut()?;
         let missing = body.length - body.bytes.len();
         if missing < DIRECT_READ_BYTES_MIN || !body.may_grow(body.bytes.len()) {
@@ -188,7 +188,7 @@ impl Framer {
         Some((&mut body.bytes).limit(spare.min(missing + LENGTH_PREFIX_BYTES)))
     }
 
-    /// Returns the frame if a read into [`Framer::direct_buffer`] completed it. Any bytes of the next frame's length prefix stay buffered.
+    /// Returns the frame if a read into [`Framer::direct_read_buffer`] completed it. Any bytes of the next frame's length prefix stay buffered.
     pub(crate) fn finish_direct_read(&mut self) -> Option<Bytes> {
         let body = self.body.take_if(|body| body.bytes.len() >= body.length)?;
         let mut bytes = body.bytes;
@@ -218,7 +218,7 @@ impl Framer {
 impl PartialFrame {
     /// Whether a large buffer may be allocated once `bytes` of the frame have arrived.
     fn may_grow(&self, bytes: usize) -> bool {
-        self.pipelined || self.length <= EAGER_BUFFER_BYTES_MAX || bytes >= GROW_AFTER_BYTES
+        self.pipelined || self.length <= EAGER_BUFFER_BYTES_MAX || bytes >= RECEIVED_BYTES_BEFORE_GROWTH
     }
 
     /// Reserves capacity for at least `more` bytes, and for the whole frame if it is not too large.

@@ -19,7 +19,7 @@ mod server;
 mod service;
 mod signals;
 
-pub use accept_loop::serve_each;
+pub use accept_loop::serve_connections;
 pub use counters::Counts;
 #[cfg(feature = "pieces")]
 pub use framer::pieces::frames;

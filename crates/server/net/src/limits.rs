@@ -51,9 +51,9 @@ pub(crate) const OUTGOING_BYTES_MAX: usize = 1 << 20;
 /// No further call starts while more than this many response segments are waiting to be written.
 pub(crate) const OUTGOING_SEGMENTS_MAX: usize = 1024;
 /// How long calls may continue after the peer closed its side, so that requests it already sent are not lost.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN_AFTER_PEER_CLOSE_MAX: Duration = Duration::from_secs(10);
 /// How long a call that runs alone may continue after the peer closed its side, if no other request is pending.
-pub(crate) const PARKED_AFTER_CLOSE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const SOLE_CALL_AFTER_PEER_CLOSE_MAX: Duration = Duration::from_secs(1);
 /// How long to wait for the peer to close after the server has closed its side. Closing a socket with unread data would reset the
 /// connection, and the last responses might be lost.
 pub(crate) const LINGER_MAX: Duration = Duration::from_millis(500);

@@ -28,7 +28,7 @@ pub(crate) struct RequestMemory {
 }
 
 /// The bytes that one connection's requests have leased from the pool. They are released on drop.
-pub(crate) struct HeldBytes {
+pub(crate) struct RequestMemoryLease {
     lease: MemoryLease,
     memory: Arc<RequestMemory>,
 }
@@ -39,8 +39,8 @@ impl RequestMemory {
         Arc::new(Self { pool, has_waiters: AtomicBool::new(false), waiters: Mutex::default() })
     }
 
-    pub(crate) fn hold(self: &Arc<Self>) -> HeldBytes {
-        HeldBytes { lease: self.pool.lease(), memory: Arc::clone(self) }
+    pub(crate) fn new_lease(self: &Arc<Self>) -> RequestMemoryLease {
+        RequestMemoryLease { lease: self.pool.lease(), memory: Arc::clone(self) }
     }
 
     pub(crate) fn is_exhausted(&self) -> bool {
@@ -62,7 +62,7 @@ impl RequestMemory {
     }
 }
 
-impl HeldBytes {
+impl RequestMemoryLease {
     pub(crate) fn set(&mut self, bytes: usize) {
         let before = self.lease.bytes();
         self.lease.set(if bytes > SMALL_FRAME_BYTES { bytes } else { 0 });
@@ -72,7 +72,7 @@ impl HeldBytes {
     }
 }
 
-impl Drop for HeldBytes {
+impl Drop for RequestMemoryLease {
     fn drop(&mut self) {
         self.set(0);
     }

@@ -11,7 +11,7 @@ use bytes::{Buf as _, Bytes};
 use klamm_env::Connection;
 
 /// The kernel's limit on the number of slices in one vectored write.
-const SLICES_MAX: usize = 1024;
+const IO_SLICES_MAX: usize = 1024;
 /// A vectored write of up to this many slices uses a stack array, and needs no allocation.
 const STACK_SLICES_MAX: usize = 16;
 /// A queue whose capacity grew beyond this frees its allocation once it is empty.
@@ -19,12 +19,12 @@ const RETAINED_CAPACITY_MAX: usize = 16;
 
 /// Response segments that are not yet written.
 #[derive(Debug, Default)]
-pub(crate) struct Outgoing {
+pub(crate) struct ResponseQueue {
     segments: VecDeque<Bytes>,
     bytes: usize,
 }
 
-impl Outgoing {
+impl ResponseQueue {
     pub(crate) fn push(&mut self, frame: Vec<Bytes>) {
         for segment in frame {
             if !segment.is_empty() {
@@ -57,7 +57,7 @@ impl Outgoing {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         let connection = Pin::new(connection);
-        let count = self.segments.len().min(SLICES_MAX);
+        let count = self.segments.len().min(IO_SLICES_MAX);
         let slices = self.segments.iter().map(|segment| IoSlice::new(segment));
         let written = if count == 1 {
             connection.poll_write(cx, &self.segments[0])

@@ -17,11 +17,11 @@ use crate::{
     counters::{Counters, add},
     limits::Limits,
     memory::RequestMemory,
-    signals::{ServerCommand, Signals},
+    signals::{ServerCommand, WakeSignals},
 };
 
 /// The state that all connections of a server share.
-pub(crate) struct Shared {
+pub(crate) struct ServerState {
     pub(crate) limits: Limits,
     pub(crate) connections_max: AtomicUsize,
     pub(crate) connections_per_address_max: AtomicUsize,
@@ -39,18 +39,18 @@ pub(crate) struct Shared {
 #[derive(Default)]
 struct OpenConnections {
     next_id: u64,
-    connections: BTreeMap<u64, Arc<Signals>>,
+    connections: BTreeMap<u64, Arc<WakeSignals>>,
     addresses: BTreeMap<IpAddr, usize>,
 }
 
 /// The limit that caused a connection to be refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum RefusalReason {
+pub(crate) enum ExceededConnectionLimit {
     Total,
     Address,
 }
 
-impl fmt::Display for RefusalReason {
+impl fmt::Display for ExceededConnectionLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Total => write!(f, "too many connections"),
@@ -59,7 +59,7 @@ impl fmt::Display for RefusalReason {
     }
 }
 
-impl Shared {
+impl ServerState {
     pub(crate) fn new(limits: Limits, clock: Arc<dyn Clock>) -> Self {
         Self {
             connections_max: limits.connections_max.into(),
@@ -80,27 +80,27 @@ impl Shared {
     }
 
     /// Admits a connection, unless there are too many.
-    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Result<Admitted, RefusalReason> {
+    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Result<AdmittedConnection, ExceededConnectionLimit> {
         let address = peer.ip().to_canonical();
         let mut open = self.connections();
         if open.connections.len() >= self.connections_max.load(Relaxed) {
             add(&self.counters.refused_total, 1);
-            return Err(RefusalReason::Total);
+            return Err(ExceededConnectionLimit::Total);
         }
         let from_address = open.addresses.entry(address).or_default();
         if *from_address >= self.connections_per_address_max.load(Relaxed) {
             add(&self.counters.refused_address, 1);
-            return Err(RefusalReason::Address);
+            return Err(ExceededConnectionLimit::Address);
         }
         *from_address += 1;
         let id = open.next_id;
         open.next_id += 1;
-        let signals = Arc::new(Signals::default());
+        let signals = Arc::new(WakeSignals::default());
         open.connections.insert(id, Arc::clone(&signals));
         drop(open);
         add(&self.counters.accepted, 1);
         add(&self.counters.open, 1);
-        Ok(Admitted { id, address, signals, shared: Arc::clone(self) })
+        Ok(AdmittedConnection { id, address, signals, shared: Arc::clone(self) })
     }
 
     /// Sends a command to every open connection.
@@ -121,14 +121,14 @@ impl Shared {
 }
 
 /// A connection's registration, which counts toward the connection limits until it is dropped.
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedConnection {
     pub(crate) id: u64,
-    pub(crate) signals: Arc<Signals>,
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) signals: Arc<WakeSignals>,
+    pub(crate) shared: Arc<ServerState>,
     address: IpAddr,
 }
 
-impl Drop for Admitted {
+impl Drop for AdmittedConnection {
     fn drop(&mut self) {
         let mut open = self.shared.connections();
         open.connections.remove(&self.id);

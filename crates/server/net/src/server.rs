@@ -13,10 +13,10 @@ use tracing::{debug, error, info, warn};
 
 use crate::{
     calls::catch_panic,
-    connection::Driver,
+    connection::ConnectionDriver,
     counters::{Counts, add},
     limits::Limits,
-    registry::{Admitted, Shared},
+    registry::{AdmittedConnection, ServerState},
     service::{ConnectionInfo, Service},
     signals::ServerCommand,
 };
@@ -24,11 +24,11 @@ use crate::{
 /// The delay after `accept` fails.
 const ACCEPT_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(5), Duration::from_secs(1));
 /// How long a connection that the service refused stays open before it is closed (Kafka's `quota.window.size.seconds`).
-const REFUSED_HOLD: Duration = Duration::from_secs(1);
+const REFUSED_CLOSE_DELAY: Duration = Duration::from_secs(1);
 
 /// A TCP server, with one accept task per listener and one task per connection. Dropping it closes all connections at once.
 pub struct Server {
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     accept_tasks: Mutex<Vec<JoinHandle<()>>>,
     local: Vec<SocketAddr>,
 }
@@ -43,7 +43,7 @@ impl Server {
     ) -> io::Result<Self> {
         let local =
             listeners.iter().map(|(listener, _)| listener.local_address()).collect::<io::Result<Vec<_>>>()?;
-        let shared = Arc::new(Shared::new(limits, clock));
+        let shared = Arc::new(ServerState::new(limits, clock));
         let accept = |((listener, service), local): ((_, _), &SocketAddr)| {
             tokio::spawn(accept(listener, service, Arc::clone(&shared), *local))
         };
@@ -111,7 +111,7 @@ impl Drop for Server {
 async fn accept<S: Service>(
     listener: Box<dyn Listener>,
     service: Arc<S>,
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
     local: SocketAddr,
 ) {
     let mut failures = 0u32;
@@ -136,13 +136,13 @@ async fn accept<S: Service>(
 fn admit<S: Service>(
     connection: Box<dyn Connection>,
     service: &S,
-    shared: &Arc<Shared>,
+    shared: &Arc<ServerState>,
     listener: SocketAddr,
 ) {
     let Ok(peer) = connection.peer_address() else {
         return debug!("a connection was gone before it was accepted");
     };
-    let admitted: Admitted = match shared.admit(peer) {
+    let admitted: AdmittedConnection = match shared.admit(peer) {
         Ok(admitted) => admitted,
         Err(refused) => {
             if shared.refused_log_limit.allows(shared.clock.monotonic()) {
@@ -161,12 +161,12 @@ fn admit<S: Service>(
             }
             // The connection counts toward the limits during the delay, which slows down a client that reconnects at once.
             tokio::spawn(async move {
-                tokio::time::sleep(REFUSED_HOLD).await;
+                tokio::time::sleep(REFUSED_CLOSE_DELAY).await;
                 drop((connection, admitted));
             });
         }
         Ok(Some(session)) => {
-            tokio::spawn(Driver::new(connection, session, admitted, peer).run());
+            tokio::spawn(ConnectionDriver::new(connection, session, admitted, peer).run());
         }
         Err(panic) => {
             add(&shared.counters.panics, 1);

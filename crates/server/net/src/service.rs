@@ -36,7 +36,7 @@ pub trait Service: Send + Sync + 'static {
 /// A connection's state. It is dropped when the connection closes, after its calls.
 pub trait Session: Send + 'static {
     /// Notifies the session that the peer presented a certificate with this subject. Called before the first frame is handled.
-    fn has_certificate(&mut self, _subject: &str) {}
+    fn on_peer_certificate(&mut self, _subject: &str) {}
 
     /// Handles a frame, without its four-byte length prefix. Frames arrive in order. A frame of 4 KiB or more has its own allocation, and
     /// was read from the socket directly into it.

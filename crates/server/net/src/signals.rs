@@ -24,13 +24,13 @@ pub(crate) enum ServerCommand {
 
 /// The wake-up signals of one connection. It also serves as the waker of the connection's calls.
 #[derive(Debug, Default)]
-pub(crate) struct Signals {
+pub(crate) struct WakeSignals {
     call_woken: AtomicBool,
     command: AtomicU8,
     task: AtomicWaker,
 }
 
-impl Signals {
+impl WakeSignals {
     /// Registers the waker of the connection's task. Call this before reading the signals.
     pub(crate) fn register(&self, task: &Waker) {
         self.task.register(task);
@@ -55,7 +55,7 @@ impl Signals {
     }
 }
 
-impl Wake for Signals {
+impl Wake for WakeSignals {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

@@ -17,7 +17,7 @@ use klamm_env::Env;
 use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::material::{Material, Pem, RawMaterial};
+use self::material::{TlsMaterialConfig, PemMaterial, RawTlsMaterial};
 use crate::{Config, config::Door};
 
 /// How often the certificate files are checked for changes.
@@ -31,7 +31,7 @@ pub struct CertificateError(String);
 /// The TLS settings of one certificate. Listeners with equal settings share a certificate.
 #[derive(PartialEq, Eq)]
 struct TlsSettings {
-    material: Material,
+    material: TlsMaterialConfig,
     client_auth: String,
     protocols: String,
     cipher_suites: String,
@@ -42,7 +42,7 @@ struct Certificate {
     acceptor: Arc<Acceptor>,
     /// The TLS network between brokers, if it uses this certificate.
     peers: Option<Arc<SecuredNet>>,
-    last_read: Mutex<RawMaterial>,
+    last_read: Mutex<RawTlsMaterial>,
 }
 
 struct WatchedCertificates {
@@ -63,7 +63,7 @@ pub(crate) struct Certificates {
 ///
 /// # Errors
 /// If the brokers use TLS between them and the certificate can't be loaded.
-pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, CertificateError> {
+pub async fn peer_env_for_tool(env: &Env, config: &Config) -> Result<Env, CertificateError> {
     match config.peer_ssl {
         true => Ok(Certificates::load(env, config, &[]).await?.peer_env()),
         false => Ok(env.clone()),
@@ -77,7 +77,7 @@ pub async fn certificate_expiries(
     config: &Config,
 ) -> BTreeMap<String, Result<i64, CertificateError>> {
     let mut all = BTreeMap::new();
-    for material in config.and_of_listeners().map(|config| Material::of(&config)) {
+    for material in config.broker_and_listener_configs().map(|config| TlsMaterialConfig::of(&config)) {
         let expires =
             |pem: Vec<u8>| klamm_tls::expiry_time(&pem).map_err(|error| CertificateError(error.to_string()));
         let [own, roots] = material.names();
@@ -117,7 +117,7 @@ impl Certificates {
         };
         let mut by_listener = BTreeMap::new();
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
-            let files = TlsSettings::of(&config.of_listener(&listener.name));
+            let files = TlsSettings::of(&config.effective_for_listener(&listener.name));
             by_listener.insert(listener.name.clone(), watched.acceptor(files).await?);
         }
         let watched = Arc::new(watched);
@@ -203,11 +203,11 @@ impl Certificate {
             )
         })?;
         let acceptor = Acceptor::with_suites(pem.own.identity(), pem.client_auth(&settings), suites.clone())
-            .map_err(|error| settings.invalid_pem(&error))?;
+            .map_err(|error| settings.invalid_pem_error(&error))?;
         let peers = is_for_peers
             .then(|| pem.peer_net(env, suites))
             .transpose()
-            .map_err(|error| settings.invalid_pem(&error))?;
+            .map_err(|error| settings.invalid_pem_error(&error))?;
         Ok(Self {
             settings,
             acceptor: Arc::new(acceptor),
@@ -224,18 +224,18 @@ impl Certificate {
         }
         // Remember the bytes before validating them, so that an invalid certificate is reported only once.
         *known = new;
-        let invalid = |error| self.settings.invalid_pem(&error);
+        let invalid = |error| self.settings.invalid_pem_error(&error);
         let pem = self.settings.open(&known)?;
         self.acceptor.replace(pem.own.identity(), pem.client_auth(&self.settings)).map_err(invalid)?;
         if let Some(peers) = &self.peers {
-            pem.replace_peers(peers).map_err(invalid)?;
+            pem.replace_peer_certificate(peers).map_err(invalid)?;
         }
         tracing::info!(file = self.settings.material.names()[0], "new connections get the new certificate");
         Ok(())
     }
 }
 
-impl Pem {
+impl PemMaterial {
     /// Creates the TLS network between brokers. Only the accepting broker presents a certificate, because brokers authenticate each other
     /// with the cluster's secret.
     fn peer_net(&self, env: &Env, suites: CipherSuites) -> Result<SecuredNet, BadPem> {
@@ -244,7 +244,7 @@ impl Pem {
         Ok(SecuredNet::new(Arc::clone(&env.net), acceptor, connector))
     }
 
-    fn replace_peers(&self, peers: &SecuredNet) -> Result<(), BadPem> {
+    fn replace_peer_certificate(&self, peers: &SecuredNet) -> Result<(), BadPem> {
         peers.replace(self.own.identity(), Connector::new(Trust::Only(&self.roots), None)?)
     }
 
@@ -260,14 +260,14 @@ impl Pem {
 impl TlsSettings {
     fn of(config: &Config) -> Self {
         Self {
-            material: Material::of(config),
+            material: TlsMaterialConfig::of(config),
             client_auth: config.ssl_client_auth.clone(),
             protocols: config.ssl_enabled_protocols.clone(),
             cipher_suites: config.ssl_cipher_suites.clone(),
         }
     }
 
-    fn open(&self, stored: &RawMaterial) -> Result<Pem, CertificateError> {
+    fn open(&self, stored: &RawTlsMaterial) -> Result<PemMaterial, CertificateError> {
         let pem = self.material.open(stored)?;
         if let Some(alias) = &pem.own.selected_alias {
             let file = self.material.names()[0];
@@ -276,7 +276,7 @@ impl TlsSettings {
         Ok(pem)
     }
 
-    fn invalid_pem(&self, error: &BadPem) -> CertificateError {
+    fn invalid_pem_error(&self, error: &BadPem) -> CertificateError {
         CertificateError(format!("{}: {error}", self.material))
     }
 }

@@ -33,7 +33,7 @@ use std::{
 };
 
 pub(crate) use address::is_loopback;
-pub(crate) use cleaner::CLEANABLE_RATIO;
+pub(crate) use cleaner::CLEANABLE_RATIO_KEY;
 pub use environment::variable_of;
 pub use error::ConfigError;
 pub use file::{Format, decode};
@@ -155,12 +155,12 @@ impl Config {
             Some((path, text)) if Format::of(path, text) == Format::Properties => {
                 kafka::Container::new(Some((path, text)), &[]).load(&Inputs { file: None, ..inputs.clone() })
             }
-            _ => Self::load_over(Vec::new(), inputs),
+            _ => Self::load_with_base_settings(Vec::new(), inputs),
         }
     }
 
     /// Like [`Self::load`], with an additional layer of `settings` between the defaults and the file.
-    fn load_over(mut settings: Vec<Setting>, inputs: &Inputs) -> Result<Self, ConfigError> {
+    fn load_with_base_settings(mut settings: Vec<Setting>, inputs: &Inputs) -> Result<Self, ConfigError> {
         settings.extend(inputs.settings()?);
         let mut config = Self::default();
         for setting in settings {
@@ -199,11 +199,11 @@ impl Config {
             let (expected, source) = ("-1, or 1 and above".to_owned(), self.sources.of(key).clone());
             return Err(ConfigError::BadValue { key, value: "0".to_owned(), expected, source });
         }
-        self.check_placeholders()?;
+        self.check_secret_placeholders()?;
         self.plain_users()?;
         self.initial_users()?;
         for listener in self.listeners()? {
-            let listener_config = self.of_listener(&listener.name);
+            let listener_config = self.effective_for_listener(&listener.name);
             listener_config.principal_mapper()?;
             listener_config.plain_users()?;
             listener_config.cipher_suites()?;
@@ -258,7 +258,7 @@ impl ConfigError {
 /// Returns the error for a key that Klamm does not have. For a known Kafka key, it explains why the key has no effect.
 fn unknown_key_error(key: String, source: Source) -> ConfigError {
     let known = KEYS.iter().map(|known| known.name.to_owned());
-    let renamed = kafka::renamed(&key).map(str::to_owned);
+    let renamed = kafka::klamm_name_of(&key).map(str::to_owned);
     let nearest = renamed.or_else(|| overrides::nearest_key(&key)).or_else(|| nearest(&key, known));
     let is_typo = nearest.as_ref().is_some_and(|nearest| strsim::damerau_levenshtein(nearest, &key) <= 2);
     match kafka::ignore_reason(&key) {

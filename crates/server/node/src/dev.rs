@@ -19,7 +19,7 @@ use tokio::{
     task::JoinSet,
 };
 
-use self::{cluster::Cluster, control::Controls};
+use self::{cluster::Cluster, control::ControlApiState};
 use crate::{Config, StartError, config::is_loopback, faults::Faults};
 
 /// The options of `klamm dev`, in addition to the brokers' configuration.
@@ -138,7 +138,7 @@ impl DevCluster {
         if let Some((_, listener)) = listener {
             let hosts = config.allowed_hosts(options.control.as_deref().unwrap_or_default());
             control
-                .spawn(control::serve(listener, Controls { cluster: Arc::clone(&cluster), faults, hosts }));
+                .spawn(control::serve(listener, ControlApiState { cluster: Arc::clone(&cluster), faults, hosts }));
         }
         Ok(Self { cluster, events, control })
     }

@@ -17,12 +17,12 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::{
-    config::{CLEANABLE_RATIO, Config, KEYS, Key, Kind, Value},
+    config::{CLEANABLE_RATIO_KEY, Config, KEYS, Key, Kind, Value},
     stores::Stores,
 };
 
 /// The keys that Kafka's tools know by another name: Kafka's name, Klamm's name, the prefix that Kafka's value has, and Kafka's type.
-const KAFKA_NAMES: [(&str, &str, &str, ConfigType); 4] = [
+const KAFKA_KEY_ALIASES: [(&str, &str, &str, ConfigType); 4] = [
     ("broker.id", "node.id", "", ConfigType::Int),
     ("listeners", "listen", "PLAINTEXT://", ConfigType::List),
     ("advertised.listeners", "advertised.address", "PLAINTEXT://", ConfigType::List),
@@ -85,15 +85,15 @@ impl ClientOverrides {
 
     /// Returns the replication throttles of all brokers. The static configuration of other brokers is not known here, so this broker's is
     /// used in its place.
-    fn copy_rates(&self, static_config: &Config) -> CopyRates {
+    fn replication_throttles(&self, static_config: &Config) -> CopyRates {
         let start = CopyRate {
             follower: static_config.follower_replication_throttled_rate,
             leader: static_config.leader_replication_throttled_rate,
             local: static_config.replica_alter_log_dirs_io_max_bytes_per_second,
         };
-        let default = copy_rate(&self.cluster_wide, start);
+        let default = replication_throttle(&self.cluster_wide, start);
         let by_broker =
-            self.by_broker.iter().map(|(id, configs)| (*id, copy_rate(configs, default))).collect();
+            self.by_broker.iter().map(|(id, configs)| (*id, replication_throttle(configs, default))).collect();
         CopyRates { default, by_broker }
     }
 
@@ -187,7 +187,7 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
     for setting in settings.iter_mut().filter(|setting| setting.name == "node.id") {
         setting.values = vec![(ConfigSource::Static, Some(id.to_string()))];
     }
-    for (name, key, prefix, kind) in KAFKA_NAMES {
+    for (name, key, prefix, kind) in KAFKA_KEY_ALIASES {
         let Some(own) = settings.iter().find(|setting| setting.name == key).cloned() else { continue };
         let reported = |value: Option<String>| {
             value.map(|value| if value.contains("://") { value } else { format!("{prefix}{value}") })
@@ -210,13 +210,13 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
             interval: Duration::from_millis(config.klamm_balance_interval_ms),
             bytes_per_s_min: config.klamm_balance_min_bytes,
         },
-        copy_rates: overrides.copy_rates(static_config),
+        copy_rates: overrides.replication_throttles(static_config),
         settings,
     }
 }
 
 /// Returns the throttles that `configs` sets, with those of `fallback` for the rest.
-fn copy_rate(configs: &Configs, fallback: CopyRate) -> CopyRate {
+fn replication_throttle(configs: &Configs, fallback: CopyRate) -> CopyRate {
     let read = |name: &str| match Key::named(name)?.kind.read(configs.get(name)?)? {
         Value::Int(rate) => u64::try_from(rate).ok(),
         Value::Bool(_) | Value::Text(_) => None,
@@ -245,7 +245,7 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
         values: overrides.values_of(key.name).chain(at_start).collect(),
         default,
         is_dynamic: key.is_dynamic(),
-        kind: if key.name == CLEANABLE_RATIO { ConfigType::Double } else { config_type(&key.kind) },
+        kind: if key.name == CLEANABLE_RATIO_KEY { ConfigType::Double } else { config_type(&key.kind) },
         doc: key.doc(),
         sensitive: matches!(key.kind, Kind::Stores | Kind::Secret),
     }
@@ -287,7 +287,7 @@ fn most_specific_throttle_of_each_broker_wins() {
         by_broker: [(1, own), (2, configs(follower, "5"))].into(),
     };
     let static_config = Config { leader_replication_throttled_rate: 9, ..Config::default() };
-    let rates = overrides.copy_rates(&static_config);
+    let rates = overrides.replication_throttles(&static_config);
     let all = [rates.default, rates.by_broker[&1], rates.by_broker[&2]];
     assert_eq!(all.map(|rate| (rate.follower, rate.leader)), [(1 << 20, 9), (1 << 20, 7), (5, 9)]);
     assert_eq!(rates.default.local, CopyRate::default().local);

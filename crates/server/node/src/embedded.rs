@@ -62,10 +62,10 @@ pub struct SessionId(pub u64);
 pub struct MessageBroker {
     config: BrokerConfig,
     env: Env,
-    running: RwLock<Option<Running>>,
+    running: RwLock<Option<RunningBroker>>,
 }
 
-struct Running {
+struct RunningBroker {
     klamm: Klamm,
     started_at: Duration,
     /// The client for calls that belong to no session.
@@ -94,7 +94,7 @@ impl MessageBroker {
             let klamm = Klamm::start(self.config.resolve()?, self.env.clone()).await?;
             let started_at = self.env.clock.monotonic();
             *running =
-                Some(Running { client: klamm.client(), klamm, started_at, sessions: Mutex::default() });
+                Some(RunningBroker { client: klamm.client(), klamm, started_at, sessions: Mutex::default() });
         }
         Ok(())
     }

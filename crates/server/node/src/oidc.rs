@@ -29,7 +29,7 @@ use url::Url;
 
 use crate::{
     Config,
-    config::access::{OidcSettings, is_confidential},
+    config::access::{OidcSettings, is_safe_for_secrets},
     http_client,
 };
 
@@ -136,7 +136,7 @@ impl Provider {
         }
         let endpoints = [&metadata.authorization_endpoint, &metadata.token_endpoint, &metadata.jwks_uri];
         if let Some(url) =
-            endpoints.into_iter().chain(&metadata.userinfo_endpoint).find(|url| !is_confidential(url))
+            endpoints.into_iter().chain(&metadata.userinfo_endpoint).find(|url| !is_safe_for_secrets(url))
         {
             return Err(io::Error::other(format!("its endpoint {url} does not use https")));
         }

@@ -35,7 +35,7 @@ impl Service for KafkaService {
 }
 
 impl Session for KafkaSession {
-    fn has_certificate(&mut self, subject: &str) {
+    fn on_peer_certificate(&mut self, subject: &str) {
         self.0.authenticate_by_certificate(subject);
     }
 

@@ -35,7 +35,7 @@ use std::{
 
 use klamm_broker::Broker;
 use klamm_env::{Connection, Env, Listener};
-use klamm_net::serve_each;
+use klamm_net::serve_connections;
 use klamm_sql::{Caller, Database};
 use klamm_tls::Acceptor;
 use parking_lot::Mutex;
@@ -89,7 +89,7 @@ impl Postgres {
         let on_accept_error =
             |error| tracing::warn!(%error, "cannot accept PostgreSQL connections; trying again");
         Ok(Self {
-            task: tokio::spawn(serve_each(listener, CONNECTIONS_MAX, serve, on_accept_error)),
+            task: tokio::spawn(serve_connections(listener, CONNECTIONS_MAX, serve, on_accept_error)),
             address,
         })
     }

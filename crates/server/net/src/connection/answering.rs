@@ -8,16 +8,16 @@ use std::{
 use tokio::io::AsyncWrite as _;
 use tracing::error;
 
-use super::Driver;
+use super::ConnectionDriver;
 use crate::{
-    calls::Panic,
+    calls::CaughtPanic,
     close_reason::CloseReason,
     counters::add,
-    limits::DRAIN_MAX,
+    limits::DRAIN_AFTER_PEER_CLOSE_MAX,
     service::{Response, Session},
 };
 
-impl<S: Session> Driver<S> {
+impl<S: Session> ConnectionDriver<S> {
     /// Polls the calls that were woken, and queues the ready responses for writing. Returns whether any call completed.
     pub(super) fn advance_calls(&mut self) -> bool {
         let cx = &mut Context::from_waker(&self.calls_waker);
@@ -32,7 +32,7 @@ impl<S: Session> Driver<S> {
                     return progress;
                 }
                 Ok(Some(response)) => response,
-                Err(panic) => self.panicked(&panic),
+                Err(panic) => self.response_after_panic(&panic),
             };
             progress = true;
             self.last_active = self.now;
@@ -46,14 +46,14 @@ impl<S: Session> Driver<S> {
                 Response::Close(reason) => {
                     self.calls.clear();
                     self.held.set(0);
-                    self.start_closing(CloseReason::Service(reason), Some(DRAIN_MAX));
+                    self.start_closing(CloseReason::Service(reason), Some(DRAIN_AFTER_PEER_CLOSE_MAX));
                     return true;
                 }
             }
         }
     }
 
-    pub(super) fn panicked(&self, panic: &Panic) -> Response {
+    pub(super) fn response_after_panic(&self, panic: &CaughtPanic) -> Response {
         add(&self.shared().counters.panics, 1);
         error!(panic = %panic.0, address = %self.peer, "a call panicked; its connection is closed");
         Response::close("a call panicked")
@@ -64,7 +64,7 @@ impl<S: Session> Driver<S> {
         let mut has_written = false;
         while !self.outgoing.is_empty() {
             match self.outgoing.poll_write(&mut *self.stream, cx) {
-                Poll::Pending => return has_written && self.framer.has_buffered(),
+                Poll::Pending => return has_written && self.framer.has_unparsed_bytes(),
                 Poll::Ready(Ok(bytes)) => {
                     add(&self.shared().counters.bytes_out, bytes as u64);
                     self.last_active = self.now;
@@ -84,6 +84,6 @@ impl<S: Session> Driver<S> {
                 Poll::Ready(Err(error)) => self.on_peer_closed(Some(error)),
             }
         }
-        has_written && self.framer.has_buffered()
+        has_written && self.framer.has_unparsed_bytes()
     }
 }

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{Sleep, sleep};
 
-use super::Driver;
+use super::ConnectionDriver;
 use crate::{close_reason::CloseReason, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session};
 
 /// The minimum sleep. The clock and the timer may disagree by this much without causing a busy loop.
@@ -42,13 +42,13 @@ impl Timer {
     }
 }
 
-impl<S: Session> Driver<S> {
+impl<S: Session> ConnectionDriver<S> {
     /// Returns `Ready` if a timeout has expired and the connection must close. Otherwise arms the timer for the next deadline.
     pub(super) fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         let budget = self.frame_budget();
         let waits_for_peer = self.close_reason.is_none()
             && !self.read_closed
-            && match self.framer.is_partial() {
+            && match self.framer.has_partial_frame() {
                 true => budget.open && !self.framer.exceeds_budget(budget),
                 false => !self.had_frame,
             };

@@ -11,18 +11,18 @@ use std::{
 use bytes::Bytes;
 use tokio::io::{AsyncRead as _, AsyncReadExt as _, ReadBuf};
 
-use super::Driver;
+use super::ConnectionDriver;
 use crate::{
     calls::catch_panic,
     close_reason::CloseReason,
     counters::add,
-    framer::{FrameBudget, PIECE_BYTES},
-    limits::{DRAIN_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
+    framer::{FrameBudget, READ_CHUNK_BYTES},
+    limits::{DRAIN_AFTER_PEER_CLOSE_MAX, OUTGOING_BYTES_MAX, OUTGOING_SEGMENTS_MAX},
     memory::{PARTIAL_FRAME_CHARGE_DURATION, SMALL_FRAME_BYTES},
     service::Session,
 };
 
-impl<S: Session> Driver<S> {
+impl<S: Session> ConnectionDriver<S> {
     /// Returns the limits that currently apply to the next frame.
     pub(super) fn frame_budget(&self) -> FrameBudget {
         let limits = &self.shared().limits;
@@ -57,7 +57,7 @@ impl<S: Session> Driver<S> {
 
     /// If a large frame is blocked, registers the task to be woken when other connections release memory.
     pub(super) fn wait_for_memory(&self, cx: &Context<'_>) {
-        if !self.framer.has_buffered() {
+        if !self.framer.has_unparsed_bytes() {
             return;
         }
         let budget = self.frame_budget();
@@ -74,38 +74,38 @@ impl<S: Session> Driver<S> {
         if self.close_reason.is_some() {
             return false;
         }
-        if self.framer.has_buffered() && self.frame_budget().open && self.feed(&[]) {
+        if self.framer.has_unparsed_bytes() && self.frame_budget().open && self.feed(&[]) {
             return true;
         }
         if self.read_closed {
             return false;
         }
-        match self.read_direct(cx) {
+        match self.read_into_frame_buffer(cx) {
             Some(Poll::Pending) => false,
             Some(Poll::Ready(read)) => {
                 if self.record_read(read) {
-                    self.after_direct_read();
+                    self.complete_direct_read();
                 }
                 true
             }
-            None => self.read_piece(cx),
+            None => self.read_into_stack_buffer(cx),
         }
     }
 
     /// Reads directly into the partial frame's own buffer. Returns `None` if the framer offers no such buffer.
-    fn read_direct(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
-        let mut buffer = self.framer.direct_buffer()?;
+    fn read_into_frame_buffer(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
+        let mut buffer = self.framer.direct_read_buffer()?;
         let read = pin!(self.stream.read_buf(&mut buffer)).poll(cx);
         Some(read)
     }
 
-    /// Reads up to `PIECE_BYTES` into a stack buffer: small frames, or the start of a large one. Returns whether the read completed.
-    fn read_piece(&mut self, cx: &mut Context<'_>) -> bool {
-        let bytes_max = self.framer.piece_bytes_max();
+    /// Reads up to `READ_CHUNK_BYTES` into a stack buffer: small frames, or the start of a large one. Returns whether the read completed.
+    fn read_into_stack_buffer(&mut self, cx: &mut Context<'_>) -> bool {
+        let bytes_max = self.framer.read_chunk_bytes_max();
         if bytes_max == 0 {
             return false;
         }
-        let mut piece = [const { MaybeUninit::uninit() }; PIECE_BYTES];
+        let mut piece = [const { MaybeUninit::uninit() }; READ_CHUNK_BYTES];
         let mut buffer = ReadBuf::uninit(&mut piece[..bytes_max]);
         let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(cx, &mut buffer) else { return false };
         if self.record_read(read.map(|()| buffer.filled().len())) {
@@ -130,7 +130,7 @@ impl<S: Session> Driver<S> {
 
     /// Starts a call for each complete frame in the buffered bytes followed by `piece`. Returns whether it made progress.
     fn feed(&mut self, piece: &[u8]) -> bool {
-        if self.framer.has_buffered() {
+        if self.framer.has_unparsed_bytes() {
             let joined = self.framer.take_buffered_with(piece);
             let mut remaining = &joined[..];
             let progress = self.dispatch_frames(&mut remaining);
@@ -151,7 +151,7 @@ impl<S: Session> Driver<S> {
                 Ok(Some(frame)) => self.start_call(frame),
                 Ok(None) => return piece.len() < before,
                 Err(bad) => {
-                    self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_MAX));
+                    self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_AFTER_PEER_CLOSE_MAX));
                     *piece = &[];
                     return true;
                 }
@@ -160,11 +160,11 @@ impl<S: Session> Driver<S> {
     }
 
     /// Completes a direct read: if the frame is now complete, starts its call and parses the next frame's length prefix.
-    fn after_direct_read(&mut self) {
+    fn complete_direct_read(&mut self) {
         if let Some(frame) = self.framer.finish_direct_read() {
             self.start_call(frame);
             if let Err(bad) = self.framer.start_next_frame(self.frame_budget()) {
-                self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_MAX));
+                self.start_closing(CloseReason::BadLength(bad), Some(DRAIN_AFTER_PEER_CLOSE_MAX));
             }
         }
     }
@@ -173,7 +173,7 @@ impl<S: Session> Driver<S> {
         if !self.had_frame
             && let Some(subject) = self.stream.peer_name()
         {
-            self.session.has_certificate(&subject);
+            self.session.on_peer_certificate(&subject);
         }
         self.had_frame = true;
         self.frame_since = None;
@@ -183,8 +183,8 @@ impl<S: Session> Driver<S> {
         match catch_panic(|| self.session.call(frame)) {
             Ok(call) => self.calls.push(call, bytes, &mut Context::from_waker(&self.calls_waker)),
             Err(panic) => {
-                self.panicked(&panic);
-                self.start_closing(CloseReason::Service("a call panicked".into()), Some(DRAIN_MAX));
+                self.response_after_panic(&panic);
+                self.start_closing(CloseReason::Service("a call panicked".into()), Some(DRAIN_AFTER_PEER_CLOSE_MAX));
             }
         }
         self.advance_calls();

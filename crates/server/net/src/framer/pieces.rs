@@ -4,7 +4,7 @@ use bytes::{BufMut as _, Bytes};
 
 use super::{BadLength, FrameBudget, Framer, LARGE_BUFFER_BYTES};
 
-pub(super) struct Reader<'a> {
+pub(super) struct SimulatedReader<'a> {
     pub(super) framer: Framer,
     /// The part of the stream that has not been read yet.
     pub(super) stream: &'a [u8],
@@ -13,18 +13,18 @@ pub(super) struct Reader<'a> {
     pub(super) buffered_bytes_max: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SimulatedReader<'a> {
     pub(super) fn new(stream: &'a [u8]) -> Self {
         Self { framer: Framer::default(), stream, frames: Vec::new(), buffered_bytes_max: 0 }
     }
 
     /// Simulates one read, in which the socket returns up to `size` bytes.
     pub(super) fn read(&mut self, size: usize, budget: FrameBudget) -> Result<(), BadLength> {
-        if self.framer.has_buffered() && budget.open {
+        if self.framer.has_unparsed_bytes() && budget.open {
             self.feed(&[], budget)?;
         }
         let mut chunk = self.stream;
-        if let Some(mut buffer) = self.framer.direct_buffer() {
+        if let Some(mut buffer) = self.framer.direct_read_buffer() {
             chunk = &chunk[..chunk.len().min(size).min(buffer.remaining_mut())];
             buffer.put_slice(chunk);
             self.stream = &self.stream[chunk.len()..];
@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
                 self.framer.start_next_frame(budget)?;
             }
         } else {
-            chunk = &chunk[..chunk.len().min(size).min(self.framer.piece_bytes_max())];
+            chunk = &chunk[..chunk.len().min(size).min(self.framer.read_chunk_bytes_max())];
             self.stream = &self.stream[chunk.len()..];
             self.feed(chunk, budget)?;
         }
@@ -88,5 +88,5 @@ pub fn frames(
     on_frame: &mut dyn FnMut(&[u8]),
 ) -> bool {
     let budget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max };
-    Reader::new(stream).read_all(reads, budget, on_frame).is_ok()
+    SimulatedReader::new(stream).read_all(reads, budget, on_frame).is_ok()
 }

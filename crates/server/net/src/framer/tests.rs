@@ -3,7 +3,7 @@
 use bytes::BufMut as _;
 use proptest::prelude::*;
 
-use super::{pieces::Reader, *};
+use super::{pieces::SimulatedReader, *};
 
 const OPEN: FrameBudget = FrameBudget { open: true, bytes: usize::MAX, frame_bytes_max: 1 << 24 };
 
@@ -29,12 +29,12 @@ proptest! {
         reads in prop::collection::vec((prop_oneof![1..6_usize, 1..9000_usize, 1..60_000_usize], any::<bool>()), 1..40),
     ) {
         let stream = stream_of(&frames);
-        let mut reader = Reader::new(&stream);
+        let mut reader = SimulatedReader::new(&stream);
         let mut given = Vec::new();
         reader.read_all(&reads, OPEN, &mut |frame| given.push(frame.to_vec())).unwrap();
         prop_assert_eq!(given, frames);
-        prop_assert!(!reader.framer.is_partial());
-        prop_assert!(reader.buffered_bytes_max <= PIECE_BYTES);
+        prop_assert!(!reader.framer.has_partial_frame());
+        prop_assert!(reader.buffered_bytes_max <= READ_CHUNK_BYTES);
     }
 }
 
@@ -56,14 +56,14 @@ fn length_prefix_alone_allocates_nothing() {
     assert_eq!(framer.next_frame(&mut piece, FrameBudget { frame_bytes_max: 104_857_600, ..OPEN }), Ok(None));
     let body = framer.body.as_ref().unwrap();
     assert_eq!((body.length, body.bytes.capacity()), (104_857_600, 0));
-    assert!(framer.direct_buffer().is_none());
+    assert!(framer.direct_read_buffer().is_none());
 }
 
 #[test]
 fn large_frames_in_a_row_cost_one_read_each() {
     let frames = vec![vec![7; 100_000]; 3];
     let stream = stream_of(&frames);
-    let mut reader = Reader::new(&stream);
+    let mut reader = SimulatedReader::new(&stream);
     let mut reads = 0;
     while !reader.stream.is_empty() {
         reader.read(1 << 20, OPEN).unwrap();
@@ -90,7 +90,7 @@ fn rejects_lengths_out_of_range() {
 #[test]
 fn frame_over_budget_stays_buffered() {
     let stream = stream_of(&[vec![1; 10], vec![2; 10]]);
-    let mut reader = Reader::new(&stream);
+    let mut reader = SimulatedReader::new(&stream);
     let tight = FrameBudget { bytes: 9, ..OPEN };
     reader.read(100, tight).unwrap();
     assert!(reader.frames.is_empty() && reader.framer.has_buffered_frame());

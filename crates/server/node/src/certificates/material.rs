@@ -26,7 +26,7 @@ enum Origin {
 
 /// The configured sources and passwords of a certificate. It has no `Debug`, because it contains passwords.
 #[derive(PartialEq, Eq)]
-pub(super) struct Material {
+pub(super) struct TlsMaterialConfig {
     /// The certificate chain. `Unset` if the chain is in the key store.
     certificates: Origin,
     key: Origin,
@@ -38,22 +38,22 @@ pub(super) struct Material {
     roots_password: String,
 }
 
-/// The raw bytes that were read from the sources of a `Material`.
+/// The raw bytes that were read from the sources of a `TlsMaterialConfig`.
 #[derive(PartialEq, Eq)]
-pub(super) struct RawMaterial {
+pub(super) struct RawTlsMaterial {
     certificates: Vec<u8>,
     key: Vec<u8>,
     roots: Vec<u8>,
 }
 
 /// The key material, decrypted and converted to PEM.
-pub(super) struct Pem {
+pub(super) struct PemMaterial {
     pub(super) own: KeyPair,
     /// The CA certificates that verify clients and other brokers.
     pub(super) roots: Vec<u8>,
 }
 
-impl Material {
+impl TlsMaterialConfig {
     pub(super) fn of(config: &Config) -> Self {
         let value =
             |key, text: &String| (!text.is_empty()).then(|| Origin::Value { key, text: text.clone() });
@@ -77,15 +77,15 @@ impl Material {
         }
     }
 
-    pub(super) async fn read(&self, env: &Env) -> Result<RawMaterial, CertificateError> {
-        Ok(RawMaterial {
+    pub(super) async fn read(&self, env: &Env) -> Result<RawTlsMaterial, CertificateError> {
+        Ok(RawTlsMaterial {
             certificates: self.certificates.read(env).await?,
             key: self.key.read(env).await?,
             roots: self.roots.read(env).await?,
         })
     }
 
-    pub(super) fn open(&self, stored: &RawMaterial) -> Result<Pem, CertificateError> {
+    pub(super) fn open(&self, stored: &RawTlsMaterial) -> Result<PemMaterial, CertificateError> {
         let own = match self.certificates {
             Origin::Unset => self.open_key_store(&stored.key)?,
             _ => KeyPair {
@@ -95,7 +95,7 @@ impl Material {
                 selected_alias: None,
             },
         };
-        Ok(Pem { own, roots: self.open_roots(&stored.roots)? })
+        Ok(PemMaterial { own, roots: self.open_trust_store(&stored.roots)? })
     }
 
     /// Reads only the broker's own certificate chain.
@@ -108,7 +108,7 @@ impl Material {
 
     /// Reads only the trusted CA certificates.
     pub(super) async fn roots(&self, env: &Env) -> Result<Vec<u8>, CertificateError> {
-        self.open_roots(&self.roots.read(env).await?)
+        self.open_trust_store(&self.roots.read(env).await?)
     }
 
     fn open_key_store(&self, bytes: &[u8]) -> Result<KeyPair, CertificateError> {
@@ -117,7 +117,7 @@ impl Material {
             .map_err(|error| self.key.store_error(&error, KEY_STORE_PASSWORD_KEY))
     }
 
-    fn open_roots(&self, bytes: &[u8]) -> Result<Vec<u8>, CertificateError> {
+    fn open_trust_store(&self, bytes: &[u8]) -> Result<Vec<u8>, CertificateError> {
         match self.roots_are_pem {
             true => Ok(bytes.to_vec()),
             false => open_trust_store(bytes, &self.roots_password)
@@ -134,7 +134,7 @@ impl Material {
 }
 
 /// Lists the names of all configured sources.
-impl fmt::Display for Material {
+impl fmt::Display for TlsMaterialConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names = [&self.certificates, &self.key, &self.roots].map(Origin::name);
         f.write_str(&names.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(", "))

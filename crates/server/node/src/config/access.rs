@@ -20,7 +20,7 @@ pub(crate) struct OidcSettings {
 }
 
 /// Whether secrets may be sent to this URL: it uses HTTPS, or HTTP to a loopback address.
-pub(crate) fn is_confidential(url: &Url) -> bool {
+pub(crate) fn is_safe_for_secrets(url: &Url) -> bool {
     url.scheme() == "https"
         || url.scheme() == "http" && is_loopback(&format!("{}:0", url.host_str().unwrap_or_default()))
 }
@@ -61,7 +61,7 @@ impl Config {
                 }
                 (Some(issuer), Some(client_id)) => (issuer, client_id),
             };
-        if !Url::parse(&issuer).is_ok_and(|url| is_confidential(&url) && url.query().is_none()) {
+        if !Url::parse(&issuer).is_ok_and(|url| is_safe_for_secrets(&url) && url.query().is_none()) {
             return Err(bad_issuer("an https:// URL, or http:// on this machine"));
         }
         if !listeners.iter().any(|listener| self.authenticates_clients(listener)) {

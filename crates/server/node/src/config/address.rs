@@ -43,7 +43,7 @@ pub(super) fn is_address(text: &str, port_min: u16) -> bool {
 }
 
 /// Whether the address is a wildcard such as `0.0.0.0` or `[::]`. Resolvers read `0` as `0.0.0.0`.
-pub(super) fn is_unspecified(address: &str) -> bool {
+pub(super) fn is_wildcard_address(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     match host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
         Ok(v6) => v6.to_canonical().is_unspecified(),

@@ -29,7 +29,7 @@ impl Config {
             ("super.users", !self.super_users.is_empty()),
             (ALLOW_EVERYONE_KEY, self.sources.of(ALLOW_EVERYONE_KEY).is_set()),
         ];
-        for (key, _) in for_acls.into_iter().filter(|(_, is_set)| *is_set && self.allows_everything()) {
+        for (key, _) in for_acls.into_iter().filter(|(_, is_set)| *is_set && self.is_authorization_off()) {
             all.push(format!(
                 "{key} has no effect, because no ACLs are enforced: every user is an administrator; set authorization=acls"
             ));
@@ -37,7 +37,7 @@ impl Config {
         all
     }
 
-    fn allows_everything(&self) -> bool {
+    fn is_authorization_off(&self) -> bool {
         match self.authorization.as_str() {
             "auto" => self.listeners().is_ok_and(|listeners| {
                 !listeners.iter().any(|listener| self.authenticates_clients(listener))

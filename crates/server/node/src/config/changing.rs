@@ -79,7 +79,7 @@ impl Config {
                 not_applied.push(key.name);
             }
         }
-        if !self.overrides.same_as(&new.overrides) {
+        if !self.overrides.has_same_values(&new.overrides) {
             not_applied.push("listener.name.*");
         }
         not_applied

@@ -93,7 +93,7 @@ impl Config {
                 ]
             ),
         ];
-        all.into_iter().try_for_each(|[value, min, max]| self.check_within(value, min, max))?;
+        all.into_iter().try_for_each(|[value, min, max]| self.check_setting_in_range(value, min, max))?;
         let [
             [consumer_heartbeat, ..],
             [consumer_session, ..],
@@ -116,7 +116,7 @@ impl Config {
         Ok(())
     }
 
-    fn check_within(
+    fn check_setting_in_range(
         &self,
         value: NumericSetting,
         min: NumericSetting,

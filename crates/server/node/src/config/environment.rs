@@ -6,7 +6,7 @@
 
 use super::{ConfigError, KEYS, Setting, Source, nearest, overrides};
 
-const PREFIX: &str = "KLAMM_";
+const VARIABLE_PREFIX: &str = "KLAMM_";
 /// The variable that names the configuration file.
 const CONFIG_FILE_VARIABLE: &str = "KLAMM_CONFIG";
 /// Variables that belong to the command line or to this project's scripts and tests. `TOOL_VARIABLE_PREFIXES` has the prefixes of more.
@@ -35,13 +35,13 @@ const TOOL_VARIABLE_PREFIXES: [&str; 2] = ["KLAMM_CONFORMANCE_", "KLAMM_ORACLE_"
 /// Returns the name of the environment variable that sets `key`.
 pub fn variable_of(key: &str) -> String {
     let short = key.strip_prefix("klamm.").unwrap_or(key);
-    format!("{PREFIX}{}", short.replace('.', "_").to_ascii_uppercase())
+    format!("{VARIABLE_PREFIX}{}", short.replace('.', "_").to_ascii_uppercase())
 }
 
 pub(super) fn read(variables: &[(String, String)]) -> Result<Vec<Setting>, ConfigError> {
     let mut settings = Vec::new();
     for (name, value) in variables {
-        if !name.starts_with(PREFIX) || name == CONFIG_FILE_VARIABLE {
+        if !name.starts_with(VARIABLE_PREFIX) || name == CONFIG_FILE_VARIABLE {
             continue;
         }
         let key = KEYS.iter().find(|key| variable_of(key.name) == *name).map(|key| key.name.to_owned());

@@ -20,7 +20,7 @@ const SETTINGS_MAX: usize = 10_000;
 /// The maximum length of a key, including the names of its enclosing tables.
 const KEY_BYTES_MAX: usize = 256;
 /// The advice in the error for a file with too many bytes or settings.
-const SIZE_REMEDY: &str = "check that it is the right file, or shorten it";
+const FILE_TOO_LARGE_ADVICE: &str = "check that it is the right file, or shorten it";
 
 /// The keys of kind `Kind::Text` whose values are comma-separated lists.
 const TEXT_LIST_KEYS: &[&str] = &[
@@ -56,7 +56,7 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
 /// Joins the items of a list with the separator that `key` uses. Returns `None` if the key takes no list.
 fn join_list(key: &str, items: &[String]) -> Option<String> {
     // An unknown key is rejected later, with a better message.
-    let Some(key) = key_of(key) else { return Some(items.join(",")) };
+    let Some(key) = find_key(key) else { return Some(items.join(",")) };
     let separator = match key.kind {
         Kind::Listeners | Kind::OptionalAddress | Kind::Stores | Kind::Words(_) | Kind::LogFilter => ",",
         _ if key.name == "super.users" => ";",
@@ -67,12 +67,12 @@ fn join_list(key: &str, items: &[String]) -> Option<String> {
 }
 
 /// Looks up a key by its name, which may have a `listener.name.NAME.` prefix.
-fn key_of(name: &str) -> Option<&'static Key> {
+fn find_key(name: &str) -> Option<&'static Key> {
     Key::named(overrides::split(name).map_or(name, |(_, key)| key))
 }
 
 /// Returns the file and line of the byte at offset `at`.
-fn source_at(path: &Path, text: &[u8], at: usize) -> Source {
+fn source_at_byte_offset(path: &Path, text: &[u8], at: usize) -> Source {
     let line = text.iter().take(at).filter(|byte| **byte == b'\n').count() + 1;
     Source::File { path: path.to_owned(), line }
 }

@@ -66,14 +66,14 @@ const RENAMED_KEYS: [(&str, &str); 6] = [
 ];
 
 /// Returns Klamm's name for a Kafka key, if it differs.
-pub(super) fn renamed(key: &str) -> Option<&'static str> {
+pub(super) fn klamm_name_of(key: &str) -> Option<&'static str> {
     RENAMED_KEYS.into_iter().find(|(kafka_key, _)| *kafka_key == key).map(|(_, klamm_key)| klamm_key)
 }
 
 /// Returns the reason why a Kafka key has no effect, if one is known.
 pub(super) fn ignore_reason(key: &str) -> Option<&'static str> {
     let has_key = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-    ignored::REASONS.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, reason)| *reason)
+    ignored::IGNORE_REASONS_BY_PREFIX.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, reason)| *reason)
 }
 
 /// Translates each setting in the text of a `server.properties` file.
@@ -115,7 +115,7 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
             && controllers.iter().any(|name| key.starts_with(&format!("listener.name.{name}.")))
         {
             vec![Fate::Ignored("each broker can be the controller")]
-        } else if value.contains(properties::MALFORMED) {
+        } else if value.contains(properties::MALFORMED_ESCAPE_MARKER) {
             vec![fate(key, value)]
         } else if let Some(fates) = sasl.fates(key, value) {
             fates
@@ -125,7 +125,7 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
             vec![fate(&format!("{prefix}ca.location"), value)]
         } else if matches!(key.as_str(), "listeners" | "advertised.listeners") {
             vec![fate(key, &translate_listeners(value, &controllers, key != "listeners"))]
-        } else if let Some(offered) = supported_subset(key, value) {
+        } else if let Some(offered) = supported_tls_subset(key, value) {
             let reason = "Klamm lacks some of its entries; only the others apply: docs/operate/security.md";
             vec![fate(key, &offered), Fate::Ignored(reason)]
         } else {
@@ -154,7 +154,7 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
 
 /// Returns the TLS versions or cipher suites in a list that Klamm supports, if it supports some but not all. Accepting fewer than the
 /// operator allows is safe.
-fn supported_subset(key: &str, value: &str) -> Option<String> {
+fn supported_tls_subset(key: &str, value: &str) -> Option<String> {
     let offered = match overrides::split(key).map_or(key, |(_, key)| key) {
         "ssl.enabled.protocols" => CipherSuites::PROTOCOLS,
         "ssl.cipher.suites" => CipherSuites::NAMES,
@@ -166,10 +166,10 @@ fn supported_subset(key: &str, value: &str) -> Option<String> {
 }
 
 fn fate(name: &str, value: &str) -> Fate {
-    let klamm_key = renamed(name).unwrap_or(name);
+    let klamm_key = klamm_name_of(name).unwrap_or(name);
     let value = match name {
-        _ if value.contains(properties::MALFORMED) => {
-            return Fate::Unfit { expected: properties::WELL_FORMED.to_owned() };
+        _ if value.contains(properties::MALFORMED_ESCAPE_MARKER) => {
+            return Fate::Unfit { expected: properties::EXPECTED_ESCAPE_SYNTAX.to_owned() };
         }
         "listeners" if value.is_empty() => {
             return Fate::Unfit {
@@ -182,10 +182,10 @@ fn fate(name: &str, value: &str) -> Fate {
         "log.dirs" | "log.dir" => value.split(',').next().unwrap_or_default().trim().to_owned(),
         _ => equivalents::convert_value(name, value),
     };
-    if let Some(expected) = blocking::expected_instead(name, &value) {
+    if let Some(expected) = blocking::accepted_values_if_blocking(name, &value) {
         return Fate::Unfit { expected: expected.to_owned() };
     }
-    // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.MECHANISM`.
+    // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.SASL_MECHANISM_KEY`.
     let is_whole_listener_name = |listener: &str| {
         klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_name(name) == listener)
     };
@@ -193,7 +193,7 @@ fn fate(name: &str, value: &str) -> Fate {
     match Key::named(overridden.map_or(klamm_key, |(_, key)| key)) {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: klamm_key.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
-        None if security::is_security(name) => security::fate(name, &value),
+        None if security::is_security_key(name) => security::fate(name, &value),
         None => Fate::Ignored(ignore_reason(name).unwrap_or(UNKNOWN)),
     }
 }
@@ -217,7 +217,7 @@ impl Translated {
     /// Returns the reason why no broker may start with this setting, if it is blocking. The text never contains the value.
     pub fn refusal(&self) -> Option<String> {
         match &self.fate {
-            Fate::Unfit { expected } if security::is_security(&self.key) => {
+            Fate::Unfit { expected } if security::is_security_key(&self.key) => {
                 Some(format!("Klamm can't honour this security setting; expected {expected}"))
             }
             Fate::Unfit { expected } => Some(format!("Klamm can't honour this setting; expected {expected}")),
@@ -237,10 +237,10 @@ impl fmt::Display for Translated {
         // A line break would end the comment.
         let one_line = |text: &str| text.replace(char::is_control, " ");
         // The value of an unknown key might be a secret.
-        let is_unknown = Key::named(renamed(kafka_key).unwrap_or(kafka_key)).is_none()
+        let is_unknown = Key::named(klamm_name_of(kafka_key).unwrap_or(kafka_key)).is_none()
             && ignore_reason(kafka_key).is_none();
         let is_hidden =
-            is_unknown || security::is_security(kafka_key) || secrets::looks_secret(kafka_key, given);
+            is_unknown || security::is_security_key(kafka_key) || secrets::looks_secret(kafka_key, given);
         let given = if is_hidden { "…".to_owned() } else { one_line(given) };
         let kafka_key = &one_line(kafka_key);
         match fate {

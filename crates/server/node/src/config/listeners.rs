@@ -74,14 +74,14 @@ impl Config {
             source: self.sources.of(key).clone(),
         };
         let mut protocols = BTreeMap::new();
-        const MAP: &str = "listener.security.protocol.map";
+        const PROTOCOL_MAP_KEY: &str = "listener.security.protocol.map";
         for entry in
             self.listener_security_protocol_map.split(',').map(str::trim).filter(|entry| !entry.is_empty())
         {
             let known =
                 entry.split_once(':').and_then(|(name, protocol)| Some((name, Protocol::named(protocol)?)));
             let expected = || "NAME:PROTOCOL,… with PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".to_owned();
-            let (name, protocol) = known.ok_or_else(|| bad_value(MAP, entry, expected()))?;
+            let (name, protocol) = known.ok_or_else(|| bad_value(PROTOCOL_MAP_KEY, entry, expected()))?;
             protocols.insert(name, protocol);
         }
         let mut advertised: BTreeMap<_, _> =
@@ -93,7 +93,7 @@ impl Config {
                 bad_value(
                     "listen",
                     name,
-                    format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {MAP}"),
+                    format!("PLAINTEXT, SSL, SASL_PLAINTEXT, SASL_SSL, or a name of {PROTOCOL_MAP_KEY}"),
                 )
             })?;
             if listeners.iter().any(|listener| normalize_name(&listener.name) == normalize_name(name)) {
@@ -113,7 +113,7 @@ impl Config {
         }
         self.check_overrides(&listeners)?;
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
-            self.of_listener(&listener.name)
+            self.effective_for_listener(&listener.name)
                 .check_tls_sources(&format!("the listener {} uses TLS", listener.name), false)?;
         }
         if self.http_ssl {
@@ -136,8 +136,8 @@ impl Config {
     }
 
     /// Returns the broker-wide configuration, followed by the effective configuration of each listener.
-    pub fn and_of_listeners(&self) -> impl Iterator<Item = Self> {
-        iter::once(self.clone()).chain(entries(&self.listen).map(|(name, _)| self.of_listener(name)))
+    pub fn broker_and_listener_configs(&self) -> impl Iterator<Item = Self> {
+        iter::once(self.clone()).chain(entries(&self.listen).map(|(name, _)| self.effective_for_listener(name)))
     }
 
     /// Returns the non-loopback addresses that accept clients without authentication.
@@ -159,7 +159,7 @@ impl Config {
     /// Whether a listener authenticates all its clients, with SASL or with required client certificates.
     pub(crate) fn authenticates_clients(&self, listener: &Door) -> bool {
         listener.protocol.has_sasl()
-            || listener.protocol.has_tls() && self.of_listener(&listener.name).ssl_client_auth == "required"
+            || listener.protocol.has_tls() && self.effective_for_listener(&listener.name).ssl_client_auth == "required"
     }
 
     /// Returns the rules that map certificate subjects to principals.
@@ -167,12 +167,12 @@ impl Config {
     /// # Errors
     /// If a rule is invalid.
     pub(crate) fn principal_mapper(&self) -> Result<PrincipalMapper, ConfigError> {
-        const KEY: &str = "ssl.principal.mapping.rules";
+        const MAPPING_RULES_KEY: &str = "ssl.principal.mapping.rules";
         PrincipalMapper::read(&self.ssl_principal_mapping_rules).map_err(|error| ConfigError::BadValue {
-            key: KEY,
+            key: MAPPING_RULES_KEY,
             value: self.ssl_principal_mapping_rules.clone(),
             expected: error.to_string(),
-            source: self.sources.of(KEY).clone(),
+            source: self.sources.of(MAPPING_RULES_KEY).clone(),
         })
     }
 

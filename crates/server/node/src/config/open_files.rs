@@ -9,7 +9,7 @@ const RESERVED_FILES: u64 = 1000;
 /// A connection limit below this would surprise an operator who did not set it, so it causes a warning.
 const CONNECTIONS_WARNING_THRESHOLD: usize = 1000;
 
-const KEY: &str = "max.connections";
+const MAX_CONNECTIONS_KEY: &str = "max.connections";
 
 /// The result of fitting `max.connections` to the limit on open files.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,14 +31,14 @@ impl Config {
         if configured <= available {
             return Fit::Enough;
         }
-        if self.sources.of(KEY).is_set() {
+        if self.sources.of(MAX_CONNECTIONS_KEY).is_set() {
             return Fit::Short(format!(
-                "this process may have {limit} files open, which {KEY} ({configured}) and the journal may use up: \
-                 raise the limit (ulimit -n, LimitNOFILE=) or lower {KEY}"
+                "this process may have {limit} files open, which {MAX_CONNECTIONS_KEY} ({configured}) and the journal may use up: \
+                 raise the limit (ulimit -n, LimitNOFILE=) or lower {MAX_CONNECTIONS_KEY}"
             ));
         }
         self.max_connections = available;
-        self.sources.0.insert(KEY, Source::OpenFiles(limit));
+        self.sources.0.insert(MAX_CONNECTIONS_KEY, Source::OpenFiles(limit));
         let message =
             format!("this process may have {limit} files open, which leaves {available} for connections");
         match available < CONNECTIONS_WARNING_THRESHOLD {
@@ -57,7 +57,7 @@ mod tests {
     fn connections_leave_files_for_the_journal() {
         let fitted = |mut config: Config, limit| {
             let fit = config.fit_open_files(limit);
-            (config.max_connections, config.sources.of(KEY).to_string(), fit)
+            (config.max_connections, config.sources.of(MAX_CONNECTIONS_KEY).to_string(), fit)
         };
         let default = || "default".to_owned();
         assert_eq!(fitted(Config::default(), 1 << 20), (20_000, default(), Fit::Enough));
@@ -73,7 +73,7 @@ mod tests {
                 && matches!(fit, Fit::Short(message) if message.contains("leaves 24 for connections: raise"))
         );
         assert_eq!(fitted(Config::default(), 100).0, 1);
-        let flag = Flag { flag: "-c", key: KEY.to_owned(), value: "20000".to_owned() };
+        let flag = Flag { flag: "-c", key: MAX_CONNECTIONS_KEY.to_owned(), value: "20000".to_owned() };
         let set = Config::load(&Inputs { flags: vec![flag], ..Inputs::default() }).unwrap();
         let (connections, source, fit) = fitted(set, 20_000);
         assert_eq!((connections, source.as_str()), (20_000, "flag -c"));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Config, ConfigError, Door, Setting, Source, nearest, secrets, variable_of};
 
-const PREFIX: &str = "listener.name.";
+const LISTENER_KEY_PREFIX: &str = "listener.name.";
 
 /// The keys that a listener can override.
 pub const LISTENER_KEYS: [&str; 27] = [
@@ -56,7 +56,7 @@ impl Overrides {
     }
 
     /// Whether both have the same keys and values, regardless of their sources.
-    pub(super) fn same_as(&self, other: &Self) -> bool {
+    pub(super) fn has_same_values(&self, other: &Self) -> bool {
         let value = |(key, value, _)| (key, value);
         self.iter().map(value).eq(other.iter().map(value))
     }
@@ -82,12 +82,12 @@ pub(super) fn normalize_name(listener: &str) -> String {
 }
 
 pub(super) fn join(listener: &str, key: &str) -> String {
-    format!("{PREFIX}{listener}.{key}")
+    format!("{LISTENER_KEY_PREFIX}{listener}.{key}")
 }
 
 /// Splits `listener.name.NAME.KEY` into the normalized listener name and the key. Returns `None` for any other key.
 pub(super) fn split(name: &str) -> Option<(String, &'static str)> {
-    let rest = name.strip_prefix(PREFIX)?;
+    let rest = name.strip_prefix(LISTENER_KEY_PREFIX)?;
     LISTENER_KEYS
         .into_iter()
         .find_map(|key| Some((normalize_name(rest.strip_suffix(key)?.strip_suffix('.')?), key)))
@@ -95,20 +95,20 @@ pub(super) fn split(name: &str) -> Option<(String, &'static str)> {
 
 /// Returns the key that a `KLAMM_LISTENER_NAME_…` variable sets.
 pub(super) fn key_of_variable(variable: &str) -> Option<String> {
-    let rest = variable.strip_prefix(&variable_of(PREFIX))?;
-    let name = format!("{PREFIX}{}", rest.to_ascii_lowercase().replace('_', "."));
+    let rest = variable.strip_prefix(&variable_of(LISTENER_KEY_PREFIX))?;
+    let name = format!("{LISTENER_KEY_PREFIX}{}", rest.to_ascii_lowercase().replace('_', "."));
     split(&name).map(|(listener, key)| join(&listener, key))
 }
 
 /// Returns the listener key that is most similar to an unknown one. Only the part after the listener's name is compared.
 pub(super) fn nearest_key(name: &str) -> Option<String> {
-    let (listener, key) = name.strip_prefix(PREFIX)?.split_once('.')?;
+    let (listener, key) = name.strip_prefix(LISTENER_KEY_PREFIX)?.split_once('.')?;
     nearest(key, LISTENER_KEYS.into_iter().map(str::to_owned)).map(|key| join(listener, &key))
 }
 
 impl Config {
     /// Returns the effective configuration of a listener, with its overrides applied.
-    pub fn of_listener(&self, name: &str) -> Self {
+    pub fn effective_for_listener(&self, name: &str) -> Self {
         let (mut config, name) = (self.clone(), normalize_name(name));
         let overrides = self.overrides.0.iter().filter(|((listener, _), _)| *listener == name);
         for ((_, key), _) in overrides.clone().filter(|(_, setting)| !setting.value.is_empty()) {

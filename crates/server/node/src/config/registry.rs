@@ -13,7 +13,7 @@ impl Config {
             return if self.registry_ca.is_empty() {
                 Ok(())
             } else {
-                Err(self.bad_ca("it needs registry.url"))
+                Err(self.registry_ca_error("it needs registry.url"))
             };
         }
         check_url(&self.registry_url).map_err(|reason| ConfigError::BadValue {
@@ -37,14 +37,14 @@ impl Config {
                 env.disk
                     .read_input(Path::new(file))
                     .await
-                    .map_err(|error| self.bad_ca(&error.to_string()))?,
+                    .map_err(|error| self.registry_ca_error(&error.to_string()))?,
             ),
         };
         let client = RegistryClient::at_url_trusting(&self.registry_url, roots.as_deref(), env);
-        client.map(Some).map_err(|error| self.bad_ca(&error.to_string()))
+        client.map(Some).map_err(|error| self.registry_ca_error(&error.to_string()))
     }
 
-    fn bad_ca(&self, reason: &str) -> ConfigError {
+    fn registry_ca_error(&self, reason: &str) -> ConfigError {
         ConfigError::BadValue {
             key: "registry.ca",
             value: self.registry_ca.clone(),

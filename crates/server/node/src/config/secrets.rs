@@ -34,10 +34,10 @@ const SECRET_HINTS: &[&str] = &[
 
 /// Whether a setting, which may be unknown to Klamm, looks as if it holds a secret.
 pub(super) fn looks_secret(key: &str, value: &str) -> bool {
-    has_hint(key) || has_url_credentials(value) || value.contains('=') && has_hint(value)
+    has_secret_hint(key) || has_url_credentials(value) || value.contains('=') && has_secret_hint(value)
 }
 
-fn has_hint(text: &str) -> bool {
+fn has_secret_hint(text: &str) -> bool {
     let text = text.to_ascii_lowercase().replace(['_', '-'], ".");
     text.ends_with(".key") || SECRET_HINTS.iter().any(|hint| text.contains(hint))
 }
@@ -49,7 +49,7 @@ fn has_url_credentials(value: &str) -> bool {
         value.split_once("://").and_then(|(_, rest)| rest.split_once('?')).map_or("", |(_, query)| query);
     let mut options = query.split(['&', '?', ';']).filter_map(|option| option.split_once('='));
     let is_secret_option = |name: &str| {
-        has_hint(name) || ["code", "key", "sig", "signature"].iter().any(|end| name.ends_with(end))
+        has_secret_hint(name) || ["code", "key", "sig", "signature"].iter().any(|end| name.ends_with(end))
     };
     authorities.into_iter().any(|(login, _)| login.contains(':'))
         || options.any(|(name, _)| is_secret_option(&name.to_ascii_lowercase()))
@@ -74,7 +74,7 @@ impl Config {
     }
 
     /// Rejects a translated file whose secret placeholders have not been filled in.
-    pub(super) fn check_placeholders(&self) -> Result<(), ConfigError> {
+    pub(super) fn check_secret_placeholders(&self) -> Result<(), ConfigError> {
         let refuse = |key: String, source: &Source| {
             let reason = format!(
                 "{PLACEHOLDER} stands for a secret that `klamm config check` left out; write it there, or set {}",

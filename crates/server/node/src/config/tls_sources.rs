@@ -6,25 +6,25 @@
 use super::{Config, ConfigError, Key, Value};
 
 /// The alternative sources of the broker's identity or of the trusted certificates, each as a list of its keys.
-type Alternatives = [&'static [&'static str]; 3];
+type TlsSourceAlternatives = [&'static [&'static str]; 3];
 
-const IDENTITY: Alternatives = [
+const IDENTITY_SOURCES: TlsSourceAlternatives = [
     &["ssl.certificate.location", "ssl.key.location"],
     &["ssl.keystore.location"],
     &["ssl.keystore.certificate.chain", "ssl.keystore.key"],
 ];
-const TRUST: Alternatives =
+const TRUST_SOURCES: TlsSourceAlternatives =
     [&["ssl.ca.location"], &["ssl.truststore.location"], &["ssl.truststore.certificates"]];
 
 impl Config {
     /// Fails if a certificate or key that TLS needs is not configured. `reason` tells the user why TLS is needed.
     pub(super) fn check_tls_sources(&self, reason: &str, connects_to_peers: bool) -> Result<(), ConfigError> {
-        let (identity, trust) = (self.configured_source(IDENTITY)?, self.configured_source(TRUST)?);
+        let (identity, trust) = (self.configured_source(IDENTITY_SOURCES)?, self.configured_source(TRUST_SOURCES)?);
         let needs_trust = connects_to_peers || self.ssl_client_auth != "none";
         let needed = identity
-            .unwrap_or(IDENTITY[0])
+            .unwrap_or(IDENTITY_SOURCES[0])
             .iter()
-            .chain(trust.unwrap_or(TRUST[0]).iter().filter(|_| needs_trust));
+            .chain(trust.unwrap_or(TRUST_SOURCES[0]).iter().filter(|_| needs_trust));
         let Some(key) = needed.copied().find(|key| !self.has(key)) else { return Ok(()) };
         let expected = match key {
             "ssl.certificate.location" if identity.is_none() => {
@@ -45,7 +45,7 @@ impl Config {
     /// Clears the alternative sources that a listener's override of `key` replaces.
     pub(super) fn clear_other_tls_sources(&mut self, key: &str) {
         let is_named = |keys: &&[&str]| keys.contains(&key);
-        for alternatives in [IDENTITY, TRUST].iter().filter(|alternatives| alternatives.iter().any(is_named))
+        for alternatives in [IDENTITY_SOURCES, TRUST_SOURCES].iter().filter(|alternatives| alternatives.iter().any(is_named))
         {
             let others = alternatives.iter().copied().filter(|keys| !is_named(keys)).flatten();
             for other in others.filter_map(|name| Key::named(name)) {
@@ -57,7 +57,7 @@ impl Config {
     /// Returns the keys of the source that is configured, if any. Fails if there are several.
     fn configured_source(
         &self,
-        alternatives: Alternatives,
+        alternatives: TlsSourceAlternatives,
     ) -> Result<Option<&'static [&'static str]>, ConfigError> {
         let mut used =
             alternatives.into_iter().filter_map(|keys| Some((keys, *keys.iter().find(|key| self.has(key))?)));

@@ -64,7 +64,7 @@ impl Config {
         if !self.sasl_first_user.is_empty() {
             let first = self.sasl_first_user.split_once(':');
             let first = first.filter(|(name, password)| !name.is_empty() && !password.is_empty());
-            let (name, password) = first.ok_or_else(|| self.malformed("sasl.first.user", "NAME:PASSWORD"))?;
+            let (name, password) = first.ok_or_else(|| self.malformed_users_error("sasl.first.user", "NAME:PASSWORD"))?;
             users.push((name.to_owned(), password.to_owned()));
         }
         Ok(users)
@@ -72,10 +72,10 @@ impl Config {
 
     fn users(&self, key: &'static str, text: &str) -> Result<Users, ConfigError> {
         let expected = r"NAME:PASSWORD,… or none; write \, for a comma and \\ for a backslash";
-        read(text).ok_or_else(|| self.malformed(key, expected))
+        read(text).ok_or_else(|| self.malformed_users_error(key, expected))
     }
 
-    fn malformed(&self, key: &'static str, expected: &str) -> ConfigError {
+    fn malformed_users_error(&self, key: &'static str, expected: &str) -> ConfigError {
         let (value, expected) = (HIDDEN.to_owned(), expected.to_owned());
         ConfigError::BadValue { key, value, expected, source: self.sources.of(key).clone() }
     }

@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::address::{entries, is_address, is_listener_list, is_unspecified};
+use super::address::{entries, is_address, is_listener_list, is_wildcard_address};
 
 /// The type and range of a key's value. `Display` describes the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub enum Value {
     Text(String),
 }
 
-const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
+const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 impl Kind {
     /// Parses a value. Returns `None` if it is not valid for this kind.
@@ -87,7 +87,7 @@ impl Kind {
             Self::Address => text_if(is_address(text, 0)),
             Self::Listeners => text_if(is_listener_list(text, 0)),
             Self::OptionalAddress => {
-                let is_reachable = || entries(text).all(|(_, address)| !is_unspecified(address));
+                let is_reachable = || entries(text).all(|(_, address)| !is_wildcard_address(address));
                 text_if(text.is_empty() || is_listener_list(text, 1) && is_reachable())
             }
             Self::Folder => text_if(!text.is_empty() && !text.contains('\0')),
@@ -98,7 +98,7 @@ impl Kind {
             }
             Self::Optional(_) if text.is_empty() => Some(Value::Text(String::new())),
             Self::Optional(kind) => kind.read(text),
-            Self::LogFilter => text_if(text.split(',').all(is_directive)),
+            Self::LogFilter => text_if(text.split(',').all(is_log_directive)),
         }
     }
 }
@@ -131,10 +131,10 @@ fn millis_per_unit(unit: &str) -> Option<i64> {
     }
 }
 
-fn is_directive(text: &str) -> bool {
+fn is_log_directive(text: &str) -> bool {
     let (module, level) = text.split_once('=').unwrap_or(("klamm", text));
     let is_valid = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | ':');
-    !module.is_empty() && module.chars().all(is_valid) && LEVELS.contains(&level)
+    !module.is_empty() && module.chars().all(is_valid) && LOG_LEVELS.contains(&level)
 }
 
 impl fmt::Display for Kind {
@@ -161,7 +161,7 @@ impl fmt::Display for Kind {
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
             Self::Words(words) => write!(f, "a comma-separated list of {}", words.join(", ")),
             Self::Optional(kind) => write!(f, "{kind}, or empty"),
-            Self::LogFilter => write!(f, "one of {}, or module=level,…", LEVELS.join(", ")),
+            Self::LogFilter => write!(f, "one of {}, or module=level,…", LOG_LEVELS.join(", ")),
         }
     }
 }

@@ -10,7 +10,7 @@ use super::{DevError, DevEvent, ports::Ports};
 use crate::{Config, Klamm, faults::Faults, stores};
 
 /// The state that all brokers of the process share.
-pub(super) struct Shared {
+pub(super) struct SharedDevState {
     pub(super) env: Env,
     pub(super) faults: Arc<Faults>,
     /// The in-memory store that several brokers share. `None` for a single broker.
@@ -27,18 +27,18 @@ pub(super) struct DevBroker {
     pub(super) addresses: Vec<SocketAddr>,
     /// Whether clients can reach the broker.
     pub(super) is_running: bool,
-    process: Option<Process>,
+    process: Option<RunningBroker>,
 }
 
-struct Process {
+struct RunningBroker {
     klamm: Arc<Klamm>,
     /// The task that forwards the broker's events. It holds the only other reference to `klamm`.
-    watcher: Watcher,
+    watcher: EventForwarderTask,
 }
 
-struct Watcher(JoinHandle<()>);
+struct EventForwarderTask(JoinHandle<()>);
 
-impl Drop for Watcher {
+impl Drop for EventForwarderTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -54,7 +54,7 @@ impl DevBroker {
         self.process.as_ref().map(|process| &*process.klamm)
     }
 
-    pub(super) async fn start(&mut self, shared: &Shared) -> Result<(), DevError> {
+    pub(super) async fn start(&mut self, shared: &SharedDevState) -> Result<(), DevError> {
         if self.process.is_some() {
             let opened = self.ports.open().await;
             opened.map_err(|error| DevError::Failed(format!("can't listen again: {error}")))?;
@@ -67,15 +67,15 @@ impl DevBroker {
             let klamm = Klamm::start_with_faults(self.config.clone(), env, &connect, faults).await?;
             let klamm = Arc::new(klamm);
             (self.id, self.addresses) = (klamm.id(), klamm.addresses().to_vec());
-            let watcher = Watcher(tokio::spawn(forward_events(Arc::clone(&klamm), shared.events.clone())));
-            self.process = Some(Process { klamm, watcher });
+            let watcher = EventForwarderTask(tokio::spawn(forward_events(Arc::clone(&klamm), shared.events.clone())));
+            self.process = Some(RunningBroker { klamm, watcher });
         }
         self.is_running = true;
         Ok(())
     }
 
     /// Hands the broker's partitions over and stops it. A single broker has the only copy of its data, so it just closes its ports.
-    pub(super) async fn stop(&mut self, shared: &Shared) {
+    pub(super) async fn stop(&mut self, shared: &SharedDevState) {
         if shared.store.is_some()
             && let Some(klamm) = self.take_broker().await
         {
@@ -103,7 +103,7 @@ impl DevBroker {
     }
 
     async fn take_broker(&mut self) -> Option<Klamm> {
-        let Process { klamm, mut watcher } = self.process.take()?;
+        let RunningBroker { klamm, mut watcher } = self.process.take()?;
         watcher.0.abort();
         // An error only means that the task was aborted.
         let _ = (&mut watcher.0).await;

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     BrokerState, DevError, DevEvent, DevOptions, DevState,
-    broker::{DevBroker, Shared},
+    broker::{DevBroker, SharedDevState},
     layout,
 };
 use crate::{Config, Klamm, faults::Faults, stores};
@@ -23,7 +23,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) struct Cluster {
-    shared: Shared,
+    shared: SharedDevState,
     brokers: Vec<DevBroker>,
     /// The topics to create at the start and at each reset.
     topics: Vec<NewTopic>,
@@ -44,7 +44,7 @@ impl Cluster {
         let configs = layout::brokers(config, options.brokers)?;
         let mut cluster = Self {
             brokers: configs.into_iter().map(|config| DevBroker::new(config, &env)).collect(),
-            shared: Shared { env, faults, store: None, events },
+            shared: SharedDevState { env, faults, store: None, events },
             topics: options.topics.clone(),
             is_in_memory: layout::is_in_memory(config),
             urls: DevState::default(),
@@ -81,7 +81,7 @@ impl Cluster {
         for broker in &mut self.brokers {
             broker.start(&self.shared).await?;
         }
-        self.settle().await?;
+        self.wait_until_settled().await?;
         for topic in &self.topics {
             self.create_topic(topic).await?;
         }
@@ -132,7 +132,7 @@ impl Cluster {
     pub(super) async fn stop_broker(&mut self, id: i32) -> Result<(), DevError> {
         let at = self.find(id)?;
         self.brokers[at].stop(&self.shared).await;
-        self.settle().await
+        self.wait_until_settled().await
     }
 
     pub(super) async fn start_broker(&mut self, id: i32) -> Result<(), DevError> {
@@ -141,7 +141,7 @@ impl Cluster {
             self.brokers[at].stop(&self.shared).await;
             return Err(error);
         }
-        self.settle().await
+        self.wait_until_settled().await
     }
 
     /// Drops the Kafka client connections of one broker or of all, and returns their number.
@@ -179,7 +179,7 @@ impl Cluster {
         client.reassign(&BTreeMap::from([(target.clone(), replicas)])).await?;
         let leads = |metadata: &Metadata| partition(metadata).is_some_and(|partition| partition.leader == to);
         self.wait_until(&format!("broker {to} to lead {description}"), Some(&target.topic), leads).await?;
-        self.settle().await
+        self.wait_until_settled().await
     }
 
     pub(super) async fn compact(&self) -> Result<(), DevError> {
@@ -188,7 +188,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub(super) async fn retain(&self) -> Result<(), DevError> {
+    pub(super) async fn run_retention(&self) -> Result<(), DevError> {
         self.client()?;
         join_all(self.running().map(Klamm::retain_now)).await;
         Ok(())
@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     /// Waits until exactly the running brokers are live, one of them leads each partition, and no leader is about to move.
-    async fn settle(&self) -> Result<(), DevError> {
+    async fn wait_until_settled(&self) -> Result<(), DevError> {
         if self.shared.store.is_none() {
             return Ok(());
         }

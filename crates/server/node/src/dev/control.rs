@@ -27,12 +27,12 @@ const CONNECTIONS_MAX: usize = 256;
 const BODY_BYTES_MAX: usize = 64 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-const ROUTES: &str = "GET /state; GET, POST and DELETE /faults; POST /connections/drop, /leader, /brokers/ID/stop, \
+const ROUTES_HELP: &str = "GET /state; GET, POST and DELETE /faults; POST /connections/drop, /leader, /brokers/ID/stop, \
                       /brokers/ID/start, /compaction, /retention, /topics and /reset";
 
 /// The state that the routes act on. Only one operation at a time holds the cluster's lock.
 #[derive(Clone)]
-pub(super) struct Controls {
+pub(super) struct ControlApiState {
     pub(super) cluster: Arc<Mutex<Cluster>>,
     pub(super) faults: Arc<Faults>,
     pub(super) hosts: klamm_http::AllowedHosts,
@@ -40,17 +40,17 @@ pub(super) struct Controls {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Empty {}
+struct EmptyBody {}
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct DropBody {
+struct DropConnectionsBody {
     broker: Option<i32>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct LeaderBody {
+struct MoveLeaderBody {
     topic: String,
     partition: i32,
     broker: i32,
@@ -58,13 +58,13 @@ struct LeaderBody {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct TopicBody {
+struct CreateTopicBody {
     name: String,
     partitions: Option<i32>,
     config: Option<BTreeMap<String, Value>>,
 }
 
-impl TopicBody {
+impl CreateTopicBody {
     fn into_topic(self) -> Result<NewTopic, DevError> {
         if self.partitions.is_some_and(|count| count < 1) {
             return Err(DevError::Invalid("partitions must be 1 or more".to_owned()));
@@ -83,13 +83,13 @@ impl TopicBody {
 
 /// Serves the control API forever. Dropping the future closes all connections.
 #[klamm_env::boxed]
-pub(super) async fn serve(listener: Box<dyn Listener>, controls: Controls) {
+pub(super) async fn serve(listener: Box<dyn Listener>, controls: ControlApiState) {
     let failed = |error| tracing::warn!(%error, "cannot accept connections to the controls; trying again");
     let serve = |connection, _| serve_connection(connection, controls.clone());
-    klamm_net::serve_each(listener, CONNECTIONS_MAX, serve, failed).await;
+    klamm_net::serve_connections(listener, CONNECTIONS_MAX, serve, failed).await;
 }
 
-async fn serve_connection(connection: Box<dyn Connection>, controls: Controls) {
+async fn serve_connection(connection: Box<dyn Connection>, controls: ControlApiState) {
     let service = service_fn(move |request| respond(controls.clone(), request));
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new());
@@ -99,7 +99,7 @@ async fn serve_connection(connection: Box<dyn Connection>, controls: Controls) {
 }
 
 async fn respond(
-    controls: Controls,
+    controls: ControlApiState,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (status, body) = match handle(controls, request).await {
@@ -112,7 +112,7 @@ async fn respond(
     Ok(response)
 }
 
-async fn handle(controls: Controls, request: Request<Incoming>) -> Result<Value, (StatusCode, String)> {
+async fn handle(controls: ControlApiState, request: Request<Incoming>) -> Result<Value, (StatusCode, String)> {
     let (head, body) = request.into_parts();
     if head.headers.contains_key(header::ORIGIN) {
         return Err((StatusCode::FORBIDDEN, "the controls do not serve web pages".to_owned()));
@@ -171,10 +171,10 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, DevError> {
     serde_json::from_slice(body).map_err(|error| bad(error.to_string()))
 }
 
-impl Controls {
+impl ControlApiState {
     async fn route(&self, method: &str, path: &str, body: &[u8]) -> Result<Value, DevError> {
         let segments: Vec<_> = path.split('/').skip(1).collect();
-        let empty = || parse::<Empty>(body);
+        let empty = || parse::<EmptyBody>(body);
         // These routes need no broker, so they do not wait for other operations.
         match (method, segments.as_slice()) {
             ("GET", ["faults"]) => return Ok(json!({ "faults": self.faults.list() })),
@@ -191,10 +191,10 @@ impl Controls {
                 return Ok(json!({ "id": id }));
             }
             ("POST", ["connections", "drop"]) => {
-                return Ok(json!({ "dropped": cluster.drop_connections(parse::<DropBody>(body)?.broker)? }));
+                return Ok(json!({ "dropped": cluster.drop_connections(parse::<DropConnectionsBody>(body)?.broker)? }));
             }
             ("POST", ["leader"]) => {
-                let LeaderBody { topic, partition, broker } = parse(body)?;
+                let MoveLeaderBody { topic, partition, broker } = parse(body)?;
                 cluster.move_leader(TopicPartition { topic, partition }, broker).await?;
             }
             ("POST", ["brokers", id, action @ ("stop" | "start")]) => {
@@ -205,18 +205,18 @@ impl Controls {
                     _ => cluster.start_broker(id).await?,
                 }
             }
-            ("POST", ["topics"]) => cluster.create_topic(&parse::<TopicBody>(body)?.into_topic()?).await?,
+            ("POST", ["topics"]) => cluster.create_topic(&parse::<CreateTopicBody>(body)?.into_topic()?).await?,
             ("POST", [action @ ("compaction" | "retention" | "reset")]) => {
                 empty()?;
                 match *action {
                     "compaction" => cluster.compact().await?,
-                    "retention" => cluster.retain().await?,
+                    "retention" => cluster.run_retention().await?,
                     _ => cluster.reset().await?,
                 }
             }
             _ => {
                 return Err(DevError::NotFound(format!(
-                    "there is no {method} {path}; the routes are {ROUTES}"
+                    "there is no {method} {path}; the routes are {ROUTES_HELP}"
                 )));
             }
         }

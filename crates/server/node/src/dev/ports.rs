@@ -21,10 +21,10 @@ use tokio::{
 /// The ports that a broker has listened on.
 pub(super) struct Ports {
     net: Arc<dyn Net>,
-    slots: Mutex<Vec<Slot>>,
+    slots: Mutex<Vec<PortAssignment>>,
 }
 
-struct Slot {
+struct PortAssignment {
     /// The address that the broker requested, possibly with port 0.
     requested: String,
     /// Whether the running broker is using this port.
@@ -87,7 +87,7 @@ impl Net for Ports {
             socket: RwLock::new(Socket { listener: Some(listener), reserved: None }),
             links: Mutex::default(),
         });
-        self.slots.lock().push(Slot {
+        self.slots.lock().push(PortAssignment {
             requested: address.to_owned(),
             is_claimed: true,
             port: Arc::clone(&port),
@@ -105,7 +105,7 @@ struct Port {
     /// True only while there is a listener. When it turns false, `accept` releases its lock on the socket.
     is_open: watch::Sender<bool>,
     socket: RwLock<Socket>,
-    links: Mutex<Vec<Weak<Link>>>,
+    links: Mutex<Vec<Weak<SharedConnection>>>,
 }
 
 struct Socket {
@@ -150,7 +150,7 @@ impl Port {
 
     fn register(&self, connection: Box<dyn Connection>) -> Box<dyn Connection> {
         let connection = Mutex::new(Some(connection));
-        let link = Arc::new(Link { connection, reader: AtomicWaker::new(), writer: AtomicWaker::new() });
+        let link = Arc::new(SharedConnection { connection, reader: AtomicWaker::new(), writer: AtomicWaker::new() });
         let mut links = self.links.lock();
         // Remove closed connections only when the list would grow, so that the amortized cost per connection is constant.
         if links.len() == links.capacity() {
@@ -159,7 +159,7 @@ impl Port {
             links.reserve(live);
         }
         links.push(Arc::downgrade(&link));
-        Box::new(Severable(link))
+        Box::new(SeverableConnection(link))
     }
 }
 
@@ -186,13 +186,13 @@ impl Listener for PortListener {
 }
 
 /// A connection that the control API can sever. After that, all I/O on it fails with a reset.
-struct Link {
+struct SharedConnection {
     connection: Mutex<Option<Box<dyn Connection>>>,
     reader: AtomicWaker,
     writer: AtomicWaker,
 }
 
-impl Link {
+impl SharedConnection {
     fn sever(&self) {
         drop(self.connection.lock().take());
         self.reader.wake();
@@ -217,15 +217,15 @@ impl Link {
     }
 }
 
-struct Severable(Arc<Link>);
+struct SeverableConnection(Arc<SharedConnection>);
 
-impl AsyncRead for Severable {
+impl AsyncRead for SeverableConnection {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.0.poll(&self.0.reader, cx, |connection, cx| connection.poll_read(cx, buf))
     }
 }
 
-impl AsyncWrite for Severable {
+impl AsyncWrite for SeverableConnection {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.0.poll(&self.0.writer, cx, |connection, cx| connection.poll_write(cx, buf))
     }
@@ -251,7 +251,7 @@ impl AsyncWrite for Severable {
     }
 }
 
-impl Connection for Severable {
+impl Connection for SeverableConnection {
     fn local_address(&self) -> io::Result<SocketAddr> {
         self.0.with(|connection| connection.local_address())
     }

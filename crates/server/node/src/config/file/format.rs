@@ -4,7 +4,7 @@ use std::{ffi::OsStr, io, path::Path};
 
 use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
 
-use super::{FILE_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, key_of, source_at};
+use super::{FILE_BYTES_MAX, SETTINGS_MAX, FILE_TOO_LARGE_ADVICE, find_key, source_at_byte_offset};
 use crate::config::{ConfigError, Setting, kafka::properties};
 
 /// The format of a configuration file.
@@ -28,13 +28,13 @@ impl Format {
             Some("yaml" | "yml") => Self::Yaml,
             Some("properties") if is_klamm_toml(path, text.trim_start_matches('\u{feff}')) => Self::Toml,
             Some("properties") => Self::Properties,
-            _ => Self::of_text(path, text.trim_start_matches('\u{feff}')),
+            _ => Self::detect_from_text(path, text.trim_start_matches('\u{feff}')),
         }
     }
 
     /// Detects the format from the text alone. Any text is valid as properties, so a file that looks like TOML or YAML is treated as such
     /// even if it is malformed, and gets that parser's errors.
-    fn of_text(path: &Path, text: &str) -> Self {
+    fn detect_from_text(path: &Path, text: &str) -> Self {
         let mut lines = text.split(['\n', '\r']).map(str::trim);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with('#')).unwrap_or_default();
         let is_yaml = first.starts_with(['-', '%', '{'])
@@ -60,13 +60,13 @@ fn is_klamm_toml(path: &Path, text: &str) -> bool {
         setting.key.starts_with(['[', '"', '\'']) || setting.value.starts_with(['"', '\''])
     };
     // If `data` is set, a misspelled key must not cause a fallback to properties, which would select another data directory.
-    let has_klamm_keys = settings.iter().all(|setting| key_of(&setting.key).is_some())
+    let has_klamm_keys = settings.iter().all(|setting| find_key(&setting.key).is_some())
         || settings.iter().any(|setting| setting.key == "data");
     has_klamm_keys && properties::read(path, text).iter().any(has_toml_syntax)
 }
 
-fn too_large(path: &Path) -> ConfigError {
-    let problem = format!("the file is larger than the limit of {} MiB; {SIZE_REMEDY}", FILE_BYTES_MAX >> 20);
+fn file_too_large_error(path: &Path) -> ConfigError {
+    let problem = format!("the file is larger than the limit of {} MiB; {FILE_TOO_LARGE_ADVICE}", FILE_BYTES_MAX >> 20);
     ConfigError::unreadable(path, problem)
 }
 
@@ -76,7 +76,7 @@ impl ConfigError {
     pub fn from_io(path: &Path, error: &io::Error) -> Self {
         match error.kind() {
             // The general size limit for input files is higher than that for configuration files, so report the lower one.
-            io::ErrorKind::FileTooLarge => too_large(path),
+            io::ErrorKind::FileTooLarge => file_too_large_error(path),
             _ => Self::unreadable(path, error),
         }
     }
@@ -90,12 +90,12 @@ impl ConfigError {
 /// file differently.
 pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     if bytes.len() > FILE_BYTES_MAX {
-        return Err(too_large(path));
+        return Err(file_too_large_error(path));
     }
     let (encoding, bom_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
     let bytes = &bytes[bom_bytes..];
     let syntax_error = |text: &[u8], at, problem: &str| ConfigError::Syntax {
-        source: source_at(path, text, at),
+        source: source_at_byte_offset(path, text, at),
         problem: format!("{problem}; save the file as UTF-8"),
     };
     let (text, is_damaged) = encoding.decode_without_bom_handling(bytes);
@@ -108,7 +108,7 @@ pub fn decode(path: &Path, bytes: &[u8]) -> Result<String, ConfigError> {
     }
     let is_properties = Format::of(path, &text) == Format::Properties;
     if is_properties && let Some(excess) = properties::read(path, &text).into_iter().nth(SETTINGS_MAX) {
-        let problem = format!("the file has more than {SETTINGS_MAX} settings; {SIZE_REMEDY}");
+        let problem = format!("the file has more than {SETTINGS_MAX} settings; {FILE_TOO_LARGE_ADVICE}");
         return Err(ConfigError::Syntax { source: excess.source, problem });
     }
     match (is_properties && encoding == UTF_8, is_damaged) {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{KEY_BYTES_MAX, SETTINGS_MAX, SIZE_REMEDY, join_list};
+use super::{KEY_BYTES_MAX, SETTINGS_MAX, FILE_TOO_LARGE_ADVICE, join_list};
 use crate::config::{ConfigError, Setting, Source};
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {
@@ -15,7 +15,7 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
     };
     let table = DeTable::parse(text).map_err(|error| ConfigError::Syntax {
         source: source(error.span().map_or(0, |span| span.start)),
-        problem: format!("not valid TOML: {}", with_hint(error.message())),
+        problem: format!("not valid TOML: {}", with_dotted_key_hint(error.message())),
     })?;
     let mut settings = Vec::new();
     flatten("", table.get_ref(), &source, &mut settings)?;
@@ -26,7 +26,7 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError>
 /// shorter key as a table.
 ///
 /// The `toml` crate's errors have no kind, so this function matches their text.
-fn with_hint(problem: &str) -> String {
+fn with_dotted_key_hint(problem: &str) -> String {
     let hint = match problem {
         _ if problem.contains("dotted key") => "",
         "duplicate key" => "keep one of them; ",
@@ -49,7 +49,7 @@ fn flatten(
             return Err(ConfigError::Syntax { source: source_here, problem });
         }
         if settings.len() == SETTINGS_MAX {
-            let problem = format!("the file has more than {SETTINGS_MAX} settings; {SIZE_REMEDY}");
+            let problem = format!("the file has more than {SETTINGS_MAX} settings; {FILE_TOO_LARGE_ADVICE}");
             return Err(ConfigError::Syntax { source: source_here, problem });
         }
         let text = match value.get_ref() {

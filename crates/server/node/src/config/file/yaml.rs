@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use super::{KEY_BYTES_MAX, join_list, key_of};
+use super::{KEY_BYTES_MAX, join_list, find_key};
 use crate::config::{ConfigError, Kind, Setting, Source};
 
 const DEPTH_MAX: usize = 16;
@@ -87,11 +87,11 @@ impl<'a> Reader<'a> {
             );
         }
         let before = self.expanded_bytes;
-        self.charge_bytes(NODE_OVERHEAD_BYTES)?;
+        self.count_expanded_bytes(NODE_OVERHEAD_BYTES)?;
         let (anchor, node) = match event {
             Event::Scalar(text, style, anchor, tag) => {
                 self.check_tag(tag.as_deref())?;
-                self.charge_bytes(text.len())?;
+                self.count_expanded_bytes(text.len())?;
                 let is_null = matches!(&*text, "" | "~" | "null" | "Null" | "NULL");
                 match is_null && style == ScalarStyle::Plain && tag.is_none() {
                     true => (anchor, Node::Null),
@@ -110,7 +110,7 @@ impl<'a> Reader<'a> {
                 let known = self.anchors.get(&anchor).cloned();
                 let (node, size) =
                     known.ok_or_else(|| self.syntax_error(self.line, "an alias is inside its own anchor"))?;
-                self.charge_bytes(size)?;
+                self.count_expanded_bytes(size)?;
                 (0, node)
             }
             _ => return Err(self.syntax_error(self.line, "not valid YAML: expected a value")),
@@ -203,7 +203,7 @@ impl<'a> Reader<'a> {
                 })?
             }
             // A secret in braces parses as a mapping, whose keys must not be shown.
-            Node::Map(_) if key_of(key).is_some_and(|key| key.kind == Kind::Secret) => {
+            Node::Map(_) if find_key(key).is_some_and(|key| key.kind == Kind::Secret) => {
                 return Err(ConfigError::BadType {
                     key: key.to_owned(),
                     found: "mapping",
@@ -231,7 +231,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn charge_bytes(&mut self, more: usize) -> Result<(), ConfigError> {
+    fn count_expanded_bytes(&mut self, more: usize) -> Result<(), ConfigError> {
         self.expanded_bytes += more;
         match self.expanded_bytes > EXPANDED_BYTES_MAX {
             true => Err(self.syntax_error(

@@ -4,7 +4,7 @@
 use crate::config::overrides;
 
 /// If the value is blocking, returns a description of the accepted values. Returns `None` if the value is harmless.
-pub(super) fn expected_instead(key: &str, value: &str) -> Option<&'static str> {
+pub(super) fn accepted_values_if_blocking(key: &str, value: &str) -> Option<&'static str> {
     let is = |word: &str| value.eq_ignore_ascii_case(word);
     let is_above = |max: i64| value.parse::<i64>().is_ok_and(|number| number > max);
     let is_below = |min: i64| value.parse::<i64>().is_ok_and(|number| number < min);

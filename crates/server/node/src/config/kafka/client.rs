@@ -7,16 +7,16 @@ use std::{collections::BTreeMap, path::Path};
 
 use super::{
     jaas::{self, BadJaas},
-    properties::{self, MALFORMED},
-    security::is_security,
+    properties::{self, MALFORMED_ESCAPE_MARKER},
+    security::is_security_key,
 };
 use crate::config::{Setting, Source};
 
-const PROTOCOL: &str = "security.protocol";
-const MECHANISM: &str = "sasl.mechanism";
-const JAAS: &str = "sasl.jaas.config";
+const SECURITY_PROTOCOL_KEY: &str = "security.protocol";
+const SASL_MECHANISM_KEY: &str = "sasl.mechanism";
+const JAAS_CONFIG_KEY: &str = "sasl.jaas.config";
 /// The key store and trust store keys, which callers read with [`ClientFile::get`]. A store's type is detected from its content.
-const STORE_KEYS: [&str; 10] = [
+const TLS_STORE_KEYS: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -92,13 +92,13 @@ impl ClientFile {
         let settings = properties::read(path, text).into_iter().map(|one| (one.key.clone(), one)).collect();
         let mut file = Self { settings, ..Self::default() };
         let has_sasl;
-        (file.has_tls, has_sasl) = match file.get(PROTOCOL).map(str::to_ascii_uppercase).as_deref() {
+        (file.has_tls, has_sasl) = match file.get(SECURITY_PROTOCOL_KEY).map(str::to_ascii_uppercase).as_deref() {
             None | Some("PLAINTEXT") => (false, false),
             Some("SSL") => (true, false),
             Some("SASL_PLAINTEXT") => (false, true),
             Some("SASL_SSL") => (true, true),
             Some(_) => {
-                return Err(file.refuse(PROTOCOL, Rejection::UnknownProtocol));
+                return Err(file.refuse(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
             }
         };
         let mut unused = Vec::new();
@@ -106,10 +106,10 @@ impl ClientFile {
             let is_among =
                 |words: &[&str], value: &str| words.contains(&value.trim().to_ascii_uppercase().as_str());
             let reason = match key.as_str() {
-                _ if value.contains(MALFORMED) => {
+                _ if value.contains(MALFORMED_ESCAPE_MARKER) => {
                     return Err(ClientFileError::MalformedEscape { location: source.clone() });
                 }
-                "bootstrap.servers" | PROTOCOL => continue,
+                "bootstrap.servers" | SECURITY_PROTOCOL_KEY => continue,
                 "ssl.endpoint.identification.algorithm" if value.is_empty() && file.has_tls => {
                     file.notes.push(format!(
                         "{source}: {key} is empty, but the brokers' host names are always verified"
@@ -124,8 +124,8 @@ impl ClientFile {
                 {
                     Rejection::UnknownStoreType
                 }
-                MECHANISM | JAAS => continue,
-                _ if STORE_KEYS.contains(&key.as_str()) => continue,
+                SASL_MECHANISM_KEY | JAAS_CONFIG_KEY => continue,
+                _ if TLS_STORE_KEYS.contains(&key.as_str()) => continue,
                 "ssl.endpoint.identification.algorithm" if is_among(&["HTTPS"], value) => continue,
                 "ssl.protocol" if is_among(&["TLS", "TLSV1.2", "TLSV1.3"], value) => continue,
                 "ssl.enabled.protocols" if value.split(',').any(|one| is_among(&["TLSV1.2"], one)) => {
@@ -135,7 +135,7 @@ impl ClientFile {
                 _ if key.starts_with("schema.registry.") || key.starts_with("basic.auth.") => {
                     Rejection::RegistrySetting
                 }
-                _ if key.contains('.') && (is_security(key) || key.starts_with("config.providers")) => {
+                _ if key.contains('.') && (is_security_key(key) || key.starts_with("config.providers")) => {
                     Rejection::UnsupportedSecuritySetting
                 }
                 _ => {
@@ -167,16 +167,16 @@ impl ClientFile {
     }
 
     fn read_login(&self) -> Result<(String, String, String), ClientFileError> {
-        let mechanism = match self.get(MECHANISM) {
+        let mechanism = match self.get(SASL_MECHANISM_KEY) {
             Some(mechanism @ ("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => mechanism.to_owned(),
-            Some(_) => return Err(self.refuse(MECHANISM, Rejection::UnsupportedMechanism)),
+            Some(_) => return Err(self.refuse(SASL_MECHANISM_KEY, Rejection::UnsupportedMechanism)),
             None => {
-                return Err(self.refuse(PROTOCOL, Rejection::MissingMechanism));
+                return Err(self.refuse(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
             }
         };
-        let text = self.get(JAAS).ok_or_else(|| self.refuse(PROTOCOL, Rejection::MissingJaas))?;
+        let text = self.get(JAAS_CONFIG_KEY).ok_or_else(|| self.refuse(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
         let login = jaas::entry(text).and_then(|entry| jaas::login(&entry));
-        let (user, password) = login.map_err(|bad| self.refuse(JAAS, Rejection::InvalidJaas(bad)))?;
+        let (user, password) = login.map_err(|bad| self.refuse(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
         Ok((mechanism, user, password))
     }
 

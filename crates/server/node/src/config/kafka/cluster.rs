@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use super::Fate;
 use crate::config::{
     SECRET_BYTES_MIN, Setting,
-    address::{entries, is_address, is_loopback, is_unspecified},
+    address::{entries, is_address, is_loopback, is_wildcard_address},
 };
 
-const ROLES: &str = "process.roles";
-const VOTERS: &str = "controller.quorum.voters";
-const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
-const CONTROLLER_NAMES: &str = "controller.listener.names";
+const PROCESS_ROLES_KEY: &str = "process.roles";
+const QUORUM_VOTERS_KEY: &str = "controller.quorum.voters";
+const QUORUM_BOOTSTRAP_KEY: &str = "controller.quorum.bootstrap.servers";
+const CONTROLLER_LISTENERS_KEY: &str = "controller.listener.names";
 const INTER_BROKER_LISTENER: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
-const ZOOKEEPER: &str = "zookeeper.connect";
+const ZOOKEEPER_CONNECT_KEY: &str = "zookeeper.connect";
 
 /// A value above 1 for one of these keys implies several brokers.
 const REPLICATION_KEYS: [&str; 4] = [
@@ -31,15 +31,15 @@ const REPLICATION_KEYS: [&str; 4] = [
 const PEER_PORT_OFFSET: u16 = 1000;
 
 /// Translates the keys that determine the cluster. `klamm` has the settings from Klamm's own layers, which take precedence.
-pub(super) fn fates(kafka: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static str, Vec<Fate>> {
-    let mut node = Node { kafka, klamm, fates: BTreeMap::new() };
+pub(super) fn fates(kafka_value: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static str, Vec<Fate>> {
+    let mut node = NodeTranslator { kafka_value, klamm, fates: BTreeMap::new() };
     node.check_ids();
-    let is_seed = node.kafka(ROLES).is_some_and(|roles| roles == "controller");
+    let is_seed = node.kafka_value(PROCESS_ROLES_KEY).is_some_and(|roles| roles == "controller");
     let is_replicated = if is_seed {
-        node.become_seed();
+        node.translate_as_seed();
         false
     } else {
-        node.join_quorum() || node.has_own_peers()
+        node.translate_quorum() || node.has_klamm_peer_settings()
     };
     if !is_seed {
         node.translate_log_dirs(is_replicated);
@@ -49,10 +49,10 @@ pub(super) fn fates(kafka: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static s
 }
 
 /// Adjusts a setting's outcome for a seed-only node, which ignores the keys that concern clients.
-pub(super) fn for_seed(fate: Fate) -> Fate {
-    const USED: [&str; 6] = ["cluster.", "data", "insecure", "klamm.log", "peer.", "ssl."];
+pub(super) fn adjust_for_seed_node(fate: Fate) -> Fate {
+    const SEED_KEY_PREFIXES: [&str; 6] = ["cluster.", "data", "insecure", "klamm.log", "peer.", "ssl."];
     match fate {
-        Fate::Applies { key, .. } if !USED.iter().any(|prefix| key.starts_with(prefix)) => Fate::Ignored(
+        Fate::Applies { key, .. } if !SEED_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => Fate::Ignored(
             "a dedicated controller is only a seed, which serves no clients; the brokers' settings count",
         ),
         fate => fate,
@@ -65,24 +65,24 @@ struct Voter<'a> {
     address: &'a str,
 }
 
-struct Node<'a> {
-    kafka: &'a [Setting],
+struct NodeTranslator<'a> {
+    kafka_value: &'a [Setting],
     klamm: &'a [Setting],
     fates: BTreeMap<&'static str, Vec<Fate>>,
 }
 
-impl<'a> Node<'a> {
-    fn kafka(&self, key: &str) -> Option<&'a str> {
-        last_value(self.kafka, key).filter(|value| !value.is_empty())
+impl<'a> NodeTranslator<'a> {
+    fn kafka_value(&self, key: &str) -> Option<&'a str> {
+        last_value(self.kafka_value, key).filter(|value| !value.is_empty())
     }
 
     /// Returns the value of a Klamm key from Klamm's own layers, or else from among Kafka's settings.
     fn klamm(&self, key: &str) -> Option<&'a str> {
-        last_value(self.klamm, key).or_else(|| last_value(self.kafka, key))
+        last_value(self.klamm, key).or_else(|| last_value(self.kafka_value, key))
     }
 
     fn number(&self, key: &str) -> Option<i64> {
-        self.kafka(key)?.parse().ok()
+        self.kafka_value(key)?.parse().ok()
     }
 
     fn id(&self) -> Option<i64> {
@@ -91,16 +91,16 @@ impl<'a> Node<'a> {
     }
 
     /// Whether the id looks like that of a second or later node, such as 2, 3 or 102.
-    fn has_later_id(&self) -> bool {
+    fn id_suggests_other_nodes(&self) -> bool {
         self.id().is_some_and(|id| (2..10).contains(&(id % 100)))
     }
 
     /// Returns a key whose value implies several brokers, if there is one.
-    fn factor_above_one(&self) -> Option<&'static str> {
+    fn replication_key_above_one(&self) -> Option<&'static str> {
         REPLICATION_KEYS.into_iter().find(|key| self.number(key).is_some_and(|count| count > 1))
     }
 
-    fn expects_brokers(&self) -> bool {
+    fn expects_several_brokers(&self) -> bool {
         self.klamm("cluster.bootstrap.expect").is_some_and(|count| count != "0")
     }
 
@@ -128,39 +128,39 @@ impl<'a> Node<'a> {
         }
     }
 
-    fn has_own_peers(&self) -> bool {
+    fn has_klamm_peer_settings(&self) -> bool {
         ["cluster.brokers", "cluster.seeds"]
             .iter()
             .any(|key| self.klamm(key).is_some_and(|list| !list.is_empty()))
     }
 
     /// Returns the stores that Klamm's own keys configure, the metadata store first.
-    fn own_stores(&self) -> Vec<&'a str> {
+    fn klamm_stores(&self) -> Vec<&'a str> {
         let all = ["store.meta", "store", "store.log"].into_iter().filter_map(|key| self.klamm(key));
         all.filter(|urls| !urls.is_empty()).collect()
     }
 
     /// Whether Klamm's own keys determine the broker's cluster. An empty list of brokers or seeds means that it runs alone.
-    fn has_own_cluster(&self) -> bool {
+    fn has_klamm_cluster_settings(&self) -> bool {
         let is_local =
             |url: &str| ["file:", "replicated:", "tiered+"].iter().any(|scheme| url.starts_with(scheme));
         self.klamm("cluster.brokers").or(self.klamm("cluster.seeds")).is_some()
-            || self.own_stores().first().is_some_and(|url| !is_local(url))
+            || self.klamm_stores().first().is_some_and(|url| !is_local(url))
     }
 
     fn controller_listener(&self) -> &'a str {
-        self.kafka(CONTROLLER_NAMES).and_then(|names| names.split(',').next()).map_or("CONTROLLER", str::trim)
+        self.kafka_value(CONTROLLER_LISTENERS_KEY).and_then(|names| names.split(',').next()).map_or("CONTROLLER", str::trim)
     }
 
     fn inter_broker_listener(&self) -> &'a str {
-        self.kafka(INTER_BROKER_LISTENER).or(self.kafka(INTER_BROKER_PROTOCOL)).unwrap_or("PLAINTEXT")
+        self.kafka_value(INTER_BROKER_LISTENER).or(self.kafka_value(INTER_BROKER_PROTOCOL)).unwrap_or("PLAINTEXT")
     }
 
     /// Returns the host and port of a listener in `listeners` or `advertised.listeners`. The host is `None` if it binds all interfaces.
     fn listener(&self, key: &str, name: &str) -> Option<(Option<&'a str>, u16)> {
-        let (_, address) = entries(self.kafka(key)?).find(|(other, _)| other.eq_ignore_ascii_case(name))?;
+        let (_, address) = entries(self.kafka_value(key)?).find(|(other, _)| other.eq_ignore_ascii_case(name))?;
         let (host, port) = host_and_port(address)?;
-        Some(((!is_unspecified(address)).then_some(host), port))
+        Some(((!is_wildcard_address(address)).then_some(host), port))
     }
 
     /// Returns the host at which other nodes reach a listener.
@@ -168,29 +168,29 @@ impl<'a> Node<'a> {
         ["advertised.listeners", "listeners"].into_iter().find_map(|key| self.listener(key, name)?.0)
     }
 
-    fn become_seed(&mut self) {
-        self.apply(ROLES, "cluster.seed.only", true);
+    fn translate_as_seed(&mut self) {
+        self.apply(PROCESS_ROLES_KEY, "cluster.seed.only", true);
         match self.listener("listeners", self.controller_listener()) {
             Some((host, port)) => self.apply("listeners", "peer.listen", bind_address(host, port)),
-            None => self.block(ROLES, "a listener of controller.listener.names in listeners"),
+            None => self.block(PROCESS_ROLES_KEY, "a listener of controller.listener.names in listeners"),
         }
-        for key in [VOTERS, BOOTSTRAP_SERVERS] {
+        for key in [QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY] {
             self.ignore(key, "a dedicated controller is only a seed, which needs no other");
         }
-        self.secure_peer_traffic(ROLES);
+        self.secure_peer_traffic(PROCESS_ROLES_KEY);
     }
 
     /// Translates the controller quorum into seeds and peer settings. Returns whether the quorum makes this broker a member of a cluster.
-    fn join_quorum(&mut self) -> bool {
-        let quorum = [VOTERS, BOOTSTRAP_SERVERS].into_iter().find_map(|key| Some((key, self.kafka(key)?)));
-        if self.has_own_peers() || (quorum.is_none() && self.expects_brokers()) {
-            let keys = [INTER_BROKER_PROTOCOL, INTER_BROKER_LISTENER, VOTERS, BOOTSTRAP_SERVERS, ZOOKEEPER];
-            if let Some(key) = keys.into_iter().find(|key| self.kafka(key).is_some()) {
+    fn translate_quorum(&mut self) -> bool {
+        let quorum = [QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY].into_iter().find_map(|key| Some((key, self.kafka_value(key)?)));
+        if self.has_klamm_peer_settings() || (quorum.is_none() && self.expects_several_brokers()) {
+            let keys = [INTER_BROKER_PROTOCOL, INTER_BROKER_LISTENER, QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY, ZOOKEEPER_CONNECT_KEY];
+            if let Some(key) = keys.into_iter().find(|key| self.kafka_value(key).is_some()) {
                 self.secure_peer_traffic(key);
             }
         }
-        if self.has_own_cluster() {
-            for key in [VOTERS, BOOTSTRAP_SERVERS, ZOOKEEPER] {
+        if self.has_klamm_cluster_settings() {
+            for key in [QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY, ZOOKEEPER_CONNECT_KEY] {
                 self.ignore(
                     key,
                     "Klamm's own cluster.seeds, cluster.brokers or store decides about the cluster",
@@ -202,33 +202,33 @@ impl<'a> Node<'a> {
             self.check_zookeeper();
             return false;
         };
-        if key == VOTERS {
-            self.ignore(BOOTSTRAP_SERVERS, "controller.quorum.voters overrides it");
+        if key == QUORUM_VOTERS_KEY {
+            self.ignore(QUORUM_BOOTSTRAP_KEY, "controller.quorum.voters overrides it");
         }
         let voters: Vec<_> =
             list.split(',').map(str::trim).filter(|one| !one.is_empty()).map(Voter::read).collect();
         let own_voter = voters.iter().find(|voter| voter.id.is_some() && voter.id == self.id());
-        let is_controller = match self.kafka(ROLES) {
+        let is_controller = match self.kafka_value(PROCESS_ROLES_KEY) {
             Some(roles) => roles.split(',').any(|role| role.trim() == "controller"),
-            None => own_voter.is_some() || self.id().is_none() || key == BOOTSTRAP_SERVERS,
+            None => own_voter.is_some() || self.id().is_none() || key == QUORUM_BOOTSTRAP_KEY,
         };
         let is_alone = match &voters[..] {
-            [only] if key == BOOTSTRAP_SERVERS => is_controller && self.may_be_this_node(only.address),
+            [only] if key == QUORUM_BOOTSTRAP_KEY => is_controller && self.may_be_this_node(only.address),
             [_] => is_controller && (own_voter.is_some() || self.id().is_none()),
             _ => false,
         };
-        if is_alone && !self.expects_brokers() {
-            match self.ambiguous_single_node_remedy(voters[0].address).filter(|_| key == BOOTSTRAP_SERVERS) {
+        if is_alone && !self.expects_several_brokers() {
+            match self.ambiguous_single_node_remedy(voters[0].address).filter(|_| key == QUORUM_BOOTSTRAP_KEY) {
                 Some(expected) => self.block(key, expected),
                 None => self.ignore(key, "this node is the only controller, so it runs alone; cluster.bootstrap.expect=1 lets brokers join it"),
             }
             return false;
         }
-        if voters.iter().any(|voter| !is_address(voter.address, 1) || voter.id.is_some() != (key == VOTERS))
+        if voters.iter().any(|voter| !is_address(voter.address, 1) || voter.id.is_some() != (key == QUORUM_VOTERS_KEY))
             || voters.is_empty()
         {
-            self.block(key, if key == VOTERS { "ID@HOST:PORT,…" } else { "HOST:PORT,…" });
-        } else if key == VOTERS && is_controller && own_voter.is_none() {
+            self.block(key, if key == QUORUM_VOTERS_KEY { "ID@HOST:PORT,…" } else { "HOST:PORT,…" });
+        } else if key == QUORUM_VOTERS_KEY && is_controller && own_voter.is_none() {
             self.block(key, "an entry for this node's node.id, because it is a controller");
         } else if !is_controller && own_voter.is_some() {
             self.block(key, "no entry for this node's node.id, because process.roles makes it no controller");
@@ -261,13 +261,13 @@ impl<'a> Node<'a> {
             .is_some_and(|(_, own)| own != port);
         let has_other_host = match self.host_of(name) {
             Some(own) => own != host,
-            None => self.has_later_id() || self.factor_above_one().is_some(),
+            None => self.id_suggests_other_nodes() || self.replication_key_above_one().is_some(),
         };
         !has_other_port && (self.is_own_host(address) || !has_other_host)
     }
 
     fn advertised(&self) -> Vec<&'a str> {
-        entries(self.kafka("advertised.listeners").unwrap_or_default()).map(|(_, address)| address).collect()
+        entries(self.kafka_value("advertised.listeners").unwrap_or_default()).map(|(_, address)| address).collect()
     }
 
     /// Whether `address` is a loopback address, or has a host that the configuration assigns to this node.
@@ -281,7 +281,7 @@ impl<'a> Node<'a> {
     /// For a node that may be the only bootstrap server: if other nodes may exist too, returns the setting that is expected to resolve the
     /// ambiguity.
     fn ambiguous_single_node_remedy(&self, server: &str) -> Option<String> {
-        if let Some(factor) = self.factor_above_one() {
+        if let Some(factor) = self.replication_key_above_one() {
             return Some(format!(
                 "cluster.bootstrap.expect=1 on this node, so that others can join it, because {factor} suggests several \
                  brokers; an empty cluster.seeds keeps it alone"
@@ -290,7 +290,7 @@ impl<'a> Node<'a> {
         // No other node can reach a node that advertises only loopback addresses, and the id 0 suggests a first node.
         let advertised = self.advertised();
         let is_unreachable = !advertised.is_empty() && advertised.iter().all(|own| is_loopback(own));
-        let is_nameless = advertised.iter().all(|own| is_loopback(own) || is_unspecified(own));
+        let is_nameless = advertised.iter().all(|own| is_loopback(own) || is_wildcard_address(own));
         let is_alone = self.is_own_host(server) || is_unreachable || (is_nameless && self.id() == Some(0));
         (!is_alone).then(|| {
             "localhost or an advertised host if it names this node; if it names another, give that address as cluster.seeds"
@@ -327,7 +327,7 @@ impl<'a> Node<'a> {
         let shares_machine = reached.is_some_and(|own| {
             is_loopback(&bind_address(reached, port)) || voters.iter().any(|(host, _)| *host == own)
         });
-        let listeners = entries(self.kafka("listeners").unwrap_or_default());
+        let listeners = entries(self.kafka_value("listeners").unwrap_or_default());
         let taken: Vec<_> = listeners.filter_map(|(_, address)| Some(host_and_port(address)?.1)).collect();
         let usual = voters.first().map(|(_, port)| *port).filter(|_| !shares_machine);
         let mut ports = usual.into_iter().chain(port.saturating_add(PEER_PORT_OFFSET)..=u16::MAX);
@@ -348,7 +348,7 @@ impl<'a> Node<'a> {
 
     /// Requires TLS and a cluster secret where Kafka's nodes use TLS or SASL, so that traffic between nodes stays as well protected.
     fn secure_peer_traffic(&mut self, key: &'static str) {
-        let map = self.kafka("listener.security.protocol.map").unwrap_or_default().to_ascii_uppercase();
+        let map = self.kafka_value("listener.security.protocol.map").unwrap_or_default().to_ascii_uppercase();
         let protocols = [self.controller_listener(), self.inter_broker_listener()].map(|name| {
             let name = name.to_ascii_uppercase();
             let pairs = map.split(',').filter_map(|entry| entry.split_once(':'));
@@ -372,32 +372,32 @@ impl<'a> Node<'a> {
     /// Blocks `zookeeper.connect` if there seem to be several brokers. The configuration of a ZooKeeper broker does not list its peers, so
     /// this relies on hints.
     fn check_zookeeper(&mut self) {
-        match self.factor_above_one().or(self.has_later_id().then_some("the broker's id")) {
+        match self.replication_key_above_one().or(self.id_suggests_other_nodes().then_some("the broker's id")) {
             Some(hint) => self.block(
-                ZOOKEEPER,
+                ZOOKEEPER_CONNECT_KEY,
                 format!(
                     "cluster.seeds and cluster.bootstrap.expect (docs/operate/clusters.md), because {hint} suggests several brokers, \
                      which can't find each other by ZooKeeper; for a single broker, remove it"
                 ),
             ),
             None => self.ignore(
-                ZOOKEEPER,
+                ZOOKEEPER_CONNECT_KEY,
                 "there is no ZooKeeper, so this broker runs alone; several brokers need cluster.seeds: docs/operate/clusters.md",
             ),
         }
     }
 
     fn translate_log_dirs(&mut self, is_replicated: bool) {
-        let key = if self.kafka("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
-        let all = self.kafka(key).unwrap_or_default().split(',').map(str::trim);
+        let key = if self.kafka_value("log.dirs").is_some() { "log.dirs" } else { "log.dir" };
+        let all = self.kafka_value(key).unwrap_or_default().split(',').map(str::trim);
         let all: Vec<_> = all.filter(|folder| !folder.is_empty()).collect();
         if all.len() < 2 {
             return;
         }
         self.apply(key, "data", all[0]);
-        if self.klamm("data").or(self.klamm("store")).is_some() || !self.own_stores().is_empty() {
+        if self.klamm("data").or(self.klamm("store")).is_some() || !self.klamm_stores().is_empty() {
             self.ignore(key, "Klamm's own data or store takes the place of its further directories");
-        } else if is_replicated || self.expects_brokers() {
+        } else if is_replicated || self.expects_several_brokers() {
             self.block(
                 key,
                 "one directory, as each broker of a cluster has; join the disks in a RAID or a volume group",
@@ -412,19 +412,19 @@ impl<'a> Node<'a> {
     }
 
     fn check_stores(&mut self, is_replicated: bool) {
-        const UNCLEAN: &str = "unclean.leader.election.enable";
-        const REMOTE: &str = "remote.log.storage.system.enable";
-        let is_on = |key| self.kafka(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
-        let (is_unclean, is_remote) = (is_on(UNCLEAN), is_on(REMOTE));
+        const UNCLEAN_ELECTION_KEY: &str = "unclean.leader.election.enable";
+        const REMOTE_STORAGE_KEY: &str = "remote.log.storage.system.enable";
+        let is_on = |key| self.kafka_value(key).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        let (is_unclean, is_remote) = (is_on(UNCLEAN_ELECTION_KEY), is_on(REMOTE_STORAGE_KEY));
         if is_unclean && is_replicated {
             self.block(
-                UNCLEAN,
+                UNCLEAN_ELECTION_KEY,
                 "false, because a partition waits for a majority of its replicas: docs/operate/recovery.md",
             );
         }
-        if is_remote && self.own_stores().iter().all(|urls| urls.starts_with("file:")) {
+        if is_remote && self.klamm_stores().iter().all(|urls| urls.starts_with("file:")) {
             self.block(
-                REMOTE,
+                REMOTE_STORAGE_KEY,
                 "an object store in store.log, or all records would stay on the disks: docs/operate/stores.md",
             );
         }

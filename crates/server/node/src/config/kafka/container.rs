@@ -12,7 +12,7 @@ use crate::config::{
 };
 
 /// The system property that names a JAAS file.
-const JAAS_FILE: &str = "java.security.auth.login.config";
+const JAAS_FILE_PROPERTY: &str = "java.security.auth.login.config";
 
 /// The prefix of Bitnami's variables for Kafka's keys.
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
@@ -95,7 +95,7 @@ impl Container {
             reason.extend(refused.map(|(key, source, reason)| format!("\n{key} ({source}): {reason}")));
             return Err(ConfigError::WithoutEffect { key: key.clone(), source: source.clone(), why: reason });
         }
-        let config = Config::load_over(self.applied(), inputs)?;
+        let config = Config::load_with_base_settings(self.applied(), inputs)?;
         let map = self.get("listener.security.protocol.map").unwrap_or_default();
         let Some(listen) = self.applied().into_iter().find(|setting| setting.key == "listen") else {
             return Ok(config);
@@ -141,8 +141,8 @@ fn setting_of_variable(name: &str, value: &str) -> Option<Setting> {
     if value.is_empty() || is_kubernetes_service_variable(name, value) {
         return None;
     }
-    let key = if rest.ends_with("OPTS") && value.contains(JAAS_FILE) {
-        JAAS_FILE.to_owned()
+    let key = if rest.ends_with("OPTS") && value.contains(JAAS_FILE_PROPERTY) {
+        JAAS_FILE_PROPERTY.to_owned()
     } else {
         rest.to_ascii_lowercase()
             .split("___")

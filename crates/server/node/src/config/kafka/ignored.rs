@@ -3,7 +3,7 @@
 //! Invariant: each Kafka broker key that Klamm lacks has a reason here. A test compares the table with `keys.txt`.
 
 /// Key prefixes, and the reason why those keys have no effect. The first match wins.
-pub(super) const REASONS: &[(&[&str], &str)] = &[
+pub(super) const IGNORE_REASONS_BY_PREFIX: &[(&[&str], &str)] = &[
     (&["process.roles"], "each broker can be the controller"),
     (
         &["controller.quorum."],

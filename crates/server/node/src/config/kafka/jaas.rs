@@ -7,10 +7,10 @@ use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 
 use crate::config::users::Users;
 
-const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
-const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-const OAUTHBEARER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
-const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+const OAUTHBEARER_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// Prefixes of the OAUTHBEARER options that configure the broker's own login, and not the validation of clients' tokens.
 const BROKER_LOGIN_OPTION_PREFIXES: [&str; 5] =
     ["unsecuredLogin", "clientId", "clientSecret", "scope", "extension_"];
@@ -67,10 +67,10 @@ pub(crate) fn plain_users(entries: &[Entry], expands: bool) -> Result<Users, Bad
         let is_own_login =
             |name: &String| BROKER_LOGIN_OPTION_PREFIXES.iter().any(|own| name.starts_with(own));
         match module.as_str() {
-            PLAIN => {}
-            SCRAM => continue,
-            OAUTHBEARER if options.keys().all(is_own_login) => continue,
-            OAUTHBEARER => {
+            PLAIN_LOGIN_MODULE => {}
+            SCRAM_LOGIN_MODULE => continue,
+            OAUTHBEARER_LOGIN_MODULE if options.keys().all(is_own_login) => continue,
+            OAUTHBEARER_LOGIN_MODULE => {
                 return bad("the keys sasl.oauthbearer.* in place of options that validate tokens");
             }
             _ => return bad("Kafka's PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule"),
@@ -92,7 +92,7 @@ pub(crate) fn plain_users(entries: &[Entry], expands: bool) -> Result<Users, Bad
 /// Returns the user name and password in a client's entry.
 pub(super) fn login(Entry { line, module, options }: &Entry) -> Result<(String, String), BadJaas> {
     let expected = match (options.get("username"), options.get("password")) {
-        _ if ![PLAIN, SCRAM].contains(&module.as_str()) => "Kafka's PlainLoginModule or ScramLoginModule",
+        _ if ![PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE].contains(&module.as_str()) => "Kafka's PlainLoginModule or ScramLoginModule",
         (Some(user), Some(password)) if options.len() == 2 => return Ok((user.clone(), password.clone())),
         _ => "the options username and password, and no others",
     };
@@ -172,13 +172,13 @@ impl Tokens {
         }
     }
 
-    /// Parses `MODULE FLAG OPTION=VALUE … ;`.
+    /// Parses `MODULE EXPECTED_CONTROL_FLAG OPTION=VALUE … ;`.
     fn entry(&mut self) -> Result<Entry, BadJaas> {
-        const FLAG: &str =
+        const EXPECTED_CONTROL_FLAG: &str =
             "a login module and its flag, such as required; a ; stands only after the last option";
         let (line, module) = (self.line(), self.expect_text("the class of a login module")?);
-        if !FLAGS.contains(&self.expect_text(FLAG)?.to_ascii_lowercase().as_str()) {
-            return Err(BadJaas { line, expected: FLAG });
+        if !CONTROL_FLAGS.contains(&self.expect_text(EXPECTED_CONTROL_FLAG)?.to_ascii_lowercase().as_str()) {
+            return Err(BadJaas { line, expected: EXPECTED_CONTROL_FLAG });
         }
         let mut options = BTreeMap::new();
         while !self.consume_symbol(';') {

@@ -15,10 +15,10 @@ use crate::config::{
 
 /// The system property that names a JAAS file.
 const JAAS_FILE: &str = "java.security.auth.login.config";
-const CLIENT_AUTH: &str = "ssl.client.auth";
-const JAAS: &str = "sasl.jaas.config";
+const CLIENT_AUTH_KEY: &str = "ssl.client.auth";
+const JAAS_CONFIG_KEY: &str = "sasl.jaas.config";
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
-const REAUTH: &str = "connections.max.reauth.ms";
+const REAUTH_MS_KEY: &str = "connections.max.reauth.ms";
 /// The mechanism names that may follow a listener's name in a key, in the spelling of [`normalize_name`].
 const MECHANISM_PREFIXES: [&str; 5] = ["plain", "scram_sha_256", "scram_sha_512", "oauthbearer", "gssapi"];
 
@@ -31,7 +31,7 @@ pub(super) struct Sasl<'a> {
 
 /// The parts of a key `listener.name.LISTENER.KEY` or `listener.name.LISTENER.MECHANISM.KEY`.
 #[derive(PartialEq)]
-struct ScopedKey {
+struct ListenerScopedKey {
     listener: String,
     mechanism: Option<String>,
     key: &'static str,
@@ -62,8 +62,8 @@ impl<'a> Sasl<'a> {
     pub(super) fn fates(&self, key: &str, value: &str) -> Option<Vec<Fate>> {
         let fate = match key {
             JAAS_FILE => translate_jaas_file(value),
-            JAAS => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
-            MECHANISMS if value.contains("GSSAPI") && self.all_have_own_mechanisms() => {
+            JAAS_CONFIG_KEY => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
+            MECHANISMS if value.contains("GSSAPI") && self.all_listeners_set_mechanisms() => {
                 Fate::Ignored("each listener with SASL has its own")
             }
             MECHANISMS => translate_mechanisms(key, value),
@@ -95,11 +95,11 @@ impl<'a> Sasl<'a> {
             add("authorizer.class.name", "", fate("authorization", "none"));
         }
         // On a SASL listener, only the listener's own key requests client certificates (KIP-684).
-        if let Some(client_auth) = self.get(CLIENT_AUTH).filter(|value| !value.eq_ignore_ascii_case("none"))
-            && !klamm_settings.iter().any(|one| one.key == CLIENT_AUTH)
+        if let Some(client_auth) = self.get(CLIENT_AUTH_KEY).filter(|value| !value.eq_ignore_ascii_case("none"))
+            && !klamm_settings.iter().any(|one| one.key == CLIENT_AUTH_KEY)
         {
             let with_tls = listeners.iter().filter(|(_, protocol)| protocol == "SASL_SSL");
-            let mut keys: Vec<_> = with_tls.map(|(name, _)| join(name, CLIENT_AUTH)).collect();
+            let mut keys: Vec<_> = with_tls.map(|(name, _)| join(name, CLIENT_AUTH_KEY)).collect();
             keys.retain(|key| {
                 !self
                     .all
@@ -110,7 +110,7 @@ impl<'a> Sasl<'a> {
             if !keys.is_empty() {
                 let reason = "as in Kafka, a SASL_SSL listener asks for certificates only by its listener.name.NAME.ssl.client.auth; \
                            the other listeners obey it";
-                add(CLIENT_AUTH, client_auth, Fate::Ignored(reason));
+                add(CLIENT_AUTH_KEY, client_auth, Fate::Ignored(reason));
             }
             for key in keys {
                 add(&key, "none", fate(&key, "none"));
@@ -130,14 +130,14 @@ impl<'a> Sasl<'a> {
         all
     }
 
-    fn translate_scoped(&self, scoped: &ScopedKey, value: &str) -> Fate {
-        let ScopedKey { listener, mechanism, key } = scoped;
+    fn translate_scoped(&self, scoped: &ListenerScopedKey, value: &str) -> Fate {
+        let ListenerScopedKey { listener, mechanism, key } = scoped;
         let (klamm_key, enabled) = (join(listener, key), self.enabled_mechanisms(listener));
         let is_enabled = |mechanism| enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism));
         let is_only = |mechanism: &str| enabled.as_ref().is_some_and(|enabled| *enabled == [mechanism]);
         let is_overridden = || {
             let mut stronger = self.scoped_values(listener, key).filter_map(|(mechanism, _)| mechanism);
-            stronger.any(|of| if *key == REAUTH { is_only(&of) } else { of == "oauthbearer" })
+            stronger.any(|of| if *key == REAUTH_MS_KEY { is_only(&of) } else { of == "oauthbearer" })
         };
         match (mechanism, *key) {
             _ if self.listeners.is_some() && !self.sasl_listeners().any(|name| name == listener) => {
@@ -146,14 +146,14 @@ impl<'a> Sasl<'a> {
             (Some(mechanism), _) if !is_enabled(mechanism) => {
                 Fate::Ignored("the listener does not have this mechanism")
             }
-            (None, JAAS) => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
-            (Some(mechanism), JAAS) => self.translate_jaas(listener, mechanism, value),
+            (None, JAAS_CONFIG_KEY) => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
+            (Some(mechanism), JAAS_CONFIG_KEY) => self.translate_jaas(listener, mechanism, value),
             (None, MECHANISMS) => translate_mechanisms(&klamm_key, value),
             (None, _) if is_overridden() => Fate::Ignored("the mechanism's own setting overrides it"),
-            (Some(mechanism), REAUTH) if !is_only(mechanism) => {
+            (Some(mechanism), REAUTH_MS_KEY) if !is_only(mechanism) => {
                 blocking("one limit for all mechanisms, in listener.name.NAME.connections.max.reauth.ms")
             }
-            (Some(mechanism), _) if *key != REAUTH && (mechanism != "oauthbearer" || *key == MECHANISMS) => {
+            (Some(mechanism), _) if *key != REAUTH_MS_KEY && (mechanism != "oauthbearer" || *key == MECHANISMS) => {
                 blocking("this key without the name of a mechanism")
             }
             (_, "sasl.oauthbearer.expected.audience") => translate_audience(&klamm_key, value),
@@ -172,19 +172,19 @@ impl<'a> Sasl<'a> {
 
     /// Splits a listener-specific SASL key into its parts. In a key from the environment, the listener's name may have dots in place of
     /// underscores.
-    fn parse_scoped_key(&self, name: &str) -> Option<ScopedKey> {
+    fn parse_scoped_key(&self, name: &str) -> Option<ListenerScopedKey> {
         let rest = name.strip_prefix("listener.name.")?;
-        let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.") || *key == REAUTH);
+        let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.") || *key == REAUTH_MS_KEY);
         let (scope, key) =
-            keys.chain([JAAS]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
+            keys.chain([JAAS_CONFIG_KEY]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
         let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_name(scope));
         let mut split =
             scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_name(&scope[at + 1..])));
         Some(match split.find(|(_, mechanism)| MECHANISM_PREFIXES.contains(&mechanism.as_str())) {
             Some((name, of)) if !is_listener => {
-                ScopedKey { listener: normalize_name(name), mechanism: Some(of), key }
+                ListenerScopedKey { listener: normalize_name(name), mechanism: Some(of), key }
             }
-            _ => ScopedKey { listener: normalize_name(scope), mechanism: None, key },
+            _ => ListenerScopedKey { listener: normalize_name(scope), mechanism: None, key },
         })
     }
 
@@ -200,20 +200,20 @@ impl<'a> Sasl<'a> {
     /// Returns a listener's mechanisms in the spelling of [`normalize_name`], or `None` if no setting lists them.
     fn enabled_mechanisms(&self, listener: &str) -> Option<Vec<String>> {
         let image_default = self.is_bitnami().then_some(bitnami::MECHANISMS);
-        let list = self.own_mechanisms(listener).or(self.get(MECHANISMS)).or(image_default)?;
+        let list = self.listener_mechanisms(listener).or(self.get(MECHANISMS)).or(image_default)?;
         Some(list.split(',').map(|name| normalize_name(name.trim())).collect())
     }
 
-    fn own_mechanisms(&self, listener: &str) -> Option<&'a str> {
+    fn listener_mechanisms(&self, listener: &str) -> Option<&'a str> {
         self.scoped_values(listener, MECHANISMS)
             .filter(|(mechanism, _)| mechanism.is_none())
             .last()
             .map(|(_, list)| list)
     }
 
-    fn all_have_own_mechanisms(&self) -> bool {
+    fn all_listeners_set_mechanisms(&self) -> bool {
         self.sasl_listeners().next().is_some()
-            && self.sasl_listeners().all(|name| self.own_mechanisms(name).is_some())
+            && self.sasl_listeners().all(|name| self.listener_mechanisms(name).is_some())
     }
 
     fn sasl_listeners(&self) -> impl Iterator<Item = &str> {

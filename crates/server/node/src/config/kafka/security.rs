@@ -44,7 +44,7 @@ const BUILT_IN_CLASSES: &[&str] = &[
 ];
 
 /// Prefixes of the keys for connections that a Kafka broker opens itself.
-const OUTGOING_KEY_PREFIXES: &[&str] = &[
+const OUTGOING_CONNECTION_KEY_PREFIXES: &[&str] = &[
     "confluent.license.",
     "confluent.metrics.",
     "controller.",
@@ -67,7 +67,7 @@ const OUTGOING_KEY_PREFIXES: &[&str] = &[
 pub(super) const UNKNOWN: &str = "one of the settings of docs/operate/security.md instead";
 
 /// Whether a key controls who may connect, or what they may do.
-pub(super) fn is_security(key: &str) -> bool {
+pub(super) fn is_security_key(key: &str) -> bool {
     matches!(key, "listeners" | "max.connections.per.ip")
         || key.ends_with(".policy.class.name")
         || key.split('.').any(|word| SECURITY_WORDS.contains(&word))
@@ -86,7 +86,7 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
                 && key.contains(prefix)
                 && (prefix.starts_with("ssl.") || prefix.starts_with("sasl."))
     };
-    if OUTGOING_KEY_PREFIXES.iter().any(is_outgoing) {
+    if OUTGOING_CONNECTION_KEY_PREFIXES.iter().any(is_outgoing) {
         return Fate::Ignored(
             "it is not about clients; cluster.secret and peer.ssl protect connections between brokers",
         );

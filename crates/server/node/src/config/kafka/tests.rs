@@ -92,7 +92,7 @@ fn each_key_of_kafka_applies_or_has_a_reason() {
         match fate(key, "1") {
             Fate::Applies { .. } => {}
             Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN, "{key}"),
-            Fate::Ignored(_) if security::is_security(key) => {}
+            Fate::Ignored(_) if security::is_security_key(key) => {}
             Fate::Ignored(reason) => {
                 assert_ne!(reason, UNKNOWN, "{key}");
                 let refusal = Config::check_change(key, "1").expect_err(key);

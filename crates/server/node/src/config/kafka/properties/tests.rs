@@ -42,7 +42,7 @@ fn settings_record_their_first_line() {
 #[test]
 fn malformed_escapes_are_marked() {
     for bad in [r"\u", r"\u12", r"\u+123", r"C:\users", r"\uD83D", r"\uDE00\uD83D", "\x000041"] {
-        assert!(read(Path::new("f"), &format!("a={bad}"))[0].value.contains(MALFORMED), "{bad}");
+        assert!(read(Path::new("f"), &format!("a={bad}"))[0].value.contains(MALFORMED_ESCAPE_MARKER), "{bad}");
     }
 }
 
@@ -53,7 +53,7 @@ fn variables_resolve_escapes_but_not_line_syntax() {
 
 #[test]
 fn security_variables_beyond_ascii_need_escapes() {
-    assert!(unescape_variable("super.users", "User:ä").contains(MALFORMED));
+    assert!(unescape_variable("super.users", "User:ä").contains(MALFORMED_ESCAPE_MARKER));
     assert_eq!(unescape_variable("super.users", r"User:\u00e4"), "User:ä");
     assert_eq!(unescape_variable("ssl.keystore.location", "/ä"), "/ä");
 }

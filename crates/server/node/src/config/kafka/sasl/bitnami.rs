@@ -3,27 +3,27 @@
 //!
 //! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS, JAAS_FILE, Sasl, Source, blocking, fate, join, normalize_name, users};
+use super::{Fate, JAAS_CONFIG_KEY, JAAS_FILE, Sasl, Source, blocking, fate, join, normalize_name, users};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
 
-const USERS: &str = "client.users";
-const PASSWORDS: &str = "client.passwords";
-const BROKER_PASSWORD: &str = "inter.broker.password";
+const CLIENT_USERS_KEY: &str = "client.users";
+const CLIENT_PASSWORDS_KEY: &str = "client.passwords";
+const BROKER_PASSWORD_KEY: &str = "inter.broker.password";
 const DEFAULT_USER: &str = "user";
 
 impl Sasl<'_> {
     pub(super) fn is_bitnami(&self) -> bool {
         let is_theirs =
             |source: &Source| matches!(source, Source::Environment(name) if name.starts_with("KAFKA_CFG_"));
-        self.all.iter().any(|one| is_theirs(&one.source) || one.key == PASSWORDS)
+        self.all.iter().any(|one| is_theirs(&one.source) || one.key == CLIENT_PASSWORDS_KEY)
     }
 
-    /// Translates a variable with users or passwords. The first of [`USERS`], [`PASSWORDS`] and [`BROKER_PASSWORD`] that is set carries the
+    /// Translates a variable with users or passwords. The first of [`CLIENT_USERS_KEY`], [`CLIENT_PASSWORDS_KEY`] and [`BROKER_PASSWORD_KEY`] that is set carries the
     /// outcome for all three.
     pub(super) fn translate_bitnami(&self, key: &str) -> Option<Vec<Fate>> {
-        let keys = [USERS, PASSWORDS, BROKER_PASSWORD];
+        let keys = [CLIENT_USERS_KEY, CLIENT_PASSWORDS_KEY, BROKER_PASSWORD_KEY];
         if !keys.contains(&key) {
             return None;
         }
@@ -49,16 +49,16 @@ impl Sasl<'_> {
             let words = list.unwrap_or_default().split([',', ';', ' ', '\t']);
             words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
         };
-        let passwords = self.get(PASSWORDS);
+        let passwords = self.get(CLIENT_PASSWORDS_KEY);
         let (names, passwords) =
-            (words(self.get(USERS).or(passwords.and(Some(DEFAULT_USER)))), words(passwords));
+            (words(self.get(CLIENT_USERS_KEY).or(passwords.and(Some(DEFAULT_USER)))), words(passwords));
         (names.len() == passwords.len()).then(|| names.into_iter().zip(passwords).collect())
     }
 
     /// Returns the name and password of the inter-broker user, which operators also log in as.
-    fn broker_user(&self) -> Option<(String, String)> {
+    fn inter_broker_user(&self) -> Option<(String, String)> {
         let name = self.get("inter.broker.user").unwrap_or(DEFAULT_USER);
-        Some((name.to_owned(), self.get(BROKER_PASSWORD)?.to_owned()))
+        Some((name.to_owned(), self.get(BROKER_PASSWORD_KEY)?.to_owned()))
     }
 
     fn plain_user_settings(&self, clients: &[(String, String)]) -> Vec<Fate> {
@@ -67,10 +67,10 @@ impl Sasl<'_> {
         }
         let between_brokers = normalize_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
         let has_jaas =
-            |name: &str| self.scoped_values(name, JAAS).any(|(of, _)| of.as_deref() == Some("plain"));
-        let listeners = self.sasl_listeners().filter(|name| self.offers(name, "plain") && !has_jaas(name));
+            |name: &str| self.scoped_values(name, JAAS_CONFIG_KEY).any(|(of, _)| of.as_deref() == Some("plain"));
+        let listeners = self.sasl_listeners().filter(|name| self.listener_offers_mechanism(name, "plain") && !has_jaas(name));
         let of_listener = |name: &str| {
-            let own = self.broker_user().filter(|_| name == between_brokers);
+            let own = self.inter_broker_user().filter(|_| name == between_brokers);
             let all: Vec<_> = clients.iter().cloned().chain(own).collect();
             fate(&join(name, "sasl.plain.users"), &users::write(&all))
         };
@@ -79,12 +79,12 @@ impl Sasl<'_> {
 
     fn scram_user_setting(&self, mut all: users::Users) -> Option<Fate> {
         let between_brokers = self.get("sasl.mechanism.inter.broker.protocol").unwrap_or_default();
-        all.extend(self.broker_user().filter(|_| between_brokers.starts_with("SCRAM")));
-        let is_offered = self.sasl_listeners().any(|name| self.offers(name, "scram"));
+        all.extend(self.inter_broker_user().filter(|_| between_brokers.starts_with("SCRAM")));
+        let is_offered = self.sasl_listeners().any(|name| self.listener_offers_mechanism(name, "scram"));
         (is_offered && !all.is_empty()).then(|| fate("sasl.initial.users", &users::write(&all)))
     }
 
-    fn offers(&self, listener: &str, mechanism: &str) -> bool {
+    fn listener_offers_mechanism(&self, listener: &str, mechanism: &str) -> bool {
         self.enabled_mechanisms(listener).unwrap_or_default().iter().any(|name| name.starts_with(mechanism))
     }
 }
