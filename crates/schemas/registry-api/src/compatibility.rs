@@ -1,7 +1,7 @@
 //! Checks a schema's compatibility with earlier versions, and serves the `/compatibility` routes.
 
 use klamm_registry::{Level, Registry, Version};
-use klamm_schema::{Schema, limits::REASONS_MAX};
+use klamm_schema::{Schema, limits::INCOMPATIBILITIES_MAX};
 use serde_json::json;
 
 use crate::{
@@ -93,8 +93,8 @@ pub(crate) async fn incompatibilities(
             Ok(())
         };
         offload(call.host, job).await?;
-        if reasons.len() >= REASONS_MAX {
-            reasons.truncate(REASONS_MAX);
+        if reasons.len() >= INCOMPATIBILITIES_MAX {
+            reasons.truncate(INCOMPATIBILITIES_MAX);
             break;
         }
     }

@@ -59,7 +59,7 @@ pub(crate) async fn get_by_id(call: &RequestContext<'_>, id: &str, only_text: bo
             content.ok_or_else(|| not_found_or_denied(call, None, id))?,
         )?;
         (view.subject, view.version) = (own_name == name).then_some((found.subject, found.version)).unzip();
-        view.max_id = call.query.fetch_max_id.then(|| registry.id_max(context));
+        view.max_id = call.query.fetch_max_id.then(|| registry.highest_assigned_id(context));
         Ok(view.respond(only_text))
     };
     let find = |registry: &Registry, is_caught_up: bool| {

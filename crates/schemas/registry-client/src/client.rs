@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc};
 
 use klamm_client::Client;
 use klamm_env::{Clock, Env};
-use klamm_schema::{Framed, Mismatch, Schema, SchemaId};
+use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId};
 use parking_lot::Mutex;
 
 use crate::{
@@ -150,7 +150,7 @@ impl RegistryClient {
         header: Option<&[u8]>,
         reader: Option<&Schema>,
     ) -> Result<String, Error> {
-        let framed = Framed::parse(payload, header)?;
+        let framed = FramedPayload::parse(payload, header)?;
         Ok(self.schema(subject, framed.id).await?.decode(&framed.body(), reader)?)
     }
 

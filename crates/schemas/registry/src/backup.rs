@@ -138,7 +138,7 @@ impl Registry {
                 let context = split(subject).0;
                 let content = self.guid_of(context, id).and_then(|guid| self.content(&guid));
                 let is_complete =
-                    content.is_some_and(|content| self.references_resolve(context, content, true));
+                    content.is_some_and(|content| self.are_references_resolvable(context, content, true));
                 match self.version(subject, number) {
                     None if is_complete && number > 0 => Ok(true),
                     None => Err(RestoreError::IncompleteVersion { subject: subject.clone(), number }),

@@ -99,7 +99,7 @@ impl Registry {
             return Ok((edit.into_iter().collect(), Outcome::Registered { id, version }));
         }
         self.check_mode(subject, is_import)?;
-        if !self.references_resolve(context, &registration.content, is_import)
+        if !self.are_references_resolvable(context, &registration.content, is_import)
             || !is_import && !self.preconditions_hold(&registration)
         {
             return Ok((Vec::new(), Outcome::Stale));
@@ -167,7 +167,7 @@ impl Registry {
             Some(id) => Ok(id),
             None => match self.uses_in_context(guid, context).next() {
                 Some(found) => Ok(found.id),
-                None => self.id_max(context).checked_add(1).ok_or(Refusal::Exhausted),
+                None => self.highest_assigned_id(context).checked_add(1).ok_or(Refusal::Exhausted),
             },
         }
     }

@@ -18,7 +18,7 @@ type Name = Arc<str>;
 type VersionKey = (Name, i32);
 /// The key of the `uses` index: a schema's GUID, whether the subject has a context prefix, the subject, and the version number. In this
 /// order, the uses of a schema within one context are adjacent.
-type UseKey = (Guid, bool, Name, i32);
+type SchemaUseKey = (Guid, bool, Name, i32);
 
 /// The registry's state. Cloning is cheap, because clones share all data.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(crate) struct State {
     /// For each subject that has versions, the number of versions that are not soft-deleted.
     subjects: OrdMap<Name, u32>,
     /// An index of the versions by schema. The value is the version's schema id, and whether the version is soft-deleted.
-    uses: OrdMap<UseKey, (i32, bool)>,
+    uses: OrdMap<SchemaUseKey, (i32, bool)>,
     /// The reverse index of references, as pairs of a referenced version and a version that references it.
     referrers: OrdSet<(VersionKey, VersionKey)>,
     counts: Counts,
@@ -101,7 +101,7 @@ impl Registry {
     }
 
     /// Returns the highest id ever assigned in `context`, or 0 if there is none.
-    pub fn id_max(&self, context: &str) -> i32 {
+    pub fn highest_assigned_id(&self, context: &str) -> i32 {
         self.0.ids.get(context).and_then(OrdMap::get_max).map_or(0, |(id, _)| *id)
     }
 
@@ -155,7 +155,7 @@ impl Registry {
 
     /// Returns all versions that use the schema `guid`, sorted by context, subject and version number.
     pub fn uses(&self, guid: Guid) -> impl Iterator<Item = SchemaUse<'_>> {
-        self.0.uses_from(guid, Name::default())
+        self.0.schema_uses_from_subject(guid, Name::default())
     }
 
     /// Like [`Self::uses`], but returns only the versions in `context`.
@@ -165,7 +165,7 @@ impl Registry {
         context: &'a str,
     ) -> impl Iterator<Item = SchemaUse<'a>> {
         let from = if context.is_empty() { Name::default() } else { context.into() };
-        self.0.uses_from(guid, from).take_while(move |found| split(found.subject).0 == context)
+        self.0.schema_uses_from_subject(guid, from).take_while(move |found| split(found.subject).0 == context)
     }
 
     /// Like [`Self::uses`], but returns only the versions of `subject`.
@@ -174,7 +174,7 @@ impl Registry {
         guid: Guid,
         subject: &'a str,
     ) -> impl Iterator<Item = SchemaUse<'a>> {
-        self.0.uses_from(guid, self.0.subject_key(subject)).take_while(move |found| found.subject == subject)
+        self.0.schema_uses_from_subject(guid, self.0.subject_key(subject)).take_while(move |found| found.subject == subject)
     }
 
     /// Returns the versions that reference the given version, including soft-deleted ones, each with its subject.
@@ -191,7 +191,7 @@ impl Registry {
 
     /// Returns whether every reference of `content`, resolved in `context`, points to an existing version with the expected GUID.
     /// Soft-deleted versions count only if `include_deleted` is true.
-    pub(crate) fn references_resolve(&self, context: &str, content: &Content, include_deleted: bool) -> bool {
+    pub(crate) fn are_references_resolvable(&self, context: &str, content: &Content, include_deleted: bool) -> bool {
         content.references.iter().all(|reference| {
             let target = self.version(&qualify(context, &reference.subject), reference.version);
             target.is_some_and(|target| {
@@ -241,8 +241,8 @@ impl State {
         self.subjects.get_key_value(subject).map_or_else(|| subject.into(), |(name, _)| name.clone())
     }
 
-    fn uses_from(&self, guid: Guid, subject: Name) -> impl Iterator<Item = SchemaUse<'_>> {
-        let from = self.uses.range(use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
+    fn schema_uses_from_subject(&self, guid: Guid, subject: Name) -> impl Iterator<Item = SchemaUse<'_>> {
+        let from = self.uses.range(schema_use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
         from.map(|((_, _, subject, version), &(id, deleted))| SchemaUse {
             subject,
             version: *version,
@@ -306,7 +306,7 @@ impl State {
             self.referrers.insert(link);
         }
         let (number, is_live) = (version.number, !version.deleted);
-        self.uses.insert(use_key(version.content.guid(), subject.clone(), number), (version.id, !is_live));
+        self.uses.insert(schema_use_key(version.content.guid(), subject.clone(), number), (version.id, !is_live));
         let was_live =
             self.versions.insert((subject.clone(), number), version).is_some_and(|old| !old.deleted);
         let live = self.subjects.entry(subject).or_default();
@@ -331,11 +331,11 @@ impl State {
         }
         let guid = version.content.guid();
         self.versions.remove(&(subject.clone(), version.number));
-        self.uses.remove(&use_key(guid, subject.clone(), version.number));
+        self.uses.remove(&schema_use_key(guid, subject.clone(), version.number));
         if self.versions.range((subject.clone(), 0)..=(subject.clone(), i32::MAX)).next().is_none() {
             self.subjects.remove(subject);
         }
-        if self.uses_from(guid, Name::default()).next().is_none() {
+        if self.schema_uses_from_subject(guid, Name::default()).next().is_none() {
             self.contents.remove(&guid);
             self.counts.schemas -= 1;
             self.counts.bytes -= version.content.text.len() as u64;
@@ -352,6 +352,6 @@ impl State {
     }
 }
 
-fn use_key(guid: Guid, subject: Name, number: i32) -> UseKey {
+fn schema_use_key(guid: Guid, subject: Name, number: i32) -> SchemaUseKey {
     (guid, !split(&subject).0.is_empty(), subject, number)
 }

@@ -20,7 +20,7 @@ mod tree;
 mod types;
 mod wire;
 
-use self::{print::Style, tidy::Tidier, types::TypeTable};
+use self::{print::Style, tidy::SchemaTidier, types::TypeTable};
 use crate::{InvalidSchema, Mismatch, Shape};
 
 pub(crate) struct AvroSchema {
@@ -34,7 +34,7 @@ pub(crate) struct AvroSchema {
 impl AvroSchema {
     /// Parses a schema. `imports` holds the name and text of each schema that it refers to, directly or indirectly, in dependency order.
     pub(crate) fn new(text: &str, imports: &[(&str, &str)]) -> Result<Self, InvalidSchema> {
-        let mut tidier = Tidier::default();
+        let mut tidier = SchemaTidier::default();
         let mut imported = Vec::new();
         for (name, text) in imports {
             let in_import = |error| InvalidSchema(format!("the reference {name:.200}: {error}"));

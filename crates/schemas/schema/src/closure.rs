@@ -16,7 +16,7 @@ pub(crate) trait Reference: Sized {
 
 /// All schemas that a schema refers to, directly or indirectly. Each is listed once, after the schemas that it refers to.
 #[derive(Default)]
-pub(crate) struct Closure<'a> {
+pub(crate) struct ReferenceClosure<'a> {
     /// The name and text of each import.
     pub(crate) imports: Vec<(&'a str, &'a str)>,
     /// For each import, the indexes of the imports that it refers to directly.
@@ -29,7 +29,7 @@ pub(crate) struct Closure<'a> {
     by_text: HashMap<(&'a str, &'a str), usize>,
 }
 
-impl<'a> Closure<'a> {
+impl<'a> ReferenceClosure<'a> {
     pub(crate) fn of(text: &str, references: &'a [impl Reference]) -> Result<Self, InvalidSchema> {
         let mut closure = Self { bytes: text.len(), ..Self::default() };
         closure.direct = closure.add_all(references)?;

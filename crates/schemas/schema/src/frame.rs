@@ -92,7 +92,7 @@ impl fmt::Display for SchemaId {
 
 /// A record's key or value, split into its schema id and its payload.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Framed<'a> {
+pub struct FramedPayload<'a> {
     /// The id of the writer's schema.
     pub id: SchemaId,
     /// The header bytes after the id (Protobuf's message indexes). `None` if the id is in the payload.
@@ -100,7 +100,7 @@ pub struct Framed<'a> {
     payload: &'a [u8],
 }
 
-impl<'a> Framed<'a> {
+impl<'a> FramedPayload<'a> {
     /// Reads the schema id from `header`, which is the value of the record's last [`Side::header`], or from the payload if there is no
     /// header.
     ///

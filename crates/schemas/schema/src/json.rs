@@ -25,12 +25,12 @@ pub(crate) use goals::Policy;
 
 use crate::{
     InvalidSchema, Mismatch, Shape,
-    limits::{JSON_BYTES_MAX, Origin},
+    limits::{RECORD_JSON_BYTES_MAX, Origin},
 };
 use documents::Documents;
 use model::Model;
 use subschemas::Subschemas;
-use syntax::Tree;
+use syntax::VerbatimJson;
 use validation::Validator;
 
 pub(crate) struct JsonSchema {
@@ -47,7 +47,7 @@ impl JsonSchema {
         let registry = documents.registry()?;
         let subschemas = Subschemas::resolve(&documents, &registry)?;
         guard::check(&subschemas)?;
-        let patterns = patterns::Budget::of(&subschemas, origin)?;
+        let patterns = patterns::MemoryBudget::of(&subschemas, origin)?;
         let root = documents.root();
         Ok(Self {
             validator: Validator::compile(root, &registry, patterns)?,
@@ -70,7 +70,7 @@ impl JsonSchema {
     }
 
     pub(crate) fn normalized(&self) -> String {
-        let mut tree = Tree::from_checked_text(&self.text);
+        let mut tree = VerbatimJson::from_checked_text(&self.text);
         tree.sort();
         tree.to_string()
     }
@@ -105,8 +105,8 @@ impl JsonSchema {
 
 /// Parses a record, and returns its text and its JSON value.
 fn parse_record(body: &[u8]) -> Result<(&str, serde_json::Value), Mismatch> {
-    if body.len() > JSON_BYTES_MAX {
-        return Err(Mismatch::new(format!("it has {} bytes, and the limit is {JSON_BYTES_MAX}", body.len())));
+    if body.len() > RECORD_JSON_BYTES_MAX {
+        return Err(Mismatch::new(format!("it has {} bytes, and the limit is {RECORD_JSON_BYTES_MAX}", body.len())));
     }
     let text = str::from_utf8(body).map_err(|error| Mismatch::new(format!("it is not UTF-8: {error}")))?;
     let value =

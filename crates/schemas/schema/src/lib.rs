@@ -15,6 +15,6 @@ mod schema;
 mod shape;
 
 pub use error::{InvalidSchema, Mismatch};
-pub use frame::{Framed, Guid, InvalidGuid, SchemaId, Side, frame};
+pub use frame::{FramedPayload, Guid, InvalidGuid, SchemaId, Side, frame};
 pub use schema::{Import, Schema, SchemaType};
 pub use shape::{Field, Shape, TimeUnit};

@@ -11,19 +11,19 @@ pub const IMPORT_DEPTH_MAX: usize = 64;
 /// The maximum nesting depth of brackets in a schema's text, and of values in a record.
 pub const DEPTH_MAX: usize = 100;
 /// The maximum number of incompatibilities that a compatibility check reports.
-pub const REASONS_MAX: usize = 100;
+pub const INCOMPATIBILITIES_MAX: usize = 100;
 /// The maximum size of one record as JSON, in bytes.
-pub const JSON_BYTES_MAX: usize = 64 << 20;
+pub const RECORD_JSON_BYTES_MAX: usize = 64 << 20;
 
 /// In a JSON Schema, the maximum length of a chain of `$ref`, `allOf` and similar keywords that apply to the same value.
-pub const JSON_CHAIN_MAX: usize = 64;
+pub const JSON_KEYWORD_CHAIN_MAX: usize = 64;
 /// In a JSON Schema, the maximum nesting depth of subschemas, counted through up to 8 consecutive references. If the schema uses
 /// `unevaluatedProperties` or `unevaluatedItems`, 16 references are followed, and a subschema with such a keyword counts twice.
 pub const JSON_NESTING_MAX: usize = 100;
 /// In a JSON Schema, the maximum number of subschemas that apply to one value. Each counts once for every path that reaches it.
-pub const JSON_EXPANSION_MAX: usize = 10_000;
-/// In a JSON Schema, the maximum sum of the expansions of all subschemas, each counted as for `JSON_EXPANSION_MAX`.
-pub const JSON_EXPANSION_TOTAL_MAX: usize = 2_000_000;
+pub const JSON_SUBSCHEMAS_PER_VALUE_MAX: usize = 10_000;
+/// In a JSON Schema, the maximum sum of the expansions of all subschemas, each counted as for `JSON_SUBSCHEMAS_PER_VALUE_MAX`.
+pub const JSON_EXPANDED_SUBSCHEMAS_MAX: usize = 2_000_000;
 /// The maximum number of `$dynamicAnchor` and `$recursiveAnchor` keywords in a JSON Schema and its references. The 2020-12 metaschema has
 /// 8.
 pub const JSON_DYNAMIC_ANCHORS_MAX: usize = 12;
@@ -38,15 +38,15 @@ pub const JSON_PATTERN_CLASSES_MAX: usize = 1000;
 /// The maximum number of named classes in all distinct regular expressions of a schema that is being registered.
 pub const JSON_PATTERN_CLASSES_TOTAL_MAX: usize = 5000;
 /// The maximum number of character classes in all case-insensitive regular expressions of a schema that is being registered.
-pub const JSON_FOLDED_CLASSES_MAX: usize = 100;
+pub const JSON_CASE_INSENSITIVE_CLASSES_MAX: usize = 100;
 /// The memory budget that all compiled regular expressions of a schema share, in bytes.
 pub const JSON_PATTERN_MEMORY_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of times that a pattern with lookaround or backreferences may backtrack on one string.
 pub const JSON_BACKTRACKS_MAX: usize = 10_000;
 /// The base budget of steps (accesses to values) for validating one record against a JSON Schema.
-pub const JSON_STEPS_BASE: usize = 1_000_000;
+pub const JSON_VALIDATION_STEPS_BASE: usize = 1_000_000;
 /// The steps that each byte of a record adds to the budget for its validation.
-pub const JSON_STEPS_PER_BYTE: usize = 100;
+pub const JSON_VALIDATION_STEPS_PER_BYTE: usize = 100;
 /// The step budget for comparing two JSON Schemas. One pair of subschemas takes a few tens of steps.
 pub const JSON_COMPARISON_STEPS_MAX: usize = 5_000_000;
 

@@ -96,12 +96,12 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Mismatch> {
-        let (message, bytes) = self.model.read_indexes(body)?;
+        let (message, bytes) = self.model.read_message_indexes(body)?;
         validate::check_message(&self.model, message, bytes, 0)
     }
 
     pub(crate) fn decode(&self, body: &[u8], reader: Option<&Self>) -> Result<String, Mismatch> {
-        let (written, bytes) = self.model.read_indexes(body)?;
+        let (written, bytes) = self.model.read_message_indexes(body)?;
         validate::check_message(&self.model, written, bytes, 0)?;
         let reader = &reader.unwrap_or(self).model;
         let read = reader.message_named(&written.name).ok_or_else(|| {
@@ -122,7 +122,7 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn record_name(&self, body: &[u8]) -> Option<String> {
-        self.model.read_indexes(body).ok().map(|(message, _)| message.name.clone())
+        self.model.read_message_indexes(body).ok().map(|(message, _)| message.name.clone())
     }
 }
 

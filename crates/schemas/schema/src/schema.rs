@@ -4,9 +4,9 @@ use std::{fmt, str::FromStr, sync::Arc};
 
 use crate::{
     InvalidSchema, Mismatch, Shape, avro,
-    closure::{Closure, Reference},
+    closure::{ReferenceClosure, Reference},
     json::{self, Policy, Source},
-    limits::{IMPORT_DEPTH_MAX, Origin, REASONS_MAX, SCHEMA_BYTES_MAX},
+    limits::{IMPORT_DEPTH_MAX, Origin, INCOMPATIBILITIES_MAX, SCHEMA_BYTES_MAX},
     protobuf,
 };
 
@@ -119,7 +119,7 @@ impl Schema {
                 kind.name()
             )));
         }
-        let closure = Closure::of(text, &imports)?;
+        let closure = ReferenceClosure::of(text, &imports)?;
         let text = text.trim_start_matches('\u{feff}');
         let parsed = match kind {
             SchemaType::Avro => ParsedSchema::Avro(avro::AvroSchema::new(text, &closure.imports)?),
@@ -231,11 +231,11 @@ impl Schema {
                 writer.kind().name()
             )],
         };
-        reasons.truncate(REASONS_MAX);
+        reasons.truncate(INCOMPATIBILITIES_MAX);
         reasons
     }
 
-    /// Checks that `body`, as returned by [`crate::Framed::body`], is exactly one record of this schema.
+    /// Checks that `body`, as returned by [`crate::FramedPayload::body`], is exactly one record of this schema.
     ///
     /// # Errors
     /// The first field that does not match the schema.

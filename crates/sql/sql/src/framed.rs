@@ -21,7 +21,7 @@ use datafusion::{
     },
 };
 use klamm_registry_client::{Error as RegistryError, RegistryClient};
-use klamm_schema::{Framed, Mismatch, Schema, SchemaId, Side};
+use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, Side};
 use klamm_sql_core::{Warnings, bytes::from_text, excerpt};
 
 use crate::{Access, Caller, ErrorKind, error::registry_error, shared::Shared};
@@ -99,7 +99,7 @@ impl ScalarUDFImpl for DecodeFunction {
                 continue;
             };
             let (payload, header) = (from_text(given), text(2).map(from_text));
-            let json = match Framed::parse(&payload, header.as_deref()) {
+            let json = match FramedPayload::parse(&payload, header.as_deref()) {
                 Ok(framed) => {
                     let schema = match schemas.get(&(topic, framed.id)) {
                         Some(known) => Result::clone(known),

@@ -23,13 +23,13 @@ pub(super) fn check_encoding(table: &TypeTable, body: &[u8]) -> Result<(), Misma
 
 /// Advances `input` past one value of type `id`. The record must already be known to be well-formed.
 pub(super) fn skip(table: &TypeTable, id: TypeId, input: &mut Cursor<'_>) -> Result<(), Mismatch> {
-    Checker { table, checks_logical: false, zero_size_values_left: u64::MAX }.check_value(id, input, 0)
+    ValueChecker { table, checks_logical: false, zero_size_values_left: u64::MAX }.check_value(id, input, 0)
 }
 
 fn check_body(table: &TypeTable, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
     let mut checker =
-        Checker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
-    if table.is_raw_bytes() {
+        ValueChecker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
+    if table.is_root_bytes() {
         return checker.check_bytes(&table[table.root], body);
     }
     let mut input = Cursor(body);
@@ -39,20 +39,20 @@ fn check_body(table: &TypeTable, body: &[u8], checks_logical: bool) -> Result<()
 
 /// Returns the nesting depth inside a record, array, map or tagged union, or an error if it would exceed `DEPTH_MAX`.
 pub(super) fn nested_depth(depth: usize) -> Result<usize, Mismatch> {
-    if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(too_deep()) }
+    if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(too_deep_error()) }
 }
 
-fn too_deep() -> Mismatch {
+fn too_deep_error() -> Mismatch {
     Mismatch::new(format!("values nest deeper than {DEPTH_MAX} levels"))
 }
 
-struct Checker<'a> {
+struct ValueChecker<'a> {
     table: &'a TypeTable,
     checks_logical: bool,
     zero_size_values_left: u64,
 }
 
-impl Checker<'_> {
+impl ValueChecker<'_> {
     fn check_value(&mut self, id: TypeId, input: &mut Cursor<'_>, depth: usize) -> Result<(), Mismatch> {
         let table = self.table;
         let value_type = &table[id];
@@ -69,7 +69,7 @@ impl Checker<'_> {
             Kind::Enum(enumeration) => input.select_by_index(&enumeration.symbols.list, "symbol").map(drop),
             Kind::Union(branches) => {
                 let branch = *input.select_by_index(branches, "branch")?;
-                let is_tagged = !table[branch].is_null() && table.is_tagged(branches);
+                let is_tagged = !table[branch].is_null() && table.is_tagged_union(branches);
                 self.check_value(branch, input, if is_tagged { nested_depth(depth)? } else { depth })
             }
             Kind::Array(items) => self.check_blocks(*items, false, input, nested_depth(depth)?),
@@ -80,7 +80,7 @@ impl Checker<'_> {
 
     fn check_number(&self, value_type: &Type, number: i64) -> Result<(), Mismatch> {
         match value_type.logical {
-            Some(LogicalType::Time(unit)) if self.checks_logical => time::check_time(number, unit),
+            Some(LogicalType::Time(unit)) if self.checks_logical => time::check_time_of_day(number, unit),
             _ => Ok(()),
         }
     }
@@ -92,7 +92,7 @@ impl Checker<'_> {
         }
     }
 
-    fn count_zero_size(
+    fn charge_zero_size_values(
         &mut self,
         zero_size: ZeroSizeValues,
         count: u64,
@@ -106,7 +106,7 @@ impl Checker<'_> {
                     "the record has more than {ZERO_SIZE_VALUES_MAX} values that take no bytes"
                 ))
             })?;
-        if depth + zero_size.depth > DEPTH_MAX { Err(too_deep()) } else { Ok(()) }
+        if depth + zero_size.depth > DEPTH_MAX { Err(too_deep_error()) } else { Ok(()) }
     }
 
     fn check_record(
@@ -116,7 +116,7 @@ impl Checker<'_> {
         depth: usize,
     ) -> Result<(), Mismatch> {
         if let Some(zero_size) = record.zero_size_values {
-            self.count_zero_size(zero_size, 1, depth)?;
+            self.charge_zero_size_values(zero_size, 1, depth)?;
         }
         let depth = nested_depth(depth)?;
         for &position in &record.sized_fields {
@@ -136,7 +136,7 @@ impl Checker<'_> {
         let mut index = 0;
         while let Some(block) = input.block_header()? {
             if let Some(zero_size) = self.table[item_type].zero_size_values().filter(|_| !has_keys) {
-                self.count_zero_size(zero_size, block.count, depth)?;
+                self.charge_zero_size_values(zero_size, block.count, depth)?;
             } else {
                 for _ in 0..block.count {
                     if has_keys {

@@ -10,23 +10,23 @@ use super::{
     names::split,
     types::{Enum, Kind, Record, Type, TypeId, TypeTable},
 };
-use crate::{Mismatch, limits::REASONS_MAX};
+use crate::{Mismatch, limits::INCOMPATIBILITIES_MAX};
 
 /// The maximum number of fields, symbols and union branches that one compatibility check compares.
-const STEPS_MAX: usize = 1 << 26;
+const COMPARISON_STEPS_MAX: usize = 1 << 26;
 /// The maximum number of graph edges, mismatches and index entries that one compatibility check stores.
-const LINKS_MAX: usize = 1 << 20;
+const GRAPH_ENTRIES_MAX: usize = 1 << 20;
 /// The maximum number of path steps in a reported incompatibility. A longer path is truncated at its start.
 const PATH_STEPS_MAX: usize = 50;
 
 pub(super) fn reasons(reader: &TypeTable, writer: &TypeTable) -> Vec<String> {
     let (pairs, pair_indexes, union_branches) = Default::default();
-    let mut graph = PairGraph { reader, writer, pairs, pair_indexes, union_branches, steps: 0, links: 0 };
+    let mut graph = TypePairGraph { reader, writer, pairs, pair_indexes, union_branches, steps: 0, links: 0 };
     graph.intern_pair(reader.root, writer.root);
     let mut next = 0;
     while next < graph.pairs.len() {
-        graph.expand(next);
-        if graph.steps > STEPS_MAX || graph.links > LINKS_MAX {
+        graph.compare_pair(next);
+        if graph.steps > COMPARISON_STEPS_MAX || graph.links > GRAPH_ENTRIES_MAX {
             return vec!["the reader and the writer have too many pairs of types to compare".to_owned()];
         }
         next += 1;
@@ -55,7 +55,7 @@ struct TypePair<'a> {
     has_failed: bool,
 }
 
-struct PairGraph<'a> {
+struct TypePairGraph<'a> {
     reader: &'a TypeTable,
     writer: &'a TypeTable,
     pairs: Vec<TypePair<'a>>,
@@ -66,7 +66,7 @@ struct PairGraph<'a> {
     links: usize,
 }
 
-impl<'a> PairGraph<'a> {
+impl<'a> TypePairGraph<'a> {
     fn intern_pair(&mut self, reader: TypeId, writer: TypeId) -> usize {
         *self.pair_indexes.entry((reader, writer)).or_insert_with(|| {
             let (mismatches, children, parents) = Default::default();
@@ -116,7 +116,7 @@ impl<'a> PairGraph<'a> {
         by_name.get(simple_name(writer)).cloned().unwrap_or_default()
     }
 
-    fn expand(&mut self, pair_index: usize) {
+    fn compare_pair(&mut self, pair_index: usize) {
         let (reader_table, reader_id, writer_id) =
             (self.reader, self.pairs[pair_index].reader, self.pairs[pair_index].writer);
         let (reader, writer) = (&reader_table[reader_id], &self.writer[writer_id]);
@@ -237,12 +237,12 @@ impl<'a> PairGraph<'a> {
         let mut visits = vec![(0, PathStep::Branch, 0)];
         let mut queue: VecDeque<usize> = self.pairs[0].has_failed.then_some(0).into_iter().collect();
         let mut seen = HashSet::new();
-        while let Some(visit) = queue.pop_front().filter(|_| reasons.len() < REASONS_MAX) {
+        while let Some(visit) = queue.pop_front().filter(|_| reasons.len() < INCOMPATIBILITIES_MAX) {
             let pair_index = visits[visit].0;
             let pair = &self.pairs[pair_index];
             let is_record = matches!(self.writer[pair.writer].kind, Kind::Record(_));
             if (is_record && !matches!(self.reader[pair.reader].kind, Kind::Union(_))
-                || visits.len() > LINKS_MAX)
+                || visits.len() > GRAPH_ENTRIES_MAX)
                 && !seen.insert(pair_index)
             {
                 continue;
@@ -250,7 +250,7 @@ impl<'a> PairGraph<'a> {
             reasons.extend(
                 pair.mismatches
                     .iter()
-                    .take(REASONS_MAX)
+                    .take(INCOMPATIBILITIES_MAX)
                     .map(|mismatch| format_with_path(mismatch.clone(), &visits, visit)),
             );
             for &(step, child) in pair.children.iter().filter(|(_, child)| self.pairs[*child].has_failed) {

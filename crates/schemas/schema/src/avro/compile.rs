@@ -16,7 +16,7 @@ use super::{
 use crate::InvalidSchema;
 
 pub(super) fn compile(imports: &[Json], root_schema: &Json) -> Result<TypeTable, InvalidSchema> {
-    names::accept_java_names();
+    names::install_java_name_validator();
     // The library can import only named types. Wrapping all schemas as fields of one record lets schemas of any type use each other's
     // names.
     let all = || imports.iter().chain([root_schema]);

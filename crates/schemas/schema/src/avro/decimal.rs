@@ -9,7 +9,7 @@ use crate::Mismatch;
 /// The maximum number of digits in one decimal. Conversion time is quadratic in the number of digits.
 const DIGITS_MAX: usize = 1000;
 /// The size in bytes of a number with `DIGITS_MAX` digits.
-const BYTES_MAX: usize = 416;
+const UNSCALED_BYTES_MAX: usize = 416;
 
 /// A decimal number whose value is `digits` divided by ten to the power of `scale`.
 pub(super) struct Decimal {
@@ -27,7 +27,7 @@ impl Decimal {
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let digits = [whole, fraction].concat().trim_start_matches(['-', '0']).to_owned();
         if digits.len() > DIGITS_MAX {
-            return Err(too_many_digits());
+            return Err(too_many_digits_error());
         }
         Ok(Self {
             is_negative: number.starts_with('-'),
@@ -38,7 +38,7 @@ impl Decimal {
 
     pub(super) fn from_bytes(bytes: &[u8], scale: i64) -> Result<Self, Mismatch> {
         let number = match trim_sign_extension(bytes) {
-            bytes if bytes.len() > BYTES_MAX => return Err(too_many_digits()),
+            bytes if bytes.len() > UNSCALED_BYTES_MAX => return Err(too_many_digits_error()),
             bytes => to_i128(bytes)
                 .map_or_else(|| BigInt::from_signed_bytes_be(bytes).to_string(), |small| small.to_string()),
         };
@@ -57,7 +57,7 @@ impl Decimal {
             let length = usize::try_from(length)
                 .ok()
                 .filter(|length| *length <= DIGITS_MAX)
-                .ok_or_else(too_many_digits)?;
+                .ok_or_else(too_many_digits_error)?;
             self.digits = format!("{:0<length$.length$}", self.digits);
         }
         Ok(Self { scale: scale.into(), ..self })
@@ -123,6 +123,6 @@ fn to_i128(bytes: &[u8]) -> Option<i128> {
     (bytes.len() <= 16).then(|| bytes.iter().fold(sign, |number, byte| (number << 8) | i128::from(*byte)))
 }
 
-fn too_many_digits() -> Mismatch {
+fn too_many_digits_error() -> Mismatch {
     Mismatch::new(format!("the number has more than {DIGITS_MAX} digits"))
 }

@@ -10,18 +10,18 @@ use super::{
     types::{Enum, Field, Kind, Record, Type, TypeId, TypeTable},
     wire::{self, Cursor},
 };
-use crate::{Mismatch, limits::JSON_BYTES_MAX};
+use crate::{Mismatch, limits::RECORD_JSON_BYTES_MAX};
 
 /// The maximum number of aliases and union branches that are compared while one record is resolved.
-const COMPARISONS_MAX: usize = 1 << 26;
+const RESOLUTION_COMPARISONS_MAX: usize = 1 << 26;
 
 pub(super) fn decode(writer: &TypeTable, reader: &TypeTable, body: &[u8]) -> Result<String, Mismatch> {
     check::check_encoding(writer, body)?;
     let mut framed = Vec::new();
-    if writer.is_raw_bytes() {
+    if writer.is_root_bytes() {
         wire::put_bytes(&mut framed, body);
     }
-    let mut input = Cursor(if writer.is_raw_bytes() { &framed } else { body });
+    let mut input = Cursor(if writer.is_root_bytes() { &framed } else { body });
     let mut decoder =
         Decoder { writer, reader, out: Vec::with_capacity(body.len() * 2 + 64), comparisons: 0 };
     decoder.decode_value(writer.root, reader.root, &mut input, 0)?;
@@ -49,7 +49,7 @@ impl Decoder<'_> {
         }
         match (&writer[from].kind, &reader[to].kind) {
             (_, Kind::Union(branches)) => self.decode_union(from, branches, input, depth),
-            _ if !self.is_same(from, to)
+            _ if !self.is_same_type(from, to)
                 && !reader[to].matches(&writer[from])
                 && !reader[to].is_promotion_of(&writer[from]) =>
             {
@@ -67,10 +67,10 @@ impl Decoder<'_> {
             (Kind::Enum(from), Kind::Enum(to)) => self.decode_symbol(from, to, input),
             _ => self.decode_scalar(&writer[from], &reader[to], input),
         }?;
-        if self.out.len() > JSON_BYTES_MAX {
-            return Err(Mismatch::new(format!("the record has more than {JSON_BYTES_MAX} bytes as JSON")));
+        if self.out.len() > RECORD_JSON_BYTES_MAX {
+            return Err(Mismatch::new(format!("the record has more than {RECORD_JSON_BYTES_MAX} bytes as JSON")));
         }
-        if self.comparisons > COMPARISONS_MAX {
+        if self.comparisons > RESOLUTION_COMPARISONS_MAX {
             return Err(Mismatch::new(
                 "the record takes too many steps to resolve against the reader's schema",
             ));
@@ -78,7 +78,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    fn is_same(&self, from: TypeId, to: TypeId) -> bool {
+    fn is_same_type(&self, from: TypeId, to: TypeId) -> bool {
         from == to && std::ptr::eq(self.writer, self.reader)
     }
 
@@ -106,7 +106,7 @@ impl Decoder<'_> {
         let (written, reader) = (&self.writer[from], self.reader);
         let find =
             |fits: &dyn Fn(&Type) -> bool| branches.iter().copied().find(|branch| fits(&reader[*branch]));
-        let to = if self.is_same(from, from) {
+        let to = if self.is_same_type(from, from) {
             Some(from)
         } else {
             self.comparisons += branches.len();
@@ -117,7 +117,7 @@ impl Decoder<'_> {
         let to = to.ok_or_else(|| {
             Mismatch::new(format!("the reader's union has no branch for the writer's {written}"))
         })?;
-        if written.is_null() || !reader.is_tagged(branches) {
+        if written.is_null() || !reader.is_tagged_union(branches) {
             return self.decode_value(from, to, input, depth);
         }
         self.out.push(b'{');

@@ -8,15 +8,15 @@ use super::{
 use crate::InvalidSchema;
 
 /// The budget of validation steps for each byte of the schema. With unions of records, the same value is tried many times.
-const STEPS_PER_BYTE: usize = 64;
+const STEPS_PER_SCHEMA_BYTE: usize = 64;
 
 pub(super) fn check(table: &TypeTable, schema_bytes: usize) -> Result<(), InvalidSchema> {
-    let mut checker = DefaultChecker { table, steps_left: schema_bytes * STEPS_PER_BYTE };
+    let mut checker = DefaultChecker { table, steps_left: schema_bytes * STEPS_PER_SCHEMA_BYTE };
     for record_type in &table.types {
         let Kind::Record(record) = &record_type.kind else { continue };
         for (name, field) in record.named_fields() {
             let Some(default) =
-                field.default.as_ref().filter(|default| !checker.fits(field.type_id, default))
+                field.default.as_ref().filter(|default| !checker.value_fits_type(field.type_id, default))
             else {
                 continue;
             };
@@ -26,7 +26,7 @@ pub(super) fn check(table: &TypeTable, schema_bytes: usize) -> Result<(), Invali
             };
             return Err(InvalidSchema(format!(
                 "field {name:.200} of {record_type}: the default, {}, {reason}",
-                default.brief()
+                default.short_description()
             )));
         }
     }
@@ -39,13 +39,13 @@ struct DefaultChecker<'a> {
 }
 
 impl DefaultChecker<'_> {
-    fn spend(&mut self, steps: usize) -> bool {
+    fn spend_steps(&mut self, steps: usize) -> bool {
         self.steps_left = self.steps_left.saturating_sub(steps);
         self.steps_left > 0
     }
 
-    fn fits(&mut self, id: TypeId, value: &Json) -> bool {
-        if !self.spend(1) {
+    fn value_fits_type(&mut self, id: TypeId, value: &Json) -> bool {
+        if !self.spend_steps(1) {
             return false;
         }
         let table = self.table;
@@ -57,22 +57,22 @@ impl DefaultChecker<'_> {
             (Kind::Int, Json::Number(digits)) => digits.parse::<i32>().is_ok(),
             (Kind::Long, Json::Number(digits)) => digits.parse::<i64>().is_ok(),
             (Kind::Float | Kind::Double, Json::String(text)) => {
-                self.spend(text.len()) && text.parse::<f64>().is_ok()
+                self.spend_steps(text.len()) && text.parse::<f64>().is_ok()
             }
             (Kind::Array(item_type), Json::Array(items)) => {
-                items.iter().all(|item| self.fits(*item_type, item))
+                items.iter().all(|item| self.value_fits_type(*item_type, item))
             }
             (Kind::Map(value_type), Json::Object(members)) => {
-                members.iter().all(|(_, value)| self.fits(*value_type, value))
+                members.iter().all(|(_, value)| self.value_fits_type(*value_type, value))
             }
             (Kind::Union(branches), _) => {
-                self.spend(branches.len()) && branches.iter().any(|branch| self.fits(*branch, value))
+                self.spend_steps(branches.len()) && branches.iter().any(|branch| self.value_fits_type(*branch, value))
             }
             (Kind::Record(record), Json::Object(members)) => {
-                self.spend(record.fields.len() + members.len())
+                self.spend_steps(record.fields.len() + members.len())
                     && record.fields.iter().zip(record.values_by_field(members)).all(|(field, value)| {
                         match value {
-                            Some(value) => self.fits(field.type_id, value),
+                            Some(value) => self.value_fits_type(field.type_id, value),
                             None => field.default.is_some(),
                         }
                     })

@@ -12,21 +12,21 @@ use super::{
     types::{Kind, LogicalType, Record, Type, TypeId, TypeTable},
     wire::{Cursor, put_bytes, put_count, put_long},
 };
-use crate::{Mismatch, limits::JSON_BYTES_MAX};
+use crate::{Mismatch, limits::RECORD_JSON_BYTES_MAX};
 
-/// The base budget of steps for encoding one record, to which `STEPS_PER_BYTE` is added for each input byte. Trying the branches of nested
+/// The base budget of steps for encoding one record, to which `STEPS_PER_INPUT_BYTE` is added for each input byte. Trying the branches of nested
 /// unions, and expanding defaults that contain other defaults, can take more steps than the input has bytes.
-const STEPS_MAX: usize = 1 << 20;
-const STEPS_PER_BYTE: usize = 64;
+const STEP_BUDGET_BASE: usize = 1 << 20;
+const STEPS_PER_INPUT_BYTE: usize = 64;
 
 pub(super) fn encode(table: &TypeTable, json: &str) -> Result<Vec<u8>, Mismatch> {
-    if json.len() > JSON_BYTES_MAX {
-        return Err(Mismatch::new(format!("the record has more than {JSON_BYTES_MAX} bytes as JSON")));
+    if json.len() > RECORD_JSON_BYTES_MAX {
+        return Err(Mismatch::new(format!("the record has more than {RECORD_JSON_BYTES_MAX} bytes as JSON")));
     }
     let value = Json::parse(json, Dialect::Strict).map_err(|error| Mismatch::new(error.to_string()))?;
-    let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX + json.len() * STEPS_PER_BYTE };
+    let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEP_BUDGET_BASE + json.len() * STEPS_PER_INPUT_BYTE };
     encoder.encode_value(table.root, &value, JsonForm::Input, 0)?;
-    if table.is_raw_bytes() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
+    if table.is_root_bytes() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
 }
 
 /// Encodes a field's default value. Returns the encoded bytes and the number of steps used.
@@ -35,9 +35,9 @@ pub(super) fn encode_default(
     id: TypeId,
     default: &Json,
 ) -> Result<(Vec<u8>, usize), Mismatch> {
-    let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEPS_MAX };
-    encoder.encode_value(id, default, JsonForm::Default, 0).map_err(unusable_default)?;
-    Ok((encoder.out, STEPS_MAX - encoder.steps_left))
+    let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEP_BUDGET_BASE };
+    encoder.encode_value(id, default, JsonForm::Default, 0).map_err(unusable_default_error)?;
+    Ok((encoder.out, STEP_BUDGET_BASE - encoder.steps_left))
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,15 +55,15 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    fn spend(&mut self, steps: usize) -> Result<(), Mismatch> {
+    fn spend_steps(&mut self, steps: usize) -> Result<(), Mismatch> {
         self.steps_left = self.steps_left.saturating_sub(steps);
         if self.steps_left == 0 {
             return Err(Mismatch::new(
                 "it takes too many steps to choose the branches of unions and to fill in defaults",
             ));
         }
-        if self.out.len() > JSON_BYTES_MAX {
-            return Err(too_large());
+        if self.out.len() > RECORD_JSON_BYTES_MAX {
+            return Err(too_large_error());
         }
         Ok(())
     }
@@ -75,7 +75,7 @@ impl Encoder<'_> {
         form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        self.spend(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
+        self.spend_steps(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
         let value_type = &self.table[id];
         match (&value_type.kind, json) {
             (Kind::Union(branches), _) => return self.encode_union(branches, json, form, depth),
@@ -94,7 +94,7 @@ impl Encoder<'_> {
                 let depth = nested_depth(depth)?;
                 put_count(&mut self.out, members.len());
                 for (key, value) in members {
-                    self.spend(key.len() / 16)?;
+                    self.spend_steps(key.len() / 16)?;
                     put_bytes(&mut self.out, key.as_bytes());
                     self.encode_value(*entry_type, value, form, depth)
                         .map_err(|error| error.in_field(key))?;
@@ -113,7 +113,7 @@ impl Encoder<'_> {
         form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        self.spend(members.len() + record.fields.len() / 16)?;
+        self.spend_steps(members.len() + record.fields.len() / 16)?;
         let values = record.values_by_field(members);
         if form == JsonForm::Input
             && values.iter().flatten().count() < members.len()
@@ -133,7 +133,7 @@ impl Encoder<'_> {
                 }
                 (None, Some(default)) => self
                     .encode_value(field.type_id, default, JsonForm::Default, depth)
-                    .map_err(unusable_default),
+                    .map_err(unusable_default_error),
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
             result.map_err(|error| error.in_field(name))?;
@@ -161,7 +161,7 @@ impl Encoder<'_> {
         form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        self.spend(branches.len() / 16)?;
+        self.spend_steps(branches.len() / 16)?;
         let table = self.table;
         let is_null = matches!(json, Json::Null);
         let mut candidates =
@@ -172,8 +172,8 @@ impl Encoder<'_> {
             }
             _ => None,
         };
-        if is_null || !table.is_tagged(branches) {
-            let branch = candidates.next().ok_or_else(|| no_matching_branch(table, branches, json))?;
+        if is_null || !table.is_tagged_union(branches) {
+            let branch = candidates.next().ok_or_else(|| no_matching_branch_error(table, branches, json))?;
             return match (self.encode_branch(branch, json, form, depth), tagged) {
                 (Err(_), Some((branch, inner))) => self.encode_branch(branch, inner, form, depth),
                 (result, _) => result,
@@ -182,14 +182,14 @@ impl Encoder<'_> {
         let depth = nested_depth(depth)?;
         match tagged.map(|(branch, inner)| self.encode_branch(branch, inner, form, depth)) {
             Some(Ok(())) => Ok(()),
-            Some(Err(error)) => self.encode_untagged(branches, json, form, depth).map_err(|_| error),
-            None => self.encode_untagged(branches, json, form, depth),
+            Some(Err(error)) => self.encode_untagged_union(branches, json, form, depth).map_err(|_| error),
+            None => self.encode_untagged_union(branches, json, form, depth),
         }
     }
 
     /// Encodes a union value that is not wrapped in its branch's name. Input must match exactly one branch, and a default uses the first
     /// match.
-    fn encode_untagged(
+    fn encode_untagged_union(
         &mut self,
         branches: &[TypeId],
         json: &Json,
@@ -199,7 +199,7 @@ impl Encoder<'_> {
         let (table, mut chosen) = (self.table, None);
         for (index, &id) in branches.iter().enumerate() {
             if self.encode_branch((index, id), json, form, depth).is_err() {
-                self.spend(1)?;
+                self.spend_steps(1)?;
             } else if form == JsonForm::Default {
                 return Ok(());
             } else if let Some(first) = chosen.replace(table[id].label()) {
@@ -209,7 +209,7 @@ impl Encoder<'_> {
                 )));
             }
         }
-        chosen.map(drop).ok_or_else(|| no_matching_branch(table, branches, json))
+        chosen.map(drop).ok_or_else(|| no_matching_branch_error(table, branches, json))
     }
 }
 
@@ -222,7 +222,7 @@ fn encode_scalar(out: &mut Vec<u8>, value_type: &Type, json: &Json, form: JsonFo
         (Kind::Float, _) => out.extend(parse_float::<f32>(value_type, json, form)?.to_le_bytes()),
         (Kind::Double, _) => out.extend(parse_float::<f64>(value_type, json, form)?.to_le_bytes()),
         (Kind::Bytes | Kind::String, _) => put_bytes(out, &parse_bytes(value_type, logical, json, form)?),
-        (Kind::Fixed(_, size), _) if *size > JSON_BYTES_MAX => return Err(too_large()),
+        (Kind::Fixed(_, size), _) if *size > RECORD_JSON_BYTES_MAX => return Err(too_large_error()),
         (Kind::Fixed(_, size), _) => match parse_bytes(value_type, logical, json, form)? {
             bytes if bytes.len() == *size => out.extend(bytes),
             bytes => {
@@ -256,7 +256,7 @@ fn parse_integer(value_type: &Type, logical: Option<LogicalType>, json: &Json) -
         .filter(|number| value_type.kind == Kind::Long || i32::try_from(*number).is_ok())
         .ok_or_else(|| expected(value_type, json))?;
     if let Some(LogicalType::Time(unit)) = logical {
-        time::check_time(number, unit)?;
+        time::check_time_of_day(number, unit)?;
     }
     Ok(number)
 }
@@ -312,16 +312,16 @@ fn parse_bytes(
     }
 }
 
-fn no_matching_branch(table: &TypeTable, branches: &[TypeId], json: &Json) -> Mismatch {
+fn no_matching_branch_error(table: &TypeTable, branches: &[TypeId], json: &Json) -> Mismatch {
     let labels: Vec<_> = branches.iter().take(10).map(|id| table[*id].label()).collect();
     let more = if branches.len() > labels.len() { ", …" } else { "" };
-    Mismatch::new(format!("{} fits no branch of the union [{}{more}]", json.brief(), labels.join(", ")))
+    Mismatch::new(format!("{} fits no branch of the union [{}{more}]", json.short_description(), labels.join(", ")))
 }
 
-fn unusable_default(mismatch: Mismatch) -> Mismatch {
+fn unusable_default_error(mismatch: Mismatch) -> Mismatch {
     Mismatch { reason: format!("the schema's default is unusable: {}", mismatch.reason), ..mismatch }
 }
 
-fn too_large() -> Mismatch {
-    Mismatch::new(format!("the record would have more than {JSON_BYTES_MAX} bytes"))
+fn too_large_error() -> Mismatch {
+    Mismatch::new(format!("the record would have more than {RECORD_JSON_BYTES_MAX} bytes"))
 }

@@ -13,7 +13,7 @@ use super::{
 use crate::{Guid, Mismatch, TimeUnit};
 
 /// The JSON member names of a `duration`, in the order of their encoding.
-pub(super) const DURATION_PARTS: [&str; 3] = ["months", "days", "milliseconds"];
+pub(super) const DURATION_MEMBER_NAMES: [&str; 3] = ["months", "days", "milliseconds"];
 
 /// Returns the logical type that `schema` declares, if it is valid for the base type.
 pub(super) fn from_schema(base: &Kind, schema: &Json) -> Option<LogicalType> {
@@ -81,7 +81,7 @@ pub(super) fn number_to_json(
     }
     Ok(match reader {
         LogicalType::Time(_) => {
-            time::check_time(number, from).map(|()| format!("\"{}\"", time::format_time(nanos)))?
+            time::check_time_of_day(number, from).map(|()| format!("\"{}\"", time::format_time(nanos)))?
         }
         LogicalType::Timestamp(_) => format!("\"{}Z\"", time::format_timestamp(nanos)),
         _ => format!("\"{}\"", time::format_timestamp(nanos)),
@@ -104,7 +104,7 @@ pub(super) fn bytes_to_json(
         LogicalType::Uuid => return Ok(format!("\"{}\"", Guid(cursor.array()?))),
         _ => {
             let mut members = Vec::new();
-            for part in DURATION_PARTS {
+            for part in DURATION_MEMBER_NAMES {
                 members
                     .push((part.to_owned(), Json::Number(u32::from_le_bytes(cursor.array()?).to_string())));
             }
@@ -188,8 +188,8 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: LogicalType) ->
         },
         (LogicalType::Uuid, _) => Err(expected("a UUID", json)),
         (LogicalType::Duration, _) => {
-            let parts: Vec<_> = DURATION_PARTS.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
-            if parts.len() != DURATION_PARTS.len() || json.members().len() != parts.len() {
+            let parts: Vec<_> = DURATION_MEMBER_NAMES.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
+            if parts.len() != DURATION_MEMBER_NAMES.len() || json.members().len() != parts.len() {
                 return Err(Mismatch::new(
                     "a duration is an object of months, days and milliseconds, each from 0 to 4294967295",
                 ));
@@ -201,5 +201,5 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: LogicalType) ->
 }
 
 pub(super) fn expected(expectation: impl std::fmt::Display, found: &Json) -> Mismatch {
-    Mismatch::new(format!("expected {expectation}, found {}", found.brief()))
+    Mismatch::new(format!("expected {expectation}, found {}", found.short_description()))
 }

@@ -26,7 +26,7 @@ fn is_valid_simple_name(name: &str) -> bool {
 }
 
 /// Configures `apache-avro` to validate names as Java does. The setting is global to the process.
-pub(super) fn accept_java_names() {
+pub(super) fn install_java_name_validator() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         // If the embedding program has already set its own validators, these calls fail and leave them in place.

@@ -45,7 +45,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn is_known(&self, name: &str) -> bool {
+    fn is_already_defined(&self, name: &str) -> bool {
         self.imported.contains(name) || self.printed.contains(name)
     }
 
@@ -55,7 +55,7 @@ impl<'a> Printer<'a> {
             "" => {
                 outer_namespace.is_empty()
                     || PRIMITIVES.contains(&name)
-                    || !self.is_known(&format!("{outer_namespace}.{simple}"))
+                    || !self.is_already_defined(&format!("{outer_namespace}.{simple}"))
             }
             _ => self.style == Style::Java && namespace == outer_namespace && !PRIMITIVES.contains(&simple),
         };

@@ -2,7 +2,7 @@
 //! exhausted, the remaining nested types become [`Shape::Json`].
 
 use super::{
-    logical::DURATION_PARTS,
+    logical::DURATION_MEMBER_NAMES,
     types::{Kind, LogicalType, TypeId, TypeTable},
 };
 use crate::{Field, Shape, limits::DEPTH_MAX};
@@ -37,7 +37,7 @@ impl<'a> ShapeBuilder<'a> {
             Kind::Double => Shape::Float64,
             Kind::Bytes | Kind::Fixed(..) => Shape::Bytes,
             Kind::String | Kind::Enum(_) => Shape::Text,
-            Kind::Union(branches) if !table.is_tagged(branches) => branches
+            Kind::Union(branches) if !table.is_tagged_union(branches) => branches
                 .iter()
                 .find(|branch| !table[**branch].is_null())
                 .map_or(Shape::Null, |branch| self.shape(*branch)),
@@ -86,7 +86,7 @@ fn logical_shape(logical: LogicalType) -> Shape {
         LogicalType::Timestamp(unit) => Shape::Timestamp(unit),
         LogicalType::LocalTimestamp(unit) => Shape::LocalTimestamp(unit),
         LogicalType::Duration => Shape::Record(
-            DURATION_PARTS.map(|name| Field { name: name.to_owned(), shape: Shape::UInt32 }).into(),
+            DURATION_MEMBER_NAMES.map(|name| Field { name: name.to_owned(), shape: Shape::UInt32 }).into(),
         ),
     }
 }

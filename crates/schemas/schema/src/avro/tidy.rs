@@ -22,11 +22,11 @@ type Members = Vec<(String, Json)>;
 
 /// Converts schemas to the tidied form, one after another. Each schema may refer to the types that earlier ones define.
 #[derive(Default)]
-pub(super) struct Tidier {
+pub(super) struct SchemaTidier {
     defined: HashSet<String>,
 }
 
-impl Tidier {
+impl SchemaTidier {
     pub(super) fn tidy(&mut self, text: &str) -> Result<Json, Mismatch> {
         self.tidy_schema(
             &Json::parse(text, Dialect::Schema).map_err(|error| Mismatch::new(error.to_string()))?,
@@ -43,7 +43,7 @@ impl Tidier {
             Json::String(name) => self.resolve_reference(name, namespace),
             Json::Array(branches) => self.tidy_union(branches, namespace),
             Json::Object(_) => self.tidy_object(json, namespace),
-            other => Err(Mismatch::new(format!("{} is not a type", other.brief()))),
+            other => Err(Mismatch::new(format!("{} is not a type", other.short_description()))),
         }
     }
 
@@ -77,23 +77,23 @@ impl Tidier {
     }
 
     fn tidy_object(&mut self, json: &Json, namespace: &str) -> Result<Json, Mismatch> {
-        let kind = required_text(json, "type", "a type")?;
+        let kind = required_string_member(json, "type", "a type")?;
         let mut members = vec![member("type", kind.into())];
         match kind {
             "record" | "error" | "enum" | "fixed" => return self.tidy_named_type(json, kind, namespace),
             "array" | "map" => {
                 let key = if kind == "array" { "items" } else { "values" };
-                members.push(member(key, self.tidy_schema(required(json, key, kind)?, namespace)?));
+                members.push(member(key, self.tidy_schema(required_member(json, key, kind)?, namespace)?));
             }
             _ if PRIMITIVES.contains(&kind) => {}
             _ => return self.resolve_reference(kind, namespace),
         }
-        members.extend(properties(json, &RESERVED_KEYS));
+        members.extend(custom_properties(json, &RESERVED_KEYS));
         Ok(if members.len() == 1 { kind.into() } else { Json::Object(members) })
     }
 
     fn tidy_named_type(&mut self, json: &Json, kind: &str, namespace: &str) -> Result<Json, Mismatch> {
-        let full = qualified(required_text(json, "name", kind)?, json.text("namespace").unwrap_or(namespace));
+        let full = qualified(required_string_member(json, "name", kind)?, json.text("namespace").unwrap_or(namespace));
         let (namespace, simple) = split(&full);
         if full.len() > NAME_BYTES_MAX {
             return Err(Mismatch::new(format!(
@@ -111,13 +111,13 @@ impl Tidier {
             "fixed" => members.push(member("size", size(json, &owner)?)),
             "enum" => {
                 members
-                    .push(member("symbols", Json::Array(required_list(json, "symbols", &owner)?.to_vec())));
+                    .push(member("symbols", Json::Array(required_array_member(json, "symbols", &owner)?.to_vec())));
                 members.extend(json.text("default").map(|symbol| member("default", symbol.into())));
             }
             _ => {
                 let mut fields = Vec::new();
-                for field in required_list(json, "fields", &owner)? {
-                    let name = required_text(field, "name", "a field")?;
+                for field in required_array_member(json, "fields", &owner)? {
+                    let name = required_string_member(field, "name", "a field")?;
                     fields
                         .push(self.tidy_field(field, name, namespace).map_err(|error| error.in_field(name))?);
                 }
@@ -125,19 +125,19 @@ impl Tidier {
             }
         }
         members
-            .extend(properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
+            .extend(custom_properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
         members.extend(aliases(json, Some(namespace))?);
         Ok(Json::Object(members))
     }
 
     fn tidy_field(&mut self, json: &Json, name: &str, namespace: &str) -> Result<Json, Mismatch> {
-        let schema = self.tidy_schema(required(json, "type", "it")?, namespace)?;
+        let schema = self.tidy_schema(required_member(json, "type", "it")?, namespace)?;
         let mut members: Members = vec![member("name", name.into()), member("type", schema)];
         members.extend(doc(json));
         members.extend(json.get("default").map(|default| member("default", default.clone())));
         members.extend(order(json)?);
         members.extend(aliases(json, None)?);
-        members.extend(properties(json, &RESERVED_FIELD_KEYS));
+        members.extend(custom_properties(json, &RESERVED_FIELD_KEYS));
         Ok(Json::Object(members))
     }
 }
@@ -150,25 +150,25 @@ fn member(key: &str, value: Json) -> (String, Json) {
     (key.to_owned(), value)
 }
 
-fn required<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a Json, Mismatch> {
+fn required_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a Json, Mismatch> {
     json.get(key).ok_or_else(|| Mismatch::new(format!("{owner} lacks \"{key}\"")))
 }
 
-fn required_text<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, Mismatch> {
-    let value = required(json, key, owner)?;
+fn required_string_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, Mismatch> {
+    let value = required_member(json, key, owner)?;
     value
         .as_str()
-        .ok_or_else(|| Mismatch::new(format!("\"{key}\" of {owner} is {}, not a string", value.brief())))
+        .ok_or_else(|| Mismatch::new(format!("\"{key}\" of {owner} is {}, not a string", value.short_description())))
 }
 
-fn required_list<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a [Json], Mismatch> {
-    match required(json, key, owner)? {
+fn required_array_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a [Json], Mismatch> {
+    match required_member(json, key, owner)? {
         Json::Array(items) => Ok(items),
-        other => Err(Mismatch::new(format!("\"{key}\" of {owner} is {}, not an array", other.brief()))),
+        other => Err(Mismatch::new(format!("\"{key}\" of {owner} is {}, not an array", other.short_description()))),
     }
 }
 
-fn properties(json: &Json, reserved: &[&str]) -> impl Iterator<Item = (String, Json)> {
+fn custom_properties(json: &Json, reserved: &[&str]) -> impl Iterator<Item = (String, Json)> {
     json.members().iter().filter(|(key, _)| !reserved.contains(&key.as_str())).cloned()
 }
 
@@ -177,12 +177,12 @@ fn doc(json: &Json) -> Option<(String, Json)> {
 }
 
 fn size(json: &Json, owner: &str) -> Result<Json, Mismatch> {
-    match required(json, "size", owner)? {
+    match required_member(json, "size", owner)? {
         size @ Json::Number(digits) if digits.parse::<u32>().is_ok_and(|size| size < 1 << 31) => {
             Ok(size.clone())
         }
         other => {
-            Err(Mismatch::new(format!("the size of {owner} is {}, not a number of bytes", other.brief())))
+            Err(Mismatch::new(format!("the size of {owner} is {}, not a number of bytes", other.short_description())))
         }
     }
 }
@@ -194,7 +194,7 @@ fn order(json: &Json) -> Result<Option<(String, Json)>, Mismatch> {
         Some(order @ ("descending" | "ignore")) => Ok(Some(member("order", order.into()))),
         _ => Err(Mismatch::new(format!(
             "the order {} is none of ascending, descending and ignore",
-            order.brief()
+            order.short_description()
         ))),
     }
 }
@@ -205,9 +205,9 @@ fn aliases(json: &Json, namespace: Option<&str>) -> Result<Option<(String, Json)
         return Ok(None);
     }
     let (mut tidy, mut seen) = (Vec::new(), HashSet::new());
-    for alias in required_list(json, "aliases", required_text(json, "name", "it")?)? {
+    for alias in required_array_member(json, "aliases", required_string_member(json, "name", "it")?)? {
         let alias =
-            alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.brief())))?;
+            alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.short_description())))?;
         let (alias_namespace, simple) = split(alias);
         let alias = if namespace == Some(alias_namespace) { simple } else { alias };
         if seen.insert(alias) {

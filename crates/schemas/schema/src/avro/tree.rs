@@ -98,7 +98,7 @@ impl Json {
     }
 
     /// Returns a short description of the value for an error message.
-    pub(super) fn brief(&self) -> String {
+    pub(super) fn short_description(&self) -> String {
         match self {
             Self::Array(_) => "an array".into(),
             Self::Object(_) => "an object".into(),
@@ -183,7 +183,7 @@ impl Parser<'_> {
     }
 
     /// Consumes a comma or the closing bracket `close`, and returns whether another item follows.
-    fn has_next(&mut self, is_first: bool, close: u8) -> Result<bool, SyntaxError> {
+    fn consume_comma_or_close(&mut self, is_first: bool, close: u8) -> Result<bool, SyntaxError> {
         if self.eat(close) {
             Ok(false)
         } else if is_first || self.eat(b',') {
@@ -196,7 +196,7 @@ impl Parser<'_> {
     fn parse_array(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let mut items = Vec::new();
-        while self.has_next(items.is_empty(), b']')? {
+        while self.consume_comma_or_close(items.is_empty(), b']')? {
             items.push(self.parse_value(depth)?);
         }
         Ok(Json::Array(items))
@@ -205,7 +205,7 @@ impl Parser<'_> {
     fn parse_object(&mut self, depth: usize) -> Result<Json, SyntaxError> {
         self.at += 1;
         let (mut members, mut positions) = (Vec::new(), HashMap::new());
-        while self.has_next(members.is_empty(), b'}')? {
+        while self.consume_comma_or_close(members.is_empty(), b'}')? {
             let key = self.parse_string()?;
             if !self.eat(b':') {
                 return Err(SyntaxError::ExpectedColon);

@@ -23,13 +23,13 @@ impl Index<TypeId> for TypeTable {
 
 impl TypeTable {
     /// Returns whether the root type is `bytes`. Confluent's serializers write such a record without a length prefix.
-    pub(super) fn is_raw_bytes(&self) -> bool {
+    pub(super) fn is_root_bytes(&self) -> bool {
         matches!(self[self.root].kind, Kind::Bytes)
     }
 
     /// Returns whether a value of this union is wrapped in its branch's name in JSON. That is the case if it has several branches besides
     /// null.
-    pub(super) fn is_tagged(&self, branches: &[TypeId]) -> bool {
+    pub(super) fn is_tagged_union(&self, branches: &[TypeId]) -> bool {
         match branches {
             [] | [_] => false,
             [a, b] => !self[*a].is_null() && !self[*b].is_null(),

@@ -1,31 +1,31 @@
 //! Checks whether a reader's JSON Schema accepts all values of a writer's, and reports the reasons if it does not.
 //!
-//! Each `Goal` is assumed to hold until it is refuted, which makes recursive schemas work. A refutation propagates to the goals that depend
+//! Each `SubtypeGoal` is assumed to hold until it is refuted, which makes recursive schemas work. A refutation propagates to the goals that depend
 //! on the refuted one, and a goal with alternatives then tries its next one. Each pair of terms is therefore examined once, without
 //! recursion, and the total work is bounded.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{
-    goals::{Comparison, Goal, Policy, Rule},
-    model::{Model, ROOT},
-    rules::Blame,
+    goals::{SchemaComparison, SubtypeGoal, Policy, ProofRule},
+    model::{Model, ROOT_TERM},
+    rules::FailureCause,
 };
-use crate::limits::{JSON_COMPARISON_STEPS_MAX, REASONS_MAX};
+use crate::limits::{JSON_COMPARISON_STEPS_MAX, INCOMPATIBILITIES_MAX};
 
 /// The cost of creating a new goal, in comparison steps.
-const GOAL_STEPS: usize = 10;
+const NEW_GOAL_COST_STEPS: usize = 10;
 
 /// Returns the incompatibilities between two schemas. Each starts with a JSON pointer into the reader's schema.
 pub(super) fn reasons(reader: &Model, writer: &Model, policy: Policy) -> Vec<String> {
     if reader == writer {
         return Vec::new();
     }
-    let comparison = Comparison::new(reader, writer, policy, JSON_COMPARISON_STEPS_MAX);
-    let root = comparison.goal(ROOT, ROOT, false);
-    let mut solver = Solver { comparison, states: HashMap::new(), tasks: Vec::new() };
+    let comparison = SchemaComparison::new(reader, writer, policy, JSON_COMPARISON_STEPS_MAX);
+    let root = comparison.goal(ROOT_TERM, ROOT_TERM, false);
+    let mut solver = SubtypeSolver { comparison, states: HashMap::new(), tasks: Vec::new() };
     let mut reasons = solver.explain(root);
-    if solver.comparison.is_exhausted() {
+    if solver.comparison.is_over_step_limit() {
         reasons.push(format!(
             "#: comparing the reader with the writer takes more than {JSON_COMPARISON_STEPS_MAX} steps: they have too many alternatives"
         ));
@@ -37,26 +37,26 @@ pub(super) fn reasons(reader: &Model, writer: &Model, policy: Policy) -> Vec<Str
 struct GoalState {
     is_refuted: bool,
     /// The goals that depend on this one, and must be retried if it is refuted.
-    dependents: Vec<Goal>,
+    dependents: Vec<SubtypeGoal>,
     /// The alternatives of this goal that have not been tried yet.
-    untried: std::vec::IntoIter<Goal>,
+    untried: std::vec::IntoIter<SubtypeGoal>,
 }
 
 enum SolverTask {
     /// Apply the compatibility rule to a new goal.
-    Examine(Goal),
+    Examine(SubtypeGoal),
     /// A goal that this goal depended on was refuted. Try the next alternative, or refute this goal if none remains.
-    Retry(Goal),
+    Retry(SubtypeGoal),
 }
 
-struct Solver<'a> {
-    comparison: Comparison<'a>,
-    states: HashMap<Goal, GoalState>,
+struct SubtypeSolver<'a> {
+    comparison: SchemaComparison<'a>,
+    states: HashMap<SubtypeGoal, GoalState>,
     tasks: Vec<SolverTask>,
 }
 
-impl Solver<'_> {
-    fn explain(&mut self, root: Goal) -> Vec<String> {
+impl SubtypeSolver<'_> {
+    fn explain(&mut self, root: SubtypeGoal) -> Vec<String> {
         let mut reasons = Vec::new();
         let (mut seen, mut reported) = (HashSet::new(), HashSet::new());
         let mut goals = vec![root];
@@ -64,24 +64,24 @@ impl Solver<'_> {
         // because they lead back to goals that were already visited.
         let mut skipped = Vec::new();
         while let Some(goal) = goals.pop().or_else(|| skipped.pop().filter(|_| reasons.is_empty())) {
-            if reasons.len() >= REASONS_MAX || self.comparison.is_exhausted() {
+            if reasons.len() >= INCOMPATIBILITIES_MAX || self.comparison.is_over_step_limit() {
                 break;
             }
             if !seen.insert(goal) || !self.is_refuted(goal) {
                 continue;
             }
             let faults = match self.comparison.rule(goal) {
-                Rule::All { faults, goals: subgoals } => {
+                ProofRule::All { faults, goals: subgoals } => {
                     goals.extend(subgoals.into_iter().rev());
                     faults
                 }
-                Rule::Any(alternatives) => match self.comparison.blame(goal, &alternatives) {
-                    Blame::Alternative(closest) => {
+                ProofRule::Any(alternatives) => match self.comparison.find_failure_cause(goal, &alternatives) {
+                    FailureCause::Alternative(closest) => {
                         goals.push(closest);
                         skipped.extend(alternatives);
                         continue;
                     }
-                    Blame::Reason(reason) => vec![reason],
+                    FailureCause::Reason(reason) => vec![reason],
                 },
             };
             reasons.extend(faults.into_iter().filter(|fault| reported.insert(fault.clone())));
@@ -89,46 +89,46 @@ impl Solver<'_> {
         reasons
     }
 
-    fn is_refuted(&mut self, goal: Goal) -> bool {
+    fn is_refuted(&mut self, goal: SubtypeGoal) -> bool {
         self.state(goal);
-        while let Some(task) = self.tasks.pop().filter(|_| !self.comparison.is_exhausted()) {
+        while let Some(task) = self.tasks.pop().filter(|_| !self.comparison.is_over_step_limit()) {
             match task {
-                SolverTask::Examine(goal) => self.examine(goal),
+                SolverTask::Examine(goal) => self.examine_goal(goal),
                 SolverTask::Retry(goal) => self.retry(goal),
             }
         }
         self.state(goal).is_refuted
     }
 
-    fn state(&mut self, goal: Goal) -> &mut GoalState {
+    fn state(&mut self, goal: SubtypeGoal) -> &mut GoalState {
         self.states.entry(goal).or_insert_with(|| {
-            self.comparison.steps += GOAL_STEPS;
+            self.comparison.steps += NEW_GOAL_COST_STEPS;
             self.tasks.push(SolverTask::Examine(goal));
             GoalState::default()
         })
     }
 
-    fn examine(&mut self, goal: Goal) {
+    fn examine_goal(&mut self, goal: SubtypeGoal) {
         match self.comparison.rule(goal) {
-            Rule::All { faults, goals } if faults.is_empty() => {
+            ProofRule::All { faults, goals } if faults.is_empty() => {
                 goals.into_iter().for_each(|needed| self.depend_on(goal, needed));
             }
-            Rule::All { .. } => self.retry(goal),
-            Rule::Any(alternatives) => {
+            ProofRule::All { .. } => self.retry(goal),
+            ProofRule::Any(alternatives) => {
                 self.state(goal).untried = alternatives.into_iter();
                 self.retry(goal);
             }
         }
     }
 
-    fn depend_on(&mut self, goal: Goal, needed: Goal) {
+    fn depend_on(&mut self, goal: SubtypeGoal, needed: SubtypeGoal) {
         match self.state(needed) {
             GoalState { is_refuted: true, .. } => self.tasks.push(SolverTask::Retry(goal)),
             GoalState { dependents, .. } => dependents.push(goal),
         }
     }
 
-    fn retry(&mut self, goal: Goal) {
+    fn retry(&mut self, goal: SubtypeGoal) {
         let state = self.state(goal);
         if let Some(next) = state.untried.next() {
             return self.depend_on(goal, next);

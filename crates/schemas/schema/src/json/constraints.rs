@@ -7,32 +7,32 @@
 use std::cmp::Ordering;
 
 use super::{
-    goals::{Comparison, Goal, Policy, Rule},
-    model::{Array, Bound, Kind, Model, Numeric, Object, TermId, Text},
+    goals::{SchemaComparison, SubtypeGoal, Policy, ProofRule},
+    model::{Array, Bound, Kind, Model, NumberConstraints, Object, TermId, Text},
     numbers, syntax,
 };
 
 /// The cost, in comparison steps, of matching a pattern, comparing two numbers or formatting a failure message.
-const SLOW_STEPS: usize = 20;
-const STEP_BYTES: usize = 32;
+const SLOW_OPERATION_COST_STEPS: usize = 20;
+const TEXT_BYTES_PER_STEP: usize = 32;
 
-pub(super) fn rule(comparison: &mut Comparison, goal: Goal) -> Rule {
-    let (reader, writer) = comparison.sides(goal.is_swapped);
+pub(super) fn rule(comparison: &mut SchemaComparison, goal: SubtypeGoal) -> ProofRule {
+    let (reader, writer) = comparison.reader_and_writer_models(goal.is_swapped);
     ConstraintCheck { comparison, goal, reader, writer, faults: Vec::new(), goals: Vec::new() }.run()
 }
 
 struct ConstraintCheck<'r, 'a> {
-    comparison: &'r mut Comparison<'a>,
-    goal: Goal,
+    comparison: &'r mut SchemaComparison<'a>,
+    goal: SubtypeGoal,
     reader: &'a Model,
     writer: &'a Model,
     faults: Vec<String>,
-    goals: Vec<Goal>,
+    goals: Vec<SubtypeGoal>,
 }
 
 impl<'a> ConstraintCheck<'_, 'a> {
-    fn run(mut self) -> Rule {
-        let Goal { reader, writer, .. } = self.goal;
+    fn run(mut self) -> ProofRule {
+        let SubtypeGoal { reader, writer, .. } = self.goal;
         match (self.reader.kind(reader), self.writer.kind(writer)) {
             (Kind::Null, Kind::Null)
             | (Kind::Boolean, Kind::Boolean)
@@ -43,7 +43,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
             (Kind::Object(reader), Kind::Object(writer)) => self.compare_objects(reader, writer),
             (Kind::Values(reader, _), Kind::Values(writer, _)) => {
                 if let Some(value) = writer.iter().find(|value| !reader.contains(self.charge_lookup(value))) {
-                    self.add_fault(
+                    self.add_incompatibility(
                         "",
                         format_args!("the reader's enum or const lacks the writer's value {value:.200}"),
                     );
@@ -52,7 +52,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
             _ if self.reader.origin(reader).is_connect_bytes
                 && self.writer.origin(writer).is_connect_bytes => {}
             (reader, writer) => {
-                self.add_fault(
+                self.add_incompatibility(
                     "",
                     format_args!(
                         "the reader wants {}, and the writer allows {}",
@@ -62,29 +62,29 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 );
             }
         }
-        Rule::All { faults: self.faults, goals: self.goals }
+        ProofRule::All { faults: self.faults, goals: self.goals }
     }
 
     /// Charges the cost of looking up `text` to the comparison's step count, and returns `text`.
     fn charge_lookup<'t>(&mut self, text: &'t str) -> &'t str {
-        self.comparison.steps += 1 + text.len() / STEP_BYTES;
+        self.comparison.steps += 1 + text.len() / TEXT_BYTES_PER_STEP;
         text
     }
 
     /// Records an incompatibility. Its location is the JSON pointer of the reader's term, followed by `pointer_suffix`.
-    fn add_fault(&mut self, pointer_suffix: &str, reason: impl std::fmt::Display) {
-        self.comparison.steps += SLOW_STEPS;
+    fn add_incompatibility(&mut self, pointer_suffix: &str, reason: impl std::fmt::Display) {
+        self.comparison.steps += SLOW_OPERATION_COST_STEPS;
         self.faults
             .push(format!("{}{pointer_suffix:.200}: {reason}", self.reader.origin(self.goal.reader).pointer));
     }
 
-    fn require(&mut self, reader: TermId, writer: TermId) {
+    fn add_subgoal(&mut self, reader: TermId, writer: TermId) {
         self.goals.push(self.comparison.goal(reader, writer, self.goal.is_swapped));
     }
 
     fn compare_bounds(&mut self, reader: &[Bound], writer: &[Bound]) {
         for bound in reader {
-            self.comparison.steps += SLOW_STEPS;
+            self.comparison.steps += SLOW_OPERATION_COST_STEPS;
             let is_lower = bound.family.starts_with("min");
             let implies = |other: &Bound| match numbers::compare(&other.limit, &bound.limit) {
                 Ordering::Equal => other.is_exclusive || !bound.is_exclusive,
@@ -100,14 +100,14 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 };
                 let writer_bounds = writer_bounds.next().map_or_else(|| "no such limit".to_owned(), show);
                 let reason = format!("the reader has {}, and the writer has {writer_bounds}", show(bound));
-                self.add_fault(&format!("/{}", bound.keyword), reason);
+                self.add_incompatibility(&format!("/{}", bound.keyword), reason);
             }
         }
     }
 
-    fn compare_numbers(&mut self, reader: &Numeric, writer: &Numeric) {
+    fn compare_numbers(&mut self, reader: &NumberConstraints, writer: &NumberConstraints) {
         if reader.is_integer && !writer.is_integer {
-            self.add_fault("/type", "the reader wants an integer, and the writer allows any number");
+            self.add_incompatibility("/type", "the reader wants an integer, and the writer allows any number");
         }
         self.compare_bounds(&reader.bounds, &writer.bounds);
         if let Some(divisor) = &reader.multiple_of
@@ -115,7 +115,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
         {
             let reason =
                 format!("the reader wants multiples of {divisor}, and the writer allows other numbers");
-            self.add_fault("/multipleOf", reason);
+            self.add_incompatibility("/multipleOf", reason);
         }
     }
 
@@ -124,7 +124,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
         if let Some(pattern) = &reader.pattern
             && writer.pattern.as_deref() != Some(self.charge_lookup(pattern))
         {
-            self.add_fault(
+            self.add_incompatibility(
                 "/pattern",
                 format_args!("the reader has the pattern '{pattern:.200}', and the writer does not"),
             );
@@ -134,7 +134,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
     fn compare_arrays(&mut self, reader: &Array, writer: &Array) {
         self.compare_bounds(&reader.bounds, &writer.bounds);
         if reader.is_unique && !writer.is_unique {
-            self.add_fault("/uniqueItems", "the reader wants unique items, and the writer allows duplicates");
+            self.add_incompatibility("/uniqueItems", "the reader wants unique items, and the writer allows duplicates");
         }
         // The index `last` represents all items beyond the end of both tuples.
         let last = reader.tuple.len().max(writer.tuple.len());
@@ -146,15 +146,15 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 0 => format_args!("items"),
                 _ => format_args!("the items from index {index} on"),
             };
-            match (if_restrictive(self.reader, item(reader)), item(writer)) {
+            match (term_if_restrictive(self.reader, item(reader)), item(writer)) {
                 (None, _) => {}
                 (Some(reader_term), Some(writer_term))
-                    if is_never(self.reader, reader_term) && !is_never(self.writer, writer_term) =>
+                    if accepts_no_value(self.reader, reader_term) && !accepts_no_value(self.writer, writer_term) =>
                 {
-                    self.add_fault("", format_args!("the reader forbids {items}, which the writer allows"));
+                    self.add_incompatibility("", format_args!("the reader forbids {items}, which the writer allows"));
                 }
-                (Some(reader_term), Some(writer_term)) => self.require(reader_term, writer_term),
-                (Some(_), None) => self.add_fault(
+                (Some(reader_term), Some(writer_term)) => self.add_subgoal(reader_term, writer_term),
+                (Some(_), None) => self.add_incompatibility(
                     "",
                     format_args!("the reader restricts {items}, and the writer allows anything there"),
                 ),
@@ -169,7 +169,7 @@ impl<'a> ConstraintCheck<'_, 'a> {
         for pair @ (name, needed) in &reader.dependent_names {
             if !writer.required.contains(self.charge_lookup(needed)) && !writer.dependent_names.contains(pair)
             {
-                self.add_fault(
+                self.add_incompatibility(
                     "",
                     format_args!(
                         "the reader requires '{needed:.200}' beside '{name:.200}', and the writer does not"
@@ -179,8 +179,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
         }
         for (name, reader_term) in &reader.dependent_schemas {
             match writer.dependent_schemas.get(self.charge_lookup(name)) {
-                Some(writer_term) => self.require(*reader_term, *writer_term),
-                None => self.add_fault(
+                Some(writer_term) => self.add_subgoal(*reader_term, *writer_term),
+                None => self.add_incompatibility(
                     "",
                     format_args!(
                         "the reader has a schema that depends on '{name:.200}', and the writer does not"
@@ -198,16 +198,16 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 && !reader_property.has_default
             {
                 let reason = "the reader requires this property, and the writer may leave it out: make it optional, or give it a default";
-                self.add_fault(&pointer_suffix(), reason);
+                self.add_incompatibility(&pointer_suffix(), reason);
             }
             let declared = writer.properties.get(name).map(|written| written.term);
             match declared.or_else(|| self.undeclared_property_term(self.writer, writer, name)) {
-                Some(written) => self.require(reader_property.term, written),
+                Some(written) => self.add_subgoal(reader_property.term, written),
                 // A writer with `patternProperties` is partially open: it is assumed to write no undeclared properties except those that
                 // match a pattern.
                 None if self.comparison.policy == Policy::Lenient || !writer.patterns.is_empty() => {}
-                None if if_restrictive(self.reader, Some(reader_property.term)).is_none() => {}
-                None => self.add_fault(
+                None if term_if_restrictive(self.reader, Some(reader_property.term)).is_none() => {}
+                None => self.add_incompatibility(
                     &pointer_suffix(),
                     "the reader adds this property to an open content model, in which the writer may have given it any value. \
                      Properties can be added once the writer has \"additionalProperties\": false (register that version under the \
@@ -220,15 +220,15 @@ impl<'a> ConstraintCheck<'_, 'a> {
     fn compare_undeclared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
         let is_strict = self.comparison.policy == Policy::Strict;
         for (name, written) in &writer.properties {
-            if reader.properties.contains_key(self.charge_lookup(name)) || is_never(self.writer, written.term)
+            if reader.properties.contains_key(self.charge_lookup(name)) || accepts_no_value(self.writer, written.term)
             {
                 continue;
             }
             match self.undeclared_property_term(self.reader, reader, name) {
-                Some(reader_term) if !is_never(self.reader, reader_term) => {
-                    self.require(reader_term, written.term)
+                Some(reader_term) if !accepts_no_value(self.reader, reader_term) => {
+                    self.add_subgoal(reader_term, written.term)
                 }
-                Some(_) if is_strict => self.add_fault(
+                Some(_) if is_strict => self.add_incompatibility(
                     "",
                     format_args!(
                         "the reader has a closed content model without the writer's property '{name:.200}'"
@@ -238,17 +238,17 @@ impl<'a> ConstraintCheck<'_, 'a> {
             }
         }
         let reason =
-            match (if_restrictive(self.reader, reader.rest), if_restrictive(self.writer, writer.rest)) {
+            match (term_if_restrictive(self.reader, reader.rest), term_if_restrictive(self.writer, writer.rest)) {
                 (None, _) => return,
-                (_, Some(written)) if is_never(self.writer, written) => return,
-                (Some(reader_term), _) if is_never(self.reader, reader_term) => {
+                (_, Some(written)) if accepts_no_value(self.writer, written) => return,
+                (Some(reader_term), _) if accepts_no_value(self.reader, reader_term) => {
                     "the reader forbids additional properties, which the writer allows"
                 }
-                (Some(reader_term), Some(written)) => return self.require(reader_term, written),
+                (Some(reader_term), Some(written)) => return self.add_subgoal(reader_term, written),
                 (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
             };
         if is_strict {
-            self.add_fault("", reason);
+            self.add_incompatibility("", reason);
         }
     }
 
@@ -260,8 +260,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
         name: &str,
     ) -> Option<TermId> {
         for (pattern, term) in &object.patterns {
-            self.comparison.steps += SLOW_STEPS + name.len() + pattern.len();
-            if self.comparison.is_exhausted() {
+            self.comparison.steps += SLOW_OPERATION_COST_STEPS + name.len() + pattern.len();
+            if self.comparison.is_over_step_limit() {
                 break;
             }
             let matcher =
@@ -270,15 +270,15 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 return Some(*term);
             }
         }
-        if_restrictive(model, object.rest)
+        term_if_restrictive(model, object.rest)
     }
 }
 
 /// Returns `id`, or `None` if that term allows every value.
-fn if_restrictive(model: &Model, id: Option<TermId>) -> Option<TermId> {
+fn term_if_restrictive(model: &Model, id: Option<TermId>) -> Option<TermId> {
     id.filter(|id| !matches!(model.kind(*id), Kind::Any))
 }
 
-fn is_never(model: &Model, id: TermId) -> bool {
+fn accepts_no_value(model: &Model, id: TermId) -> bool {
     matches!(model.kind(id), Kind::Never)
 }

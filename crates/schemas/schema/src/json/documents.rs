@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use jsonschema::{Draft, ReferencingError, Registry, Uri, uri};
 use serde_json::Value;
 
-use super::syntax::{self, Tree};
+use super::syntax::{self, VerbatimJson};
 use crate::{InvalidSchema, limits::JSON_POINTER_BYTES_MAX};
 
 /// The base URI of documents that have no `$id`.
@@ -27,7 +27,7 @@ pub(crate) struct Source<'a> {
 
 pub(super) struct Document {
     name: String,
-    pub(super) tree: Tree,
+    pub(super) tree: VerbatimJson,
     pub(super) value: Value,
     pub(super) draft: Draft,
     pub(super) uri: Uri<String>,
@@ -58,7 +58,7 @@ impl Documents {
         // Rewriting can lengthen a `$ref` by the URI of any import, so assume the longest.
         let uri_bytes = documents.iter().map(|document| document.base.as_str().len()).max().unwrap_or(0);
         let pointer_bytes: usize =
-            documents.iter().map(|it| location_bytes(&it.value, it.name.len() + uri_bytes)).sum();
+            documents.iter().map(|it| total_location_bytes(&it.value, it.name.len() + uri_bytes)).sum();
         if pointer_bytes > JSON_POINTER_BYTES_MAX {
             return Err(InvalidSchema(format!(
                 "the JSON pointers and ids of all values have more than {JSON_POINTER_BYTES_MAX} bytes: use shorter names or less nesting"
@@ -88,7 +88,7 @@ impl Documents {
     pub(super) fn registry(&self) -> Result<Registry<'_>, InvalidSchema> {
         let resources = self.0.iter().map(|it| (it.uri.as_str(), it.draft.create_resource_ref(&it.value)));
         let registry = Registry::new().extend(resources).and_then(|builder| builder.prepare());
-        registry.map_err(|error| InvalidSchema(unresolved_message(&error)))
+        registry.map_err(|error| InvalidSchema(unresolved_reference_message(&error)))
     }
 
     pub(super) fn locations(&self) -> Locations {
@@ -129,12 +129,12 @@ impl Document {
             }
         }
         let name = format!("{:.200}", split(source.name).0);
-        Ok(Self { name, tree: Tree::from_checked_text(source.text), value, draft, uri, base })
+        Ok(Self { name, tree: VerbatimJson::from_checked_text(source.text), value, draft, uri, base })
     }
 }
 
 /// Returns the error message for a reference that can't be resolved.
-pub(super) fn unresolved_message(error: &ReferencingError) -> String {
+pub(super) fn unresolved_reference_message(error: &ReferencingError) -> String {
     match error {
         ReferencingError::Unretrievable { uri, .. } => format!(
             "{:.200} is neither a part of the schema nor one of its references, and schemas are never fetched",
@@ -182,15 +182,15 @@ fn rewrite_references<'a>(schema: &mut Value, import: &impl Fn(&str) -> Option<&
 
 /// Returns the total length of the absolute locations of a value and all values nested in it. The validator stores one location for each
 /// keyword.
-fn location_bytes(value: &Value, prefix_bytes: usize) -> usize {
+fn total_location_bytes(value: &Value, prefix_bytes: usize) -> usize {
     let within: usize = match value {
-        Value::Array(items) => items.iter().map(|item| location_bytes(item, prefix_bytes + 2)).sum(),
+        Value::Array(items) => items.iter().map(|item| total_location_bytes(item, prefix_bytes + 2)).sum(),
         Value::Object(members) => {
             let id_bytes: usize =
                 ["$id", "id"].iter().filter_map(|id| value[id].as_str()).map(str::len).sum();
             members
                 .iter()
-                .map(|(key, value)| location_bytes(value, prefix_bytes + id_bytes + key.len() + 1))
+                .map(|(key, value)| total_location_bytes(value, prefix_bytes + id_bytes + key.len() + 1))
                 .sum()
         }
         _ => 0,
@@ -198,14 +198,14 @@ fn location_bytes(value: &Value, prefix_bytes: usize) -> usize {
     prefix_bytes + within
 }
 
-fn collect_locations(tree: &Tree, value: &Value, pointer: String, locations: &mut Locations) {
+fn collect_locations(tree: &VerbatimJson, value: &Value, pointer: String, locations: &mut Locations) {
     match tree {
-        Tree::Array(items) => {
+        VerbatimJson::Array(items) => {
             for (index, item) in items.iter().enumerate() {
                 collect_locations(item, &value[index], format!("{pointer}/{index}"), locations);
             }
         }
-        Tree::Object(members) => {
+        VerbatimJson::Object(members) => {
             for (key, member) in members {
                 collect_locations(
                     member,
@@ -215,7 +215,7 @@ fn collect_locations(tree: &Tree, value: &Value, pointer: String, locations: &mu
                 );
             }
         }
-        Tree::Literal(_) | Tree::String(_) => {}
+        VerbatimJson::Literal(_) | VerbatimJson::String(_) => {}
     }
     if value.is_object() || value.is_boolean() {
         locations.insert(value, Location { pointer, ordinal: locations.len() });

@@ -16,21 +16,21 @@ pub(crate) enum Policy {
 
 /// The claim that the term `reader` accepts all values of the term `writer`. Both ids have been through `Model::resolve`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Goal {
+pub(super) struct SubtypeGoal {
     pub(super) reader: TermId,
     pub(super) writer: TermId,
     /// Whether the reader's and the writer's schemas have swapped roles, as they do inside a `not`.
     pub(super) is_swapped: bool,
 }
 
-pub(super) enum Rule {
+pub(super) enum ProofRule {
     /// The goal holds if `faults` is empty and all of `goals` hold.
-    All { faults: Vec<String>, goals: Vec<Goal> },
+    All { faults: Vec<String>, goals: Vec<SubtypeGoal> },
     /// The goal holds if any of these alternatives holds. The most likely ones come first.
-    Any(Vec<Goal>),
+    Any(Vec<SubtypeGoal>),
 }
 
-pub(super) struct Comparison<'a> {
+pub(super) struct SchemaComparison<'a> {
     /// The reader's model and the writer's model, in that order.
     models: [&'a Model; 2],
     pub(super) policy: Policy,
@@ -41,23 +41,23 @@ pub(super) struct Comparison<'a> {
     steps_max: usize,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> SchemaComparison<'a> {
     pub(super) fn new(reader: &'a Model, writer: &'a Model, policy: Policy, steps_max: usize) -> Self {
         Self { models: [reader, writer], policy, matchers: HashMap::new(), steps: 0, steps_max }
     }
 
     /// Returns whether the step limit is exceeded. From then on, rules may return incomplete results.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(super) fn is_over_step_limit(&self) -> bool {
         self.steps > self.steps_max
     }
 
     /// Returns the reader's and the writer's model, in reverse order if `is_swapped` is set.
-    pub(super) fn sides(&self, is_swapped: bool) -> (&'a Model, &'a Model) {
+    pub(super) fn reader_and_writer_models(&self, is_swapped: bool) -> (&'a Model, &'a Model) {
         (self.models[usize::from(is_swapped)], self.models[usize::from(!is_swapped)])
     }
 
-    pub(super) fn goal(&self, reader: TermId, writer: TermId, is_swapped: bool) -> Goal {
-        let (reader_model, writer_model) = self.sides(is_swapped);
-        Goal { reader: reader_model.resolve(reader), writer: writer_model.resolve(writer), is_swapped }
+    pub(super) fn goal(&self, reader: TermId, writer: TermId, is_swapped: bool) -> SubtypeGoal {
+        let (reader_model, writer_model) = self.reader_and_writer_models(is_swapped);
+        SubtypeGoal { reader: reader_model.resolve(reader), writer: writer_model.resolve(writer), is_swapped }
     }
 }

@@ -10,17 +10,17 @@ use super::subschemas::{Subschema, Subschemas};
 use crate::{
     InvalidSchema,
     limits::{
-        JSON_CHAIN_MAX, JSON_DYNAMIC_ANCHORS_MAX, JSON_EXPANSION_MAX, JSON_EXPANSION_TOTAL_MAX,
+        JSON_KEYWORD_CHAIN_MAX, JSON_DYNAMIC_ANCHORS_MAX, JSON_SUBSCHEMAS_PER_VALUE_MAX, JSON_EXPANDED_SUBSCHEMAS_MAX,
         JSON_NESTING_MAX,
     },
 };
 
 /// The number of consecutive references that `jsonschema` compiles recursively before it switches to a queue. The `unevaluated*` keywords
 /// follow the same number again.
-const STACKED_REFERENCES: usize = 8;
+const RECURSIVELY_COMPILED_REFERENCES_MAX: usize = 8;
 
 #[derive(Clone, Copy)]
-struct Cost {
+struct ExpansionCost {
     /// The length of the longest chain of subschemas that this one applies to the same value.
     chain: usize,
     /// The number of subschemas that apply to the value. Each is counted once for every path that reaches it.
@@ -31,7 +31,7 @@ struct Cost {
 enum VisitState {
     New,
     InProgress,
-    Done(Cost),
+    Done(ExpansionCost),
 }
 
 struct CostChecker<'a> {
@@ -55,9 +55,9 @@ pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
     for index in 0..all.len() {
         total += guard.cost(index, 0)?.expansion;
     }
-    if total > JSON_EXPANSION_TOTAL_MAX {
+    if total > JSON_EXPANDED_SUBSCHEMAS_MAX {
         return Err(InvalidSchema(format!(
-            "$ref, allOf, anyOf and oneOf expand to more than {JSON_EXPANSION_TOTAL_MAX} subschemas in all"
+            "$ref, allOf, anyOf and oneOf expand to more than {JSON_EXPANDED_SUBSCHEMAS_MAX} subschemas in all"
         )));
     }
     guard.check_nesting()
@@ -66,8 +66,8 @@ pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
 impl CostChecker<'_> {
     fn check_nesting(&self) -> Result<(), InvalidSchema> {
         let references =
-            STACKED_REFERENCES * if self.all.iter().any(Subschema::has_unevaluated) { 2 } else { 1 };
-        let mut heights = self.heights(&vec![0; self.all.len()]);
+            RECURSIVELY_COMPILED_REFERENCES_MAX * if self.all.iter().any(Subschema::has_unevaluated_keyword) { 2 } else { 1 };
+        let mut heights = self.nesting_heights(&vec![0; self.all.len()]);
         // Without dynamic anchors, a reference is never compiled inside itself. The height of a chain of references is then at most the sum
         // of the highest distinct targets.
         let mut distinct_references = HashSet::from([(0, None)]);
@@ -86,7 +86,7 @@ impl CostChecker<'_> {
             return Ok(());
         }
         for _ in 0..references {
-            heights = self.heights(&heights);
+            heights = self.nesting_heights(&heights);
         }
         match heights.iter().position(|height| *height > JSON_NESTING_MAX) {
             Some(index) => Err(self.all[index].invalid(format_args!(
@@ -97,7 +97,7 @@ impl CostChecker<'_> {
     }
 
     /// Returns the nesting height of each subschema, given that the targets of references have the heights in `target_heights`.
-    fn heights(&self, target_heights: &[usize]) -> Vec<usize> {
+    fn nesting_heights(&self, target_heights: &[usize]) -> Vec<usize> {
         let mut heights = vec![0; self.all.len()];
         (0..self.all.len()).map(|index| self.height(index, target_heights, &mut heights)).collect()
     }
@@ -112,16 +112,16 @@ impl CostChecker<'_> {
                 .map(|child| self.height(*child, target_heights, computed));
             let targets = self.dynamic_targets(schema).into_iter().chain(schema.targets.iter().copied());
             let below = children.chain(targets.map(|target| target_heights[target])).max().unwrap_or(0);
-            computed[index] = below + 1 + usize::from(schema.has_unevaluated());
+            computed[index] = below + 1 + usize::from(schema.has_unevaluated_keyword());
         }
         computed[index]
     }
 
-    fn cost(&mut self, index: usize, depth: usize) -> Result<Cost, InvalidSchema> {
+    fn cost(&mut self, index: usize, depth: usize) -> Result<ExpansionCost, InvalidSchema> {
         let schema = &self.all[index];
         let too_long = || {
             schema.invalid(format_args!(
-                "a chain of $ref, allOf, anyOf and oneOf is longer than {JSON_CHAIN_MAX}"
+                "a chain of $ref, allOf, anyOf and oneOf is longer than {JSON_KEYWORD_CHAIN_MAX}"
             ))
         };
         match self.states[index] {
@@ -131,23 +131,23 @@ impl CostChecker<'_> {
                     schema.invalid("a cycle of $ref leads back here without entering a property or an item")
                 );
             }
-            VisitState::New if depth > JSON_CHAIN_MAX => return Err(too_long()),
+            VisitState::New if depth > JSON_KEYWORD_CHAIN_MAX => return Err(too_long()),
             VisitState::New => self.states[index] = VisitState::InProgress,
         }
-        let mut cost = Cost { chain: 0, expansion: 1 };
+        let mut cost = ExpansionCost { chain: 0, expansion: 1 };
         for next in [&schema.in_place[..], &schema.targets, &self.dynamic_targets(schema)].concat() {
             let next = self.cost(next, depth + 1)?;
-            cost = Cost { chain: cost.chain.max(next.chain + 1), expansion: cost.expansion + next.expansion };
+            cost = ExpansionCost { chain: cost.chain.max(next.chain + 1), expansion: cost.expansion + next.expansion };
         }
-        if schema.has_unevaluated() {
+        if schema.has_unevaluated_keyword() {
             cost.expansion *= 2;
         }
-        if cost.chain > JSON_CHAIN_MAX {
+        if cost.chain > JSON_KEYWORD_CHAIN_MAX {
             return Err(too_long());
         }
-        if cost.expansion > JSON_EXPANSION_MAX {
+        if cost.expansion > JSON_SUBSCHEMAS_PER_VALUE_MAX {
             return Err(schema.invalid(format_args!(
-                "$ref, allOf, anyOf and oneOf apply more than {JSON_EXPANSION_MAX} subschemas to one value"
+                "$ref, allOf, anyOf and oneOf apply more than {JSON_SUBSCHEMAS_PER_VALUE_MAX} subschemas to one value"
             )));
         }
         self.states[index] = VisitState::Done(cost);

@@ -9,7 +9,7 @@ use jsonschema::Draft;
 use serde_json::Value;
 
 use super::{
-    model::{Array, Bound, Kind, Model, Numeric, Object, Property, Sum, Term, TermId, TermOrigin, Text},
+    model::{Array, Bound, Kind, Model, NumberConstraints, Object, Property, Sum, Term, TermId, TermOrigin, Text},
     numbers, patterns,
     subschemas::{Subschema, Subschemas},
 };
@@ -27,7 +27,7 @@ const KEYWORDS_BY_TYPE: [(&str, &str); 4] = [
     ("number", "minimum maximum exclusiveMinimum exclusiveMaximum multipleOf"),
 ];
 
-pub(super) fn build_model(subschemas: &Subschemas, patterns: patterns::Budget) -> Model {
+pub(super) fn build_model(subschemas: &Subschemas, patterns: patterns::MemoryBudget) -> Model {
     let mut terms: Vec<_> =
         (0..subschemas.all.len()).map(|origin| Term { origin, kind: Kind::Any }).collect();
     let mut origins = Vec::new();
@@ -131,7 +131,7 @@ impl<'a> TermBuilder<'a> {
         }
     }
 
-    fn number(&self, is_integer: bool) -> Numeric {
+    fn number(&self, is_integer: bool) -> NumberConstraints {
         let mut bounds = Vec::new();
         for (family, exclusive) in [("minimum", "exclusiveMinimum"), ("maximum", "exclusiveMaximum")] {
             // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are boolean flags. In later drafts they are the limits themselves.
@@ -149,7 +149,7 @@ impl<'a> TermBuilder<'a> {
             (false, _) => Shape::Float64,
         };
         let multiple_of = self.schema.get("multipleOf").and_then(Value::as_number).cloned();
-        Numeric { is_integer, bounds, multiple_of, shape }
+        NumberConstraints { is_integer, bounds, multiple_of, shape }
     }
 
     fn text(&self) -> Text {

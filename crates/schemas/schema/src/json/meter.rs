@@ -2,7 +2,7 @@
 //!
 //! A recursive schema can make the validator visit a value exponentially often, and the validator can't be cancelled. The view therefore
 //! counts every access to a value. Once a limit is reached, all arrays, objects and strings appear empty, so the validation soon finishes.
-//! Its result is then meaningless, and the caller must check [`Meter::exceeded`].
+//! Its result is then meaningless, and the caller must check [`StepMeter::exceeded`].
 
 use std::{borrow::Cow, cell::Cell, ops::ControlFlow};
 
@@ -12,11 +12,11 @@ use jsonschema::{
 };
 use serde_json::{Map, Value};
 
-use crate::limits::{JSON_STEPS_BASE, JSON_STEPS_PER_BYTE};
+use crate::limits::{JSON_VALIDATION_STEPS_BASE, JSON_VALIDATION_STEPS_PER_BYTE};
 
 const STACK_BYTES_MAX: usize = 768 << 10;
 /// The number of string bytes that are charged as one step.
-const STEP_BYTES: usize = 8;
+const STRING_BYTES_PER_STEP: usize = 8;
 
 #[derive(Clone, Copy)]
 pub(super) enum ExceededLimit {
@@ -24,7 +24,7 @@ pub(super) enum ExceededLimit {
     Stack,
 }
 
-pub(super) struct Meter {
+pub(super) struct StepMeter {
     steps_left: Cell<usize>,
     stack_start: usize,
     exceeded: Cell<Option<ExceededLimit>>,
@@ -35,9 +35,9 @@ fn stack_position() -> usize {
     std::ptr::from_ref(std::hint::black_box(&marker)).addr()
 }
 
-impl Meter {
+impl StepMeter {
     pub(super) fn new(record_bytes: usize) -> Self {
-        let steps = JSON_STEPS_BASE.saturating_add(record_bytes.saturating_mul(JSON_STEPS_PER_BYTE));
+        let steps = JSON_VALIDATION_STEPS_BASE.saturating_add(record_bytes.saturating_mul(JSON_VALIDATION_STEPS_PER_BYTE));
         Self { steps_left: Cell::new(steps), stack_start: stack_position(), exceeded: Cell::new(None) }
     }
 
@@ -63,12 +63,12 @@ impl Meter {
 }
 
 /// The JSON representation for `jsonschema` whose nodes are `MeteredView`s.
-pub(super) struct Metered;
+pub(super) struct MeteredJson;
 
-/// A JSON value, object or array that charges each access to a `Meter`.
+/// A JSON value, object or array that charges each access to a `StepMeter`.
 pub(super) struct MeteredView<'a, T: ?Sized> {
     inner: &'a T,
-    meter: Option<&'a Meter>,
+    meter: Option<&'a StepMeter>,
 }
 
 impl<T: ?Sized> Clone for MeteredView<'_, T> {
@@ -97,19 +97,19 @@ impl<'a, T: ?Sized> MeteredView<'a, T> {
     }
 
     /// Charges the steps for copying or comparing all of `value`. Returns whether the validation is still within its limits.
-    fn spend_on(&self, value: &Value) -> bool {
+    fn spend_on_whole_value(&self, value: &Value) -> bool {
         match value {
-            Value::String(text) => self.spend(1 + text.len() / STEP_BYTES),
-            Value::Array(items) => self.spend(1) && items.iter().all(|item| self.spend_on(item)),
+            Value::String(text) => self.spend(1 + text.len() / STRING_BYTES_PER_STEP),
+            Value::Array(items) => self.spend(1) && items.iter().all(|item| self.spend_on_whole_value(item)),
             Value::Object(members) => members
                 .iter()
-                .all(|(key, value)| self.spend(1 + key.len() / STEP_BYTES) && self.spend_on(value)),
+                .all(|(key, value)| self.spend(1 + key.len() / STRING_BYTES_PER_STEP) && self.spend_on_whole_value(value)),
             _ => self.spend(1),
         }
     }
 }
 
-impl Json for Metered {
+impl Json for MeteredJson {
     type Node<'a> = MeteredView<'a, Value>;
     type PreparedKey = String;
     type StringBuffer = <SerdeJson as Json>::StringBuffer;
@@ -129,7 +129,7 @@ impl Json for Metered {
     }
 }
 
-impl<'a> Node<'a, Metered> for MeteredView<'a, Value> {
+impl<'a> Node<'a, MeteredJson> for MeteredView<'a, Value> {
     type Object = MeteredView<'a, Map<String, Value>>;
     type Array = MeteredView<'a, [Value]>;
     type Number = <&'a Value as Node<'a, SerdeJson>>::Number;
@@ -144,7 +144,7 @@ impl<'a> Node<'a, Metered> for MeteredView<'a, Value> {
 
     fn as_string(&self) -> Option<Cow<'a, str>> {
         let text = self.access().as_str()?;
-        Some(Cow::Borrowed(if self.spend(text.len() / STEP_BYTES) { text } else { "" }))
+        Some(Cow::Borrowed(if self.spend(text.len() / STRING_BYTES_PER_STEP) { text } else { "" }))
     }
 
     fn as_number(&self) -> Option<Self::Number> {
@@ -164,11 +164,11 @@ impl<'a> Node<'a, Metered> for MeteredView<'a, Value> {
     }
 
     fn equals_value(&self, expected: &Value) -> bool {
-        self.spend_on(expected) && cmp::equal(self.inner, expected)
+        self.spend_on_whole_value(expected) && cmp::equal(self.inner, expected)
     }
 
     fn to_value(&self) -> Cow<'a, Value> {
-        Cow::Borrowed(if self.spend_on(self.inner) { self.inner } else { &Value::Null })
+        Cow::Borrowed(if self.spend_on_whole_value(self.inner) { self.inner } else { &Value::Null })
     }
 
     fn identity(&self) -> Option<NodeIdentity> {
@@ -187,7 +187,7 @@ impl<'a> Iterator for MeteredIter<'a, serde_json::map::Iter<'a>> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value) = self.inner.next()?;
-        self.parent.spend(1 + key.len() / STEP_BYTES).then(|| (key.as_str(), self.parent.wrap(value)))
+        self.parent.spend(1 + key.len() / STRING_BYTES_PER_STEP).then(|| (key.as_str(), self.parent.wrap(value)))
     }
 }
 
@@ -199,7 +199,7 @@ impl<'a> Iterator for MeteredIter<'a, std::slice::Iter<'a, Value>> {
     }
 }
 
-impl<'a> Object<'a, Metered> for MeteredView<'a, Map<String, Value>> {
+impl<'a> Object<'a, MeteredJson> for MeteredView<'a, Map<String, Value>> {
     type Node = MeteredView<'a, Value>;
     type MemberName = &'a str;
     type MembersIter = MeteredIter<'a, serde_json::map::Iter<'a>>;
@@ -218,8 +218,8 @@ impl<'a> Object<'a, Metered> for MeteredView<'a, Map<String, Value>> {
 
     fn try_for_each_name_node<B>(
         &self,
-        buffer: &mut <Metered as Json>::StringBuffer,
-        mut f: impl FnMut(<Metered as Json>::Node<'_>) -> ControlFlow<B>,
+        buffer: &mut <MeteredJson as Json>::StringBuffer,
+        mut f: impl FnMut(<MeteredJson as Json>::Node<'_>) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
         let meter = self.meter;
         self.members().try_for_each(|(key, _)| {
@@ -228,7 +228,7 @@ impl<'a> Object<'a, Metered> for MeteredView<'a, Map<String, Value>> {
     }
 }
 
-impl<'a> Array<'a, Metered> for MeteredView<'a, [Value]> {
+impl<'a> Array<'a, MeteredJson> for MeteredView<'a, [Value]> {
     type Node = MeteredView<'a, Value>;
     type ElementsIter = MeteredIter<'a, std::slice::Iter<'a, Value>>;
 

@@ -14,14 +14,14 @@ use crate::Shape;
 pub(super) type TermId = usize;
 
 /// The term of the whole schema.
-pub(super) const ROOT: TermId = 0;
+pub(super) const ROOT_TERM: TermId = 0;
 
 #[derive(PartialEq)]
 pub(super) struct Model {
     pub(super) terms: Vec<Term>,
     /// The origin of each subschema, indexed by `Term::origin`.
     pub(super) origins: Vec<TermOrigin>,
-    pub(super) patterns: patterns::Budget,
+    pub(super) patterns: patterns::MemoryBudget,
 }
 
 /// The location and annotations of the subschema that one or more terms were built from.
@@ -47,7 +47,7 @@ pub(super) enum Kind {
     Never,
     Null,
     Boolean,
-    Number(Box<Numeric>),
+    Number(Box<NumberConstraints>),
     String(Box<Text>),
     Array(Box<Array>),
     Object(Box<Object>),
@@ -81,7 +81,7 @@ pub(super) struct Bound {
 }
 
 #[derive(PartialEq)]
-pub(super) struct Numeric {
+pub(super) struct NumberConstraints {
     pub(super) is_integer: bool,
     pub(super) bounds: Vec<Bound>,
     pub(super) multiple_of: Option<Number>,

@@ -37,10 +37,10 @@ pub(super) fn is_multiple(number: &Number, divisor: &Number) -> bool {
 
 /// Returns a canonical JSON text of `value`, in which equal values such as `1.0` and `1` are spelled the same.
 pub(super) fn canonical_text(value: &Value) -> String {
-    fn unify(value: &mut Value) {
+    fn canonicalize_numbers(value: &mut Value) {
         match value {
-            Value::Array(items) => items.iter_mut().for_each(unify),
-            Value::Object(members) => members.values_mut().for_each(unify),
+            Value::Array(items) => items.iter_mut().for_each(canonicalize_numbers),
+            Value::Object(members) => members.values_mut().for_each(canonicalize_numbers),
             Value::Number(number) if number.is_f64() => {
                 let whole = number.as_f64().filter(|float| float.fract() == 0.0);
                 if let Some(integer) = whole.and_then(|float| Number::from_i128(float as i128)) {
@@ -51,6 +51,6 @@ pub(super) fn canonical_text(value: &Value) -> String {
         }
     }
     let mut value = value.clone();
-    unify(&mut value);
+    canonicalize_numbers(&mut value);
     value.to_string()
 }

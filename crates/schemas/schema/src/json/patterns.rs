@@ -7,20 +7,20 @@ use jsonschema::{Draft, FancyRegex, PatternOptions};
 use serde_json::{Value, json};
 
 use super::{
-    meter::{Metered, MeteredView},
+    meter::{MeteredJson, MeteredView},
     subschemas::Subschemas,
 };
 use crate::{
     InvalidSchema,
     limits::{
-        JSON_BACKTRACKS_MAX, JSON_FOLDED_CLASSES_MAX, JSON_PATTERN_BYTES_MAX, JSON_PATTERN_CLASSES_MAX,
+        JSON_BACKTRACKS_MAX, JSON_CASE_INSENSITIVE_CLASSES_MAX, JSON_PATTERN_BYTES_MAX, JSON_PATTERN_CLASSES_MAX,
         JSON_PATTERN_CLASSES_TOTAL_MAX, JSON_PATTERN_MEMORY_BYTES_MAX, JSON_PATTERNS_MAX, Origin,
     },
 };
 
 /// The memory budget of a schema's compiled patterns. `bytes` is the size limit of each automaton.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Budget {
+pub(super) struct MemoryBudget {
     bytes: usize,
     /// The estimated memory use of all automata of the schema.
     pub(super) used_bytes: usize,
@@ -44,7 +44,7 @@ enum PatternLimitError {
     Classes,
     #[error("the patterns have more than {JSON_PATTERN_CLASSES_TOTAL_MAX} named character classes")]
     TotalClasses,
-    #[error("the patterns that ignore case have more than {JSON_FOLDED_CLASSES_MAX} character classes")]
+    #[error("the patterns that ignore case have more than {JSON_CASE_INSENSITIVE_CLASSES_MAX} character classes")]
     FoldedClasses,
 }
 
@@ -62,7 +62,7 @@ impl ParseCost {
             () if pattern.len() > JSON_PATTERN_BYTES_MAX => Err(PatternLimitError::Bytes),
             () if named > JSON_PATTERN_CLASSES_MAX => Err(PatternLimitError::Classes),
             () if self.named_classes > JSON_PATTERN_CLASSES_TOTAL_MAX => Err(PatternLimitError::TotalClasses),
-            () if self.folded_classes > JSON_FOLDED_CLASSES_MAX => Err(PatternLimitError::FoldedClasses),
+            () if self.folded_classes > JSON_CASE_INSENSITIVE_CLASSES_MAX => Err(PatternLimitError::FoldedClasses),
             () => Ok(()),
         }
     }
@@ -77,7 +77,7 @@ fn may_ignore_case(pattern: &str) -> bool {
 }
 
 /// Estimates the memory of a compiled pattern from its text, because the regex library does not report it.
-fn estimate_bytes(pattern: &str) -> usize {
+fn estimate_compiled_bytes(pattern: &str) -> usize {
     const FIXED_BYTES: usize = 4 << 10;
     const BYTES_PER_CHARACTER: usize = 32;
     const BYTES_PER_UNICODE_CLASS: usize = 48 << 10;
@@ -98,7 +98,7 @@ fn estimate_bytes(pattern: &str) -> usize {
     once.saturating_mul(copies).saturating_mul(group_copies).saturating_add(FIXED_BYTES)
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(super) fn of(subschemas: &Subschemas, origin: Origin) -> Result<Self, InvalidSchema> {
         let (mut patterns, mut cost) = (HashSet::new(), ParseCost::default());
         for schema in &subschemas.all {
@@ -119,7 +119,7 @@ impl Budget {
         let shares: usize = patterns.iter().map(|pattern| pattern.matches('{').count().max(1)).sum();
         let bytes = JSON_PATTERN_MEMORY_BYTES_MAX / shares.max(4);
         let used_bytes =
-            patterns.iter().map(|pattern| estimate_bytes(pattern)).fold(0, usize::saturating_add);
+            patterns.iter().map(|pattern| estimate_compiled_bytes(pattern)).fold(0, usize::saturating_add);
         Ok(Self { bytes, used_bytes: used_bytes.min(JSON_PATTERN_MEMORY_BYTES_MAX) })
     }
 
@@ -129,7 +129,7 @@ impl Budget {
 
     /// Returns `None` if the pattern is malformed.
     pub(super) fn matcher(self, pattern: &str) -> Option<Matcher> {
-        jsonschema::options_for::<Metered>()
+        jsonschema::options_for::<MeteredJson>()
             .with_draft(Draft::Draft7)
             .with_pattern_options(self.options())
             .build(&json!({ "pattern": pattern }))
@@ -139,7 +139,7 @@ impl Budget {
 }
 
 /// A compiled pattern. It uses the records' representation of JSON, because each representation compiles all of `jsonschema` again.
-pub(super) struct Matcher(jsonschema::Validator<Metered>);
+pub(super) struct Matcher(jsonschema::Validator<MeteredJson>);
 
 impl Matcher {
     pub(super) fn is_match(&self, text: &str) -> bool {

@@ -3,16 +3,16 @@
 
 use std::collections::HashMap;
 
-use super::model::{Kind, Model, Object, ROOT, TermId};
+use super::model::{Kind, Model, Object, ROOT_TERM, TermId};
 use crate::{Field, Shape, limits::DEPTH_MAX};
 
 /// The step budget of one shape. Each visited term costs one step, and property names cost steps by their length. References can make a
 /// shape exponentially larger than its schema.
-const STEPS_MAX: usize = 100_000;
-const STEP_BYTES: usize = 32;
+const SHAPE_STEPS_MAX: usize = 100_000;
+const NAME_BYTES_PER_STEP: usize = 32;
 
 pub(super) fn from_model(model: &Model) -> Shape {
-    ShapeBuilder { model, path: Vec::new(), steps: 0 }.shape_or_json(ROOT)
+    ShapeBuilder { model, path: Vec::new(), steps: 0 }.shape_or_json(ROOT_TERM)
 }
 
 struct ShapeBuilder<'a> {
@@ -31,7 +31,7 @@ impl ShapeBuilder<'_> {
     fn term_shape(&mut self, id: TermId) -> Option<Shape> {
         let id = self.model.resolve(id);
         self.steps += 1;
-        if self.steps > STEPS_MAX || self.path.len() == DEPTH_MAX || self.path.contains(&id) {
+        if self.steps > SHAPE_STEPS_MAX || self.path.len() == DEPTH_MAX || self.path.contains(&id) {
             return None;
         }
         self.path.push(id);
@@ -76,7 +76,7 @@ impl ShapeBuilder<'_> {
         }
         let mut properties: Vec<_> = object.properties.iter().collect();
         properties.sort_by_key(|(_, property)| property.position);
-        self.steps += properties.iter().map(|(name, _)| name.len() / STEP_BYTES).sum::<usize>();
+        self.steps += properties.iter().map(|(name, _)| name.len() / NAME_BYTES_PER_STEP).sum::<usize>();
         let field =
             |(name, term): (&String, TermId)| Field { name: name.clone(), shape: self.shape_or_json(term) };
         Shape::Record(

@@ -8,12 +8,12 @@ use std::{collections::HashMap, sync::Arc};
 use jsonschema::{Draft, Registry, Uri};
 use serde_json::Value;
 
-use super::documents::{Documents, Location, Locations, unresolved_message};
+use super::documents::{Documents, Location, Locations, unresolved_reference_message};
 use crate::InvalidSchema;
 
 /// The way in which a keyword's value contains subschemas.
 #[derive(Clone, Copy)]
-enum Container {
+enum SubschemaContainer {
     /// The value is one subschema, or an array of subschemas.
     Listed,
     /// The value is an object whose members are subschemas.
@@ -21,35 +21,35 @@ enum Container {
 }
 
 /// Keywords whose subschemas apply to the same value as the schema that has them.
-const IN_PLACE_KEYWORDS: [(&str, Container); 9] = [
-    ("allOf", Container::Listed),
-    ("anyOf", Container::Listed),
-    ("oneOf", Container::Listed),
-    ("not", Container::Listed),
-    ("if", Container::Listed),
-    ("then", Container::Listed),
-    ("else", Container::Listed),
-    ("dependencies", Container::Named),
-    ("dependentSchemas", Container::Named),
+const IN_PLACE_KEYWORDS: [(&str, SubschemaContainer); 9] = [
+    ("allOf", SubschemaContainer::Listed),
+    ("anyOf", SubschemaContainer::Listed),
+    ("oneOf", SubschemaContainer::Listed),
+    ("not", SubschemaContainer::Listed),
+    ("if", SubschemaContainer::Listed),
+    ("then", SubschemaContainer::Listed),
+    ("else", SubschemaContainer::Listed),
+    ("dependencies", SubschemaContainer::Named),
+    ("dependentSchemas", SubschemaContainer::Named),
 ];
 
 /// Keywords whose subschemas apply to the properties, property names or items of the value.
-const NESTED_KEYWORDS: [(&str, Container); 10] = [
-    ("properties", Container::Named),
-    ("patternProperties", Container::Named),
-    ("additionalProperties", Container::Listed),
-    ("unevaluatedProperties", Container::Listed),
-    ("propertyNames", Container::Listed),
-    ("items", Container::Listed),
-    ("prefixItems", Container::Listed),
-    ("additionalItems", Container::Listed),
-    ("unevaluatedItems", Container::Listed),
-    ("contains", Container::Listed),
+const NESTED_KEYWORDS: [(&str, SubschemaContainer); 10] = [
+    ("properties", SubschemaContainer::Named),
+    ("patternProperties", SubschemaContainer::Named),
+    ("additionalProperties", SubschemaContainer::Listed),
+    ("unevaluatedProperties", SubschemaContainer::Listed),
+    ("propertyNames", SubschemaContainer::Listed),
+    ("items", SubschemaContainer::Listed),
+    ("prefixItems", SubschemaContainer::Listed),
+    ("additionalItems", SubschemaContainer::Listed),
+    ("unevaluatedItems", SubschemaContainer::Listed),
+    ("contains", SubschemaContainer::Listed),
 ];
 
 /// Keywords whose subschemas apply only when a reference points to them.
-const DEFINITION_KEYWORDS: [(&str, Container); 2] =
-    [("definitions", Container::Named), ("$defs", Container::Named)];
+const DEFINITION_KEYWORDS: [(&str, SubschemaContainer); 2] =
+    [("definitions", SubschemaContainer::Named), ("$defs", SubschemaContainer::Named)];
 
 pub(super) struct Subschema<'a> {
     pub(super) value: &'a Value,
@@ -74,13 +74,13 @@ impl<'a> Subschema<'a> {
         (has_effect || matches!(keyword, "definitions" | "$defs")).then_some(value)
     }
 
-    fn children(&self, keywords: &[(&str, Container)]) -> Vec<&'a Value> {
+    fn children(&self, keywords: &[(&str, SubschemaContainer)]) -> Vec<&'a Value> {
         let mut children = Vec::new();
         for (keyword, holds) in keywords {
             match (self.get(keyword), holds) {
-                (Some(Value::Array(listed)), Container::Listed) => children.extend(listed),
-                (Some(one), Container::Listed) => children.push(one),
-                (Some(Value::Object(named)), Container::Named) => children.extend(named.values()),
+                (Some(Value::Array(listed)), SubschemaContainer::Listed) => children.extend(listed),
+                (Some(one), SubschemaContainer::Listed) => children.push(one),
+                (Some(Value::Object(named)), SubschemaContainer::Named) => children.extend(named.values()),
                 _ => {}
             }
         }
@@ -90,7 +90,7 @@ impl<'a> Subschema<'a> {
 
     /// Returns whether this subschema has an `unevaluated*` keyword, which runs the other keywords a second time to find what they
     /// evaluate.
-    pub(super) fn has_unevaluated(&self) -> bool {
+    pub(super) fn has_unevaluated_keyword(&self) -> bool {
         self.get("unevaluatedProperties").or(self.get("unevaluatedItems")).is_some()
     }
 
@@ -153,11 +153,11 @@ impl<'a> Subschemas<'a> {
     fn visit(&mut self, index: usize, registry: &'a Registry<'a>) -> Result<(), InvalidSchema> {
         let schema = &self.all[index];
         let (draft, resolver) = (schema.draft, registry.resolver(Uri::clone(&schema.base)));
-        let mut add_children = |keywords: &[(&str, Container)]| {
+        let mut add_children = |keywords: &[(&str, SubschemaContainer)]| {
             let mut indexes = Vec::new();
             for child in self.all[index].children(keywords) {
                 let inner = resolver.in_subresource(draft.create_resource_ref(child));
-                let inner = inner.map_err(|error| self.all[index].invalid(unresolved_message(&error)))?;
+                let inner = inner.map_err(|error| self.all[index].invalid(unresolved_reference_message(&error)))?;
                 indexes.push(self.add(child, draft, inner.base_uri()));
             }
             Ok(indexes)
@@ -172,7 +172,7 @@ impl<'a> Subschemas<'a> {
                 |reason: &str| schema.invalid(format_args!("the {keyword} '{reference:.200}' {reason}"));
             let resolved = resolver.lookup(reference);
             let resolved = resolved.map_err(|error| {
-                invalid_reference(&format!("does not resolve: {}", unresolved_message(&error)))
+                invalid_reference(&format!("does not resolve: {}", unresolved_reference_message(&error)))
             })?;
             let (value, resolver, draft) = resolved.into_inner();
             if !is_schema(value) {

@@ -110,15 +110,15 @@ pub(super) fn compact(text: &str) -> String {
 }
 
 /// A JSON value that preserves the order of keys and the spelling of numbers. `Display` prints it as compact JSON.
-pub(super) enum Tree {
+pub(super) enum VerbatimJson {
     /// A number, a boolean or null.
     Literal(String),
     String(String),
-    Array(Vec<Tree>),
-    Object(Vec<(String, Tree)>),
+    Array(Vec<VerbatimJson>),
+    Object(Vec<(String, VerbatimJson)>),
 }
 
-impl Tree {
+impl VerbatimJson {
     /// Builds the tree of a text that [`parse`] accepted.
     pub(super) fn from_checked_text(text: &str) -> Self {
         Self::read(&mut tokens(text).filter(|token| !matches!(*token, "," | ":")).peekable())
@@ -159,7 +159,7 @@ impl Tree {
     }
 }
 
-impl fmt::Display for Tree {
+impl fmt::Display for VerbatimJson {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let comma = |index| if index == 0 { "" } else { "," };
         match self {

@@ -4,32 +4,32 @@ use jsonschema::{Registry, ValidationError, error::ValidationErrorKind as Kind};
 use serde_json::Value;
 
 use super::{
-    documents::{Document, unresolved_message},
-    meter::{ExceededLimit, Meter, Metered},
+    documents::{Document, unresolved_reference_message},
+    meter::{ExceededLimit, StepMeter, MeteredJson},
     patterns,
 };
 use crate::{
     InvalidSchema, Mismatch,
-    limits::{JSON_BACKTRACKS_MAX, JSON_STEPS_BASE, JSON_STEPS_PER_BYTE},
+    limits::{JSON_BACKTRACKS_MAX, JSON_VALIDATION_STEPS_BASE, JSON_VALIDATION_STEPS_PER_BYTE},
 };
 
-pub(super) struct Validator(jsonschema::Validator<Metered>);
+pub(super) struct Validator(jsonschema::Validator<MeteredJson>);
 
 impl Validator {
     /// Compiles the validator. This also checks the schema against its draft's metaschema.
     pub(super) fn compile(
         root: &Document,
         registry: &Registry,
-        patterns: patterns::Budget,
+        patterns: patterns::MemoryBudget,
     ) -> Result<Self, InvalidSchema> {
-        let options = jsonschema::options_for::<Metered>()
+        let options = jsonschema::options_for::<MeteredJson>()
             .offline()
             .with_registry(registry)
             .with_base_uri(root.uri.as_str())
             .with_pattern_options(patterns.options());
         options.build(&root.value).map(Self).map_err(|error| {
             let reason = match error.kind() {
-                Kind::Referencing(error) => unresolved_message(error),
+                Kind::Referencing(error) => unresolved_reference_message(error),
                 Kind::Format { format } if format == "regex" => {
                     format!(
                         "the pattern {:.200} is malformed, or needs too much memory",
@@ -46,24 +46,24 @@ impl Validator {
     }
 
     pub(super) fn check(&self, record: &Value, record_bytes: usize) -> Result<(), Mismatch> {
-        let meter = Meter::new(record_bytes);
+        let meter = StepMeter::new(record_bytes);
         let is_valid = self.0.is_valid(meter.view(record));
         match meter.exceeded() {
             Some(ExceededLimit::Steps) => Err(Mismatch::new(format!(
-                "checking it against the schema takes more than {JSON_STEPS_BASE} steps and {JSON_STEPS_PER_BYTE} for each byte"
+                "checking it against the schema takes more than {JSON_VALIDATION_STEPS_BASE} steps and {JSON_VALIDATION_STEPS_PER_BYTE} for each byte"
             ))),
             Some(ExceededLimit::Stack) => {
                 Err(Mismatch::new("it nests too deep for the chains of $ref in its schema"))
             }
             None if is_valid => Ok(()),
-            None => Err(self.explain(record, record_bytes)),
+            None => Err(self.find_mismatch(record, record_bytes)),
         }
     }
 
     /// Validates an invalid record again to find the cause. This is a separate pass because it visits all alternatives, and so costs more
     /// than the plain check.
-    fn explain(&self, record: &Value, record_bytes: usize) -> Mismatch {
-        let meter = Meter::new(record_bytes);
+    fn find_mismatch(&self, record: &Value, record_bytes: usize) -> Mismatch {
+        let meter = StepMeter::new(record_bytes);
         match self.0.validate(meter.view(record)) {
             Err(error) if meter.exceeded().is_none() => to_mismatch(&error, record),
             _ => {

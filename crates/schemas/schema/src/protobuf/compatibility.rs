@@ -9,7 +9,7 @@ use super::{
     model::{Field, Label, Message, Model, Type},
     scalar::Scalar,
 };
-use crate::limits::REASONS_MAX;
+use crate::limits::INCOMPATIBILITIES_MAX;
 
 pub(super) fn reasons(reader: &Model, writer: &Model) -> Vec<String> {
     let mut check = CompatibilityCheck {
@@ -26,7 +26,7 @@ pub(super) fn reasons(reader: &Model, writer: &Model) -> Vec<String> {
         ));
     }
     check.compare_declarations(&reader.roots, &writer.roots);
-    while let Some((read, written)) = check.pending.pop_front().filter(|_| check.reasons.len() < REASONS_MAX)
+    while let Some((read, written)) = check.pending.pop_front().filter(|_| check.reasons.len() < INCOMPATIBILITIES_MAX)
     {
         check.compare_fields(read, written);
         check.check_removed_oneof_fields(read, written);
@@ -126,7 +126,7 @@ impl CompatibilityCheck<'_> {
                 }
                 (read, written) => read
                     .scalar()
-                    .is_some_and(|read| written.scalar().map(wire_family) == Some(wire_family(read))),
+                    .is_some_and(|read| written.scalar().map(wire_compatible_representative) == Some(wire_compatible_representative(read))),
             },
         }
     }
@@ -169,7 +169,7 @@ impl CompatibilityCheck<'_> {
 }
 
 /// Maps scalar types that share a wire encoding to one representative type.
-fn wire_family(scalar: Scalar) -> Scalar {
+fn wire_compatible_representative(scalar: Scalar) -> Scalar {
     match scalar {
         Scalar::Int32 | Scalar::Uint32 | Scalar::Uint64 | Scalar::Bool => Scalar::Int64,
         Scalar::Sint32 => Scalar::Sint64,

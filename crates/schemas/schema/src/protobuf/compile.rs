@@ -23,13 +23,13 @@ use crate::{InvalidSchema, Mismatch, limits::IMPORT_DEPTH_MAX};
 /// The name of the schema's own file in the descriptor pool. No import can have this name.
 const ROOT_FILE_NAME: &str = "";
 /// The length of the longest chain of imports among the built-in files.
-const BUILTIN_DEPTH: usize = 3;
+const BUILTIN_IMPORT_DEPTH: usize = 3;
 /// The maximum number of extensions in a file and all of its imports.
 const EXTENSIONS_MAX: usize = 1000;
 /// The number of characters to which an error message is truncated.
-const MESSAGE_CHARS_MAX: usize = 1000;
+const ERROR_MESSAGE_CHARS_MAX: usize = 1000;
 /// The file that declares Confluent's options. Kafka Connect's schemas use them without importing it.
-const META_FILE: &str = "confluent/meta.proto";
+const CONFLUENT_META_FILE: &str = "confluent/meta.proto";
 
 /// An error in compiling a .proto file or a descriptor.
 #[derive(Debug, thiserror::Error)]
@@ -77,7 +77,7 @@ impl CompiledFile {
     /// Returns the file's encoded descriptor, with the file name `default` that Confluent's clients use.
     pub(super) fn descriptor(&self) -> Result<Vec<u8>, InvalidSchema> {
         let header = FileDescriptorProto { name: Some("default".to_owned()), ..self.header.clone() };
-        with_header(&self.file.encode_to_vec(), &header).map_err(|error| InvalidSchema(error.to_string()))
+        reencode_with_header(&self.file.encode_to_vec(), &header).map_err(|error| InvalidSchema(error.to_string()))
     }
 }
 
@@ -95,7 +95,7 @@ pub(super) fn from_descriptor(
     compile(imports, |loader| {
         let file = FileDescriptorProto::decode(encoded).map_err(CompileError::NotDescriptor)?;
         if preload_meta {
-            loader.import(META_FILE, 1)?;
+            loader.import(CONFLUENT_META_FILE, 1)?;
         }
         loader.add(ROOT_FILE_NAME, file, Some(encoded), 0)
     })
@@ -103,15 +103,15 @@ pub(super) fn from_descriptor(
 
 fn compile(
     imports: &[(&str, &str)],
-    add: impl FnOnce(&mut Loader) -> Result<FileDescriptorProto, CompileError>,
+    add: impl FnOnce(&mut ImportLoader) -> Result<FileDescriptorProto, CompileError>,
 ) -> Result<CompiledFile, InvalidSchema> {
-    let mut loader = Loader {
+    let mut loader = ImportLoader {
         pool: DescriptorPool::new(),
         texts: imports.iter().copied().collect(),
         exports: HashMap::new(),
     };
     let header = add(&mut loader)
-        .map_err(|error| InvalidSchema(error.to_string().chars().take(MESSAGE_CHARS_MAX).collect()))?;
+        .map_err(|error| InvalidSchema(error.to_string().chars().take(ERROR_MESSAGE_CHARS_MAX).collect()))?;
     let file = loader.pool.get_file_by_name(ROOT_FILE_NAME).expect("the file was added");
     Ok(CompiledFile { file, header })
 }
@@ -132,7 +132,7 @@ fn parser_error(error: &protox::Error) -> CompileError {
     })
 }
 
-struct Loader<'a> {
+struct ImportLoader<'a> {
     pool: DescriptorPool,
     texts: HashMap<&'a str, &'a str>,
     /// For each file in the pool, the files that importing it makes visible: itself and its transitive public imports. The value is `None`
@@ -140,11 +140,11 @@ struct Loader<'a> {
     exports: HashMap<String, Option<BTreeSet<String>>>,
 }
 
-impl Loader<'_> {
+impl ImportLoader<'_> {
     /// Adds a file to the pool unless it is already there, and returns the files that importing it makes visible.
     fn import(&mut self, name: &str, depth: usize) -> Result<BTreeSet<String>, CompileError> {
         if !self.exports.contains_key(name) {
-            if depth > IMPORT_DEPTH_MAX + BUILTIN_DEPTH {
+            if depth > IMPORT_DEPTH_MAX + BUILTIN_IMPORT_DEPTH {
                 return Err(CompileError::ImportsTooDeep);
             }
             let file = match self.texts.get(name) {
@@ -176,8 +176,8 @@ impl Loader<'_> {
         let mut has_meta = false;
         guard::check_file(&mut file, &mut |option| {
             for part in &mut option.name {
-                has_meta |= is_meta_option(part.name_part.trim_start_matches('.'));
-                qualify(&mut part.name_part);
+                has_meta |= is_confluent_meta_option(part.name_part.trim_start_matches('.'));
+                qualify_builtin_name(&mut part.name_part);
             }
         })?;
         file.message_type.iter_mut().for_each(qualify_types);
@@ -202,9 +202,9 @@ impl Loader<'_> {
             visible.extend(imported);
         }
         let is_declared = self.pool.get_extension_by_name("confluent.field_meta").is_some();
-        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(META_FILE))
+        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(CONFLUENT_META_FILE))
         {
-            visible.extend(self.import(META_FILE, depth + 1)?);
+            visible.extend(self.import(CONFLUENT_META_FILE, depth + 1)?);
         }
         let extensions = file.extension.len() + file.message_type.iter().map(count_extensions).sum::<usize>();
         if self.pool.all_extensions().len() + extensions > EXTENSIONS_MAX {
@@ -219,13 +219,13 @@ impl Loader<'_> {
             Some(encoded) => {
                 let header =
                     FileDescriptorProto { name, syntax, dependency, ..FileDescriptorProto::default() };
-                self.pool.decode_file_descriptor_proto(&with_header(encoded, &header)?[..])
+                self.pool.decode_file_descriptor_proto(&reencode_with_header(encoded, &header)?[..])
             }
             None => {
                 self.pool.add_file_descriptor_proto(FileDescriptorProto { name, syntax, dependency, ..file })
             }
         };
-        added.map_err(|error| CompileError::PoolMessage(located_message(&error, source_info)))?;
+        added.map_err(|error| CompileError::PoolMessage(error_with_position(&error, source_info)))?;
         Ok(header)
     }
 }
@@ -234,26 +234,26 @@ fn count_extensions(message: &DescriptorProto) -> usize {
     message.extension.len() + message.nested_type.iter().map(count_extensions).sum::<usize>()
 }
 
-fn is_meta_option(option: &str) -> bool {
+fn is_confluent_meta_option(option: &str) -> bool {
     let owner = option.strip_prefix("confluent.").and_then(|name| name.strip_suffix("_meta"));
     matches!(owner, Some("file" | "message" | "field" | "enum" | "enum_value"))
 }
 
 /// Adds a leading dot to Confluent's built-in names. Confluent's tools omit it even in a package such as `io.confluent.orders`, which
 /// shadows those names.
-fn qualify(name: &mut String) {
-    if is_meta_option(name) || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant") {
+fn qualify_builtin_name(name: &mut String) {
+    if is_confluent_meta_option(name) || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant") {
         name.insert(0, '.');
     }
 }
 
 fn qualify_types(message: &mut DescriptorProto) {
-    message.field.iter_mut().filter_map(|field| field.type_name.as_mut()).for_each(qualify);
+    message.field.iter_mut().filter_map(|field| field.type_name.as_mut()).for_each(qualify_builtin_name);
     message.nested_type.iter_mut().for_each(qualify_types);
 }
 
 /// Formats a pool error with the line and column of the innermost enclosing declaration.
-fn located_message(error: &DescriptorError, source_info: Option<SourceCodeInfo>) -> String {
+fn error_with_position(error: &DescriptorError, source_info: Option<SourceCodeInfo>) -> String {
     let (path, source_info) = (error.path().unwrap_or_default(), source_info.unwrap_or_default().location);
     let enclosing =
         source_info.iter().filter(|location| !location.path.is_empty() && path.starts_with(&location.path));
@@ -265,15 +265,15 @@ fn located_message(error: &DescriptorError, source_info: Option<SourceCodeInfo>)
 }
 
 /// Re-encodes a file descriptor with the name, imports and syntax of `header`, and without source locations.
-fn with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, CompileError> {
+fn reencode_with_header(encoded: &[u8], header: &FileDescriptorProto) -> Result<Vec<u8>, CompileError> {
     /// The number of `syntax`, the highest field of a proto2 or proto3 file descriptor.
-    const SYNTAX: u32 = 12;
-    const REPLACED_FIELDS: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX];
+    const SYNTAX_FIELD_NUMBER: u32 = 12;
+    const REPLACED_FIELDS: [u32; 6] = [1, 3, 10, 11, 9, SYNTAX_FIELD_NUMBER];
     let (mut out, mut fields) = (header.encode_to_vec(), FieldReader(encoded));
     while !fields.0.is_empty() {
         let before = fields.0;
         let (number, _) = fields.field().map_err(CompileError::MalformedDescriptor)?;
-        if number > SYNTAX {
+        if number > SYNTAX_FIELD_NUMBER {
             return Err(CompileError::UnknownDescriptorField { number });
         }
         if !REPLACED_FIELDS.contains(&number) {

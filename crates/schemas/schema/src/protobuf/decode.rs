@@ -12,7 +12,7 @@ use super::{
     validate,
     wire::{FieldReader, WireValue},
 };
-use crate::{Mismatch, limits::JSON_BYTES_MAX};
+use crate::{Mismatch, limits::RECORD_JSON_BYTES_MAX};
 
 /// Decodes `bytes` to JSON. They must already have been validated against the writer's message.
 pub(super) fn to_json(
@@ -20,10 +20,10 @@ pub(super) fn to_json(
     (reader, read): (&Model, &Message),
     bytes: &[u8],
 ) -> Result<String, Mismatch> {
-    let mut out = String::with_capacity(2 * bytes.len().min(JSON_BYTES_MAX) + 2);
+    let mut out = String::with_capacity(2 * bytes.len().min(RECORD_JSON_BYTES_MAX) + 2);
     let mut decoder = Decoder { writer, reader, out: &mut out, depth: 0 };
     decoder.decode_message(written, read, &[bytes])?;
-    decoder.check_size()?;
+    decoder.check_output_size()?;
     Ok(out)
 }
 
@@ -71,19 +71,19 @@ fn collect_values<'a>(
 }
 
 /// Returns the items that belong to the reader's field at `position`.
-fn values_at<'i, 'a>(items: &'i [FieldValue<'a>], position: usize) -> &'i [FieldValue<'a>] {
+fn values_of_field<'i, 'a>(items: &'i [FieldValue<'a>], position: usize) -> &'i [FieldValue<'a>] {
     let rest = &items[items.partition_point(|item| item.position < position)..];
     &rest[..rest.partition_point(|item| item.position == position)]
 }
 
-fn datum<'a>(item: &FieldValue<'a>) -> Option<ScalarValue<'a>> {
+fn scalar_value<'a>(item: &FieldValue<'a>) -> Option<ScalarValue<'a>> {
     item.written.kind.scalar()?.read(item.raw).ok()
 }
 
 /// Returns the value of a singular integer field, or 0 if it is unset. Returns `None` if the written value is not an integer in the range
 /// of `i64`.
 fn integer_field(items: &[FieldValue], position: usize) -> Option<i64> {
-    match values_at(items, position).last().map_or(Some(ScalarValue::Integer(0)), datum)? {
+    match values_of_field(items, position).last().map_or(Some(ScalarValue::Integer(0)), scalar_value)? {
         ScalarValue::Integer(integer) => integer.try_into().ok(),
         _ => None,
     }
@@ -91,7 +91,7 @@ fn integer_field(items: &[FieldValue], position: usize) -> Option<i64> {
 
 /// Returns the value of a singular string or bytes field, which is empty if unset. Returns `None` if the writer's field has another type.
 fn bytes_field<'a>(items: &[FieldValue<'a>], position: usize) -> Option<&'a [u8]> {
-    match values_at(items, position).last().map_or(Some(ScalarValue::Bytes(&[])), datum)? {
+    match values_of_field(items, position).last().map_or(Some(ScalarValue::Bytes(&[])), scalar_value)? {
         ScalarValue::Bytes(bytes) => Some(bytes),
         _ => None,
     }
@@ -105,9 +105,9 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn check_size(&self) -> Result<(), Mismatch> {
-        if self.out.len() > JSON_BYTES_MAX {
-            return Err(Mismatch::new(format!("as JSON, the record has more than {JSON_BYTES_MAX} bytes")));
+    fn check_output_size(&self) -> Result<(), Mismatch> {
+        if self.out.len() > RECORD_JSON_BYTES_MAX {
+            return Err(Mismatch::new(format!("as JSON, the record has more than {RECORD_JSON_BYTES_MAX} bytes")));
         }
         Ok(())
     }
@@ -117,14 +117,14 @@ impl Decoder<'_> {
         if !self.out.ends_with(['{', '[']) {
             self.out.push(',');
         }
-        self.check_size()
+        self.check_output_size()
     }
 
     fn decode_message(&mut self, written: &Message, read: &Message, parts: &[&[u8]]) -> Result<(), Mismatch> {
         validate::check_depth(self.depth)?;
         let items = collect_values(written, read, parts)?;
         self.depth += 1;
-        if !self.decode_logical(read, &items)? {
+        if !self.decode_well_known_type(read, &items)? {
             self.out.push('{');
             self.decode_fields(written, read, &items)?;
             self.out.push('}');
@@ -149,7 +149,7 @@ impl Decoder<'_> {
             let field = &read.fields[position];
             self.write_separator()?;
             self.out.extend(["\"", &field.name, "\":"]);
-            self.decode_field(field, values_at(items, position))
+            self.decode_field(field, values_of_field(items, position))
                 .map_err(|error| error.in_field(&field.name))?;
         }
         Ok(())
@@ -195,7 +195,7 @@ impl Decoder<'_> {
             let items =
                 collect_values(written, entry, &Vec::from_iter(value.iter().map(|item| item.raw.bytes)))?;
             let start = self.out.len();
-            self.decode_field(&entry.fields[0], values_at(&items, 0))?;
+            self.decode_field(&entry.fields[0], values_of_field(&items, 0))?;
             entries.insert(self.out.split_off(start), items);
         }
         self.out.push('{');
@@ -203,7 +203,7 @@ impl Decoder<'_> {
             let quote = if key.starts_with('"') { "" } else { "\"" };
             self.write_separator()?;
             self.out.extend([quote, &key, quote, ":"]);
-            self.decode_field(&entry.fields[1], values_at(&items, 1))
+            self.decode_field(&entry.fields[1], values_of_field(&items, 1))
                 .map_err(|error| error.in_field(key.trim_matches('"')))?;
         }
         self.out.push('}');
@@ -232,16 +232,16 @@ impl Decoder<'_> {
 
     fn decode_scalar(&mut self, field: &Field, item: Option<&FieldValue>) -> Result<(), Mismatch> {
         let scalar = field.kind.scalar().unwrap_or(Scalar::Bytes);
-        let datum = match (
-            item.and_then(datum).or_else(|| field.default.as_ref().and_then(declared_default)),
+        let scalar_value = match (
+            item.and_then(scalar_value).or_else(|| field.default.as_ref().and_then(declared_default)),
             field.kind,
         ) {
-            (Some(datum), _) => datum,
+            (Some(scalar_value), _) => scalar_value,
             (None, Type::Enum(id)) => ScalarValue::Integer(self.reader.enums[id].default.into()),
             (None, _) => scalar.read(scalar.zero())?,
         };
-        let (Type::Enum(id), ScalarValue::Integer(number)) = (field.kind, datum) else {
-            return scalar.print(datum, self.out);
+        let (Type::Enum(id), ScalarValue::Integer(number)) = (field.kind, scalar_value) else {
+            return scalar.print(scalar_value, self.out);
         };
         let name = self.reader.enums[id].name_of(number).or_else(|| match item?.written.kind {
             Type::Enum(id) => self.writer.enums[id].name_of(number),
@@ -255,25 +255,25 @@ impl Decoder<'_> {
     }
 
     /// Prints a well-known message type in its special JSON form. Returns false, and prints nothing, if the type or value has no such form.
-    fn decode_logical(&mut self, read: &Message, items: &[FieldValue]) -> Result<bool, Mismatch> {
+    fn decode_well_known_type(&mut self, read: &Message, items: &[FieldValue]) -> Result<bool, Mismatch> {
         let text = match read.logical {
             None | Some(LogicalType::FieldMask) => None,
             Some(LogicalType::Wrapper | LogicalType::Collection) => {
                 return self.decode_field(&read.fields[0], items).map(|()| true);
             }
             Some(LogicalType::Any) => return self.decode_any(items),
-            Some(LogicalType::Value) => match items.last().map(|last| (last.position, datum(last))) {
+            Some(LogicalType::Value) => match items.last().map(|last| (last.position, scalar_value(last))) {
                 None | Some((0, _)) => Some("null".to_owned()),
                 Some((_, Some(ScalarValue::Double(whole)))) if whole.fract() == 0.0 && whole.abs() < 1e15 => {
                     Some(whole.to_string())
                 }
                 Some((position, _)) => {
                     return self
-                        .decode_field(&read.fields[position], values_at(items, position))
+                        .decode_field(&read.fields[position], values_of_field(items, position))
                         .map(|()| true);
                 }
             },
-            Some(LogicalType::Temporal(temporal)) => {
+            Some(LogicalType::TemporalType(temporal)) => {
                 match [0, 1, 2, 3].map(|position| integer_field(items, position)) {
                     [Some(a), Some(b), Some(c), Some(d)] => {
                         temporal.print([a, b, c, d]).map(|text| format!("\"{text}\""))

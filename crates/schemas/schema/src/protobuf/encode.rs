@@ -17,11 +17,11 @@ use super::{
     validate,
     wire::{self, WireType, WireValue},
 };
-use crate::{Mismatch, limits::JSON_BYTES_MAX};
+use crate::{Mismatch, limits::RECORD_JSON_BYTES_MAX};
 
 pub(super) fn from_json(model: &Model, message: &Message, json: &str) -> Result<Vec<u8>, Mismatch> {
-    if json.len() > JSON_BYTES_MAX {
-        return Err(Mismatch::new(format!("the JSON has more than {JSON_BYTES_MAX} bytes")));
+    if json.len() > RECORD_JSON_BYTES_MAX {
+        return Err(Mismatch::new(format!("the JSON has more than {RECORD_JSON_BYTES_MAX} bytes")));
     }
     let json: &RawValue =
         serde_json::from_str(json).map_err(|error| Mismatch::new(format!("it is not JSON: {error}")))?;
@@ -66,7 +66,7 @@ fn unquoted(json: &str) -> Result<Cow<'_, str>, Mismatch> {
 }
 
 /// Writes `integers` as varint fields with consecutive numbers, starting at `first`. Zeros are omitted.
-fn put_integers(out: &mut Vec<u8>, first: u32, integers: &[i64]) {
+fn put_varint_fields(out: &mut Vec<u8>, first: u32, integers: &[i64]) {
     for (number, integer) in (first..).zip(integers).filter(|(_, integer)| **integer != 0) {
         wire::put_field(
             out,
@@ -108,7 +108,7 @@ impl Encoder<'_> {
             Some(LogicalType::Collection) => self.encode_field(&message.fields[0], json, &mut out)?,
             Some(LogicalType::Any) => return self.encode_any(message, json),
             Some(logical) if !is_object => {
-                self.encode_logical(message, logical, decimal_params, json, &mut out)?
+                self.encode_well_known_type(message, logical, decimal_params, json, &mut out)?
             }
             _ => return self.encode_fields(message, parse(json, "an object")?),
         }
@@ -116,7 +116,7 @@ impl Encoder<'_> {
     }
 
     /// Encodes a well-known message type from its special JSON form: a string, a number or a boolean.
-    fn encode_logical(
+    fn encode_well_known_type(
         self,
         message: &Message,
         logical: LogicalType,
@@ -125,9 +125,9 @@ impl Encoder<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), Mismatch> {
         match logical {
-            LogicalType::Temporal(temporal) => {
+            LogicalType::TemporalType(temporal) => {
                 let fields = temporal.parse(&unquoted(json)?);
-                put_integers(
+                put_varint_fields(
                     out,
                     1,
                     &fields.ok_or_else(|| {
@@ -144,7 +144,7 @@ impl Encoder<'_> {
                     expected(&format!("a decimal number{}", limits.unwrap_or_default()), json)
                 })?;
                 wire::put_bytes(out, 1, &unscaled);
-                put_integers(out, 2, &[precision, scale]);
+                put_varint_fields(out, 2, &[precision, scale]);
             }
             LogicalType::FieldMask => {
                 for path in parse::<String>(json, "an object or a string")?.split_terminator(',') {

@@ -13,11 +13,11 @@ use super::source::{self, NAME_BYTES_MAX, EDITIONS_UNSUPPORTED_MESSAGE, SourceEr
 
 /// The maximum nesting depth of message declarations: `protoc`'s 31 levels, plus one for a map entry. It also limits the parts of a package
 /// name or option name, and the nesting of an option's value.
-const NESTING_MAX: usize = 32;
+const MESSAGE_NESTING_MAX: usize = 32;
 /// The maximum number of values in one enum.
 const ENUM_VALUES_MAX: usize = 10_000;
 /// The maximum number of reserved ranges and extension ranges in one message or enum.
-const RANGES_MAX: usize = 1000;
+const FIELD_NUMBER_RANGES_MAX: usize = 1000;
 
 /// An error in a declaration, found before its names are resolved. `name` and `scope` are full names, except for a reserved name.
 #[derive(Debug, thiserror::Error)]
@@ -26,19 +26,19 @@ pub(super) enum DeclarationError {
     Editions,
     #[error("the syntax '{syntax:.50}' is neither proto2 nor proto3")]
     UnknownSyntax { syntax: String },
-    #[error("the package has more than {NESTING_MAX} parts")]
+    #[error("the package has more than {MESSAGE_NESTING_MAX} parts")]
     PackageTooDeep,
     #[error("the name {name:.100}… has more than {NAME_BYTES_MAX} bytes")]
     NameTooLong { name: String },
-    #[error("{scope} has more than {RANGES_MAX} ranges of numbers")]
+    #[error("{scope} has more than {FIELD_NUMBER_RANGES_MAX} ranges of numbers")]
     TooManyRanges { scope: String },
     #[error("{scope} uses the reserved name {name:.100}")]
     ReservedName { scope: String, name: String },
-    #[error("the name of an option of '{scope}' has more than {NESTING_MAX} parts")]
+    #[error("the name of an option of '{scope}' has more than {MESSAGE_NESTING_MAX} parts")]
     OptionNameTooDeep { scope: String },
     #[error("in the value of an option of '{scope}', {cause}")]
     OptionValue { scope: String, cause: SourceErrorKind },
-    #[error("messages nest deeper than {NESTING_MAX} at {name}")]
+    #[error("messages nest deeper than {MESSAGE_NESTING_MAX} at {name}")]
     MessageTooDeep { name: String },
     #[error("the map entry {name} needs a key 1, which is an integer, a bool or a string, and a value 2")]
     InvalidMapEntry { name: String },
@@ -59,7 +59,7 @@ pub(super) fn check_file(
         syntax => return Err(DeclarationError::UnknownSyntax { syntax: syntax.to_owned() }),
     }
     let package = full_name("", file.package())?;
-    if package.split('.').count() > NESTING_MAX {
+    if package.split('.').count() > MESSAGE_NESTING_MAX {
         return Err(DeclarationError::PackageTooDeep);
     }
     let mut guard = DeclarationChecker { visit };
@@ -97,7 +97,7 @@ fn check_reserved<'a>(
     reserved: &[String],
     mut names: impl Iterator<Item = &'a str>,
 ) -> Result<(), DeclarationError> {
-    if ranges > RANGES_MAX {
+    if ranges > FIELD_NUMBER_RANGES_MAX {
         return Err(DeclarationError::TooManyRanges { scope: scope.to_owned() });
     }
     let reserved: HashSet<_> = reserved.iter().map(String::as_str).collect();
@@ -137,10 +137,10 @@ impl DeclarationChecker<'_> {
         options: Option<&mut Vec<UninterpretedOption>>,
     ) -> Result<(), DeclarationError> {
         for option in options.into_iter().flatten() {
-            if option.name.len() > NESTING_MAX {
+            if option.name.len() > MESSAGE_NESTING_MAX {
                 return Err(DeclarationError::OptionNameTooDeep { scope: scope.to_owned() });
             }
-            source::check_aggregate_nesting(option.aggregate_value(), NESTING_MAX)
+            source::check_aggregate_nesting(option.aggregate_value(), MESSAGE_NESTING_MAX)
                 .map_err(|cause| DeclarationError::OptionValue { scope: scope.to_owned(), cause })?;
             (self.visit)(option);
         }
@@ -154,7 +154,7 @@ impl DeclarationChecker<'_> {
         depth: usize,
     ) -> Result<(), DeclarationError> {
         let name = full_name(scope, message.name())?;
-        if depth > NESTING_MAX {
+        if depth > MESSAGE_NESTING_MAX {
             return Err(DeclarationError::MessageTooDeep { name });
         }
         if is_map_entry(message) && !has_key_and_value(message) {
@@ -191,7 +191,7 @@ impl DeclarationChecker<'_> {
 
     fn check_field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), DeclarationError> {
         let name = full_name(scope, field.name())?;
-        if field.r#type() == Type::Bytes && !is_escaped(field.default_value()) {
+        if field.r#type() == Type::Bytes && !is_valid_escaped_ascii(field.default_value()) {
             return Err(DeclarationError::UnescapedDefault { name });
         }
         self.check_options(&name, field.options.as_mut().map(|options| &mut options.uninterpreted_option))
@@ -224,7 +224,7 @@ impl DeclarationChecker<'_> {
 }
 
 /// Returns whether `text` is ASCII, and each of its octal escapes fits in a byte.
-fn is_escaped(text: &str) -> bool {
+fn is_valid_escaped_ascii(text: &str) -> bool {
     let overflows = |escape: &[u8]| matches!(escape, [b'\\', b'4'..=b'7', b'0'..=b'7', b'0'..=b'7']);
     text.is_ascii() && !text.replace(r"\\", "_").as_bytes().windows(4).any(overflows)
 }

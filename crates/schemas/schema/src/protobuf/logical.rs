@@ -13,7 +13,7 @@ const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogicalType {
-    Temporal(Temporal),
+    TemporalType(TemporalType),
     Decimal,
     Wrapper,
     /// `Struct` and `ListValue`, whose JSON form is that of their only field.
@@ -26,7 +26,7 @@ pub(super) enum LogicalType {
 
 /// A date or time message. It has up to four integer fields, and is a string in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Temporal {
+pub(super) enum TemporalType {
     Timestamp,
     Duration,
     Date,
@@ -37,10 +37,10 @@ impl LogicalType {
     /// Recognizes a well-known message type. The fields must match as well as the name, because a reference may redefine a well-known name.
     pub(super) fn of(message: &MessageDescriptor) -> Option<Self> {
         let (logical, types) = match message.full_name() {
-            "google.protobuf.Timestamp" => (Self::Temporal(Temporal::Timestamp), "int64 int32"),
-            "google.protobuf.Duration" => (Self::Temporal(Temporal::Duration), "int64 int32"),
-            "google.type.Date" => (Self::Temporal(Temporal::Date), "int32 int32 int32"),
-            "google.type.TimeOfDay" => (Self::Temporal(Temporal::TimeOfDay), "int32 int32 int32 int32"),
+            "google.protobuf.Timestamp" => (Self::TemporalType(TemporalType::Timestamp), "int64 int32"),
+            "google.protobuf.Duration" => (Self::TemporalType(TemporalType::Duration), "int64 int32"),
+            "google.type.Date" => (Self::TemporalType(TemporalType::Date), "int32 int32 int32"),
+            "google.type.TimeOfDay" => (Self::TemporalType(TemporalType::TimeOfDay), "int32 int32 int32 int32"),
             "confluent.type.Decimal" => (Self::Decimal, "bytes uint32 int32"),
             "google.protobuf.DoubleValue" => (Self::Wrapper, "double"),
             "google.protobuf.FloatValue" => (Self::Wrapper, "float"),
@@ -68,7 +68,7 @@ impl LogicalType {
     }
 }
 
-impl Temporal {
+impl TemporalType {
     pub(super) fn example(self) -> &'static str {
         match self {
             Self::Timestamp => "2026-01-31T23:59:59.5Z",

@@ -162,14 +162,14 @@ impl Model {
             }
             builder.model.messages.push(message);
         }
-        builder.model.assign_indexes(&roots, &[]);
+        builder.model.assign_message_indexes(&roots, &[]);
         Self { roots, ..builder.model }
     }
 
-    fn assign_indexes(&mut self, siblings: &[usize], parent: &[usize]) {
+    fn assign_message_indexes(&mut self, siblings: &[usize], parent: &[usize]) {
         for (index, id) in siblings.iter().enumerate() {
             let indexes = [parent, &[index]].concat();
-            self.assign_indexes(&self.messages[*id].nested.clone(), &indexes);
+            self.assign_message_indexes(&self.messages[*id].nested.clone(), &indexes);
             self.messages[*id].indexes = indexes;
         }
     }
@@ -224,23 +224,23 @@ impl Model {
     }
 
     /// Reads the message indexes at the start of `body`. Returns the message that they identify, and the remaining bytes.
-    pub(super) fn read_indexes<'a>(&self, body: &'a [u8]) -> Result<(&Message, &'a [u8]), Mismatch> {
+    pub(super) fn read_message_indexes<'a>(&self, body: &'a [u8]) -> Result<(&Message, &'a [u8]), Mismatch> {
         let mut rest = FieldReader(body);
         let mut next = || {
             let number = rest.varint().ok().and_then(|bits| usize::try_from(unzigzag(bits)).ok());
             number.ok_or_else(|| Mismatch::new("it does not begin with the indexes of a message"))
         };
         let count = next()?;
-        let mut message = self.resolve_index(&self.roots, if count == 0 { 0 } else { next()? })?;
+        let mut message = self.resolve_message_index(&self.roots, if count == 0 { 0 } else { next()? })?;
         for _ in 1..count {
-            message = self.resolve_index(&message.nested, next()?)?;
+            message = self.resolve_message_index(&message.nested, next()?)?;
         }
         Ok((message, rest.0))
     }
 
     /// Resolves one message index among `siblings`. Most clients count map entries, but Java's may not. If the index points at a map entry,
     /// it is resolved again without counting entries.
-    fn resolve_index(&self, siblings: &[usize], index: usize) -> Result<&Message, Mismatch> {
+    fn resolve_message_index(&self, siblings: &[usize], index: usize) -> Result<&Message, Mismatch> {
         let all = || siblings.iter().map(|id| &self.messages[*id]);
         let is_named = |message: &&Message| !message.is_map_entry;
         let counted = siblings.get(index).map(|id| &self.messages[*id]).filter(is_named);

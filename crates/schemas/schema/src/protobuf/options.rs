@@ -6,40 +6,40 @@ use prost_reflect::{DynamicMessage, Kind, Value};
 ///
 /// # Errors
 /// The field number of an option that no imported file declares.
-pub(super) fn assignments(options: &DynamicMessage, package: &str) -> Result<Vec<String>, u32> {
-    let mut assignments = Vec::new();
-    for SetField { name, is_extension, kind, value } in set_fields(options)? {
+pub(super) fn format_assignments(options: &DynamicMessage, package: &str) -> Result<Vec<String>, u32> {
+    let mut format_assignments = Vec::new();
+    for PresentField { name, is_extension, kind, value } in present_fields(options)? {
         let is_shadowed = package.split('.').skip(1).any(|part| name.split('.').next() == Some(part));
         let name =
             if is_extension { format!("({}{name})", if is_shadowed { "." } else { "" }) } else { name };
         for item in literals(value, &kind)? {
             // Outside braces the parser does not accept `inf`, so write infinity as a number that overflows.
             let is_float = matches!(kind, Kind::Float | Kind::Double);
-            assignments
+            format_assignments
                 .push(format!("{name} = {}", if is_float { item.replace("inf", "1e999") } else { item }));
         }
     }
-    Ok(assignments)
+    Ok(format_assignments)
 }
 
 /// A field or extension that is set in an options message.
-struct SetField<'a> {
+struct PresentField<'a> {
     name: String,
     is_extension: bool,
     kind: Kind,
     value: &'a Value,
 }
 
-fn set_fields(message: &DynamicMessage) -> Result<Vec<SetField<'_>>, u32> {
+fn present_fields(message: &DynamicMessage) -> Result<Vec<PresentField<'_>>, u32> {
     if let Some(unknown) = message.unknown_fields().next() {
         return Err(unknown.number());
     }
     let fields = message.fields().map(|(field, value)| {
         let kind = field.kind();
         let name = kind.as_message().filter(|_| field.is_group()).map_or(field.name(), |group| group.name());
-        SetField { name: name.to_owned(), is_extension: false, kind, value }
+        PresentField { name: name.to_owned(), is_extension: false, kind, value }
     });
-    let extensions = message.extensions().map(|(field, value)| SetField {
+    let extensions = message.extensions().map(|(field, value)| PresentField {
         name: field.full_name().to_owned(),
         is_extension: true,
         kind: field.kind(),
@@ -87,7 +87,7 @@ pub(super) fn literals(value: &Value, kind: &Kind) -> Result<Vec<String>, u32> {
 
 fn message_literal(message: &DynamicMessage) -> Result<String, u32> {
     let mut fields = Vec::new();
-    for SetField { name, is_extension, kind, value } in set_fields(message)? {
+    for PresentField { name, is_extension, kind, value } in present_fields(message)? {
         let name = if is_extension { format!("[{name}]") } else { name };
         let literals = literals(value, &kind)?.join(", ");
         let is_list = matches!(value, Value::List(_) | Value::Map(_));

@@ -140,7 +140,7 @@ impl Printer<'_> {
                 "with full names, the schema has more than {CLOSURE_BYTES_MAX} bytes"
             )));
         }
-        options::assignments(options, self.compiled.file.package_name()).map_err(|number| {
+        options::format_assignments(options, self.compiled.file.package_name()).map_err(|number| {
             InvalidSchema(format!(
                 "an option of {owner} has the field {number}, which no imported file declares"
             ))

@@ -2,7 +2,7 @@
 //! too large.
 
 use super::{
-    logical::{LogicalType, Temporal},
+    logical::{LogicalType, TemporalType},
     model::{Field, Label, Message, Model, Type},
     scalar::Scalar,
 };
@@ -26,10 +26,10 @@ struct ShapeBuilder<'a> {
 impl<'a> ShapeBuilder<'a> {
     fn message_shape(&mut self, message: &'a Message, digits: Option<(u32, u32)>) -> Shape {
         match message.logical {
-            Some(LogicalType::Temporal(Temporal::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
-            Some(LogicalType::Temporal(Temporal::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
-            Some(LogicalType::Temporal(Temporal::Date)) => Shape::Date,
-            Some(LogicalType::Temporal(Temporal::Duration)) => Shape::Text,
+            Some(LogicalType::TemporalType(TemporalType::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
+            Some(LogicalType::TemporalType(TemporalType::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
+            Some(LogicalType::TemporalType(TemporalType::Date)) => Shape::Date,
+            Some(LogicalType::TemporalType(TemporalType::Duration)) => Shape::Text,
             Some(LogicalType::Decimal) => {
                 digits.map_or(Shape::Json, |(precision, scale)| Shape::Decimal { precision, scale })
             }

@@ -1,15 +1,15 @@
 //! Tests of Confluent's wire format.
 
-use klamm_schema::{Framed, Guid, SchemaId, Side, frame};
+use klamm_schema::{FramedPayload, Guid, SchemaId, Side, frame};
 
 #[test]
 fn reads_schema_id_from_payload_prefix() {
     let payload = frame(0x0102_0304, b"body");
     assert_eq!(payload, b"\0\x01\x02\x03\x04body");
-    let framed = Framed::parse(&payload, None).unwrap();
+    let framed = FramedPayload::parse(&payload, None).unwrap();
     assert_eq!((framed.id, &*framed.body()), (SchemaId::Id(0x0102_0304), &b"body"[..]));
     let payload = [&[1][..], &[7; 16]].concat();
-    let framed = Framed::parse(&payload, None).unwrap();
+    let framed = FramedPayload::parse(&payload, None).unwrap();
     assert_eq!((framed.id, framed.body().len()), (SchemaId::Guid(Guid([7; 16])), 0));
 }
 
@@ -18,31 +18,31 @@ fn header_id_takes_precedence_and_its_indexes_prefix_the_body() {
     let payload = frame(5, b"");
     for indexes in [&[][..], &[2, 4]] {
         let header = [&[1][..], &[7; 16], indexes].concat();
-        let framed = Framed::parse(&payload, Some(&header)).unwrap();
+        let framed = FramedPayload::parse(&payload, Some(&header)).unwrap();
         assert_eq!(framed.id, SchemaId::Guid(Guid([7; 16])));
         assert_eq!(framed.body(), [indexes, &payload].concat());
     }
-    assert_eq!(Framed::parse(b"", Some(&frame(9, b""))).unwrap().id, SchemaId::Id(9));
+    assert_eq!(FramedPayload::parse(b"", Some(&frame(9, b""))).unwrap().id, SchemaId::Id(9));
 }
 
 #[test]
 fn header_must_contain_exactly_the_id_and_indexes() {
     let fits = |rest: &[u8], has_indexes| {
-        Framed::parse(b"\0", Some(&frame(1, rest))).unwrap().check_header(has_indexes).is_ok()
+        FramedPayload::parse(b"\0", Some(&frame(1, rest))).unwrap().check_header(has_indexes).is_ok()
     };
     assert!(fits(b"", false) && !fits(b"\0", false));
     assert!(fits(&[0], true) && fits(&[4, 2, 0x80, 1], true));
     for rest in [&[][..], &[2], &[2, 0x80], &[0, 8], &[2, 2, 8], &[0xff; 11]] {
         assert!(!fits(rest, true), "{rest:?}");
     }
-    assert!(Framed::parse(&frame(1, b"any"), None).unwrap().check_header(true).is_ok());
+    assert!(FramedPayload::parse(&frame(1, b"any"), None).unwrap().check_header(true).is_ok());
 }
 
 #[test]
 fn rejects_truncated_and_unknown_prefixes() {
     for bytes in [&b""[..], &[0; 4], &[1; 16], &[2; 20], b"{\"a\":1}"] {
-        assert!(Framed::parse(bytes, None).unwrap_err().reason.contains("does not begin"));
-        assert!(Framed::parse(&frame(1, b""), Some(bytes)).unwrap_err().reason.contains("header"));
+        assert!(FramedPayload::parse(bytes, None).unwrap_err().reason.contains("does not begin"));
+        assert!(FramedPayload::parse(&frame(1, b""), Some(bytes)).unwrap_err().reason.contains("header"));
     }
 }
 

@@ -72,8 +72,8 @@ fn only_protobuf_has_messages() {
 fn reasons_are_limited() {
     let [reader, writer] = ["null", "string"].map(|kind| {
         let properties: Map<_, _> =
-            (0..2 * REASONS_MAX).map(|index| (index.to_string(), json!({"type": kind}))).collect();
+            (0..2 * INCOMPATIBILITIES_MAX).map(|index| (index.to_string(), json!({"type": kind}))).collect();
         parse(&json!({ "properties": properties }).to_string(), Vec::new()).unwrap()
     });
-    assert_eq!(reader.incompatibilities(&writer).len(), REASONS_MAX);
+    assert_eq!(reader.incompatibilities(&writer).len(), INCOMPATIBILITIES_MAX);
 }

@@ -11,7 +11,7 @@ use klamm_protocol::ErrorCode;
 use klamm_records::Record;
 use klamm_registry::Registry;
 use klamm_registry_api::{LoadError, SchemaCache, subject_has_schema, may_read_references};
-use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
+use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
     LogConfig, SchemaRule, SchemaValidation, SubjectStrategy,
@@ -194,7 +194,7 @@ impl KeyOrValueCheck<'_> {
     }
 
     fn examine(&mut self, header: Option<&[u8]>, payload: &[u8]) -> Result<(), SchemaViolation> {
-        let framed = Framed::parse(payload, header).map_err(SchemaViolation::Unframed)?;
+        let framed = FramedPayload::parse(payload, header).map_err(SchemaViolation::Unframed)?;
         let known = self.registered.iter().position(|known| known.matches_payload(&framed));
         let at = match known {
             Some(at) => at,
@@ -225,7 +225,7 @@ impl KeyOrValueCheck<'_> {
         Ok(())
     }
 
-    fn look_up_schema(&self, framed: &Framed<'_>) -> Result<RegisteredSchema, SchemaViolation> {
+    fn look_up_schema(&self, framed: &FramedPayload<'_>) -> Result<RegisteredSchema, SchemaViolation> {
         let (RegistryView { registry, cache, .. }, id) = (self.view, framed.id);
         let by_topic = self.side.subject(self.topic);
         if self.rule.strategy == SubjectStrategy::Topic {
@@ -285,7 +285,7 @@ impl KeyOrValueCheck<'_> {
 
 impl RegisteredSchema {
     /// Returns true if the payload has this schema id and, for Protobuf, the message type that this subject was derived from.
-    fn matches_payload(&self, framed: &Framed<'_>) -> bool {
+    fn matches_payload(&self, framed: &FramedPayload<'_>) -> bool {
         let name = || self.schema.as_ref().and_then(|schema| schema.record_name(&framed.body()));
         self.id == framed.id && (self.message.is_none() || name() == self.message)
     }

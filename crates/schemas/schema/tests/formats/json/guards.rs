@@ -2,7 +2,7 @@
 
 use klamm_schema::{
     Schema, SchemaType,
-    limits::{DEPTH_MAX, JSON_CHAIN_MAX, JSON_PATTERNS_MAX},
+    limits::{DEPTH_MAX, JSON_KEYWORD_CHAIN_MAX, JSON_PATTERNS_MAX},
 };
 use serde_json::{Value, json};
 
@@ -53,8 +53,8 @@ fn rejects_reference_cycles_on_the_same_value() {
 
 #[test]
 fn chain_limit_applies_only_to_references_on_the_same_value() {
-    assert!(!is_valid(&schema(definition_chain(JSON_CHAIN_MAX - 1, |next| next)), 0.5));
-    assert_refused(definition_chain(JSON_CHAIN_MAX, |next| next), "longer than 64");
+    assert!(!is_valid(&schema(definition_chain(JSON_KEYWORD_CHAIN_MAX - 1, |next| next)), 0.5));
+    assert_refused(definition_chain(JSON_KEYWORD_CHAIN_MAX, |next| next), "longer than 64");
     assert_refused(definition_chain(3000, |next| next), "longer than 64");
     let long = |count| schema(definition_chain(count, |next| json!({"items": next})));
     assert_eq!(long(2000).incompatibilities(&long(1999)).len(), 1);

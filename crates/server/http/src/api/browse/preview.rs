@@ -3,7 +3,7 @@
 
 use klamm_client::{Client, Record};
 use klamm_registry_client::{Error, RegistryClient};
-use klamm_schema::{Framed, SchemaId, Side};
+use klamm_schema::{FramedPayload, SchemaId, Side};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -106,7 +106,7 @@ impl<'a> Previewer<'a> {
         let bytes = payload(record, side)?;
         let header = record.headers.iter().rfind(|(name, _)| name == side.header());
         let header = header.and_then(|(_, id)| id.as_deref());
-        let schema_id = match Framed::parse(bytes, header).map(|framed| framed.id) {
+        let schema_id = match FramedPayload::parse(bytes, header).map(|framed| framed.id) {
             Ok(SchemaId::Id(id)) => Some(id),
             Err(_) if header.is_none() => return None,
             _ => None,

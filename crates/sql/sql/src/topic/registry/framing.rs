@@ -2,14 +2,14 @@
 //! I/O.
 
 use klamm_client::Record;
-use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Side};
+use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::entry::ReaderSchema;
 
 /// Splits a record's value into its schema id and its body. Returns `None` for a tombstone.
-pub(in crate::topic) fn framed(record: &Record) -> Option<Result<Framed<'_>, Mismatch>> {
+pub(in crate::topic) fn framed(record: &Record) -> Option<Result<FramedPayload<'_>, Mismatch>> {
     let header = record.headers.iter().rfind(|(name, _)| name == Side::Value.header());
-    Some(Framed::parse(record.value.as_deref()?, header.and_then(|(_, value)| value.as_deref())))
+    Some(FramedPayload::parse(record.value.as_deref()?, header.and_then(|(_, value)| value.as_deref())))
 }
 
 /// Returns true if the value starts with the magic byte of a schema id prefix, which JSON never does.

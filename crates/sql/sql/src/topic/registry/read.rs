@@ -14,7 +14,7 @@ use bytes::Bytes;
 use datafusion::{arrow::datatypes::Fields, error::Result};
 use klamm_client::Record;
 use klamm_registry_client::{Error as RegistryError, RegistryClient};
-use klamm_schema::{Framed, Mismatch, Schema, SchemaId, SchemaType, Shape, Side};
+use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Shape, Side};
 use klamm_sql_core::{ValueFault, ValueFaultKind};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -181,7 +181,7 @@ impl Resolver {
         let (mut writers, needs_registry) =
             (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
         for record in records {
-            let Some(Ok(Framed { id, .. })) = framed(record) else { continue };
+            let Some(Ok(FramedPayload { id, .. })) = framed(record) else { continue };
             if writers.contains_key(&id) {
                 continue;
             }
@@ -234,7 +234,7 @@ impl Resolver {
 
     fn resolve_to_json(
         &self,
-        framed: &Framed<'_>,
+        framed: &FramedPayload<'_>,
         writers: &WriterSchemas,
         readers: &[(Arc<Schema>, Option<String>)],
         needs_conversion: bool,
@@ -278,7 +278,7 @@ impl Resolver {
     /// unrelated schema is treated as unknown.
     fn resolve_to_avro(
         &self,
-        framed: &Framed<'_>,
+        framed: &FramedPayload<'_>,
         writers: &WriterSchemas,
         readers: &[(Arc<Schema>, Option<String>)],
     ) -> Result<ResolvedValue, Mismatch> {
