@@ -1,6 +1,6 @@
 //! Consumer groups (KIP-848): the broker assigns partitions, and each member reconciles its assignment through its heartbeats.
 //!
-//! All their state is in the state machine. A request is applied to a [`draft::Draft`] of its group, and the difference becomes one record.
+//! All their state is in the state machine. A request is applied to a [`draft::ConsumerGroupDraft`] of its group, and the difference becomes one record.
 //! So a response is sent only after the state that it reports is durable, and a rejected record changes nothing. The coordinator adds the
 //! timers (`coordinator/consumers.rs`).
 //!
@@ -25,11 +25,11 @@ pub use assignor::Assignor;
 pub use commit::ConsumerCommitter;
 pub use config::{ConsumerConfig, MigrationPolicy};
 pub use request::{
-    ConsumerHeartbeat, ConsumerProgress, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, Refusal,
+    ConsumerHeartbeat, HeartbeatResponse, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, Refusal,
     STATIC_LEAVE_EPOCH, TopicLookup, Topics,
 };
 pub(crate) use request::{Operation, Outcome, Upgrade};
-pub(crate) use state::{ClassicMember, GroupHeader, MemberChange, PROTOCOLS_MAX};
+pub(crate) use state::{ClassicMember, GroupHeader, MemberChange, CLASSIC_PROTOCOLS_MAX};
 pub use state::{
     ConsumerChange, ConsumerGroup, ConsumerMember, MemberProfile, MemberProgress, MemberState,
     PartitionEpochs, Partitions, Pattern, TOPICS_MAX, TopicNames,

@@ -31,7 +31,7 @@ use klamm_model::Epoch;
 
 use crate::{GroupError, GroupId, Groups, MemberId, ShareOperation, Topics, consumer::Operation};
 use consumers::ConsumerGroupEntry;
-use context::{Context, GroupHandle};
+use context::{Context, ClassicGroupHandle};
 use group::ClassicGroup;
 use shares::ShareGroupEntry;
 use timers::Timer;
@@ -39,11 +39,11 @@ use timers::Timer;
 pub use config::GroupConfig;
 pub use describe::{ClassicGroupDescription, DescribedMember, GroupListing, GroupType};
 pub use event::{
-    Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync, Ticket, Token,
+    Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync, CommandId, RequestToken,
 };
 pub use group::GroupState;
 pub use notice::{Notice, RemovalReason};
-pub use output::{GroupResponse, JoinRefused, Joined, JoinedMember, LeaveResult, Output, Synced};
+pub use output::{GroupResponse, JoinErrorResponse, Joined, JoinedMember, LeaveResult, Output, SyncResponse};
 
 /// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]
@@ -80,7 +80,7 @@ impl Coordinator {
 
     fn load_classic(&mut self, id: &GroupId, group: ClassicGroup, must_rebalance: bool) {
         let group = self.groups.entry(id.clone()).or_insert(group);
-        let mut handle = GroupHandle { id, group, context: &mut self.context };
+        let mut handle = ClassicGroupHandle { id, group, context: &mut self.context };
         let members: Vec<MemberId> = handle.group.members.keys().cloned().collect();
         members.iter().for_each(|member| handle.renew_session(member));
         if must_rebalance {
@@ -106,25 +106,25 @@ impl Coordinator {
             Event::ConsumerHeartbeat(token, heartbeat) => self.consumer_heartbeat(token, heartbeat),
             Event::Share(token, group, operation) => self.share(Some(token), group, operation),
             Event::Sync(token, sync) if self.consumers.contains_key(&sync.group) => {
-                self.forward(&sync.group.clone(), token, Operation::ClassicSync(sync));
+                self.forward_to_machine(&sync.group.clone(), token, Operation::ClassicSync(sync));
             }
             Event::Heartbeat(token, heartbeat) if self.consumers.contains_key(&heartbeat.group) => {
-                self.forward(&heartbeat.group.clone(), token, Operation::ClassicHeartbeat(heartbeat));
+                self.forward_to_machine(&heartbeat.group.clone(), token, Operation::ClassicHeartbeat(heartbeat));
             }
             Event::Leave(token, leave) if self.consumers.contains_key(&leave.group) => {
-                self.forward(&leave.group, token, Operation::Leave(leave.members));
+                self.forward_to_machine(&leave.group, token, Operation::Leave(leave.members));
             }
-            Event::Sync(token, sync) => match self.group_handle(&sync.group) {
+            Event::Sync(token, sync) => match self.classic_group_handle(&sync.group) {
                 Err(error) => self.context.respond(token, GroupResponse::Sync(Err(error))),
                 Ok(mut handle) => handle.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
                 let result =
-                    self.group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
+                    self.classic_group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
                 self.context.respond(token, GroupResponse::Heartbeat(result));
             }
             Event::Leave(token, leave) => {
-                let result = match self.group_handle(&leave.group) {
+                let result = match self.classic_group_handle(&leave.group) {
                     Ok(mut handle) => Ok(handle.leave(&leave.members)),
                     // For an unknown group, the error is reported for each member, not as the top-level error.
                     Err(GroupError::UnknownMemberId) => {
@@ -153,15 +153,15 @@ impl Coordinator {
         let Self { groups, context, .. } = &mut self;
         for (id, group) in groups {
             let members: Vec<MemberId> = group.members.keys().cloned().collect();
-            let mut handle = GroupHandle { id, group, context };
+            let mut handle = ClassicGroupHandle { id, group, context };
             members.iter().for_each(|member| handle.fail_parked_requests(member, GroupError::NotCoordinator));
         }
-        self.context.abandon_pending();
+        self.context.abandon_pending_requests();
         self.context.take_outputs()
     }
 
     /// Borrows a classic group together with the shared context. The errors are the ones to return for a member's request.
-    fn group_handle(&mut self, id: &GroupId) -> Result<GroupHandle<'_>, GroupError> {
+    fn classic_group_handle(&mut self, id: &GroupId) -> Result<ClassicGroupHandle<'_>, GroupError> {
         if id.is_empty() {
             return Err(GroupError::InvalidGroupId);
         }
@@ -169,33 +169,33 @@ impl Coordinator {
             Some(entry) => entry,
             None => return Err(GroupError::UnknownMemberId),
         };
-        Ok(GroupHandle { id, group, context: &mut self.context })
+        Ok(ClassicGroupHandle { id, group, context: &mut self.context })
     }
 
     fn tick(&mut self) {
         while let Some(timer) = self.context.timers.pop(self.context.now_ms) {
             match &timer {
                 Timer::Session(group, member) => {
-                    if let Ok(mut handle) = self.group_handle(group) {
+                    if let Ok(mut handle) = self.classic_group_handle(group) {
                         handle.on_session_timeout(member);
                     }
                     self.drop_if_unused(group);
                 }
                 Timer::Join(group) => {
-                    if let Ok(mut handle) = self.group_handle(group) {
+                    if let Ok(mut handle) = self.classic_group_handle(group) {
                         handle.on_join_timeout();
                     }
                 }
                 Timer::Sync(group) => {
-                    if let Ok(mut handle) = self.group_handle(group) {
+                    if let Ok(mut handle) = self.classic_group_handle(group) {
                         handle.on_sync_timeout();
                     }
                 }
                 Timer::RecordEmpty(group) => {
-                    if let Ok(mut handle) = self.group_handle(group)
+                    if let Ok(mut handle) = self.classic_group_handle(group)
                         && handle.group.is(GroupState::Empty)
                     {
-                        handle.record_empty();
+                        handle.write_empty_generation();
                     }
                 }
                 Timer::Evict(group, member, deadline) => self.on_member_deadline(group, member, *deadline),
@@ -219,7 +219,7 @@ impl Coordinator {
 
     /// Drops a classic group that has no members or pending members and was never written to the journal.
     fn drop_if_unused(&mut self, id: &GroupId) {
-        let is_unused = |group: &ClassicGroup| group.is_vacant() && !group.was_written;
+        let is_unused = |group: &ClassicGroup| group.has_no_members() && !group.was_written;
         if self.groups.get(id).is_some_and(is_unused) {
             self.groups.remove(id);
         }

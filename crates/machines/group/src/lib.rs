@@ -38,20 +38,20 @@ pub use changes::GroupChange;
 pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
-    ConsumerMember, ConsumerProgress, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, MemberProfile,
+    ConsumerMember, HeartbeatResponse, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, MemberProfile,
     MemberProgress, MemberState, MigrationPolicy, PartitionEpochs, Partitions, Pattern, Refusal,
     STATIC_LEAVE_EPOCH, TOPICS_MAX, TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
     ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
-    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinRefused, Joined, JoinedMember,
-    Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, Synced, Ticket, Token,
+    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse, Joined, JoinedMember,
+    Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, SyncResponse, CommandId, RequestToken,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use share::{
-    AcknowledgeError, Acknowledgement, Availability, DeadLetterCause, DeadLetters, Delivered, Delivery,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterCause, DeadLetterRange, Delivered, Delivery,
     DeliveryRules, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation,
     ShareReply, ShareRequest, ShareTopic, Window, WindowSummary,
 };

@@ -17,7 +17,7 @@ use crate::{
 
 type GroupDecision = Decision<GroupRecord, Reply>;
 
-fn committed(offsets: Vec<NewOffset>, wall_ms: i64, retention_ms: Option<i64>) -> GroupOffsets {
+fn to_committed_offsets(offsets: Vec<NewOffset>, wall_ms: i64, retention_ms: Option<i64>) -> GroupOffsets {
     let expire_ms = retention_ms.map(|retention_ms| wall_ms.saturating_add(retention_ms));
     let commit = |new: NewOffset| {
         let offset = CommittedOffset {
@@ -227,7 +227,7 @@ impl Machine for Groups {
                         return Decision::reply(Reply::Done);
                     }
                 }
-                self.commit(group, committer, transaction, || committed(offsets, now.wall_ms, retention_ms))
+                self.commit(group, committer, transaction, || to_committed_offsets(offsets, now.wall_ms, retention_ms))
             }
             Request::EndTransaction { group, transaction, commit } => {
                 match self.transactional.has_ended(&group, transaction) {
@@ -259,7 +259,7 @@ impl Machine for Groups {
                 }
             }
             Request::DeletePendingOffsets { topic, id } => {
-                match self.transactional.with_topic(&topic, id).is_empty() {
+                match self.transactional.pending_for_topic(&topic, id).is_empty() {
                     true => Decision::reply(Reply::Done),
                     false => {
                         Decision::record(GroupRecord::PendingOffsetsForgotten { topic, id }, Reply::Done)
@@ -340,7 +340,7 @@ impl Machine for Groups {
                 consumer.apply(change);
                 group.set_consumer(consumer, at.time_ms);
             }
-            GroupRecord::ShareChanged { group, change } => self.share_mut(group.clone()).apply(change),
+            GroupRecord::ShareChanged { group, change } => self.share_group_mut(group.clone()).apply(change),
             GroupRecord::Downgraded { group, generation } => {
                 self.group_mut(group).downgrade(generation, at.time_ms)
             }
@@ -360,7 +360,7 @@ impl Machine for Groups {
             }
             GroupRecord::TransactionEnded { group: id, transaction, commit } => {
                 let offsets = self.transactional.end(id, *transaction, at.time_ms);
-                if transactional::takes_effect(*commit) && !offsets.is_empty() {
+                if transactional::should_apply_offsets(*commit) && !offsets.is_empty() {
                     let group = self.group_mut(id);
                     for ((topic, partition), offset) in offsets {
                         group.offsets.entry(topic).or_default().insert(partition, Arc::new(offset));
@@ -380,7 +380,7 @@ impl Machine for Groups {
                 let found = self.groups_with_offsets_for(topic, *id);
                 found.iter().for_each(|(group, partitions)| self.remove_offsets(group, partitions));
                 for group in self.share_groups_with_topic(*id) {
-                    self.share_mut(group).topics.remove(id);
+                    self.share_group_mut(group).topics.remove(id);
                 }
             }
             GroupRecord::Expired { offsets, groups } => {

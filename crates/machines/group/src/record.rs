@@ -8,19 +8,19 @@ use crate::{
     CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, Transaction, codec, consumer, share,
 };
 
-const COMPLETED: u8 = 1;
-const COMMITTED: u8 = 2;
-const OFFSETS_DELETED: u8 = 3;
-const GROUP_DELETED: u8 = 4;
-const TOPIC_FORGOTTEN: u8 = 5;
-const EXPIRED: u8 = 6;
-const COMMITTED_IN_TRANSACTION: u8 = 7;
-const TRANSACTION_ENDED: u8 = 8;
+const GENERATION_COMPLETED_TAG: u8 = 1;
+const OFFSETS_COMMITTED_TAG: u8 = 2;
+const OFFSETS_DELETED_TAG: u8 = 3;
+const GROUP_DELETED_TAG: u8 = 4;
+const TOPIC_FORGOTTEN_TAG: u8 = 5;
+const OFFSETS_EXPIRED_TAG: u8 = 6;
+const COMMITTED_IN_TRANSACTION_TAG: u8 = 7;
+const TRANSACTION_ENDED_TAG: u8 = 8;
 /// This tag and the following ones require format level 2.
-const PENDING_OFFSETS_FORGOTTEN: u8 = 9;
-const CONSUMER_CHANGED: u8 = 10;
-const DOWNGRADED: u8 = 11;
-const SHARE_CHANGED: u8 = 12;
+const PENDING_OFFSETS_FORGOTTEN_TAG: u8 = 9;
+const CONSUMER_GROUP_CHANGED_TAG: u8 = 10;
+const GROUP_DOWNGRADED_TAG: u8 = 11;
+const SHARE_GROUP_CHANGED_TAG: u8 = 12;
 
 /// A change to the state of the groups, as stored in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,66 +131,66 @@ impl Record for GroupRecord {
     fn encode(&self, out: &mut PayloadWriter) {
         match self {
             Self::Completed { group, generation } => {
-                out.u8(COMPLETED);
+                out.u8(GENERATION_COMPLETED_TAG);
                 codec::put_text(out, group.as_str());
                 codec::put_generation(out, generation);
             }
             Self::ConsumerChanged { group, change } => {
-                out.u8(CONSUMER_CHANGED);
+                out.u8(CONSUMER_GROUP_CHANGED_TAG);
                 codec::put_text(out, group.as_str());
                 consumer::codec::put_change(out, change);
             }
             Self::ShareChanged { group, change } => {
-                out.u8(SHARE_CHANGED);
+                out.u8(SHARE_GROUP_CHANGED_TAG);
                 codec::put_text(out, group.as_str());
                 share::codec::put_change(out, change);
             }
             Self::Downgraded { group, generation } => {
                 use_format_level(FormatLevel::CONSUMER_GROUPS);
-                out.u8(DOWNGRADED);
+                out.u8(GROUP_DOWNGRADED_TAG);
                 codec::put_text(out, group.as_str());
                 codec::put_generation(out, generation);
             }
             Self::Committed { group, offsets } => {
-                out.u8(COMMITTED);
+                out.u8(OFFSETS_COMMITTED_TAG);
                 codec::put_text(out, group.as_str());
                 put_offsets(out, offsets);
             }
             Self::CommittedInTransaction { group, producer, offsets } => {
-                out.u8(COMMITTED_IN_TRANSACTION);
+                out.u8(COMMITTED_IN_TRANSACTION_TAG);
                 codec::put_text(out, group.as_str());
                 out.i64(*producer);
                 put_offsets(out, offsets);
             }
             Self::TransactionEnded { group, transaction: Transaction { producer, number }, commit } => {
-                out.u8(TRANSACTION_ENDED);
+                out.u8(TRANSACTION_ENDED_TAG);
                 codec::put_text(out, group.as_str());
                 out.i64(*producer);
                 out.u64(*number);
                 out.u8((*commit).into());
             }
             Self::OffsetsDeleted { group, partitions } => {
-                out.u8(OFFSETS_DELETED);
+                out.u8(OFFSETS_DELETED_TAG);
                 codec::put_text(out, group.as_str());
                 codec::put_partitions(out, partitions);
             }
             Self::GroupDeleted { group } => {
-                out.u8(GROUP_DELETED);
+                out.u8(GROUP_DELETED_TAG);
                 codec::put_text(out, group.as_str());
             }
             Self::TopicForgotten { topic, id } => {
-                out.u8(TOPIC_FORGOTTEN);
+                out.u8(TOPIC_FORGOTTEN_TAG);
                 codec::put_text(out, topic.as_str());
                 out.raw(&id.0);
             }
             Self::PendingOffsetsForgotten { topic, id } => {
                 use_format_level(FormatLevel::FORGET_PENDING_OFFSETS);
-                out.u8(PENDING_OFFSETS_FORGOTTEN);
+                out.u8(PENDING_OFFSETS_FORGOTTEN_TAG);
                 codec::put_text(out, topic.as_str());
                 out.raw(&id.0);
             }
             Self::Expired { offsets, groups } => {
-                out.u8(EXPIRED);
+                out.u8(OFFSETS_EXPIRED_TAG);
                 codec::put_count(out, offsets.len());
                 for (group, partitions) in offsets {
                     codec::put_text(out, group.as_str());
@@ -204,25 +204,25 @@ impl Record for GroupRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         Ok(match input.u8()? {
-            COMPLETED => {
+            GENERATION_COMPLETED_TAG => {
                 Self::Completed { group: codec::text(input)?, generation: codec::generation(input)? }
             }
-            CONSUMER_CHANGED => {
+            CONSUMER_GROUP_CHANGED_TAG => {
                 Self::ConsumerChanged { group: codec::text(input)?, change: consumer::codec::change(input)? }
             }
-            SHARE_CHANGED => {
+            SHARE_GROUP_CHANGED_TAG => {
                 Self::ShareChanged { group: codec::text(input)?, change: share::codec::change(input)? }
             }
-            DOWNGRADED => {
+            GROUP_DOWNGRADED_TAG => {
                 Self::Downgraded { group: codec::text(input)?, generation: codec::generation(input)? }
             }
-            COMMITTED => Self::Committed { group: codec::text(input)?, offsets: offsets(input)? },
-            COMMITTED_IN_TRANSACTION => Self::CommittedInTransaction {
+            OFFSETS_COMMITTED_TAG => Self::Committed { group: codec::text(input)?, offsets: offsets(input)? },
+            COMMITTED_IN_TRANSACTION_TAG => Self::CommittedInTransaction {
                 group: codec::text(input)?,
                 producer: input.i64()?,
                 offsets: offsets(input)?,
             },
-            TRANSACTION_ENDED => {
+            TRANSACTION_ENDED_TAG => {
                 let group = codec::text(input)?;
                 let transaction = Transaction { producer: input.i64()?, number: input.u64()? };
                 let commit = match input.u8()? {
@@ -231,17 +231,17 @@ impl Record for GroupRecord {
                 };
                 Self::TransactionEnded { group, transaction, commit }
             }
-            OFFSETS_DELETED => {
+            OFFSETS_DELETED_TAG => {
                 Self::OffsetsDeleted { group: codec::text(input)?, partitions: codec::partitions(input)? }
             }
-            GROUP_DELETED => Self::GroupDeleted { group: codec::text(input)? },
-            TOPIC_FORGOTTEN => {
+            GROUP_DELETED_TAG => Self::GroupDeleted { group: codec::text(input)? },
+            TOPIC_FORGOTTEN_TAG => {
                 Self::TopicForgotten { topic: codec::topic(input)?, id: TopicId(input.array()?) }
             }
-            PENDING_OFFSETS_FORGOTTEN => {
+            PENDING_OFFSETS_FORGOTTEN_TAG => {
                 Self::PendingOffsetsForgotten { topic: codec::topic(input)?, id: TopicId(input.array()?) }
             }
-            EXPIRED => {
+            OFFSETS_EXPIRED_TAG => {
                 let count = input.count(8)?;
                 let offsets = (0..count).map(|_| Ok((codec::text(input)?, codec::partitions(input)?)));
                 let offsets = offsets.collect::<Result<_, Corrupt>>()?;

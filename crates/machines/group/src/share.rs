@@ -17,7 +17,7 @@ mod window;
 mod wire;
 
 pub use delivery::{
-    AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, Delivery, DeliveryRules,
     PartitionDelivery, WindowSummary,
 };
 pub use request::{ShareHeartbeat, ShareOperation, ShareReply, ShareRequest};

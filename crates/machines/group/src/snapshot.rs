@@ -17,19 +17,19 @@ use crate::{
     state::TopicOffsets,
 };
 
-const VERSION: u8 = 1;
-const GROUP: u8 = 0;
-const OFFSETS: u8 = 1;
-const TRANSACTIONAL: u8 = 2;
+const VALUE_VERSION: u8 = 1;
+const GROUP_KEY_TAG: u8 = 0;
+const OFFSETS_KEY_TAG: u8 = 1;
+const TRANSACTIONAL_OFFSETS_KEY_TAG: u8 = 2;
 /// This key kind and the following ones require format level 2.
-const CONSUMER: u8 = 3;
-const MEMBER: u8 = 4;
-const MATCHES: u8 = 5;
-const MUST_REBALANCE: u8 = 6;
-const SHARE: u8 = 7;
-const SHARE_MEMBER: u8 = 8;
-const SHARE_TOPIC: u8 = 9;
-const SHARE_WINDOW: u8 = 10;
+const CONSUMER_GROUP_KEY_TAG: u8 = 3;
+const CONSUMER_MEMBER_KEY_TAG: u8 = 4;
+const PATTERN_MATCHES_KEY_TAG: u8 = 5;
+const MUST_REBALANCE_KEY_TAG: u8 = 6;
+const SHARE_GROUP_KEY_TAG: u8 = 7;
+const SHARE_MEMBER_KEY_TAG: u8 = 8;
+const SHARE_TOPIC_KEY_TAG: u8 = 9;
+const SHARE_WINDOW_KEY_TAG: u8 = 10;
 
 fn pair(
     kind: u8,
@@ -41,7 +41,7 @@ fn pair(
     key.u8(kind);
     codec::put_text(&mut key, group.as_str());
     write_key_suffix(&mut key);
-    value.u8(VERSION);
+    value.u8(VALUE_VERSION);
     write_value(&mut value);
     (Bytes::from(key.finish().concat()), Bytes::from(value.finish().concat()))
 }
@@ -50,7 +50,7 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
     let mut pairs = Vec::new();
     for (id, group) in groups.iter() {
         pairs.push(pair(
-            GROUP,
+            GROUP_KEY_TAG,
             id,
             |_| (),
             |out| {
@@ -60,12 +60,12 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
             },
         ));
         if group.must_rebalance {
-            pairs.push(pair(MUST_REBALANCE, id, |_| (), |_| ()));
+            pairs.push(pair(MUST_REBALANCE_KEY_TAG, id, |_| (), |_| ()));
         }
         group.consumer.iter().for_each(|group| encode_consumer(id, group, &mut pairs));
         for (topic, offsets) in &group.offsets {
             pairs.push(pair(
-                OFFSETS,
+                OFFSETS_KEY_TAG,
                 id,
                 |key| codec::put_text(key, topic.as_str()),
                 |out| {
@@ -80,7 +80,7 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
     }
     groups.share_groups().for_each(|(id, group)| encode_share(id, group, &mut pairs));
     groups.transactional.encode(|group, producer, write| {
-        pairs.push(pair(TRANSACTIONAL, group, |key| key.i64(producer), write));
+        pairs.push(pair(TRANSACTIONAL_OFFSETS_KEY_TAG, group, |key| key.i64(producer), write));
     });
     pairs.sort();
     pairs
@@ -88,28 +88,28 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
 
 fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<SnapshotPair>) {
     use consumer::codec::{put_header, put_member, put_names, put_pattern};
-    pairs.push(pair(CONSUMER, id, |_| (), |out| put_header(out, &group.header)));
+    pairs.push(pair(CONSUMER_GROUP_KEY_TAG, id, |_| (), |out| put_header(out, &group.header)));
     for (name, member) in group.members() {
         let full_state = MemberChange::between(None, member).expect("a member differs from none");
         pairs.push(pair(
-            MEMBER,
+            CONSUMER_MEMBER_KEY_TAG,
             id,
             |key| codec::put_text(key, name.as_str()),
             |out| put_member(out, &full_state),
         ));
     }
     for (pattern, names) in &group.matches {
-        pairs.push(pair(MATCHES, id, |key| put_pattern(key, pattern), |out| put_names(out, names)));
+        pairs.push(pair(PATTERN_MATCHES_KEY_TAG, id, |key| put_pattern(key, pattern), |out| put_names(out, names)));
     }
 }
 
 fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>) {
     use share::codec::{put_member, put_window};
     use_format_level(FormatLevel::SHARE_GROUPS);
-    pairs.push(pair(SHARE, id, |_| (), |out| out.i32(group.epoch)));
+    pairs.push(pair(SHARE_GROUP_KEY_TAG, id, |_| (), |out| out.i32(group.epoch)));
     for (name, member) in group.members() {
         pairs.push(pair(
-            SHARE_MEMBER,
+            SHARE_MEMBER_KEY_TAG,
             id,
             |key| codec::put_text(key, name.as_str()),
             |out| put_member(out, member),
@@ -117,14 +117,14 @@ fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>)
     }
     for (topic, state) in group.topics() {
         pairs.push(pair(
-            SHARE_TOPIC,
+            SHARE_TOPIC_KEY_TAG,
             id,
             |key| key.raw(&topic.0),
             |out| out.i32(state.initial_partition_count),
         ));
         for (index, window) in state.windows() {
             let partition = PartitionId { topic, index }.to_bytes();
-            pairs.push(pair(SHARE_WINDOW, id, |key| key.raw(&partition), |out| put_window(out, window)));
+            pairs.push(pair(SHARE_WINDOW_KEY_TAG, id, |key| key.raw(&partition), |out| put_window(out, window)));
         }
     }
 }
@@ -132,11 +132,11 @@ fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>)
 pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(), Corrupt> {
     let (mut key, mut input) = (PayloadReader::new(key), PayloadReader::new(value));
     let (kind, id) = (key.u8()?, codec::text::<GroupId>(&mut key)?);
-    if input.u8()? != VERSION {
+    if input.u8()? != VALUE_VERSION {
         return Err(Corrupt::Unknown("a group snapshot of an unknown version"));
     }
     match kind {
-        GROUP => {
+        GROUP_KEY_TAG => {
             let since_ms = input.i64()?;
             let generation = match input.u8()? {
                 0 => None,
@@ -147,36 +147,36 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             group.since_ms = since_ms;
             group.generation = generation;
         }
-        OFFSETS => {
+        OFFSETS_KEY_TAG => {
             let topic = codec::topic(&mut key)?;
             let count = input.count(41)?;
             let offsets = (0..count).map(|_| Ok((input.i32()?, Arc::new(codec::offset(&mut input)?))));
             let offsets = offsets.collect::<Result<TopicOffsets, Corrupt>>()?;
             group(groups, id).offsets.insert(topic, offsets);
         }
-        TRANSACTIONAL => groups.transactional.restore(id, key.i64()?, &mut input)?,
-        CONSUMER => consumer_group(groups, id).header = consumer::codec::header(&mut input)?,
-        MEMBER => {
+        TRANSACTIONAL_OFFSETS_KEY_TAG => groups.transactional.restore(id, key.i64()?, &mut input)?,
+        CONSUMER_GROUP_KEY_TAG => consumer_group(groups, id).header = consumer::codec::header(&mut input)?,
+        CONSUMER_MEMBER_KEY_TAG => {
             let member = codec::text::<MemberId>(&mut key)?;
             consumer_group(groups, id).change_member(&member, &consumer::codec::member(&mut input)?);
         }
-        MATCHES => {
+        PATTERN_MATCHES_KEY_TAG => {
             let pattern = consumer::codec::pattern(&mut key)?;
             consumer_group(groups, id).set_matches(&pattern, &consumer::codec::names(&mut input)?);
         }
-        MUST_REBALANCE => group(groups, id).must_rebalance = true,
-        SHARE => groups.share_mut(id).epoch = input.i32()?,
-        SHARE_MEMBER => {
-            groups.share_mut(id).members.insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
+        MUST_REBALANCE_KEY_TAG => group(groups, id).must_rebalance = true,
+        SHARE_GROUP_KEY_TAG => groups.share_group_mut(id).epoch = input.i32()?,
+        SHARE_MEMBER_KEY_TAG => {
+            groups.share_group_mut(id).members.insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
         }
-        SHARE_TOPIC => {
-            groups.share_mut(id).topics.entry(TopicId(key.array()?)).or_default().initial_partition_count =
+        SHARE_TOPIC_KEY_TAG => {
+            groups.share_group_mut(id).topics.entry(TopicId(key.array()?)).or_default().initial_partition_count =
                 input.i32()?
         }
-        SHARE_WINDOW => {
+        SHARE_WINDOW_KEY_TAG => {
             let PartitionId { topic, index } = PartitionId::from_bytes(key.array()?);
             let window = Arc::new(share::codec::window(&mut input)?);
-            groups.share_mut(id).topics.entry(topic).or_default().windows.insert(index, window);
+            groups.share_group_mut(id).topics.entry(topic).or_default().windows.insert(index, window);
         }
         _ => return Err(Corrupt::Unknown("an unknown kind of group snapshot")),
     }

@@ -152,7 +152,7 @@ impl Groups {
         self.shares.iter()
     }
 
-    pub(crate) fn share_mut(&mut self, id: GroupId) -> &mut ShareGroup {
+    pub(crate) fn share_group_mut(&mut self, id: GroupId) -> &mut ShareGroup {
         Arc::make_mut(self.shares.entry(id).or_default())
     }
 

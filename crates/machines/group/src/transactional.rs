@@ -11,7 +11,7 @@ use klamm_model::{Bug, ProducerId, TopicId, TopicName, planted};
 use crate::{CommittedOffset, GroupId, codec};
 
 /// How long the number of an ended transaction is retained. No request stays in flight for this long.
-const ENDED_RETENTION_MS: i64 = 3_600_000;
+const ENDED_TRANSACTION_RETENTION_MS: i64 = 3_600_000;
 
 /// Identifies a transaction by its producer and by the number that the transaction coordinator gave it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Transaction {
 impl ProducerOffsets {
     /// Returns whether the entry can be dropped: it has no pending offsets, and its retention time has passed.
     fn is_expired(&self, time_ms: i64) -> bool {
-        self.offsets.is_empty() && time_ms.saturating_sub(self.changed_ms) >= ENDED_RETENTION_MS
+        self.offsets.is_empty() && time_ms.saturating_sub(self.changed_ms) >= ENDED_TRANSACTION_RETENTION_MS
     }
 }
 
@@ -74,7 +74,7 @@ impl TransactionalOffsets {
     }
 
     /// Returns the group and the producer of each transaction with pending offsets for a topic.
-    pub(crate) fn with_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
+    pub(crate) fn pending_for_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
         let has_topic = |entry: &ProducerOffsets| {
             entry.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
         };
@@ -142,7 +142,7 @@ impl TransactionalOffsets {
 
     /// Discards the pending offsets of a deleted topic. The offsets of a newer topic with the same name are kept.
     pub(crate) fn discard_topic(&mut self, topic: &TopicName, id: TopicId) {
-        for (group, producer) in self.with_topic(topic, id) {
+        for (group, producer) in self.pending_for_topic(topic, id) {
             self.producer_mut(&group, producer)
                 .offsets
                 .retain(|(name, _), offset| name != topic || !offset.is_of(id));
@@ -194,6 +194,6 @@ impl TransactionalOffsets {
 }
 
 /// Returns whether the offsets of an ended transaction take effect: only on commit, unless a test has planted the bug.
-pub(crate) fn takes_effect(commit: bool) -> bool {
+pub(crate) fn should_apply_offsets(commit: bool) -> bool {
     commit || planted(Bug::CommitAbortedOffsets)
 }

@@ -4,7 +4,7 @@ use klamm_model::{Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use klamm_records::ValidBatch;
 
 use crate::{
-    EndError, Fork, MirrorError, MirrorProgress, MirrorStep, Move, MoveState, SequenceError, TransactionEnd,
+    EndTransactionError, Fork, MirrorError, MirrorProgress, MirrorStep, Move, MoveState, SequenceError, TransactionEnd,
 };
 
 /// A command to append one batch to a partition.
@@ -174,7 +174,7 @@ pub enum Reply {
     /// The reply to [`Command::Mirror`]: the partition's state after the step.
     MirrorProgress(Result<MirrorProgress, MirrorError>),
     /// The reply to [`Command::End`].
-    Ended(Result<(), EndError>),
+    Ended(Result<(), EndTransactionError>),
     /// The reply to [`Command::DescribeProducers`], ordered by producer id; None if the shard has no such partition.
     Producers(Option<Vec<ProducerSummary>>),
     /// The successful reply to all other commands.

@@ -1,6 +1,6 @@
 //! Log compaction, as in Kafka's log cleaner (KIP-58, KIP-534): only the last record of each key is retained.
 //!
-//! 1. [`LastOffsets`] indexes the keys of the records that were appended since the last compaction, up to the last stable offset at most.
+//! 1. [`KeyOffsetMap`] indexes the keys of the records that were appended since the last compaction, up to the last stable offset at most.
 //! 2. [`Compaction`] then filters each batch below the end of that range. It removes records that a newer record with the same key
 //!    supersedes, records of aborted transactions, and records without a key.
 //!
@@ -23,13 +23,13 @@ use crate::Transactions;
 
 /// The offset of the last record of each key, like Kafka's offset map. Keys are identified by a 128-bit hash with a random secret.
 #[derive(Debug, Clone)]
-pub struct LastOffsets {
+pub struct KeyOffsetMap {
     hasher: SipHasher13,
     offsets: HashMap<u128, Offset>,
     keys_max: usize,
 }
 
-impl LastOffsets {
+impl KeyOffsetMap {
     /// Creates an empty map that holds at most `keys_max` keys. Each key takes about 40 bytes.
     pub fn new(secret: [u64; 2], keys_max: usize) -> Self {
         Self { hasher: SipHasher13::new_with_keys(secret[0], secret[1]), offsets: HashMap::new(), keys_max }
@@ -83,7 +83,7 @@ fn is_aborted(transactions: &Transactions, batch: &ValidBatch) -> bool {
 /// The rules of one compaction pass, which decide which records of a partition's batches are retained.
 #[derive(Debug)]
 pub struct Compaction {
-    last: LastOffsets,
+    last: KeyOffsetMap,
     /// The first and last offsets of the aborted transactions, by producer.
     aborted: BTreeMap<ProducerId, Vec<(Offset, Offset)>>,
     /// Batches at or after this offset are left unchanged.
@@ -96,7 +96,7 @@ pub struct Compaction {
 impl Compaction {
     /// Creates a pass that compacts up to `until`. `last` must contain all keys between the end of the previous compaction and `until`.
     pub fn new(
-        last: LastOffsets,
+        last: KeyOffsetMap,
         transactions: &Transactions,
         until: Offset,
         now_ms: i64,

@@ -49,7 +49,7 @@ impl TransactionEnd {
 
 /// The reason that a transaction marker was not appended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EndError {
+pub enum EndTransactionError {
     /// The shard has no such partition.
     UnknownPartition,
     /// The partition is being moved to another shard.
@@ -89,9 +89,9 @@ impl Partitions {
         now: DecideContext,
     ) -> Decision<PartitionRecord, Reply> {
         let refuse = |error| Decision::reply(Reply::Ended(Err(error)));
-        let Some(partition) = self.get(id) else { return refuse(EndError::UnknownPartition) };
+        let Some(partition) = self.get(id) else { return refuse(EndTransactionError::UnknownPartition) };
         if partition.phase != MovePhase::Serving {
-            return refuse(EndError::Moving);
+            return refuse(EndTransactionError::Moving);
         }
         let TransactionEnd { producer_id, producer_epoch, number, commit, coordinator_epoch } = ending;
         let producer_state = partition.producers.get(&producer_id);
@@ -103,18 +103,18 @@ impl Partitions {
             }
             Some(_) => {}
             None if producer_state.is_some_and(|producer_state| producer_state.epoch > producer_epoch) => {
-                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndError::StaleEpoch)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndTransactionError::StaleEpoch)));
             }
             None if producer_state
                 .is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) =>
             {
-                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndError::StaleCoordinator)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndTransactionError::StaleCoordinator)));
             }
             None => {}
         }
         let base_offset = partition.next_offset;
         if base_offset >= partition.reserved_end {
-            return refuse(EndError::Unreserved);
+            return refuse(EndTransactionError::Unreserved);
         }
         let marker = EndTxnMarker { commit, coordinator_epoch };
         let batch = marker.batch(producer_id, producer_epoch, now.wall_ms);

@@ -28,24 +28,24 @@ impl Partitions {
             }
             PartitionRecord::Forked(fork) if self.get(fork.partition).is_some() => return false,
             PartitionRecord::Forked(fork) if self.get(fork.source).is_some() => {
-                self.extend_to(fork.source, fork.end);
+                self.ensure_partition_reaches(fork.source, fork.end);
             }
             PartitionRecord::Arriving { partition, .. } => {
                 self.replay(&PartitionRecord::Forgotten(*partition), at)
             }
             PartitionRecord::LogStartMoved { partition, to } => {
-                let log_start = self.extend_to(*partition, *to).log_start_offset;
+                let log_start = self.ensure_partition_reaches(*partition, *to).log_start_offset;
                 if *to <= log_start {
                     return false;
                 }
             }
             PartitionRecord::Skipped { partition, to }
-                if self.extend_to(*partition, 0).next_offset >= *to =>
+                if self.ensure_partition_reaches(*partition, 0).next_offset >= *to =>
             {
                 return false;
             }
             PartitionRecord::Compacted { partition, until } => {
-                self.extend_to(*partition, *until);
+                self.ensure_partition_reaches(*partition, *until);
             }
             _ => {}
         }
@@ -68,7 +68,7 @@ impl Partitions {
     }
 
     /// Returns the partition, after creating it if it is missing and advancing its log end offset to at least `end`.
-    fn extend_to(&mut self, id: PartitionId, end: Offset) -> &mut Partition {
+    fn ensure_partition_reaches(&mut self, id: PartitionId, end: Offset) -> &mut Partition {
         if self.get(id).is_none() {
             self.insert(id, Partition::new(0, Offset::MAX, ProducerId::MAX));
         }
@@ -79,7 +79,7 @@ impl Partitions {
 
     fn repair_state_for(&mut self, batch: &StoredBatch) {
         let header = batch.header();
-        let partition = self.extend_to(batch.partition, header.base_offset);
+        let partition = self.ensure_partition_reaches(batch.partition, header.base_offset);
         partition.reserved_end = partition.reserved_end.max(header.next_offset());
         let epoch = Epoch(header.partition_leader_epoch as u32);
         while partition.epochs.last().is_some_and(|last| last.epoch > epoch) {
@@ -96,7 +96,7 @@ impl Partitions {
 
 impl Partition {
     /// Returns the ids of the producers that the partition has state for, except those that another cluster issued.
-    pub fn own_producer_ids(&self) -> impl Iterator<Item = ProducerId> {
+    pub fn locally_issued_producer_ids(&self) -> impl Iterator<Item = ProducerId> {
         self.producers.values().filter(|producer| !producer.foreign).map(|producer| producer.id)
     }
 }

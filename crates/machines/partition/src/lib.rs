@@ -26,8 +26,8 @@ mod transactions;
 mod wire;
 
 pub use command::{Command, MoveError, Produce, ProduceError, Produced, ProducerSummary, Reply};
-pub use compaction::{Compaction, LastOffsets};
-pub use ending::{EndError, TransactionEnd};
+pub use compaction::{Compaction, KeyOffsetMap};
+pub use ending::{EndTransactionError, TransactionEnd};
 pub use epochs::EpochStart;
 pub use forking::Fork;
 pub use layers::Layer;

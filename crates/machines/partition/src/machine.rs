@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The maximum number of partitions whose idle producers one record expires.
-const EXPIRY_PARTITIONS_MAX: usize = 10_000;
+const PARTITIONS_PER_PRODUCER_EXPIRY_MAX: usize = 10_000;
 
 /// The state machine that holds all partitions of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -246,7 +246,7 @@ impl Machine for Partitions {
                         && partition.has_idle_producers(now.wall_ms, expiration_ms)
                 };
                 let due = self.iter().filter(|(_, partition)| is_due(partition)).map(|(id, _)| id);
-                let partitions: Vec<_> = due.take(EXPIRY_PARTITIONS_MAX).collect();
+                let partitions: Vec<_> = due.take(PARTITIONS_PER_PRODUCER_EXPIRY_MAX).collect();
                 if partitions.is_empty() {
                     return Decision::reply(Reply::Done);
                 }

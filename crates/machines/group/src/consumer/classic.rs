@@ -4,31 +4,31 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberProfile, MemberState, PROTOCOLS_MAX, draft::Draft, embedded,
-    heartbeat::successor,
+    ClassicMember, ConsumerMember, MemberProfile, MemberState, CLASSIC_PROTOCOLS_MAX, draft::ConsumerGroupDraft, embedded,
+    heartbeat::static_member_successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinRefused, Joined, LeaveResult, LeavingMember,
-    MemberId, Protocol, Sync, Synced,
+    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinErrorResponse, Joined, LeaveResult, LeavingMember,
+    MemberId, Protocol, Sync, SyncResponse,
 };
 
-impl Draft<'_> {
-    pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinRefused> {
-        let refused = |error| JoinRefused { error, member: join.member.clone() };
+impl ConsumerGroupDraft<'_> {
+    pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinErrorResponse> {
+        let refused = |error| JoinErrorResponse { error, member: join.member.clone() };
         let inconsistent = || refused(GroupError::InconsistentGroupProtocol);
         let protocol =
             join.protocols.first().filter(|_| self.has_common_protocol(join)).ok_or_else(inconsistent)?;
         let subscription =
             embedded::subscription(&protocol.metadata, self.topics).ok_or_else(inconsistent)?;
         let id = if join.member.is_empty() { join.new_member_id() } else { join.member.clone() };
-        let (member, replaced) = self.admit_classic(join, &id).map_err(refused)?;
+        let (member, replaced) = self.admit_classic_member(join, &id).map_err(refused)?;
         // A removed member that still claims partitions must be told that it lost them. Otherwise it would commit stale offsets when it
         // revokes them.
         if replaced.is_none() && !join.member.is_empty() && !subscription.owned.is_empty() {
             return Err(refused(GroupError::UnknownMemberId));
         }
         if join.member.is_empty() && join.instance.is_none() && join.needs_member_id {
-            return Err(JoinRefused { error: GroupError::MemberIdRequired, member: id });
+            return Err(JoinErrorResponse { error: GroupError::MemberIdRequired, member: id });
         }
         let classic =
             ClassicMember { session_timeout_ms: join.session_timeout_ms, protocols: join.protocols.clone() };
@@ -56,7 +56,7 @@ impl Draft<'_> {
     }
 
     /// Returns the initial state of a joining classic member, and the id of the member that it replaces, if any.
-    fn admit_classic(
+    fn admit_classic_member(
         &self,
         join: &Join,
         id: &MemberId,
@@ -64,7 +64,7 @@ impl Draft<'_> {
         let holder = join.instance.as_ref().and_then(|instance| self.group.statics.get(instance));
         match holder {
             Some(holder) if join.member.is_empty() => {
-                Ok((successor(&self.group.members[holder]), Some(holder.clone())))
+                Ok((static_member_successor(&self.group.members[holder]), Some(holder.clone())))
             }
             _ if self.group.members.contains_key(id)
                 || (join.instance.is_some() && !join.member.is_empty()) =>
@@ -88,7 +88,7 @@ impl Draft<'_> {
         let is_common =
             |protocol: &Protocol| others.iter().all(|other| other.protocol(&protocol.name).is_some());
         &*join.protocol_type == CONSUMER
-            && join.protocols.len() <= PROTOCOLS_MAX
+            && join.protocols.len() <= CLASSIC_PROTOCOLS_MAX
             && join.protocols.iter().any(is_common)
     }
 
@@ -101,7 +101,7 @@ impl Draft<'_> {
         if member.profile.is_classic() { Ok(member) } else { Err(GroupError::UnknownMemberId) }
     }
 
-    pub(super) fn classic_sync(&self, sync: &Sync) -> Result<Synced, GroupError> {
+    pub(super) fn classic_sync(&self, sync: &Sync) -> Result<SyncResponse, GroupError> {
         let member = self.classic_member(&sync.member, sync.instance.as_ref())?;
         let progress = &member.progress;
         if sync.generation != progress.epoch {
@@ -118,7 +118,7 @@ impl Draft<'_> {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        Ok(Synced {
+        Ok(SyncResponse {
             protocol_type: Some(CONSUMER.into()),
             protocol: Some(Arc::clone(&protocol.name)),
             assignment: embedded::encode_assignment(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use klamm_machine::Decision;
 
 use super::{
-    ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::Draft,
+    ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::ConsumerGroupDraft,
     migration::empty_generation,
 };
 use crate::{
@@ -34,7 +34,7 @@ impl Groups {
         };
         let existing = before.as_ref().and_then(|group| group.consumer.as_deref());
         let old = existing.cloned().unwrap_or_default();
-        let mut draft = Draft::new(&id, old.clone(), &topics, &config, wall_ms);
+        let mut draft = ConsumerGroupDraft::new(&id, old.clone(), &topics, &config, wall_ms);
         match (existing, upgrade) {
             (None, None) => return Decision::reply(reply(Outcome::NotConsumerGroup, before.clone())),
             (None, Some(upgrade)) => draft.apply_upgrade(upgrade),
@@ -50,7 +50,7 @@ impl Groups {
         let Some(change) = draft.change_since(&old).filter(|_| !is_refused) else {
             return Decision::reply(reply(outcome, before.clone()));
         };
-        if let Some(generation) = draft.downgraded() {
+        if let Some(generation) = draft.downgrade_generation() {
             return downgrade(generation, outcome);
         }
         let after = changed(&|group| group.set_consumer(draft.group.clone(), wall_ms));
@@ -63,7 +63,7 @@ fn is_classic_join_of_empty_group(group: &ConsumerGroup, operation: &Operation) 
     group.members.is_empty() && matches!(operation, Operation::ClassicJoin(_))
 }
 
-impl Draft<'_> {
+impl ConsumerGroupDraft<'_> {
     fn apply_upgrade(&mut self, upgrade: Upgrade) {
         let epoch = upgrade.generation.max(1);
         (self.group.header.epoch, self.group.header.assignment_epoch) = (epoch, epoch);

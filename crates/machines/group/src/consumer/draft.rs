@@ -13,11 +13,11 @@ use crate::{GroupConfig, GroupError, GroupId, InstanceId, MemberId};
 
 /// A group with more partitions and subscriptions than this gets a new target assignment at most once in each assignment interval.
 /// Otherwise the cost of all its members' joins would be quadratic in its size.
-const IMMEDIATE_ASSIGNMENT_SIZE_MAX: usize = 20_000;
+const IMMEDIATE_ASSIGNMENT_GROUP_SIZE_MAX: usize = 20_000;
 /// The assignment interval for requests that do not carry the group's configured one.
-const ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
+const DEFAULT_ASSIGNMENT_INTERVAL_MS: i32 = 1_000;
 
-pub(super) struct Draft<'a> {
+pub(super) struct ConsumerGroupDraft<'a> {
     pub(super) id: &'a GroupId,
     pub(super) group: ConsumerGroup,
     pub(super) topics: &'a Topics,
@@ -30,7 +30,7 @@ pub(super) struct Draft<'a> {
     is_outdated: bool,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> ConsumerGroupDraft<'a> {
     pub(super) fn new(
         id: &'a GroupId,
         group: ConsumerGroup,
@@ -44,7 +44,7 @@ impl<'a> Draft<'a> {
             group,
             topics,
             config,
-            assignment_interval_ms: ASSIGNMENT_INTERVAL_MS,
+            assignment_interval_ms: DEFAULT_ASSIGNMENT_INTERVAL_MS,
             wall_ms,
             touched,
             matches,
@@ -73,7 +73,7 @@ impl<'a> Draft<'a> {
             self.put(replaced, None);
         }
         self.put(id, Some(member));
-        self.group.prune_matches();
+        self.group.prune_pattern_matches();
     }
 
     pub(super) fn set_matches(&mut self, pattern: &Pattern, names: &TopicNames) {
@@ -86,7 +86,7 @@ impl<'a> Draft<'a> {
 
     pub(super) fn remove(&mut self, id: &MemberId) {
         self.put(id, None);
-        self.group.prune_matches();
+        self.group.prune_pattern_matches();
         self.is_outdated = true;
     }
 
@@ -141,13 +141,13 @@ impl<'a> Draft<'a> {
 
     /// Recomputes the members' target assignments if they are from an earlier epoch, unless the group is large and its assignment interval
     /// has not elapsed.
-    pub(super) fn update_targets(&mut self) {
+    pub(super) fn update_target_assignments(&mut self) {
         let group = self.group.clone();
         let size = group.holders.len() + group.members.len() * (1 + group.subscribed.len());
         let is_recent = (0..i64::from(self.assignment_interval_ms))
             .contains(&self.wall_ms.saturating_sub(group.header.assigned_ms));
         if group.header.assignment_epoch == group.header.epoch
-            || (size > IMMEDIATE_ASSIGNMENT_SIZE_MAX && is_recent)
+            || (size > IMMEDIATE_ASSIGNMENT_GROUP_SIZE_MAX && is_recent)
         {
             return;
         }

@@ -11,9 +11,9 @@ use super::{Partitions, TOPICS_MAX, Topics};
 /// The newest supported version of `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`.
 const VERSION_MAX: i16 = 3;
 
-struct Reader<'a>(&'a [u8]);
+struct ConsumerProtocolReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ConsumerProtocolReader<'a> {
     fn take(&mut self, bytes: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(bytes)?;
         self.0 = rest;
@@ -63,8 +63,8 @@ impl<'a> Reader<'a> {
 }
 
 /// Adds the topic names of an encoded subscription to `topics`. The fields after the topic list are not read.
-pub(crate) fn add_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
-    let mut input = Reader(metadata);
+pub(crate) fn add_subscribed_topics(metadata: &[u8], topics: &mut BTreeSet<String>) -> Option<()> {
+    let mut input = ConsumerProtocolReader(metadata);
     input.version()?;
     input.topics(|name| topics.extend([name.to_owned()]))
 }
@@ -78,7 +78,7 @@ pub(super) struct Subscription<'a> {
 }
 
 pub(super) fn subscription<'a>(metadata: &'a [u8], topics: &Topics) -> Option<Subscription<'a>> {
-    let mut input = Reader(metadata);
+    let mut input = ConsumerProtocolReader(metadata);
     let version = input.version()?;
     let mut names = BTreeSet::new();
     input.topics(|name| {
@@ -106,7 +106,7 @@ pub(crate) fn assignment(assignment: &[u8], topics: &Topics) -> Option<(Partitio
     if assignment.is_empty() {
         return Some((Partitions::new(), false));
     }
-    let mut input = Reader(assignment);
+    let mut input = ConsumerProtocolReader(assignment);
     input.version()?;
     Some((input.partitions(topics)?, input.bytes().is_some_and(|user_data| !user_data.is_empty())))
 }
@@ -121,7 +121,7 @@ pub(crate) fn encode_assignment<'a>(
     let by_topic = partitions.chunk_by(|a, b| a.topic == b.topic);
     let named: Vec<_> = by_topic.filter_map(|topic| Some((topics.name_of(topic[0].topic)?, topic))).collect();
     let mut out = Vec::new();
-    out.put_i16(Reader(subscription).version().unwrap_or(0).min(VERSION_MAX));
+    out.put_i16(ConsumerProtocolReader(subscription).version().unwrap_or(0).min(VERSION_MAX));
     out.put_u32(named.len() as u32);
     for (name, partitions) in named {
         out.put_u16(name.as_str().len() as u16);
@@ -141,11 +141,11 @@ mod tests {
     fn reads_topics_of_a_subscription() {
         let good = b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff";
         let mut topics = BTreeSet::new();
-        assert_eq!(add_topics(good, &mut topics), Some(()));
+        assert_eq!(add_subscribed_topics(good, &mut topics), Some(()));
         assert_eq!(topics, ["a", "bc"].map(String::from).into());
         for end in 0..13 {
-            assert_eq!(add_topics(&good[..end], &mut BTreeSet::new()), None, "cut at {end}");
+            assert_eq!(add_subscribed_topics(&good[..end], &mut BTreeSet::new()), None, "cut at {end}");
         }
-        assert_eq!(add_topics(b"\0\0\0\0\0\x01\xff\xff", &mut BTreeSet::new()), None);
+        assert_eq!(add_subscribed_topics(b"\0\0\0\0\0\x01\xff\xff", &mut BTreeSet::new()), None);
     }
 }

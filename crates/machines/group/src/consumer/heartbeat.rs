@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use super::{
-    ConsumerHeartbeat, ConsumerMember, ConsumerProgress, LEAVE_EPOCH, MemberProfile, MemberProgress,
-    MemberState, PartitionEpochs, Partitions, Refusal, STATIC_LEAVE_EPOCH, draft::Draft,
+    ConsumerHeartbeat, ConsumerMember, HeartbeatResponse, LEAVE_EPOCH, MemberProfile, MemberProgress,
+    MemberState, PartitionEpochs, Partitions, Refusal, STATIC_LEAVE_EPOCH, draft::ConsumerGroupDraft,
 };
 use crate::{GroupError, MemberId};
 
-impl Draft<'_> {
-    pub(super) fn heartbeat(&mut self, request: &ConsumerHeartbeat) -> Result<ConsumerProgress, Refusal> {
+impl ConsumerGroupDraft<'_> {
+    pub(super) fn heartbeat(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResponse, Refusal> {
         let id = &request.member;
         self.assignment_interval_ms = request.assignment_interval_ms;
         let (mut member, replaced) = match request.epoch {
             ..0 => return self.leave(request),
-            0 => self.admit(request)?,
+            0 => self.admit_member(request)?,
             1.. => {
                 let member = self.member(id, request.instance.as_ref())?;
                 check_epoch(&member.progress, request)?;
@@ -40,12 +40,12 @@ impl Draft<'_> {
             && request.owned.is_some();
         let has_changed = request.epoch != before.epoch || !before.assigned.keys().eq(after.assigned.keys());
         let assigned = (is_full || has_changed).then(|| after.assigned.keys().copied().collect());
-        Ok(ConsumerProgress { epoch: after.epoch, assigned })
+        Ok(HeartbeatResponse { epoch: after.epoch, assigned })
     }
 
     /// Returns the initial state of a joining member, and the id of the member that it replaces, if any. An existing member replaces
     /// itself: it rejoins after it was fenced, or if it missed the response.
-    fn admit(&self, request: &ConsumerHeartbeat) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
+    fn admit_member(&self, request: &ConsumerHeartbeat) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
         let id = &request.member;
         let holder = request
             .instance
@@ -62,18 +62,18 @@ impl Draft<'_> {
                 );
                 return Err(Refusal::new(GroupError::UnreleasedInstanceId, message));
             }
-            return Ok((successor(predecessor), Some(holder.clone())));
+            return Ok((static_member_successor(predecessor), Some(holder.clone())));
         }
         match self.group.members.get(id) {
             Some(existing) if existing.progress.epoch == STATIC_LEAVE_EPOCH => {
-                Ok((successor(existing), Some(id.clone())))
+                Ok((static_member_successor(existing), Some(id.clone())))
             }
             Some(existing) => Ok((existing.clone(), Some(id.clone()))),
             None => self.check_capacity().map(|()| (ConsumerMember::default(), None)),
         }
     }
 
-    fn leave(&mut self, request: &ConsumerHeartbeat) -> Result<ConsumerProgress, Refusal> {
+    fn leave(&mut self, request: &ConsumerHeartbeat) -> Result<HeartbeatResponse, Refusal> {
         let member = self.member(&request.member, request.instance.as_ref())?;
         if request.epoch == LEAVE_EPOCH {
             self.remove(&request.member);
@@ -88,12 +88,12 @@ impl Draft<'_> {
             };
             self.put(&request.member, Some(ConsumerMember { progress: Arc::new(progress), ..member }));
         }
-        Ok(ConsumerProgress { epoch: request.epoch, assigned: None })
+        Ok(HeartbeatResponse { epoch: request.epoch, assigned: None })
     }
 }
 
 /// Returns the initial state of a static member that replaces `predecessor`: the same partitions, but epoch 0.
-pub(super) fn successor(predecessor: &ConsumerMember) -> ConsumerMember {
+pub(super) fn static_member_successor(predecessor: &ConsumerMember) -> ConsumerMember {
     let progress =
         MemberProgress { epoch: 0, previous_epoch: 0, ..MemberProgress::clone(&predecessor.progress) };
     ConsumerMember { progress: Arc::new(progress), ..predecessor.clone() }

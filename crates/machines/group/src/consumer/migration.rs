@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState, PROTOCOLS_MAX,
-    PartitionEpochs, Topics, draft::Draft, embedded,
+    ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState, CLASSIC_PROTOCOLS_MAX,
+    PartitionEpochs, Topics, draft::ConsumerGroupDraft, embedded,
 };
 use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
 
@@ -15,7 +15,7 @@ const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "coopera
 
 /// The reason that a classic member can't be converted to a member of a consumer group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Incompatible {
+pub(crate) enum UpgradeError {
     /// The member's subscription or assignment can't be decoded.
     Malformed,
     /// The member's assignment has user data of a custom assignor, which the broker's assignors would drop.
@@ -23,19 +23,19 @@ pub(crate) enum Incompatible {
 }
 
 /// Converts a classic member to a member of a consumer group. The first of `protocols` is the one that the member expects in responses.
-pub(crate) fn upgraded(
+pub(crate) fn upgrade_classic_member(
     member: &GenerationMember,
     protocols: Vec<Protocol>,
     generation: i32,
     topics: &Topics,
-) -> Result<ConsumerMember, Incompatible> {
-    let first = protocols.first().filter(|_| protocols.len() <= PROTOCOLS_MAX);
-    let Protocol { name, metadata } = first.cloned().ok_or(Incompatible::Malformed)?;
-    let subscription = embedded::subscription(&metadata, topics).ok_or(Incompatible::Malformed)?;
+) -> Result<ConsumerMember, UpgradeError> {
+    let first = protocols.first().filter(|_| protocols.len() <= CLASSIC_PROTOCOLS_MAX);
+    let Protocol { name, metadata } = first.cloned().ok_or(UpgradeError::Malformed)?;
+    let subscription = embedded::subscription(&metadata, topics).ok_or(UpgradeError::Malformed)?;
     let (target, has_user_data) =
-        embedded::assignment(&member.assignment, topics).ok_or(Incompatible::Malformed)?;
+        embedded::assignment(&member.assignment, topics).ok_or(UpgradeError::Malformed)?;
     if has_user_data && !STANDARD_ASSIGNORS.contains(&&*name) {
-        return Err(Incompatible::CustomAssignor);
+        return Err(UpgradeError::CustomAssignor);
     }
     // A cooperative member may still be consuming partitions that are not in its last assignment.
     let revoking: PartitionEpochs =
@@ -66,10 +66,10 @@ pub(super) fn empty_generation() -> Generation {
     Generation { id: 0, protocol_type: CONSUMER.into(), protocol: None, leader: None, members: Vec::new() }
 }
 
-impl Draft<'_> {
+impl ConsumerGroupDraft<'_> {
     /// Returns the classic generation to downgrade the group to, if only classic members are left and the migration policy allows it. The
     /// generation id is the highest member epoch.
-    pub(super) fn downgraded(&self) -> Option<Generation> {
+    pub(super) fn downgrade_generation(&self) -> Option<Generation> {
         let members = &self.group.members;
         if members.len() != self.group.classic_members
             || members.len() > self.config.members_max

@@ -5,15 +5,15 @@ use std::{borrow::Cow, sync::Arc};
 
 use klamm_model::{Bug, PartitionId, planted};
 
-use super::{ConsumerMember, MemberProgress, MemberState, PartitionEpochs, Partitions, draft::Draft};
+use super::{ConsumerMember, MemberProgress, MemberState, PartitionEpochs, Partitions, draft::ConsumerGroupDraft};
 use crate::MemberId;
 
-impl Draft<'_> {
+impl ConsumerGroupDraft<'_> {
     /// Updates the group epoch and the target assignments, then advances the member and returns its new progress. `owned` lists the
     /// partitions that the member reports as owned; None means that it has not revoked any.
     pub(super) fn reconcile(&mut self, id: &MemberId, owned: Option<&Partitions>) -> Arc<MemberProgress> {
         self.update_epoch();
-        self.update_targets();
+        self.update_target_assignments();
         let member = self.group.members[id].clone();
         let Some(progress) = self.next_progress(&member, owned) else { return member.progress };
         let progress = Arc::new(progress);

@@ -6,7 +6,7 @@ use klamm_model::{TopicId, TopicName};
 
 use super::{Assignor, ConsumerMember, Partitions, Pattern, TopicNames};
 use crate::{
-    Group, GroupConfig, GroupError, GroupId, GroupResponse, Heartbeat, InstanceId, Join, JoinRefused,
+    Group, GroupConfig, GroupError, GroupId, GroupResponse, Heartbeat, InstanceId, Join, JoinErrorResponse,
     LeavingMember, MemberId, RemovalReason, Sync,
 };
 
@@ -102,7 +102,7 @@ pub struct ConsumerHeartbeat {
 
 /// The successful response to a consumer group or share group heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ConsumerProgress {
+pub struct HeartbeatResponse {
     /// The member's epoch.
     pub epoch: i32,
     /// The partitions that the member may consume; None if the member already has its current assignment.
@@ -143,7 +143,7 @@ impl Operation {
         match self {
             Self::Heartbeat(_) => GroupResponse::ConsumerHeartbeat(Err(Refusal { error, message: None })),
             Self::ClassicJoin(join) => {
-                GroupResponse::Join(Err(JoinRefused { error, member: join.member.clone() }))
+                GroupResponse::Join(Err(JoinErrorResponse { error, member: join.member.clone() }))
             }
             Self::ClassicSync(_) => GroupResponse::Sync(Err(error)),
             Self::ClassicHeartbeat(_) => GroupResponse::Heartbeat(Err(error)),

@@ -15,7 +15,7 @@ use crate::{GroupState, InstanceId, MemberId, Protocol};
 /// The maximum number of topics that a member may subscribe to by name.
 pub const TOPICS_MAX: usize = 100_000;
 /// The maximum number of protocols that a classic member of a consumer group may list.
-pub(crate) const PROTOCOLS_MAX: usize = 32;
+pub(crate) const CLASSIC_PROTOCOLS_MAX: usize = 32;
 
 /// A set of partitions.
 pub type Partitions = BTreeSet<PartitionId>;
@@ -130,12 +130,12 @@ pub(crate) struct MemberChange {
 impl MemberChange {
     /// Returns the change that turns `before` into `after`, or None if they are equal.
     pub(crate) fn between(before: Option<&ConsumerMember>, after: &ConsumerMember) -> Option<Self> {
-        fn changed<T: Eq>(before: Option<&Arc<T>>, after: &Arc<T>) -> Option<Arc<T>> {
+        fn if_changed<T: Eq>(before: Option<&Arc<T>>, after: &Arc<T>) -> Option<Arc<T>> {
             (before != Some(after)).then(|| Arc::clone(after))
         }
-        let profile = changed(before.map(|member| &member.profile), &after.profile);
-        let progress = changed(before.map(|member| &member.progress), &after.progress);
-        let target = changed(before.map(|member| &member.target), &after.target);
+        let profile = if_changed(before.map(|member| &member.profile), &after.profile);
+        let progress = if_changed(before.map(|member| &member.progress), &after.progress);
+        let target = if_changed(before.map(|member| &member.target), &after.target);
         (profile.is_some() || progress.is_some() || target.is_some()).then_some(Self {
             profile,
             progress,
@@ -170,7 +170,7 @@ pub struct ConsumerGroup {
 }
 
 /// Updates reference counts: increments those of the keys in `after`, and decrements those of the keys in `before`.
-fn recount<'a, K: Ord + Clone + 'a>(
+fn update_ref_counts<'a, K: Ord + Clone + 'a>(
     counts: &mut OrdMap<K, u32>,
     before: impl IntoIterator<Item = &'a K>,
     after: impl IntoIterator<Item = &'a K>,
@@ -188,7 +188,7 @@ fn recount<'a, K: Ord + Clone + 'a>(
 }
 
 impl MemberProgress {
-    fn held(&self) -> impl Iterator<Item = &PartitionId> {
+    fn held_partitions(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 }
@@ -265,14 +265,14 @@ impl ConsumerGroup {
         };
         let (before, after) = (before.unwrap_or_default(), member.unwrap_or_default());
         if !Arc::ptr_eq(&before.progress, &after.progress) {
-            recount(&mut self.holders, before.progress.held(), after.progress.held());
+            update_ref_counts(&mut self.holders, before.progress.held_partitions(), after.progress.held_partitions());
         }
         if Arc::ptr_eq(&before.profile, &after.profile) {
             return;
         }
         let (before, after) = (before.profile, after.profile);
-        recount(&mut self.subscribed, before.topics.iter(), after.topics.iter());
-        recount(&mut self.patterns, &before.pattern, &after.pattern);
+        update_ref_counts(&mut self.subscribed, before.topics.iter(), after.topics.iter());
+        update_ref_counts(&mut self.patterns, &before.pattern, &after.pattern);
         self.classic_members += usize::from(after.is_classic());
         self.classic_members -= usize::from(before.is_classic());
         if let Some(instance) = &before.instance {
@@ -295,15 +295,15 @@ impl ConsumerGroup {
 
     pub(crate) fn set_matches(&mut self, pattern: &Pattern, names: &TopicNames) {
         let before = self.matches.insert(pattern.clone(), Arc::clone(names)).unwrap_or_default();
-        recount(&mut self.subscribed, before.iter(), names.iter());
+        update_ref_counts(&mut self.subscribed, before.iter(), names.iter());
     }
 
     /// Drops the matches of patterns that no member subscribes to anymore.
-    pub(crate) fn prune_matches(&mut self) {
+    pub(crate) fn prune_pattern_matches(&mut self) {
         let unused = self.matches.keys().filter(|pattern| !self.patterns.contains_key(*pattern));
         for pattern in unused.cloned().collect::<Vec<_>>() {
             let names = self.matches.remove(&pattern).unwrap_or_default();
-            recount(&mut self.subscribed, names.iter(), []);
+            update_ref_counts(&mut self.subscribed, names.iter(), []);
         }
     }
 
@@ -312,6 +312,6 @@ impl ConsumerGroup {
         change.removed.iter().for_each(|id| self.set_member(id, None));
         change.members.iter().for_each(|(id, member)| self.change_member(id, member));
         change.matches.iter().for_each(|(pattern, names)| self.set_matches(pattern, names));
-        self.prune_matches();
+        self.prune_pattern_matches();
     }
 }

@@ -7,19 +7,19 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::{ConsumerPending, Pending},
-    event::{Ticket, Token},
+    context::{PendingConsumerRequest, PendingAction},
+    event::{CommandId, RequestToken},
     group::{ClassicGroup, GroupState},
     output::{GroupResponse, Output},
-    rebalance::WRITE_RETRY_MS,
-    timers::{Deadline, Timer},
+    rebalance::WRITE_RETRY_BACKOFF_MS,
+    timers::{MemberTimeoutKind, Timer},
 };
 use crate::{
     CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest, Group,
     GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
     consumer::{
         Operation, Outcome, Upgrade,
-        migration::{Incompatible, upgraded},
+        migration::{UpgradeError, upgrade_classic_member},
     },
 };
 
@@ -29,21 +29,21 @@ pub(crate) struct ConsumerGroupEntry {
     /// The group's state; None until the reply to the upgrade request arrives.
     pub(crate) group: Option<Arc<ConsumerGroup>>,
     /// The ticket of the request that upgraded the group. Replies with earlier tickets concern an earlier group with the same id.
-    pub(crate) upgrade_ticket: Ticket,
+    pub(crate) upgrade_ticket: CommandId,
 }
 
 impl Coordinator {
-    pub(super) fn consumer_heartbeat(&mut self, token: Token, heartbeat: ConsumerHeartbeat) {
+    pub(super) fn consumer_heartbeat(&mut self, token: RequestToken, heartbeat: ConsumerHeartbeat) {
         let id = heartbeat.group.clone();
         if self.consumers.contains_key(&id) {
-            return self.forward(&id, token, Operation::Heartbeat(heartbeat));
+            return self.forward_to_machine(&id, token, Operation::Heartbeat(heartbeat));
         }
         match self.plan_upgrade(&heartbeat) {
             Err(refusal) => self.context.respond(token, GroupResponse::ConsumerHeartbeat(Err(refusal))),
             Ok(upgrade) => {
                 self.drop_classic_group(&id);
                 let upgrade_ticket =
-                    self.submit_consumer(&id, Some(token), Operation::Heartbeat(heartbeat), Some(upgrade));
+                    self.submit_consumer_request(&id, Some(token), Operation::Heartbeat(heartbeat), Some(upgrade));
                 self.consumers.insert(id, ConsumerGroupEntry { group: None, upgrade_ticket });
             }
         }
@@ -84,10 +84,10 @@ impl Coordinator {
         for member in generation.members.iter().filter(|member| !group.members[&member.id].is_new) {
             let mut protocols = group.members[&member.id].protocols.clone();
             protocols.sort_by_key(|protocol| Some(&protocol.name) != group.protocol.as_ref());
-            let converted = upgraded(member, protocols, group.generation, &self.topics).map_err(
+            let converted = upgrade_classic_member(member, protocols, group.generation, &self.topics).map_err(
                 |reason| match reason {
-                    Incompatible::Malformed => cannot("the embedded consumer protocol is malformed"),
-                    Incompatible::CustomAssignor => cannot("an unsupported custom assignor is in use"),
+                    UpgradeError::Malformed => cannot("the embedded consumer protocol is malformed"),
+                    UpgradeError::CustomAssignor => cannot("an unsupported custom assignor is in use"),
                 },
             )?;
             members.push((member.id.clone(), converted));
@@ -97,7 +97,7 @@ impl Coordinator {
 
     /// Drops a classic group and its timers for an upgrade. Its waiting requests fail with REBALANCE_IN_PROGRESS, so the members rejoin.
     fn drop_classic_group(&mut self, id: &GroupId) {
-        let Ok(mut handle) = self.group_handle(id) else { return };
+        let Ok(mut handle) = self.classic_group_handle(id) else { return };
         let members: Vec<MemberId> =
             handle.group.members.keys().chain(&handle.group.pending_join).cloned().collect();
         for member in members {
@@ -111,27 +111,27 @@ impl Coordinator {
     }
 
     /// Forwards a request about a consumer group to the state machine.
-    pub(super) fn forward(&mut self, id: &GroupId, token: Token, operation: Operation) {
+    pub(super) fn forward_to_machine(&mut self, id: &GroupId, token: RequestToken, operation: Operation) {
         // Renew the session when the request arrives, so that a slow journal write does not expire the member.
-        if let Some((member, epoch)) = sender(&operation)
+        if let Some((member, epoch)) = sender_and_epoch(&operation)
             && let Some(state) = self.consumer_member(id, member)
             && [state.progress.epoch, state.progress.previous_epoch].contains(&epoch)
         {
             self.renew_session(id, member, &state, Some(&operation));
         }
-        self.submit_consumer(id, Some(token), operation, None);
+        self.submit_consumer_request(id, Some(token), operation, None);
     }
 
-    fn submit_consumer(
+    fn submit_consumer_request(
         &mut self,
         id: &GroupId,
-        token: Option<Token>,
+        token: Option<RequestToken>,
         operation: Operation,
         upgrade: Option<Upgrade>,
-    ) -> Ticket {
+    ) -> CommandId {
         let (operation, topics, config) =
             (Arc::new(operation), self.topics.clone(), Arc::clone(&self.context.config));
-        let pending = Pending::Consumer(ConsumerPending {
+        let pending = PendingAction::Consumer(PendingConsumerRequest {
             group: id.clone(),
             token,
             operation: Arc::clone(&operation),
@@ -142,11 +142,11 @@ impl Coordinator {
 
     pub(super) fn on_consumer_reply(
         &mut self,
-        ticket: Ticket,
-        forwarded: ConsumerPending,
+        ticket: CommandId,
+        forwarded: PendingConsumerRequest,
         reply: ConsumerReply,
     ) {
-        let ConsumerPending { group: id, token, operation } = forwarded;
+        let PendingConsumerRequest { group: id, token, operation } = forwarded;
         let ConsumerReply { outcome, before, after } = reply;
         if self.consumers.get(&id).is_some_and(|entry| entry.upgrade_ticket <= ticket) {
             self.refresh_group(&id, after.as_deref());
@@ -176,7 +176,7 @@ impl Coordinator {
         };
         let entry = self.consumers.entry(id.clone()).or_default();
         let Some(before) = entry.group.replace(Arc::clone(&group)) else {
-            return group.members().for_each(|(member, state)| self.start_timers(id, member, state));
+            return group.members().for_each(|(member, state)| self.start_member_timers(id, member, state));
         };
         let (generation, members) = (group.epoch(), group.members().len());
         if members == 0 && before.members().len() > 0 {
@@ -190,7 +190,7 @@ impl Coordinator {
         self.consumers.get(id)?.group.as_ref()?.member(member.as_str()).cloned()
     }
 
-    fn start_timers(&mut self, id: &GroupId, member: &MemberId, state: &ConsumerMember) {
+    fn start_member_timers(&mut self, id: &GroupId, member: &MemberId, state: &ConsumerMember) {
         self.renew_session(id, member, state, None);
         self.set_rebalance_timer(id, member, state, state.progress.state == MemberState::Unrevoked);
     }
@@ -209,7 +209,7 @@ impl Coordinator {
             (Some(Operation::Heartbeat(heartbeat)), None) => heartbeat.session_timeout_ms,
             _ => self.context.config.consumer.session_timeout_max_ms,
         };
-        let timer = Timer::Evict(id.clone(), member.clone(), Deadline::Session);
+        let timer = Timer::Evict(id.clone(), member.clone(), MemberTimeoutKind::Session);
         self.context.set_timer(timer, u64::try_from(timeout_ms).unwrap_or(0));
     }
 
@@ -220,7 +220,7 @@ impl Coordinator {
         state: &ConsumerMember,
         is_enabled: bool,
     ) {
-        let timer = Timer::Evict(id.clone(), member.clone(), Deadline::Rebalance);
+        let timer = Timer::Evict(id.clone(), member.clone(), MemberTimeoutKind::Rebalance);
         match is_enabled {
             true => {
                 self.context.set_timer(timer, u64::try_from(state.profile.rebalance_timeout_ms).unwrap_or(0))
@@ -241,19 +241,19 @@ impl Coordinator {
                 return self.on_eviction_reply(id, member, *reason, result.as_ref().err().copied(), before);
             }
             (_, GroupResponse::Join(Ok(joined))) => &joined.member,
-            _ => match sender(operation) {
+            _ => match sender_and_epoch(operation) {
                 Some((member, _)) => member,
                 None => return,
             },
         };
         let Some(state) = self.consumer_member(id, member) else {
-            for deadline in [Deadline::Session, Deadline::Rebalance] {
+            for deadline in [MemberTimeoutKind::Session, MemberTimeoutKind::Rebalance] {
                 self.context.timers.cancel(&Timer::Evict(id.clone(), member.clone(), deadline));
             }
             return;
         };
         let is_running =
-            self.context.timers.is_set(&Timer::Evict(id.clone(), member.clone(), Deadline::Rebalance));
+            self.context.timers.is_set(&Timer::Evict(id.clone(), member.clone(), MemberTimeoutKind::Rebalance));
         let old = before.and_then(|group| group.member(member.as_str()));
         // `Some(true)` restarts the rebalance timer, `Some(false)` cancels it, and None leaves it unchanged.
         let restart = match response {
@@ -274,14 +274,14 @@ impl Coordinator {
         restart.into_iter().for_each(|is_enabled| self.set_rebalance_timer(id, member, &state, is_enabled));
     }
 
-    pub(super) fn on_member_deadline(&mut self, id: &GroupId, member: &MemberId, deadline: Deadline) {
+    pub(super) fn on_member_deadline(&mut self, id: &GroupId, member: &MemberId, deadline: MemberTimeoutKind) {
         let Some(state) = self.consumer_member(id, member) else { return };
         let reason = match deadline {
-            Deadline::Session => RemovalReason::SessionTimeout,
-            Deadline::Rebalance if state.profile.is_classic() => RemovalReason::JoinTimeout,
-            Deadline::Rebalance => RemovalReason::RevocationTimeout,
+            MemberTimeoutKind::Session => RemovalReason::SessionTimeout,
+            MemberTimeoutKind::Rebalance if state.profile.is_classic() => RemovalReason::JoinTimeout,
+            MemberTimeoutKind::Rebalance => RemovalReason::RevocationTimeout,
         };
-        self.submit_consumer(id, None, Operation::Evict(member.clone(), reason), None);
+        self.submit_consumer_request(id, None, Operation::Evict(member.clone(), reason), None);
     }
 
     fn on_eviction_reply(
@@ -308,11 +308,11 @@ impl Coordinator {
             }
             Some(GroupError::CoordinatorNotAvailable | GroupError::TooLarge) => {
                 let deadline = if reason == RemovalReason::SessionTimeout {
-                    Deadline::Session
+                    MemberTimeoutKind::Session
                 } else {
-                    Deadline::Rebalance
+                    MemberTimeoutKind::Rebalance
                 };
-                self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_MS);
+                self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_BACKOFF_MS);
             }
             Some(_) => {}
         }
@@ -320,7 +320,7 @@ impl Coordinator {
 }
 
 /// Returns the member that sent a heartbeat or sync request, and the epoch or generation in that request.
-fn sender(operation: &Operation) -> Option<(&MemberId, i32)> {
+fn sender_and_epoch(operation: &Operation) -> Option<(&MemberId, i32)> {
     match operation {
         Operation::Heartbeat(heartbeat) => Some((&heartbeat.member, heartbeat.epoch)),
         Operation::ClassicSync(sync) => Some((&sync.member, sync.generation)),

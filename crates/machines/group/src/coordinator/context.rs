@@ -8,16 +8,16 @@ use klamm_model::Epoch;
 
 use super::{
     config::GroupConfig,
-    event::{Ticket, Token},
+    event::{CommandId, RequestToken},
     group::{ClassicGroup, Member},
-    output::{GroupResponse, JoinRefused, Output},
+    output::{GroupResponse, JoinErrorResponse, Output},
     timers::{Timer, Timers},
 };
 use crate::{GroupError, GroupId, MemberId, Refusal, Request, ShareOperation, consumer::Operation};
 
 /// The action to take when the state machine's reply to a command arrives.
 #[derive(Debug)]
-pub(crate) enum Pending {
+pub(crate) enum PendingAction {
     /// The command records that the group is empty. It is retried if it is refused.
     RecordEmpty { group: GroupId, generation: i32 },
     /// The command records a generation. The members then receive the leader's assignments.
@@ -25,32 +25,32 @@ pub(crate) enum Pending {
     /// The command records a static member's new member id. The member then receives its JoinGroup response.
     StaticReplacement(Box<StaticReplacement>),
     /// The command commits or deletes offsets. The client then receives these per-partition results.
-    Offsets(Token, Vec<Result<(), GroupError>>),
+    Offsets(RequestToken, Vec<Result<(), GroupError>>),
     /// The command deletes a group. The coordinator then drops its own state of the group, and responds.
-    DeleteGroup(Token, GroupId),
+    DeleteGroup(RequestToken, GroupId),
     /// The command expires offsets. The scan then continues with the next groups.
     Expire,
     /// The command is a request about a consumer group, which the state machine decides.
-    Consumer(ConsumerPending),
+    Consumer(PendingConsumerRequest),
     /// The command is a request about a share group, which the state machine decides.
-    Share(SharePending),
+    Share(PendingShareRequest),
 }
 
 /// A share group request that is waiting for the state machine's reply.
 #[derive(Debug)]
-pub(crate) struct SharePending {
+pub(crate) struct PendingShareRequest {
     pub(crate) group: GroupId,
     /// The client request to respond to; None if a timer triggered the operation.
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<RequestToken>,
     pub(crate) operation: Arc<ShareOperation>,
 }
 
 /// A consumer group request that is waiting for the state machine's reply.
 #[derive(Debug)]
-pub(crate) struct ConsumerPending {
+pub(crate) struct PendingConsumerRequest {
     pub(crate) group: GroupId,
     /// The client request to respond to; None if a timer triggered the operation.
-    pub(crate) token: Option<Token>,
+    pub(crate) token: Option<RequestToken>,
     pub(crate) operation: Arc<Operation>,
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct ConsumerPending {
 pub(crate) struct StaticReplacement {
     pub(crate) group: GroupId,
     pub(crate) member: MemberId,
-    pub(crate) token: Token,
+    pub(crate) token: RequestToken,
     /// The leader's id before the replacement. A member that can't skip the assignment must not learn that it is the leader.
     pub(crate) leader_before: Option<MemberId>,
     pub(crate) can_skip_assignment: bool,
@@ -73,35 +73,35 @@ pub(crate) struct Context {
     pub(crate) now_ms: u64,
     epoch: Epoch,
     outputs: Vec<Output>,
-    in_flight: BTreeMap<Ticket, Pending>,
-    next_ticket: Ticket,
+    in_flight: BTreeMap<CommandId, PendingAction>,
+    next_ticket: CommandId,
 }
 
 impl Context {
     pub(crate) fn new(epoch: Epoch, config: GroupConfig, now_ms: u64) -> Self {
         let (timers, outputs, in_flight) = <_>::default();
-        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, in_flight, next_ticket: Ticket(1) }
+        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, in_flight, next_ticket: CommandId(1) }
     }
 
     pub(crate) fn emit(&mut self, output: Output) {
         self.outputs.push(output);
     }
 
-    pub(crate) fn respond(&mut self, token: Token, response: GroupResponse) {
+    pub(crate) fn respond(&mut self, token: RequestToken, response: GroupResponse) {
         self.emit(Output::Respond(token, response));
     }
 
-    pub(crate) fn refuse_join(&mut self, token: Token, error: GroupError, member: &MemberId) {
-        self.respond(token, GroupResponse::Join(Err(JoinRefused { error, member: member.clone() })));
+    pub(crate) fn refuse_join(&mut self, token: RequestToken, error: GroupError, member: &MemberId) {
+        self.respond(token, GroupResponse::Join(Err(JoinErrorResponse { error, member: member.clone() })));
     }
 
-    pub(crate) fn refuse(&mut self, forwarded: &ConsumerPending, error: GroupError) {
+    pub(crate) fn refuse(&mut self, forwarded: &PendingConsumerRequest, error: GroupError) {
         if let Some(token) = forwarded.token {
             self.respond(token, forwarded.operation.error_response(error));
         }
     }
 
-    pub(crate) fn abandon_share(&mut self, pending: &SharePending) {
+    pub(crate) fn abandon_share_request(&mut self, pending: &PendingShareRequest) {
         if let Some(token) = pending.token {
             self.respond(
                 token,
@@ -110,7 +110,7 @@ impl Context {
         }
     }
 
-    pub(crate) fn submit(&mut self, request: Request, pending: Pending) -> Ticket {
+    pub(crate) fn submit(&mut self, request: Request, pending: PendingAction) -> CommandId {
         let ticket = self.next_ticket;
         self.next_ticket.0 += 1;
         self.in_flight.insert(ticket, pending);
@@ -118,15 +118,15 @@ impl Context {
         ticket
     }
 
-    pub(crate) fn take_pending(&mut self, ticket: Ticket) -> Option<Pending> {
+    pub(crate) fn take_pending(&mut self, ticket: CommandId) -> Option<PendingAction> {
         self.in_flight.remove(&ticket)
     }
 
     /// Handles a refused replacement whose member has itself been replaced since. The later replacement inherits the predecessor, so that
     /// it rolls back to the member that the journal has.
-    pub(crate) fn transfer_predecessor(&mut self, refused: StaticReplacement) {
+    pub(crate) fn pass_rollback_to_next_replacement(&mut self, refused: StaticReplacement) {
         let next = self.in_flight.values_mut().find_map(|pending| match pending {
-            Pending::StaticReplacement(next)
+            PendingAction::StaticReplacement(next)
                 if next.group == refused.group && next.before.id == refused.member =>
             {
                 Some(next)
@@ -139,22 +139,22 @@ impl Context {
     }
 
     /// Fails the requests of all commands in flight with NOT_COORDINATOR, because their replies will never be handled.
-    pub(crate) fn abandon_pending(&mut self) {
+    pub(crate) fn abandon_pending_requests(&mut self) {
         for pending in std::mem::take(&mut self.in_flight).into_values() {
             match pending {
-                Pending::Offsets(token, _) => {
+                PendingAction::Offsets(token, _) => {
                     self.respond(token, GroupResponse::Offsets(Err(GroupError::NotCoordinator)))
                 }
-                Pending::DeleteGroup(token, _) => {
+                PendingAction::DeleteGroup(token, _) => {
                     self.respond(token, GroupResponse::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
-                Pending::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
-                Pending::Share(pending) => self.abandon_share(&pending),
+                PendingAction::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
+                PendingAction::Share(pending) => self.abandon_share_request(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
-                Pending::RecordEmpty { .. }
-                | Pending::Assign { .. }
-                | Pending::StaticReplacement(_)
-                | Pending::Expire => {}
+                PendingAction::RecordEmpty { .. }
+                | PendingAction::Assign { .. }
+                | PendingAction::StaticReplacement(_)
+                | PendingAction::Expire => {}
             }
         }
     }
@@ -170,15 +170,15 @@ impl Context {
 }
 
 /// Mutable access to one classic group and to the coordinator's shared context, while an event is handled.
-pub(crate) struct GroupHandle<'a> {
+pub(crate) struct ClassicGroupHandle<'a> {
     pub(crate) id: &'a GroupId,
     pub(crate) group: &'a mut ClassicGroup,
     pub(crate) context: &'a mut Context,
 }
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     /// Submits a command that creates or updates the group's durable state, and remembers it as the group's last write.
-    pub(crate) fn write(&mut self, request: Request, pending: Pending) -> Ticket {
+    pub(crate) fn write(&mut self, request: Request, pending: PendingAction) -> CommandId {
         self.group.last_write = self.context.submit(request, pending);
         self.group.was_written = true;
         self.group.last_write

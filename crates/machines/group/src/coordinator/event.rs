@@ -12,11 +12,11 @@ use crate::{
 /// Identifies a client request until it receives its one response. The task that drives the coordinator chooses the tokens, and never
 /// reuses one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Token(pub u64);
+pub struct RequestToken(pub u64);
 
 /// Identifies a command that the coordinator submitted, to match it with its reply. Tickets increase in submission order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct Ticket(pub u64);
+pub struct CommandId(pub u64);
 
 /// An assignment protocol that a member supports, with the member's metadata for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,26 +148,26 @@ pub struct DeleteOffsets {
 #[derive(Debug, Clone)]
 pub enum Event {
     /// A JoinGroup request.
-    Join(Token, Join),
+    Join(RequestToken, Join),
     /// A SyncGroup request, in which a member fetches its assignment.
-    Sync(Token, Sync),
+    Sync(RequestToken, Sync),
     /// A classic member's Heartbeat request.
-    Heartbeat(Token, Heartbeat),
+    Heartbeat(RequestToken, Heartbeat),
     /// A ConsumerGroupHeartbeat request, with which a member joins, stays in or leaves a consumer group.
-    ConsumerHeartbeat(Token, ConsumerHeartbeat),
+    ConsumerHeartbeat(RequestToken, ConsumerHeartbeat),
     /// A request about a share group's members or start offsets.
-    Share(Token, GroupId, ShareOperation),
+    Share(RequestToken, GroupId, ShareOperation),
     /// A LeaveGroup request.
-    Leave(Token, Leave),
+    Leave(RequestToken, Leave),
     /// An OffsetCommit or TxnOffsetCommit request.
-    Commit(Token, Commit),
+    Commit(RequestToken, Commit),
     /// An OffsetDelete request.
-    DeleteOffsets(Token, DeleteOffsets),
+    DeleteOffsets(RequestToken, DeleteOffsets),
     /// The deletion of one group. A DeleteGroups request becomes one event for each group.
-    DeleteGroup(Token, GroupId),
+    DeleteGroup(RequestToken, GroupId),
     /// The state machine's reply to a command, after its record is durable. None if the shard did not reply; it is then unknown whether the
     /// command took effect.
-    Written(Ticket, Option<Reply>),
+    Written(CommandId, Option<Reply>),
     /// A wake-up to fire the timers that are due, if any.
     Tick,
 }

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use klamm_model::{Bug, planted};
 
-use super::event::{Join, Protocol, Ticket, Token};
+use super::event::{Join, Protocol, CommandId, RequestToken};
 use crate::{Group, GroupError, InstanceId, MemberId};
 
 /// A group's state, as DescribeGroups and ListGroups report it.
@@ -42,8 +42,8 @@ pub(crate) struct Member {
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
     /// The parked JoinGroup request. Only [`ClassicGroup::park_join`] and [`ClassicGroup::take_join`] may change it.
-    pub(crate) join: Option<Token>,
-    pub(crate) sync: Option<Token>,
+    pub(crate) join: Option<RequestToken>,
+    pub(crate) sync: Option<RequestToken>,
     /// True until the member's first JoinGroup response. Before that, it does not know its id and can't heartbeat.
     pub(crate) is_new: bool,
     /// The member's position in the order of joining. The member with the lowest value is preferred as the next leader.
@@ -110,9 +110,9 @@ pub(crate) struct ClassicGroup {
     pub(crate) new_member_added: bool,
     pub(crate) join_timer: JoinTimer,
     /// The ticket of the command that is writing this generation's assignment to the journal, while it is in flight.
-    pub(crate) assigning: Option<Ticket>,
+    pub(crate) assigning: Option<CommandId>,
     /// The ticket of the last command that created or updated the group's durable state.
-    pub(crate) last_write: Ticket,
+    pub(crate) last_write: CommandId,
     /// Whether the group was loaded from durable state, or a write was ever submitted for it.
     pub(crate) was_written: bool,
     pub(super) protocol_counts: BTreeMap<Arc<str>, usize>,
@@ -137,7 +137,7 @@ impl Default for ClassicGroup {
             new_member_added: false,
             join_timer: JoinTimer::Rebalance,
             assigning: None,
-            last_write: Ticket::default(),
+            last_write: CommandId::default(),
             was_written: false,
             protocol_counts: BTreeMap::new(),
             parked_joins: 0,
@@ -187,7 +187,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether the group has neither members nor pending members.
-    pub(crate) fn is_vacant(&self) -> bool {
+    pub(crate) fn has_no_members(&self) -> bool {
         self.is(GroupState::Empty) && self.pending_join.is_empty()
     }
 
@@ -196,7 +196,7 @@ impl ClassicGroup {
     }
 
     /// Returns the number of members that are waiting for a JoinGroup response.
-    pub(crate) fn awaiting_join(&self) -> usize {
+    pub(crate) fn parked_join_count(&self) -> usize {
         self.parked_joins
     }
 
@@ -206,14 +206,14 @@ impl ClassicGroup {
     }
 
     /// Parks a member's JoinGroup request. Returns the earlier request that it supersedes, if any.
-    pub(crate) fn park_join(&mut self, member: &MemberId, token: Token) -> Option<Token> {
+    pub(crate) fn park_join(&mut self, member: &MemberId, token: RequestToken) -> Option<RequestToken> {
         let before = self.members.get_mut(member).and_then(|member| member.join.replace(token));
         self.parked_joins += usize::from(before.is_none());
         before
     }
 
     /// Takes a member's parked JoinGroup request. The caller must respond to it.
-    pub(crate) fn take_join(&mut self, member: &MemberId) -> Option<Token> {
+    pub(crate) fn take_join(&mut self, member: &MemberId) -> Option<RequestToken> {
         let token = self.members.get_mut(member).and_then(|member| member.join.take());
         self.parked_joins -= usize::from(token.is_some());
         token
@@ -242,7 +242,7 @@ impl ClassicGroup {
         self.members.insert(member.id.clone(), member);
     }
 
-    fn uncount_protocols(&mut self, protocols: &[Protocol]) {
+    fn decrement_protocol_counts(&mut self, protocols: &[Protocol]) {
         for protocol in protocols {
             let count =
                 self.protocol_counts.get_mut(&protocol.name).expect("each member's protocols are counted");
@@ -260,7 +260,7 @@ impl ClassicGroup {
         self.pending_sync.remove(id);
         let member = self.members.remove(id)?;
         self.parked_joins -= usize::from(member.join.is_some());
-        self.uncount_protocols(&member.protocols);
+        self.decrement_protocol_counts(&member.protocols);
         member.instance.iter().for_each(|instance| drop(self.statics.remove(instance)));
         if self.is_leader(id) {
             self.leader = self.oldest_member(|_| true);
@@ -309,7 +309,7 @@ impl ClassicGroup {
         for protocol in &join.protocols {
             *self.protocol_counts.entry(Arc::clone(&protocol.name)).or_default() += 1;
         }
-        self.uncount_protocols(&before);
+        self.decrement_protocol_counts(&before);
     }
 
     /// Returns the group's rebalance timeout, which is the longest of its members' timeouts.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::GroupHandle,
-    event::{Join, Token},
+    context::ClassicGroupHandle,
+    event::{Join, RequestToken},
     group::{ClassicGroup, GroupState, Member},
     output::{GroupResponse, Joined, JoinedMember},
     timers::Timer,
@@ -13,7 +13,7 @@ use super::{
 use crate::{GroupError, MemberId, consumer::Operation};
 
 impl Coordinator {
-    pub(crate) fn join(&mut self, token: Token, mut join: Join) {
+    pub(crate) fn join(&mut self, token: RequestToken, mut join: Join) {
         let sessions =
             self.context.config.session_timeout_min_ms..=self.context.config.session_timeout_max_ms;
         if join.group.is_empty() {
@@ -28,13 +28,13 @@ impl Coordinator {
         let mut seen = std::collections::BTreeSet::<Arc<str>>::new();
         join.protocols.retain(|protocol| seen.insert(Arc::clone(&protocol.name)));
         if self.consumers.contains_key(&join.group) {
-            return self.forward(&join.group.clone(), token, Operation::ClassicJoin(join));
+            return self.forward_to_machine(&join.group.clone(), token, Operation::ClassicJoin(join));
         }
         if join.member.is_empty() {
             self.groups.entry(join.group.clone()).or_default();
         }
         let id = join.group.clone();
-        match self.group_handle(&id) {
+        match self.classic_group_handle(&id) {
             Err(error) => self.context.refuse_join(token, error, &join.member),
             Ok(mut handle) => handle.join(token, join),
         }
@@ -50,7 +50,7 @@ impl ClassicGroup {
         match self.state {
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
-                existing.is_some_and(|existing| existing.join.is_some()) || self.awaiting_join() < members_max
+                existing.is_some_and(|existing| existing.join.is_some()) || self.parked_join_count() < members_max
             }
             _ => existing.is_some() || self.members.len() < members_max,
         }
@@ -80,15 +80,15 @@ impl ClassicGroup {
     }
 }
 
-impl GroupHandle<'_> {
-    fn join(&mut self, token: Token, join: Join) {
+impl ClassicGroupHandle<'_> {
+    fn join(&mut self, token: RequestToken, join: Join) {
         let refusal = if !self.group.has_capacity_for(&join.member, self.context.config.members_max) {
             self.remove(&join.member);
             GroupError::GroupMaxSizeReached
-        } else if !self.group.supports(&join) {
+        } else if !self.group.supports_protocols_of(&join) {
             GroupError::InconsistentGroupProtocol
         } else if join.member.is_empty() {
-            return self.join_new(token, &join);
+            return self.join_without_member_id(token, &join);
         } else if self.group.pending_join.contains(&join.member) && join.instance.is_none() {
             return self.add(token, join.member.clone(), &join);
         } else if let Err(error) = self.group.check_member(&join.member, join.instance.as_ref()) {
@@ -102,7 +102,7 @@ impl GroupHandle<'_> {
     }
 
     /// Handles a JoinGroup request without a member id.
-    fn join_new(&mut self, token: Token, join: &Join) {
+    fn join_without_member_id(&mut self, token: RequestToken, join: &Join) {
         let member = join.new_member_id();
         let predecessor =
             join.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());
@@ -118,7 +118,7 @@ impl GroupHandle<'_> {
         }
     }
 
-    fn add(&mut self, token: Token, member: MemberId, join: &Join) {
+    fn add(&mut self, token: RequestToken, member: MemberId, join: &Join) {
         if self.group.is(GroupState::PreparingRebalance) && self.group.previous_state == GroupState::Empty {
             self.group.new_member_added = true;
         }
@@ -130,11 +130,11 @@ impl GroupHandle<'_> {
         // A new member can't heartbeat until it knows its id. A separate timeout still removes it if its client has disappeared.
         let timeout_ms = self.context.config.new_member_join_timeout_ms;
         self.context.set_timer(Timer::Session(self.id.clone(), member), timeout_ms);
-        self.rebalance_or_complete();
+        self.rebalance_or_complete_join();
     }
 
     /// Handles a JoinGroup request from an existing member.
-    fn rejoin(&mut self, token: Token, join: &Join) {
+    fn rejoin(&mut self, token: RequestToken, join: &Join) {
         let unchanged = self.group.members[&join.member].protocols == join.protocols;
         match self.group.state {
             // The leader always triggers a rebalance: it may know of changes that its metadata does not show, such as new partitions.
@@ -152,6 +152,6 @@ impl GroupHandle<'_> {
         if let Some(superseded) = self.group.park_join(&join.member, token) {
             self.context.refuse_join(superseded, GroupError::RebalanceInProgress, &join.member);
         }
-        self.rebalance_or_complete();
+        self.rebalance_or_complete_join();
     }
 }

@@ -1,14 +1,14 @@
 //! Heartbeat, LeaveGroup and session expiry in classic groups.
 
 use super::{
-    context::GroupHandle,
+    context::ClassicGroupHandle,
     event::{Heartbeat, LeavingMember},
     group::GroupState,
     output::LeaveResult,
 };
 use crate::{GroupError, MemberId, RemovalReason};
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     pub(crate) fn heartbeat(&mut self, heartbeat: &Heartbeat) -> Result<(), GroupError> {
         self.group.check_member(&heartbeat.member, heartbeat.instance.as_ref())?;
         if heartbeat.generation != self.group.generation {
@@ -23,7 +23,7 @@ impl GroupHandle<'_> {
 
     /// Handles LeaveGroup, which may remove several members (KIP-345). A static member may be identified by its instance id alone.
     pub(crate) fn leave(&mut self, leaving: &[LeavingMember]) -> Vec<LeaveResult> {
-        let results: Vec<LeaveResult> = leaving.iter().map(|leaving| self.leave_one(leaving)).collect();
+        let results: Vec<LeaveResult> = leaving.iter().map(|leaving| self.leave_member(leaving)).collect();
         if results.iter().any(Result::is_ok) {
             match self.group.state {
                 GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(),
@@ -34,7 +34,7 @@ impl GroupHandle<'_> {
         results
     }
 
-    fn leave_one(&mut self, leaving: &LeavingMember) -> LeaveResult {
+    fn leave_member(&mut self, leaving: &LeavingMember) -> LeaveResult {
         let member = if leaving.member.is_empty() {
             let holder =
                 leaving.instance.as_ref().and_then(|instance| self.group.statics.get(instance).cloned());

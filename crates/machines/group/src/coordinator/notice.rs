@@ -2,7 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
-use super::context::GroupHandle;
+use super::context::ClassicGroupHandle;
 use crate::{GroupId, MemberId, Output};
 
 /// A group event to log.
@@ -71,7 +71,7 @@ impl fmt::Display for RemovalReason {
     }
 }
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     /// Emits the notice for a member's removal. Call it before the member is removed.
     pub(crate) fn report_removal(&mut self, member: &MemberId, reason: RemovalReason) {
         let Some(state) = self.group.members.get(member) else { return };

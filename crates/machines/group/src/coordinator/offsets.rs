@@ -5,8 +5,8 @@ use std::{ops::Bound, sync::Arc};
 
 use super::{
     Coordinator,
-    context::{GroupHandle, Pending},
-    event::{Commit, DeleteOffsets, Token},
+    context::{ClassicGroupHandle, PendingAction},
+    event::{Commit, DeleteOffsets, RequestToken},
     group::{ClassicGroup, GroupState},
     output::GroupResponse,
 };
@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The maximum number of groups that one command checks for expired offsets.
-const EXPIRY_GROUPS_MAX: usize = 256;
+const GROUPS_PER_EXPIRY_MAX: usize = 256;
 
 impl ClassicGroup {
     /// Validates a commit against the group's members (KIP-345), and returns on whose behalf it is made. Errors are returned to the client.
@@ -42,8 +42,8 @@ impl ClassicGroup {
     }
 
     /// Returns which of the group's offsets may expire; None if all are in use, or if the subscriptions are unknown.
-    fn expiry(&self) -> Option<ExpiryScope> {
-        if self.is_vacant() {
+    fn expiry_scope(&self) -> Option<ExpiryScope> {
+        if self.has_no_members() {
             return Some(ExpiryScope::Empty);
         }
         let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER);
@@ -53,7 +53,7 @@ impl ClassicGroup {
 }
 
 impl ConsumerGroup {
-    fn expiry(&self) -> ExpiryScope {
+    fn expiry_scope(&self) -> ExpiryScope {
         match self.members.is_empty() {
             true => ExpiryScope::Empty,
             false => {
@@ -64,7 +64,7 @@ impl ConsumerGroup {
 }
 
 impl Coordinator {
-    pub(crate) fn commit(&mut self, token: Token, commit: Commit) {
+    pub(crate) fn commit(&mut self, token: RequestToken, commit: Commit) {
         let classic = self.groups.get(&commit.group);
         let is_consumer = self.consumers.contains_key(&commit.group);
         let committer = match classic {
@@ -96,14 +96,14 @@ impl Coordinator {
         let Commit { retention_ms, transaction, member, .. } = commit;
         let request = Request::Commit { group: id.clone(), committer, retention_ms, transaction, offsets };
         if is_consumer {
-            self.context.submit(request, Pending::Offsets(token, results));
+            self.context.submit(request, PendingAction::Offsets(token, results));
             return;
         }
         if is_empty && classic.is_none() {
             return self.context.respond(token, GroupResponse::Offsets(Ok(results)));
         }
         let group = self.groups.entry(id.clone()).or_default();
-        let mut handle = GroupHandle { id: &id, group, context: &mut self.context };
+        let mut handle = ClassicGroupHandle { id: &id, group, context: &mut self.context };
         // A commit counts as a heartbeat.
         if is_member {
             handle.renew_session(&member);
@@ -111,11 +111,11 @@ impl Coordinator {
         if is_empty {
             return handle.context.respond(token, GroupResponse::Offsets(Ok(results)));
         }
-        handle.write(request, Pending::Offsets(token, results));
+        handle.write(request, PendingAction::Offsets(token, results));
     }
 
     /// Handles OffsetDelete (KIP-496), which deletes only offsets of topics that no member subscribes to.
-    pub(crate) fn delete_offsets(&mut self, token: Token, delete: DeleteOffsets) {
+    pub(crate) fn delete_offsets(&mut self, token: RequestToken, delete: DeleteOffsets) {
         let (classic, consumers) = (self.groups.get(&delete.group), self.consumers.get(&delete.group));
         let refused = match classic {
             None if consumers.is_some() => None,
@@ -141,12 +141,12 @@ impl Coordinator {
         let results = delete.partitions.iter().map(|(topic, _)| result(used(topic))).collect();
         let unused = delete.partitions.into_iter().filter(|(topic, _)| !used(topic)).collect();
         let request = Request::DeleteOffsets { group: delete.group, partitions: unused };
-        self.context.submit(request, Pending::Offsets(token, results));
+        self.context.submit(request, PendingAction::Offsets(token, results));
     }
 
     /// Deletes an empty group. The coordinator keeps the group until the state machine has deleted it, because a full disk may refuse the
     /// write.
-    pub(crate) fn delete_group(&mut self, token: Token, id: GroupId) {
+    pub(crate) fn delete_group(&mut self, token: RequestToken, id: GroupId) {
         let refused = match self.groups.get_mut(&id) {
             // For consumer groups and share groups, the state machine checks that there are no members.
             None if self.consumers.contains_key(&id) || self.shares.contains_key(&id) => None,
@@ -162,25 +162,25 @@ impl Coordinator {
         if let Some(error) = refused {
             return self.context.respond(token, GroupResponse::DeleteGroup(Err(error)));
         }
-        self.context.submit(Request::DeleteGroup { group: id.clone() }, Pending::DeleteGroup(token, id));
+        self.context.submit(Request::DeleteGroup { group: id.clone() }, PendingAction::DeleteGroup(token, id));
     }
 
     /// Submits a command that expires offsets in the next batch of groups, starting after the group `after`.
     pub(crate) fn expire_offsets_after(&mut self, after: Option<GroupId>) {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let classic = self.groups.range::<GroupId, _>((from.clone(), Bound::Unbounded));
-        let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry()?)));
+        let classic = classic.filter_map(|(id, group)| Some((id.clone(), group.expiry_scope()?)));
         let consumers = self.consumers.range::<GroupId, _>((from, Bound::Unbounded));
         let consumers =
-            consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry())));
+            consumers.filter_map(|(id, entry)| Some((id.clone(), entry.group.as_ref()?.expiry_scope())));
         let mut groups: Vec<_> =
-            classic.take(EXPIRY_GROUPS_MAX).chain(consumers.take(EXPIRY_GROUPS_MAX)).collect();
+            classic.take(GROUPS_PER_EXPIRY_MAX).chain(consumers.take(GROUPS_PER_EXPIRY_MAX)).collect();
         groups.sort_by(|a, b| a.0.cmp(&b.0));
-        groups.truncate(EXPIRY_GROUPS_MAX);
+        groups.truncate(GROUPS_PER_EXPIRY_MAX);
         self.expiry_cursor = groups.last().map(|(id, _)| id.clone());
         if !groups.is_empty() {
             let retention_ms = self.context.config.offsets_retention_ms;
-            self.context.submit(Request::Expire { groups, retention_ms }, Pending::Expire);
+            self.context.submit(Request::Expire { groups, retention_ms }, PendingAction::Expire);
         }
     }
 }

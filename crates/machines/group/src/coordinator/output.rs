@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Command, ConsumerProgress, GroupError, InstanceId, MemberId, Notice, Refusal, Ticket, Token};
+use crate::{Command, HeartbeatResponse, GroupError, InstanceId, MemberId, Notice, Refusal, CommandId, RequestToken};
 
 /// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Joined {
 
 /// A JoinGroup error response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JoinRefused {
+pub struct JoinErrorResponse {
     /// The error code.
     pub error: GroupError,
     /// The member id to put in the response; empty if there is none.
@@ -47,7 +47,7 @@ pub struct JoinRefused {
 
 /// A successful SyncGroup response, with the member's assignment.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Synced {
+pub struct SyncResponse {
     /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Arc<str>>,
     /// The protocol that the group selected.
@@ -63,15 +63,15 @@ pub type LeaveResult = Result<(), GroupError>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupResponse {
     /// The response to [`crate::Event::Join`].
-    Join(Result<Joined, JoinRefused>),
+    Join(Result<Joined, JoinErrorResponse>),
     /// The response to [`crate::Event::Sync`].
-    Sync(Result<Synced, GroupError>),
+    Sync(Result<SyncResponse, GroupError>),
     /// The response to [`crate::Event::Heartbeat`].
     Heartbeat(Result<(), GroupError>),
     /// The response to [`crate::Event::ConsumerHeartbeat`].
-    ConsumerHeartbeat(Result<ConsumerProgress, Refusal>),
+    ConsumerHeartbeat(Result<HeartbeatResponse, Refusal>),
     /// The response to [`crate::Event::Share`]. The progress is meaningful only for a heartbeat.
-    Share(Result<ConsumerProgress, Refusal>),
+    Share(Result<HeartbeatResponse, Refusal>),
     /// The response to [`crate::Event::Leave`], with one result for each member, in request order.
     Leave(Result<Vec<LeaveResult>, GroupError>),
     /// The response to [`crate::Event::Commit`] and [`crate::Event::DeleteOffsets`], with one result for each offset, in request order.
@@ -84,9 +84,9 @@ pub enum GroupResponse {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Output {
     /// Send the response to the request with this token.
-    Respond(Token, GroupResponse),
+    Respond(RequestToken, GroupResponse),
     /// Submit a command to the shard; its reply comes back as [`crate::Event::Written`].
-    Submit(Ticket, Command),
+    Submit(CommandId, Command),
     /// Write the notice to the log.
     Notice(Notice),
 }

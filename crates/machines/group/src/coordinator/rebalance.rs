@@ -1,19 +1,19 @@
 //! The two phases of a classic rebalance: the members join, then the leader computes the assignment.
 
 use super::{
-    context::{GroupHandle, Pending},
+    context::{ClassicGroupHandle, PendingAction},
     group::{GroupState, JoinTimer},
-    output::{GroupResponse, Synced},
+    output::{GroupResponse, SyncResponse},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, RemovalReason, Request};
 
 /// The backoff before the coordinator retries a refused write that records an empty group or evicts a member.
-pub(crate) const WRITE_RETRY_MS: u64 = 10_000;
+pub(crate) const WRITE_RETRY_BACKOFF_MS: u64 = 10_000;
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     /// Reacts to a membership change: starts a rebalance or, if one is in progress, completes its join phase once all members have joined.
-    pub(crate) fn rebalance_or_complete(&mut self) {
+    pub(crate) fn rebalance_or_complete_join(&mut self) {
         match self.group.state {
             GroupState::PreparingRebalance => self.maybe_complete_join(),
             _ => self.prepare_rebalance(),
@@ -86,7 +86,7 @@ impl GroupHandle<'_> {
         }
         self.group.next_generation();
         if self.group.is(GroupState::Empty) {
-            return self.record_empty();
+            return self.write_empty_generation();
         }
         let members: Vec<MemberId> = self.group.members.keys().cloned().collect();
         for member in members {
@@ -102,11 +102,11 @@ impl GroupHandle<'_> {
     }
 
     /// Writes the empty generation to the journal. Without this record, the state machine refuses to delete the group.
-    pub(crate) fn record_empty(&mut self) {
+    pub(crate) fn write_empty_generation(&mut self) {
         self.context.timers.cancel(&Timer::RecordEmpty(self.id.clone()));
         let generation = self.group.to_generation(|member| member.assignment.clone());
         let request = Request::StoreGeneration { group: self.id.clone(), generation };
-        let pending = Pending::RecordEmpty { group: self.id.clone(), generation: self.group.generation };
+        let pending = PendingAction::RecordEmpty { group: self.id.clone(), generation: self.group.generation };
         self.write(request, pending);
     }
 
@@ -145,8 +145,8 @@ impl GroupHandle<'_> {
 
 impl super::group::ClassicGroup {
     /// Builds a member's SyncGroup response.
-    pub(crate) fn sync_response(&self, member: &MemberId) -> Synced {
-        Synced {
+    pub(crate) fn sync_response(&self, member: &MemberId) -> SyncResponse {
+        SyncResponse {
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
             assignment: self.members[member].assignment.clone(),

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::{Pending, SharePending},
-    event::{Ticket, Token},
+    context::{PendingAction, PendingShareRequest},
+    event::{CommandId, RequestToken},
     output::{GroupResponse, Output},
-    rebalance::WRITE_RETRY_MS,
+    rebalance::WRITE_RETRY_BACKOFF_MS,
     timers::Timer,
 };
 use crate::{
@@ -24,19 +24,19 @@ use crate::{
 pub(crate) struct ShareGroupEntry {
     pub(crate) state: GroupState,
     /// The ticket of the latest request that creates the group if it does not exist.
-    pub(crate) last_creation: Ticket,
+    pub(crate) last_creation: CommandId,
 }
 
 impl Coordinator {
     pub(super) fn load_share(&mut self, id: &GroupId, group: &ShareGroup) {
         self.shares
-            .insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: Ticket::default() });
+            .insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: CommandId::default() });
         group
             .members()
             .for_each(|(member, state)| self.renew_share_session(id, member, state.session_timeout_ms));
     }
 
-    pub(super) fn share(&mut self, token: Option<Token>, id: GroupId, operation: ShareOperation) {
+    pub(super) fn share(&mut self, token: Option<RequestToken>, id: GroupId, operation: ShareOperation) {
         if let Some(token) = token
             && (self.groups.contains_key(&id) || self.consumers.contains_key(&id))
         {
@@ -54,7 +54,7 @@ impl Coordinator {
             operation: Arc::clone(&operation),
             topics: self.topics.clone(),
         };
-        let pending = Pending::Share(SharePending { group: id.clone(), token, operation });
+        let pending = PendingAction::Share(PendingShareRequest { group: id.clone(), token, operation });
         let last_creation = self.context.submit(Request::Share(Box::new(request)), pending);
         if creates {
             let state = self.shares.get(&id).map_or(GroupState::Empty, |entry| entry.state);
@@ -62,8 +62,8 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn on_share_reply(&mut self, ticket: Ticket, pending: SharePending, reply: ShareReply) {
-        let SharePending { group: id, token, operation } = pending;
+    pub(super) fn on_share_reply(&mut self, ticket: CommandId, pending: PendingShareRequest, reply: ShareReply) {
+        let PendingShareRequest { group: id, token, operation } = pending;
         let ShareReply { result, before, after } = reply;
         match (&after, self.shares.get_mut(&id)) {
             (Some(group), Some(known)) => known.state = group.state(),
@@ -79,7 +79,7 @@ impl Coordinator {
                 Some(known) => self.renew_share_session(&id, &heartbeat.member, known.session_timeout_ms),
             },
             ShareOperation::Evict(member) if member_of(&after, member).is_some() => {
-                self.context.set_timer(Timer::ShareSession(id, member.clone()), WRITE_RETRY_MS);
+                self.context.set_timer(Timer::ShareSession(id, member.clone()), WRITE_RETRY_BACKOFF_MS);
             }
             ShareOperation::Evict(member) => {
                 if let Some(known) = member_of(&before, member) {
@@ -97,7 +97,7 @@ impl Coordinator {
     }
 
     /// Drops a share group that did not exist after the command `ticket`, unless a later command may create it again.
-    pub(super) fn drop_share_if_deleted(&mut self, id: &GroupId, ticket: Ticket) {
+    pub(super) fn drop_share_if_deleted(&mut self, id: &GroupId, ticket: CommandId) {
         if self.shares.get(id).is_some_and(|entry| entry.last_creation <= ticket) {
             self.shares.remove(id);
         }

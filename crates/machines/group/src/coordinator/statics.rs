@@ -1,19 +1,19 @@
 //! Static members that rejoin without a member id (KIP-345, KIP-814). They get a new member id and keep their assignment.
 
 use super::{
-    context::{GroupHandle, Pending, StaticReplacement},
-    event::{Join, Token},
+    context::{ClassicGroupHandle, PendingAction, StaticReplacement},
+    event::{Join, RequestToken},
     group::{ClassicGroup, GroupState},
     output::{GroupResponse, Joined},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, RemovalReason, Request};
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     /// Handles the join of a restarted static member. It replaces and fences the member `before`, which had the same instance id.
     pub(crate) fn replace_static_member(
         &mut self,
-        token: Token,
+        token: RequestToken,
         before: &MemberId,
         member: MemberId,
         join: &Join,
@@ -33,9 +33,9 @@ impl GroupHandle<'_> {
                 let group = self.id.clone();
                 let replacement =
                     StaticReplacement { group, member, token, leader_before, can_skip_assignment, before };
-                self.write(request, Pending::StaticReplacement(Box::new(replacement)));
+                self.write(request, PendingAction::StaticReplacement(Box::new(replacement)));
             }
-            GroupState::Stable => self.rebalance_or_complete(),
+            GroupState::Stable => self.rebalance_or_complete_join(),
             // The leader may be computing an assignment for the old member id, so start another rebalance.
             GroupState::CompletingRebalance => self.prepare_rebalance(),
             GroupState::PreparingRebalance => self.maybe_complete_join(),
@@ -58,7 +58,7 @@ impl GroupHandle<'_> {
         if known.is_none() {
             // The member was replaced again. If that write is refused too, it must roll back to the member that the journal has.
             return if result.is_err() {
-                self.context.transfer_predecessor(replacement)
+                self.context.pass_rollback_to_next_replacement(replacement)
             };
         }
         self.group.take_join(&replacement.member);

@@ -5,26 +5,26 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 
 use super::{
-    context::{GroupHandle, Pending},
-    event::{Sync, Token},
+    context::{ClassicGroupHandle, PendingAction},
+    event::{Sync, RequestToken},
     group::GroupState,
     output::{GroupResponse, Output},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, Notice, Request};
 
-fn differ(sent: Option<&Arc<str>>, actual: Option<&Arc<str>>) -> bool {
+fn both_set_and_differ(sent: Option<&Arc<str>>, actual: Option<&Arc<str>>) -> bool {
     matches!((sent, actual), (Some(sent), Some(actual)) if sent != actual)
 }
 
-impl GroupHandle<'_> {
+impl ClassicGroupHandle<'_> {
     fn check_sync(&self, sync: &Sync) -> Result<(), GroupError> {
         self.group.check_member(&sync.member, sync.instance.as_ref())?;
         if sync.generation != self.group.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        if differ(sync.protocol_type.as_ref(), self.group.protocol_type.as_ref())
-            || differ(sync.protocol.as_ref(), self.group.protocol.as_ref())
+        if both_set_and_differ(sync.protocol_type.as_ref(), self.group.protocol_type.as_ref())
+            || both_set_and_differ(sync.protocol.as_ref(), self.group.protocol.as_ref())
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
@@ -34,7 +34,7 @@ impl GroupHandle<'_> {
         Ok(())
     }
 
-    pub(crate) fn sync(&mut self, token: Token, sync: Sync) {
+    pub(crate) fn sync(&mut self, token: RequestToken, sync: Sync) {
         if let Err(error) = self.check_sync(&sync) {
             return self.context.respond(token, GroupResponse::Sync(Err(error)));
         }
@@ -62,7 +62,7 @@ impl GroupHandle<'_> {
         let assignment_of = |member: &MemberId| assignments.get(member).cloned().unwrap_or_default();
         let record = self.group.to_generation(|member| assignment_of(&member.id));
         let request = Request::StoreGeneration { group: group.clone(), generation: record };
-        let ticket = self.write(request, Pending::Assign { group, generation, assignments });
+        let ticket = self.write(request, PendingAction::Assign { group, generation, assignments });
         self.group.assigning = Some(ticket);
     }
 
@@ -79,7 +79,7 @@ impl GroupHandle<'_> {
         self.group.assigning = None;
         if let Err(error) = result {
             self.drop_assignments(error);
-            return self.rebalance_or_complete();
+            return self.rebalance_or_complete_join();
         }
         for member in self.group.members.values_mut() {
             member.assignment = assignments.remove(&member.id).unwrap_or_default();

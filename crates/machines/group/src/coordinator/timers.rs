@@ -18,13 +18,13 @@ pub(crate) enum Timer {
     /// The next scan for expired offsets.
     Expire,
     /// A deadline of a consumer group member, which is evicted if it misses the deadline.
-    Evict(GroupId, MemberId, Deadline),
+    Evict(GroupId, MemberId, MemberTimeoutKind),
     /// The session timeout of a share group member.
     ShareSession(GroupId, MemberId),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Deadline {
+pub(crate) enum MemberTimeoutKind {
     /// The deadline for the member's next heartbeat.
     Session,
     /// The deadline for revoking partitions or, for a classic member, for its JoinGroup or SyncGroup request.

@@ -32,7 +32,7 @@ impl ClassicGroup {
     }
 
     /// Returns whether a joining member is compatible: it has the group's protocol type, and a protocol that all members support.
-    pub(crate) fn supports(&self, join: &Join) -> bool {
+    pub(crate) fn supports_protocols_of(&self, join: &Join) -> bool {
         if self.is(GroupState::Empty) {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
@@ -76,7 +76,7 @@ impl ClassicGroup {
         }
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            embedded::add_topics(&member.metadata(self.protocol.as_deref()), &mut topics)?;
+            embedded::add_subscribed_topics(&member.metadata(self.protocol.as_deref()), &mut topics)?;
         }
         Some(Arc::new(topics))
     }

@@ -1,7 +1,7 @@
 //! Handles the state machine's replies, and resumes the work that was waiting for the journal.
 
 use super::{
-    Coordinator, context::Pending, event::Ticket, output::GroupResponse, rebalance::WRITE_RETRY_MS,
+    Coordinator, context::PendingAction, event::CommandId, output::GroupResponse, rebalance::WRITE_RETRY_BACKOFF_MS,
     timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
@@ -20,34 +20,34 @@ fn reply_to_result(reply: Option<&Reply>) -> Result<(), GroupError> {
 }
 
 impl Coordinator {
-    pub(crate) fn on_reply(&mut self, ticket: Ticket, reply: Option<Reply>) {
+    pub(crate) fn on_reply(&mut self, ticket: CommandId, reply: Option<Reply>) {
         let Some(pending) = self.context.take_pending(ticket) else { return };
         let result = reply_to_result(reply.as_ref());
         match pending {
-            Pending::RecordEmpty { group, generation } => {
+            PendingAction::RecordEmpty { group, generation } => {
                 if result.is_ok() {
                     self.context.emit(Output::Notice(Notice::Empty { group, generation }));
                 } else {
-                    self.context.set_timer(Timer::RecordEmpty(group), WRITE_RETRY_MS);
+                    self.context.set_timer(Timer::RecordEmpty(group), WRITE_RETRY_BACKOFF_MS);
                 }
             }
-            Pending::Assign { group, generation, assignments } => {
-                if let Ok(mut handle) = self.group_handle(&group) {
+            PendingAction::Assign { group, generation, assignments } => {
+                if let Ok(mut handle) = self.classic_group_handle(&group) {
                     // Compare tickets, because a group that was deleted and created again may have the same generation id.
                     if handle.group.assigning == Some(ticket) {
                         handle.on_assignment_written(generation, assignments, result);
                     }
                 }
             }
-            Pending::StaticReplacement(replacement) => {
-                if let Ok(mut handle) = self.group_handle(&replacement.group.clone()) {
+            PendingAction::StaticReplacement(replacement) => {
+                if let Ok(mut handle) = self.classic_group_handle(&replacement.group.clone()) {
                     handle.on_replacement_written(*replacement, result);
                 }
             }
-            Pending::Offsets(token, results) => {
+            PendingAction::Offsets(token, results) => {
                 self.context.respond(token, GroupResponse::Offsets(result.map(|()| results)));
             }
-            Pending::DeleteGroup(token, group) => {
+            PendingAction::DeleteGroup(token, group) => {
                 // Another client may have deleted the group first.
                 let exists = self.groups.contains_key(&group)
                     || self.consumers.contains_key(&group)
@@ -59,15 +59,15 @@ impl Coordinator {
                 }
                 self.context.respond(token, GroupResponse::DeleteGroup(result));
             }
-            Pending::Consumer(forwarded) => match reply {
+            PendingAction::Consumer(forwarded) => match reply {
                 Some(Reply::Consumer(reply)) => self.on_consumer_reply(ticket, forwarded, *reply),
                 _ => self.context.refuse(&forwarded, GroupError::NotCoordinator),
             },
-            Pending::Share(pending) => match reply {
+            PendingAction::Share(pending) => match reply {
                 Some(Reply::Share(reply)) => self.on_share_reply(ticket, pending, *reply),
-                _ => self.context.abandon_share(&pending),
+                _ => self.context.abandon_share_request(&pending),
             },
-            Pending::Expire => {
+            PendingAction::Expire => {
                 if let Some(Reply::Expired(gone)) = reply {
                     gone.iter().for_each(|group| self.drop_if_deleted(group, ticket));
                 }
@@ -80,8 +80,8 @@ impl Coordinator {
     }
 
     /// Drops a classic or consumer group that did not exist after the command `ticket`, unless it was joined or written since.
-    fn drop_if_deleted(&mut self, id: &GroupId, ticket: Ticket) {
-        let gone = |group: &super::ClassicGroup| group.is_vacant() && group.last_write < ticket;
+    fn drop_if_deleted(&mut self, id: &GroupId, ticket: CommandId) {
+        let gone = |group: &super::ClassicGroup| group.has_no_members() && group.last_write < ticket;
         if self.groups.get(id).is_some_and(gone)
             || self.consumers.get(id).is_some_and(|entry| entry.upgrade_ticket < ticket)
         {

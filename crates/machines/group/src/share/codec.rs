@@ -7,17 +7,17 @@ use klamm_model::{FormatLevel, Offset, PartitionId, TopicId, use_format_level};
 
 use super::{
     DeadLetterCause, ShareChange, ShareMember, Window,
-    window::{Lock, RecordState, Span, WindowChange},
+    window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
 };
 use crate::{
     codec::{Decoded, flag, list, option, put_list, put_option, put_text, text},
     consumer::codec::{names, partitions, put_names, put_partitions},
 };
 
-const AVAILABLE: u8 = 0;
-const ACQUIRED: u8 = 1;
-const ARCHIVING: u8 = 2;
-const DONE: u8 = 3;
+const AVAILABLE_STATE_TAG: u8 = 0;
+const ACQUIRED_STATE_TAG: u8 = 1;
+const ARCHIVING_STATE_TAG: u8 = 2;
+const DONE_STATE_TAG: u8 = 3;
 
 pub(super) fn put_range(out: &mut PayloadWriter, offsets: &Range<Offset>) {
     out.i64(offsets.start);
@@ -45,13 +45,13 @@ pub(super) fn cause(input: &mut PayloadReader) -> Decoded<DeadLetterCause> {
     Ok(if flag(input)? { DeadLetterCause::Rejected } else { DeadLetterCause::DeliveryLimit })
 }
 
-fn put_span(out: &mut PayloadWriter, span: &Span) {
+fn put_span(out: &mut PayloadWriter, span: &RecordSpan) {
     put_range(out, &span.offsets);
     out.i32(span.deliveries.into());
     match &span.state {
-        RecordState::Available => out.u8(AVAILABLE),
+        RecordState::Available => out.u8(AVAILABLE_STATE_TAG),
         RecordState::Acquired(lock) => {
-            out.u8(ACQUIRED);
+            out.u8(ACQUIRED_STATE_TAG);
             put_text(out, lock.member.as_str());
             out.u64(lock.session);
             out.i32(lock.leader_epoch);
@@ -60,18 +60,18 @@ fn put_span(out: &mut PayloadWriter, span: &Span) {
             out.i32(lock.duration_ms);
         }
         RecordState::Archiving(cause) => {
-            out.u8(ARCHIVING);
+            out.u8(ARCHIVING_STATE_TAG);
             put_cause(out, *cause);
         }
-        RecordState::Done => out.u8(DONE),
+        RecordState::Done => out.u8(DONE_STATE_TAG),
     }
 }
 
-fn span(input: &mut PayloadReader) -> Decoded<Span> {
+fn span(input: &mut PayloadReader) -> Decoded<RecordSpan> {
     let (offsets, deliveries) = (range(input)?, deliveries(input)?);
     let state = match input.u8()? {
-        AVAILABLE => RecordState::Available,
-        ACQUIRED => RecordState::Acquired(Lock {
+        AVAILABLE_STATE_TAG => RecordState::Available,
+        ACQUIRED_STATE_TAG => RecordState::Acquired(AcquisitionLock {
             member: text(input)?,
             session: input.u64()?,
             leader_epoch: input.i32()?,
@@ -79,11 +79,11 @@ fn span(input: &mut PayloadReader) -> Decoded<Span> {
             since_ms: input.i64()?,
             duration_ms: input.i32()?,
         }),
-        ARCHIVING => RecordState::Archiving(cause(input)?),
-        DONE => RecordState::Done,
+        ARCHIVING_STATE_TAG => RecordState::Archiving(cause(input)?),
+        DONE_STATE_TAG => RecordState::Done,
         _ => return Err(Corrupt::Unknown("an unknown state of a share group's records")),
     };
-    Ok(Span { offsets, state, deliveries })
+    Ok(RecordSpan { offsets, state, deliveries })
 }
 
 pub(crate) fn put_window(out: &mut PayloadWriter, window: &Window) {
@@ -94,7 +94,7 @@ pub(crate) fn put_window(out: &mut PayloadWriter, window: &Window) {
 
 pub(crate) fn window(input: &mut PayloadReader) -> Decoded<Window> {
     let window = Window { start: input.i64()?, version: input.u64()?, spans: list(input, 21, span)? };
-    let follows = |at: Offset, span: &Span| (span.offsets.start == at).then_some(span.offsets.end);
+    let follows = |at: Offset, span: &RecordSpan| (span.offsets.start == at).then_some(span.offsets.end);
     window
         .spans
         .iter()

@@ -8,7 +8,7 @@ use klamm_model::{Bug, Offset, PartitionId, planted};
 
 use super::{
     DeadLetterCause, ShareChange, ShareGroup, Window,
-    window::{Lock, RecordState, Span, WindowChange},
+    window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
 
@@ -16,7 +16,7 @@ use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
 const SUMMARY_RANGES_MAX: usize = 64;
 /// Limits the fragmentation of a window. With more than this many spans for each permitted lock, the window admits no new records until it
 /// has shrunk.
-const SPANS_PER_LOCK: usize = 4;
+const SPANS_PER_LOCK_MAX: usize = 4;
 
 /// The type of a member's acknowledgement for records that it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,7 +124,7 @@ pub enum AcknowledgeError {
 
 /// A range of records that are waiting to be copied to the dead-letter topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeadLetters {
+pub struct DeadLetterRange {
     /// The records' offsets.
     pub offsets: Range<Offset>,
     /// The records' delivery count.
@@ -145,12 +145,12 @@ pub struct WindowSummary {
     /// The time until the next lock expires; None if there are no locks.
     pub expires_in_ms: Option<u64>,
     /// The first ranges that are waiting to be copied to the dead-letter topic.
-    pub dead_letters: Vec<DeadLetters>,
+    pub dead_letters: Vec<DeadLetterRange>,
 }
 
 /// Whether a share group can consume from a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Availability {
+pub enum PartitionAvailability {
     /// The share group does not exist, or none of its members has subscribed to the topic.
     Unsubscribed,
     /// The group has no start offset for the partition yet, and needs a [`PartitionDelivery::reset_offset`].
@@ -167,20 +167,20 @@ pub struct Delivered {
     /// The offered ranges that the member acquired, each with its delivery count.
     pub acquired: Vec<(Range<Offset>, i16)>,
     /// The partition's state after the request.
-    pub availability: Availability,
+    pub availability: PartitionAvailability,
 }
 
 impl DeliveryRules {
-    fn give_up(self, span: &mut Span, cause: DeadLetterCause) {
+    fn dead_letter_or_finish(self, span: &mut RecordSpan, cause: DeadLetterCause) {
         match self.has_dead_letter_topic {
             true => span.state = RecordState::Archiving(cause),
             false => span.finish(),
         }
     }
 
-    fn release(self, span: &mut Span) {
+    fn release(self, span: &mut RecordSpan) {
         match span.deliveries >= self.deliveries_max {
-            true => self.give_up(span, DeadLetterCause::DeliveryLimit),
+            true => self.dead_letter_or_finish(span, DeadLetterCause::DeliveryLimit),
             false if planted(Bug::ReleaseDropsRecord) => span.finish(),
             false => span.state = RecordState::Available,
         }
@@ -188,12 +188,12 @@ impl DeliveryRules {
 
     /// Returns whether the span's next delivery is its last attempt. Such a record is delivered alone, so that a record that crashes its
     /// consumers does not use up the attempts of its neighbors.
-    fn is_last_attempt(self, span: &Span) -> bool {
+    fn is_last_attempt(self, span: &RecordSpan) -> bool {
         span.deliveries >= 2 && span.deliveries + 1 >= self.deliveries_max
     }
 }
 
-fn without_values(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Offset>, ())> {
+fn with_unit_values(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Offset>, ())> {
     ranges.iter().map(|offsets| (offsets.clone(), ()))
 }
 
@@ -210,7 +210,7 @@ impl WindowDraft<'_> {
     /// session, and archived dead letters.
     fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { rules, session, .. }, request, wall_ms) = (self.delivery, self.request, self.wall_ms);
-        let is_own = |span: &Span| span.lock().is_some_and(|lock| lock.session == *session);
+        let is_own = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(request.log_start));
         for span in &mut self.window.spans {
             if span.lock().is_some_and(|lock| request.unsent.contains(&lock.offer)) {
@@ -218,14 +218,14 @@ impl WindowDraft<'_> {
             }
         }
         let is_expired =
-            |lock: &Lock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
+            |lock: &AcquisitionLock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
         self.release_where(|span| span.lock().is_some_and(is_expired));
         let acknowledged = self.acknowledge();
         if self.delivery.is_final {
             self.release_where(is_own);
         }
-        let is_archiving = |span: &Span| matches!(span.state, RecordState::Archiving(_));
-        self.window.overlay(without_values(&request.archived), |span, ()| {
+        let is_archiving = |span: &RecordSpan| matches!(span.state, RecordState::Archiving(_));
+        self.window.update_ranges(with_unit_values(&request.archived), |span, ()| {
             if is_archiving(span) {
                 span.finish();
             }
@@ -239,7 +239,7 @@ impl WindowDraft<'_> {
         acknowledged
     }
 
-    fn release_where(&mut self, is_released: impl Fn(&Span) -> bool) {
+    fn release_where(&mut self, is_released: impl Fn(&RecordSpan) -> bool) {
         let released = self.window.spans.iter_mut().filter(|span| is_released(span));
         released.for_each(|span| self.delivery.rules.release(span));
     }
@@ -247,7 +247,7 @@ impl WindowDraft<'_> {
     /// Applies the acknowledgements, all or none. Offsets below the start offset are already done, so they are ignored, whoever held them.
     fn acknowledge(&mut self) -> Result<(), AcknowledgeError> {
         let (Delivery { member, rules, .. }, wall_ms) = (self.delivery, self.wall_ms);
-        let holds = |span: &Span| span.lock().is_some_and(|lock| lock.member == *member);
+        let holds = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.member == *member);
         for (offsets, _) in &self.request.acknowledged {
             if offsets.end > self.window.end() {
                 let is_empty = self.window.spans.is_empty();
@@ -257,18 +257,18 @@ impl WindowDraft<'_> {
                     AcknowledgeError::PastAcquired
                 });
             }
-            if !self.window.within(offsets.clone()).all(|(_, span)| holds(span)) {
+            if !self.window.overlapping_spans(offsets.clone()).all(|(_, span)| holds(span)) {
                 return Err(AcknowledgeError::NotAcquired);
             }
         }
-        self.window.overlay(self.request.acknowledged.iter().cloned(), |span, acknowledgement| {
+        self.window.update_ranges(self.request.acknowledged.iter().cloned(), |span, acknowledgement| {
             match acknowledgement {
                 Acknowledgement::Accept if planted(Bug::ForgetAcceptance) && span.deliveries == 2 => {
                     span.state = RecordState::Available;
                 }
                 Acknowledgement::Gap | Acknowledgement::Accept => span.finish(),
                 Acknowledgement::Release => rules.release(span),
-                Acknowledgement::Reject => rules.give_up(span, DeadLetterCause::Rejected),
+                Acknowledgement::Reject => rules.dead_letter_or_finish(span, DeadLetterCause::Rejected),
                 Acknowledgement::Renew => {
                     if let RecordState::Acquired(lock) = &mut span.state {
                         (lock.since_ms, lock.duration_ms) = (wall_ms, rules.lock_ms);
@@ -280,7 +280,7 @@ impl WindowDraft<'_> {
     }
 
     fn admits_new_records(&self) -> bool {
-        self.window.spans.len() <= SPANS_PER_LOCK * self.delivery.rules.locks_max as usize
+        self.window.spans.len() <= SPANS_PER_LOCK_MAX * self.delivery.rules.locks_max as usize
     }
 
     fn locks_free(&self) -> u32 {
@@ -294,14 +294,14 @@ impl WindowDraft<'_> {
             let ends = request.skipped.last().into_iter().chain(request.offered.last());
             self.window.extend_to(ends.map(|offsets| offsets.end).max().unwrap_or(Offset::MIN));
         }
-        self.window.overlay(without_values(&request.skipped), |span, ()| {
+        self.window.update_ranges(with_unit_values(&request.skipped), |span, ()| {
             if span.state == RecordState::Available {
                 span.finish();
             }
         });
-        let granted = self.grant();
+        let granted = self.choose_acquired_records();
         let (leader_epoch, since_ms, duration_ms) = (request.leader_epoch, self.wall_ms, rules.lock_ms);
-        let lock = Lock {
+        let lock = AcquisitionLock {
             member: member.clone(),
             session: *session,
             offer: *offer,
@@ -309,7 +309,7 @@ impl WindowDraft<'_> {
             since_ms,
             duration_ms,
         };
-        self.window.overlay(granted.iter().cloned(), |span, deliveries| {
+        self.window.update_ranges(granted.iter().cloned(), |span, deliveries| {
             (span.state, span.deliveries) = (RecordState::Acquired(lock.clone()), *deliveries);
         });
         self.window.normalize();
@@ -317,11 +317,11 @@ impl WindowDraft<'_> {
     }
 
     /// Chooses the offered records that the member acquires, and returns them with their new delivery counts.
-    fn grant(&self) -> Vec<(Range<Offset>, i16)> {
+    fn choose_acquired_records(&self) -> Vec<(Range<Offset>, i16)> {
         let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.locks_free()));
         // Even an unsplit batch may exceed the lock limit only by this much, because each of its records may become a span.
-        let overshoot = (SPANS_PER_LOCK as i64 - 1) * i64::from(self.delivery.rules.locks_max);
-        let parts = self.request.offered.iter().flat_map(|offsets| self.window.within(offsets.clone()));
+        let overshoot = (SPANS_PER_LOCK_MAX as i64 - 1) * i64::from(self.delivery.rules.locks_max);
+        let parts = self.request.offered.iter().flat_map(|offsets| self.window.overlapping_spans(offsets.clone()));
         for (mut offsets, span) in parts.filter(|(_, span)| span.state == RecordState::Available) {
             let is_alone = self.delivery.rules.is_last_attempt(span);
             if budget <= 0 || is_alone && !granted.is_empty() {
@@ -350,7 +350,7 @@ impl WindowDraft<'_> {
             Some(self.window.end()..Offset::MAX).filter(|new| self.admits_new_records() && !new.is_empty());
         let dead_letters = spans().filter_map(|span| match span.state {
             RecordState::Archiving(cause) => {
-                Some(DeadLetters { offsets: span.offsets.clone(), deliveries: span.deliveries, cause })
+                Some(DeadLetterRange { offsets: span.offsets.clone(), deliveries: span.deliveries, cause })
             }
             _ => None,
         });
@@ -358,7 +358,7 @@ impl WindowDraft<'_> {
             version: self.window.version + u64::from(is_changed),
             available: available.chain(new).take(SUMMARY_RANGES_MAX).collect(),
             locks_free: self.locks_free(),
-            expires_in_ms: spans().filter_map(Span::lock).map(|lock| lock.remaining_ms(self.wall_ms)).min(),
+            expires_in_ms: spans().filter_map(RecordSpan::lock).map(|lock| lock.remaining_ms(self.wall_ms)).min(),
             dead_letters: dead_letters.take(SUMMARY_RANGES_MAX).collect(),
         }
     }
@@ -376,7 +376,7 @@ fn decide_partition(
         (Delivered { acknowledged, acquired: Vec::new(), availability }, None)
     };
     let Some(topic) = group.and_then(|group| group.topics.get(&request.id.topic)) else {
-        return empty_reply(Availability::Unsubscribed);
+        return empty_reply(PartitionAvailability::Unsubscribed);
     };
     let old = topic.window(request.id.index);
     let window = match (old, request.reset_offset) {
@@ -384,12 +384,12 @@ fn decide_partition(
         // A partition that was added after the group subscribed is consumed from its beginning.
         (None, _) if request.id.index >= topic.initial_partition_count => Window::at(request.log_start),
         (None, Some(offset)) => Window::at(offset),
-        (None, None) => return empty_reply(Availability::Unset),
+        (None, None) => return empty_reply(PartitionAvailability::Unset),
     };
     let mut draft = WindowDraft { delivery, request, window, wall_ms };
     let (acknowledged, acquired) = (draft.apply_updates(), draft.acquire());
     let change = draft.window.change_from(old);
-    let availability = Availability::Known(draft.summary(change.is_some()));
+    let availability = PartitionAvailability::Known(draft.summary(change.is_some()));
     (Delivered { acknowledged, acquired, availability }, change)
 }
 

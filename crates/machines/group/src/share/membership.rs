@@ -10,15 +10,15 @@ use klamm_model::{PartitionId, TopicId};
 
 use super::{ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest};
 use crate::{
-    ConsumerProgress, GroupError, GroupId, GroupRecord, Groups, MemberId, Partitions, Refusal, Reply,
+    HeartbeatResponse, GroupError, GroupId, GroupRecord, Groups, MemberId, Partitions, Refusal, Reply,
     TopicNames, Topics,
 };
 
 /// The epoch of a group that never had a member.
-const FIRST_EPOCH: i32 = 1;
+const INITIAL_GROUP_EPOCH: i32 = 1;
 
 /// A share group, with the change that the current request accumulates for it.
-struct Draft<'a> {
+struct ShareGroupDraft<'a> {
     id: &'a GroupId,
     group: &'a ShareGroup,
     topics: &'a Topics,
@@ -36,10 +36,10 @@ impl Groups {
             None if self.get(id.as_str()).is_some() => {
                 return Decision::reply(reply(Err(not_a_share_group(id)), None));
             }
-            None if operation.creates_group() => ShareGroup { epoch: FIRST_EPOCH, ..ShareGroup::default() },
-            None => return Decision::reply(reply(Err(not_found(id, operation)), None)),
+            None if operation.creates_group() => ShareGroup { epoch: INITIAL_GROUP_EPOCH, ..ShareGroup::default() },
+            None => return Decision::reply(reply(Err(group_not_found(id, operation)), None)),
         };
-        let mut draft = Draft { id, group: &group, topics, change: ShareChange::none(group.epoch) };
+        let mut draft = ShareGroupDraft { id, group: &group, topics, change: ShareChange::none(group.epoch) };
         let (result, change) = (draft.perform(operation), draft.change);
         if result.is_err() || before.is_some() && change == ShareChange::none(group.epoch) {
             return Decision::reply(reply(result, before.clone()));
@@ -56,14 +56,14 @@ pub(crate) fn not_a_share_group(id: &GroupId) -> Refusal {
     Refusal::new(GroupError::GroupIdNotFound, format!("Group {id} is not a share group."))
 }
 
-fn not_found(id: &GroupId, operation: &ShareOperation) -> Refusal {
+fn group_not_found(id: &GroupId, operation: &ShareOperation) -> Refusal {
     let is_member = matches!(operation, ShareOperation::Heartbeat(ShareHeartbeat { epoch: 1.., .. }));
     let kind = if is_member { "Share group" } else { "Group" };
     Refusal::new(GroupError::GroupIdNotFound, format!("{kind} {id} not found."))
 }
 
-impl Draft<'_> {
-    fn perform(&mut self, operation: &ShareOperation) -> Result<ConsumerProgress, Refusal> {
+impl ShareGroupDraft<'_> {
+    fn perform(&mut self, operation: &ShareOperation) -> Result<HeartbeatResponse, Refusal> {
         match operation {
             ShareOperation::Heartbeat(heartbeat) if heartbeat.epoch >= 0 => return self.heartbeat(heartbeat),
             ShareOperation::Heartbeat(ShareHeartbeat { member, .. }) | ShareOperation::Evict(member) => {
@@ -90,7 +90,7 @@ impl Draft<'_> {
                 self.change.topics.extend(known.map(|topic| (*topic, None)));
             }
         }
-        Ok(ConsumerProgress { epoch: crate::LEAVE_EPOCH, assigned: None })
+        Ok(HeartbeatResponse { epoch: crate::LEAVE_EPOCH, assigned: None })
     }
 
     fn member(&self, id: &MemberId) -> Result<&ShareMember, Refusal> {
@@ -109,7 +109,7 @@ impl Draft<'_> {
         }
     }
 
-    fn heartbeat(&mut self, request: &ShareHeartbeat) -> Result<ConsumerProgress, Refusal> {
+    fn heartbeat(&mut self, request: &ShareHeartbeat) -> Result<HeartbeatResponse, Refusal> {
         let existing = self.group.members.get(&request.member);
         if request.epoch > 0 {
             check_epoch(self.member(&request.member)?, request.epoch)?;
@@ -142,7 +142,7 @@ impl Draft<'_> {
         }
         let sends_assignment =
             request.epoch != old.epoch || request.topics.is_some() || member.assigned != old.assigned;
-        let progress = ConsumerProgress {
+        let progress = HeartbeatResponse {
             epoch: member.epoch,
             assigned: sends_assignment.then(|| member.assigned.clone()),
         };

@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use klamm_model::{Offset, PartitionId, TopicId};
 
 use super::ShareGroup;
-use crate::{ConsumerProgress, GroupError, GroupId, MemberId, Refusal, TopicNames, Topics};
+use crate::{HeartbeatResponse, GroupError, GroupId, MemberId, Refusal, TopicNames, Topics};
 
 /// A ShareGroupHeartbeat request that the handler has validated. A field that is None is unchanged since the last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +67,7 @@ pub struct ShareRequest {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareReply {
     /// The operation's result. The progress is meaningful only for a heartbeat.
-    pub(crate) result: Result<ConsumerProgress, Refusal>,
+    pub(crate) result: Result<HeartbeatResponse, Refusal>,
     pub(crate) before: Option<Arc<ShareGroup>>,
     pub(crate) after: Option<Arc<ShareGroup>>,
 }

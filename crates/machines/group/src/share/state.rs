@@ -7,7 +7,7 @@ use klamm_model::{Offset, PartitionId, TopicId};
 
 use super::{
     Window,
-    window::{Span, WindowChange},
+    window::{RecordSpan, WindowChange},
 };
 use crate::{GroupState, MemberId, Partitions, TopicNames};
 
@@ -80,7 +80,7 @@ impl ShareChange {
 
     /// Resets a partition's window, so that the group continues at `start` and skips the ascending ranges `done` after it.
     pub(crate) fn reset(&mut self, id: PartitionId, start: Offset, done: &[Range<Offset>]) {
-        let spans = done.iter().cloned().map(Span::done).collect();
+        let spans = done.iter().cloned().map(RecordSpan::done).collect();
         self.windows.push((id, WindowChange { is_reset: true, start, spans }));
     }
 }
@@ -118,7 +118,7 @@ impl ShareGroup {
 
     /// Returns the change for a log that was truncated at `end`: all records from there on become undelivered again. Returns None if the
     /// window does not extend beyond `end`.
-    pub fn truncation(&self, id: PartitionId, end: Offset) -> Option<ShareChange> {
+    pub fn change_for_truncation(&self, id: PartitionId, end: Offset) -> Option<ShareChange> {
         let window = self.window(id).filter(|window| window.end() > end)?;
         let done: Vec<_> =
             window.done().map(|done| done.start..done.end.min(end)).filter(|done| !done.is_empty()).collect();

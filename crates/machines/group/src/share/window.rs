@@ -11,7 +11,7 @@ use crate::MemberId;
 
 /// A member's acquisition lock on a range of records.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lock {
+pub(crate) struct AcquisitionLock {
     pub(crate) member: MemberId,
     /// The share session that acquired the records. It lives on the partition's leader of `leader_epoch`.
     pub(crate) session: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Lock {
     pub(crate) duration_ms: i32,
 }
 
-impl Lock {
+impl AcquisitionLock {
     /// Returns the time until the lock expires. The lock also expires if the clock is set back by more than its duration.
     pub(crate) fn remaining_ms(&self, wall_ms: i64) -> u64 {
         u64::try_from(self.duration_ms).unwrap_or(0).saturating_sub(wall_ms.abs_diff(self.since_ms))
@@ -42,7 +42,7 @@ pub enum DeadLetterCause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RecordState {
     Available,
-    Acquired(Lock),
+    Acquired(AcquisitionLock),
     /// The records are waiting to be copied to the dead-letter topic, and are done after that.
     Archiving(DeadLetterCause),
     /// The records are never delivered again: they were accepted or given up, or are not visible to consumers.
@@ -51,14 +51,14 @@ pub(crate) enum RecordState {
 
 /// A range of consecutive records with the same state and delivery count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct RecordSpan {
     pub(crate) offsets: Range<Offset>,
     pub(crate) state: RecordState,
     /// The number of times that the records were acquired; reset to 0 when they are done.
     pub(crate) deliveries: i16,
 }
 
-impl Span {
+impl RecordSpan {
     fn undelivered(offsets: Range<Offset>) -> Self {
         Self { offsets, state: RecordState::Available, deliveries: 0 }
     }
@@ -71,7 +71,7 @@ impl Span {
         (self.state, self.deliveries) = (RecordState::Done, 0);
     }
 
-    pub(crate) fn lock(&self) -> Option<&Lock> {
+    pub(crate) fn lock(&self) -> Option<&AcquisitionLock> {
         match &self.state {
             RecordState::Acquired(lock) => Some(lock),
             _ => None,
@@ -89,7 +89,7 @@ pub struct Window {
     pub(crate) start: Offset,
     /// A counter that increases with each change to the window.
     pub(crate) version: u64,
-    pub(crate) spans: Vec<Span>,
+    pub(crate) spans: Vec<RecordSpan>,
 }
 
 /// The difference between two windows.
@@ -99,7 +99,7 @@ pub(crate) struct WindowChange {
     pub(crate) is_reset: bool,
     pub(crate) start: Offset,
     /// The new or changed spans, in offset order.
-    pub(crate) spans: Vec<Span>,
+    pub(crate) spans: Vec<RecordSpan>,
 }
 
 impl Window {
@@ -115,14 +115,14 @@ impl Window {
     /// Returns the number of offsets in the range `log` that are not done yet (KIP-1226).
     pub fn lag(&self, log: Range<Offset>) -> u64 {
         let open = self.start.max(log.start)..log.end;
-        let done = self.within(open.clone()).filter(|(_, span)| span.state == RecordState::Done);
+        let done = self.overlapping_spans(open.clone()).filter(|(_, span)| span.state == RecordState::Done);
         let done: Offset = done.map(|(offsets, _)| offsets.end - offsets.start).sum();
         u64::try_from(open.end.saturating_sub(open.start).saturating_sub(done)).unwrap_or(0)
     }
 
     /// Returns the number of records that members currently hold.
     pub fn acquired(&self) -> u64 {
-        self.spans.iter().filter(|span| span.lock().is_some()).map(Span::count).sum()
+        self.spans.iter().filter(|span| span.lock().is_some()).map(RecordSpan::count).sum()
     }
 
     /// Returns the ranges after the start offset that are done.
@@ -136,10 +136,10 @@ impl Window {
     }
 
     /// Returns the spans that overlap `offsets`, each with the overlapping range.
-    pub(crate) fn within(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Span)> {
+    pub(crate) fn overlapping_spans(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &RecordSpan)> {
         let first = self.spans.partition_point(|span| span.offsets.end <= offsets.start);
         let common =
-            move |span: &Span| span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
+            move |span: &RecordSpan| span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);
         self.spans[first..]
             .iter()
             .map(move |span| (common(span), span))
@@ -149,13 +149,13 @@ impl Window {
     /// Appends a span of undelivered records, if the window does not reach `end` yet.
     pub(crate) fn extend_to(&mut self, end: Offset) {
         if self.end() < end {
-            self.spans.push(Span::undelivered(self.end()..end));
+            self.spans.push(RecordSpan::undelivered(self.end()..end));
         }
     }
 
     pub(crate) fn move_start(&mut self, start: Offset) {
         if start < self.start {
-            self.spans.insert(0, Span::undelivered(start..self.start));
+            self.spans.insert(0, RecordSpan::undelivered(start..self.start));
         }
         self.spans.retain(|span| span.offsets.end > start);
         if let Some(first) = self.spans.first_mut() {
@@ -166,10 +166,10 @@ impl Window {
 
     /// Splits the spans at the bounds of the ascending `ranges`, and calls `change` on each part inside a range. The caller must call
     /// [`Self::normalize`] afterward.
-    pub(crate) fn overlay<T>(
+    pub(crate) fn update_ranges<T>(
         &mut self,
         ranges: impl IntoIterator<Item = (Range<Offset>, T)>,
-        mut change: impl FnMut(&mut Span, &T),
+        mut change: impl FnMut(&mut RecordSpan, &T),
     ) {
         let mut ranges = ranges.into_iter().filter(|(offsets, _)| !offsets.is_empty()).peekable();
         if ranges.peek().is_none() {
@@ -184,7 +184,7 @@ impl Window {
                     Some((offsets, _)) => (offsets.start, None),
                     None => (Offset::MAX, None),
                 };
-                let mut part = Span { offsets: at..until.min(span.offsets.end), ..span.clone() };
+                let mut part = RecordSpan { offsets: at..until.min(span.offsets.end), ..span.clone() };
                 at = part.offsets.end;
                 value.into_iter().for_each(|value| change(&mut part, value));
                 self.spans.push(part);
@@ -209,11 +209,11 @@ impl Window {
     /// Returns the change that turns `old` into this window, or None if they are equal.
     pub(crate) fn change_from(&self, old: Option<&Self>) -> Option<WindowChange> {
         let known = old.map_or(&[][..], |old| &old.spans);
-        let is_known = |span: &Span| {
+        let is_known = |span: &RecordSpan| {
             let at = known.binary_search_by_key(&span.offsets.start, |known| known.offsets.start);
             at.is_ok_and(|at| known[at] == *span)
         };
-        let spans: Vec<Span> = self.spans.iter().filter(|span| !is_known(span)).cloned().collect();
+        let spans: Vec<RecordSpan> = self.spans.iter().filter(|span| !is_known(span)).cloned().collect();
         let is_same = spans.is_empty() && old.is_some_and(|old| old.start == self.start);
         (!is_same).then_some(WindowChange { is_reset: false, start: self.start, spans })
     }
@@ -225,7 +225,7 @@ impl Window {
         self.version += 1;
         self.move_start(change.start);
         self.extend_to(change.spans.last().map_or(change.start, |last| last.offsets.end));
-        self.overlay(change.spans.iter().map(|new| (new.offsets.clone(), new)), |span, new| {
+        self.update_ranges(change.spans.iter().map(|new| (new.offsets.clone(), new)), |span, new| {
             (span.state, span.deliveries) = (new.state.clone(), new.deliveries);
         });
         self.normalize();

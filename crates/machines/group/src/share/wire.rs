@@ -5,18 +5,18 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, use_format_level};
 
 use super::{
-    AcknowledgeError, Acknowledgement, Availability, DeadLetters, Delivered, Delivery, DeliveryRules,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, Delivery, DeliveryRules,
     PartitionDelivery, WindowSummary,
     codec::{cause, deliveries, put_cause, put_range, range},
 };
 use crate::codec::{Decoded, flag, list, option, put_list, put_option, put_text, text};
 
-const RESULTS: [Result<(), AcknowledgeError>; 3] =
+const ACKNOWLEDGE_RESULTS: [Result<(), AcknowledgeError>; 3] =
     [Ok(()), Err(AcknowledgeError::NotAcquired), Err(AcknowledgeError::PastAcquired)];
 
-const UNSUBSCRIBED: u8 = 0;
-const UNSET: u8 = 1;
-const KNOWN: u8 = 2;
+const UNSUBSCRIBED_TAG: u8 = 0;
+const START_UNSET_TAG: u8 = 1;
+const WINDOW_KNOWN_TAG: u8 = 2;
 
 fn put_one_of<T: PartialEq>(out: &mut PayloadWriter, choices: &[T], chosen: &T) {
     out.u8((0..)
@@ -115,7 +115,7 @@ fn put_summary(out: &mut PayloadWriter, summary: &WindowSummary) {
 
 fn summary(input: &mut PayloadReader) -> Decoded<WindowSummary> {
     let letters = |input: &mut PayloadReader| {
-        Ok(DeadLetters { offsets: range(input)?, deliveries: deliveries(input)?, cause: cause(input)? })
+        Ok(DeadLetterRange { offsets: range(input)?, deliveries: deliveries(input)?, cause: cause(input)? })
     };
     Ok(WindowSummary {
         version: input.u64()?,
@@ -131,16 +131,16 @@ impl Delivered {
     pub fn to_bytes(replies: &[Self]) -> Bytes {
         let mut out = PayloadWriter::default();
         put_list(&mut out, replies, |out, reply| {
-            put_one_of(out, &RESULTS, &reply.acknowledged);
+            put_one_of(out, &ACKNOWLEDGE_RESULTS, &reply.acknowledged);
             put_list(out, &reply.acquired, |out, (offsets, deliveries)| {
                 put_range(out, offsets);
                 out.i32((*deliveries).into());
             });
             match &reply.availability {
-                Availability::Unsubscribed => out.u8(UNSUBSCRIBED),
-                Availability::Unset => out.u8(UNSET),
-                Availability::Known(summary) => {
-                    out.u8(KNOWN);
+                PartitionAvailability::Unsubscribed => out.u8(UNSUBSCRIBED_TAG),
+                PartitionAvailability::Unset => out.u8(START_UNSET_TAG),
+                PartitionAvailability::Known(summary) => {
+                    out.u8(WINDOW_KNOWN_TAG);
                     put_summary(out, summary);
                 }
             }
@@ -152,12 +152,12 @@ impl Delivered {
     pub fn from_bytes(bytes: Bytes) -> Result<Vec<Self>, Corrupt> {
         list(&mut PayloadReader::new(bytes), 6, |input| {
             Ok(Self {
-                acknowledged: one_of(input, &RESULTS)?,
+                acknowledged: one_of(input, &ACKNOWLEDGE_RESULTS)?,
                 acquired: list(input, 20, |input| Ok((range(input)?, deliveries(input)?)))?,
                 availability: match input.u8()? {
-                    UNSUBSCRIBED => Availability::Unsubscribed,
-                    UNSET => Availability::Unset,
-                    KNOWN => Availability::Known(summary(input)?),
+                    UNSUBSCRIBED_TAG => PartitionAvailability::Unsubscribed,
+                    START_UNSET_TAG => PartitionAvailability::Unset,
+                    WINDOW_KNOWN_TAG => PartitionAvailability::Known(summary(input)?),
                     _ => return Err(Corrupt::Unknown("an unknown state of a share partition")),
                 },
             })

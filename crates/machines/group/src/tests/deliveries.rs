@@ -11,7 +11,7 @@ use super::story::{Story, assert_snapshot, topic_id};
 use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
-    Availability, Command, DeadLetterCause, DeadLetters, Delivered, Delivery, DeliveryRules, GroupConfig,
+    PartitionAvailability, Command, DeadLetterCause, DeadLetterRange, Delivered, Delivery, DeliveryRules, GroupConfig,
     GroupRecord, PartitionDelivery, Reply, Request, Window, WindowSummary,
 };
 
@@ -31,7 +31,7 @@ fn id() -> PartitionId {
 }
 
 fn summary(delivered: Delivered) -> WindowSummary {
-    let Availability::Known(summary) = delivered.availability else { panic!("{delivered:?}") };
+    let PartitionAvailability::Known(summary) = delivered.availability else { panic!("{delivered:?}") };
     summary
 }
 
@@ -163,7 +163,7 @@ fn last_attempt_is_delivered_alone_and_then_dead_lettered() {
     queue.acknowledge("b", &[(1..2, Reject)]).unwrap();
     queue.story.advance_clock(LOCK_MS);
     let letters = [(0..1, DeadLetterCause::DeliveryLimit), (1..2, DeadLetterCause::Rejected)];
-    let letters = letters.map(|(offsets, cause)| DeadLetters { offsets, deliveries: 3, cause });
+    let letters = letters.map(|(offsets, cause)| DeadLetterRange { offsets, deliveries: 3, cause });
     assert_eq!(summary(queue.deliver("a", false, |_| ())).dead_letters, letters);
     assert_eq!(queue.window().start(), 0);
     queue.deliver("a", false, |request| request.archived = vec![0..9]);
@@ -196,16 +196,16 @@ fn skipped_and_deleted_offsets_count_as_done() {
 fn first_fetch_sets_the_start_offset() {
     let mut queue = ShareFixture::new();
     let mut query = |change: fn(&mut PartitionDelivery)| queue.deliver("a", false, change).availability;
-    assert_eq!(query(|request| request.id.topic = topic_id("u")), Availability::Unsubscribed);
-    assert_eq!(query(|request| request.reset_offset = None), Availability::Unset);
+    assert_eq!(query(|request| request.id.topic = topic_id("u")), PartitionAvailability::Unsubscribed);
+    assert_eq!(query(|request| request.reset_offset = None), PartitionAvailability::Unset);
     let first = |availability| match availability {
-        Availability::Known(WindowSummary { available, .. }) => available[0].start,
+        PartitionAvailability::Known(WindowSummary { available, .. }) => available[0].start,
         other => panic!("{other:?}"),
     };
     assert_eq!(first(query(|request| request.reset_offset = Some(7))), 7);
     assert_eq!(first(query(|request| request.reset_offset = Some(9))), 7);
     let end = query(|request| (request.id.index, request.reset_offset) = (1, Some(Offset::MAX)));
-    assert!(matches!(end, Availability::Known(summary) if summary.available.is_empty()));
+    assert!(matches!(end, PartitionAvailability::Known(summary) if summary.available.is_empty()));
     assert_eq!(
         first(query(|request| (request.id.index, request.reset_offset) = (4, Some(9)))),
         0,
@@ -221,7 +221,7 @@ fn offsets_are_delivered_again_after_log_truncation() {
     let mut queue = ShareFixture::new();
     queue.offer("a", &[0..10]);
     queue.acknowledge("a", &[(2..10, Accept)]).unwrap();
-    let change = queue.story.machine.share_group("g").unwrap().truncation(id(), 5).unwrap();
+    let change = queue.story.machine.share_group("g").unwrap().change_for_truncation(id(), 5).unwrap();
     let at = ReplayContext { slot: klamm_model::Slot(0), epoch: klamm_model::Epoch(1), time_ms: 0 };
     queue.story.machine.replay(&GroupRecord::ShareChanged { group: "g".into(), change }, at);
     assert_eq!(queue.offer("b", &[0..8]), [(0..2, 1), (5..8, 1)]);

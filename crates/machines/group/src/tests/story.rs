@@ -33,7 +33,7 @@ use klamm_model::{Epoch, Slot, TopicId, TopicName};
 use crate::{
     Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, GroupResponse, Groups,
     Heartbeat, InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply, Request,
-    Sync, Ticket, Token, Topics, Transaction,
+    Sync, CommandId, RequestToken, Topics, Transaction,
 };
 
 /// Encodes a version 1 consumer subscription to the comma-separated `topics`, without owned partitions.
@@ -86,9 +86,9 @@ pub(super) struct Story {
     pub(super) now_ms: u64,
     actors: BTreeMap<String, Actor>,
     joins: BTreeMap<String, u32>,
-    open: BTreeMap<Token, String>,
+    open: BTreeMap<RequestToken, String>,
     next_token: u64,
-    held: VecDeque<(Ticket, Reply)>,
+    held: VecDeque<(CommandId, Reply)>,
     hold: bool,
     /// If set, records that need space are refused with this error.
     space_error: Option<SpaceError>,
@@ -224,13 +224,13 @@ impl Story {
         self.now_ms = end;
     }
 
-    pub(super) fn token(&mut self, actor: &str) -> Token {
+    pub(super) fn token(&mut self, actor: &str) -> RequestToken {
         self.next_token += 1;
-        self.open.insert(Token(self.next_token), actor.to_owned());
-        Token(self.next_token)
+        self.open.insert(RequestToken(self.next_token), actor.to_owned());
+        RequestToken(self.next_token)
     }
 
-    fn record_response(&mut self, token: Token, response: GroupResponse) {
+    fn record_response(&mut self, token: RequestToken, response: GroupResponse) {
         let actor_name = self.open.remove(&token).expect("an answer to a request that waits");
         let actor = self.actors.entry(actor_name.clone()).or_default();
         let text = match response {

@@ -3,7 +3,7 @@
 use klamm_records::{DecompressCap, RecordIter, decompress};
 
 use super::*;
-use crate::{AbortedTransaction, Compaction, LastOffsets, TransactionEnd, Transactions};
+use crate::{AbortedTransaction, Compaction, KeyOffsetMap, TransactionEnd, Transactions};
 
 const SECRET: [u64; 2] = [1, 2];
 const RETENTION_MS: i64 = 100;
@@ -40,7 +40,7 @@ impl Log {
 
     /// Compacts the log below `until`, with the keys of the dirty range `from..until`.
     fn compact(&mut self, from: i64, until: i64, now_ms: i64) {
-        let mut last = LastOffsets::new(SECRET, 100);
+        let mut last = KeyOffsetMap::new(SECRET, 100);
         for batch in &self.batches {
             if (from..until).contains(&batch.header().base_offset) {
                 assert!(last.add_batch(batch, &self.transactions).unwrap());
@@ -153,7 +153,7 @@ fn offset_map_stops_at_its_capacity() {
     let mut log = Log::default();
     log.push("a=1 b=1 a=2");
     log.push("c=1");
-    let mut last = LastOffsets::new(SECRET, 2);
+    let mut last = KeyOffsetMap::new(SECRET, 2);
     assert_eq!(last.add_batch(&log.batches[0], &log.transactions), Ok(true));
     assert_eq!(last.add_batch(&log.batches[1], &log.transactions), Ok(false));
     assert_eq!(last.keys(), 2);

@@ -3,7 +3,7 @@
 use klamm_records::{BatchBuilder, Codec, Compression};
 
 use super::*;
-use crate::{AbortedTransaction, EndError, Partition, TransactionEnd};
+use crate::{AbortedTransaction, EndTransactionError, Partition, TransactionEnd};
 
 const ID: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 
@@ -19,7 +19,7 @@ fn ending(producer_id: i64, producer_epoch: i16, number: u64, commit: bool) -> T
 }
 
 impl Harness {
-    fn end(&mut self, ending: TransactionEnd) -> Result<(), EndError> {
+    fn end(&mut self, ending: TransactionEnd) -> Result<(), EndTransactionError> {
         match self.apply(Command::End { partition: ID, ending }) {
             Reply::Ended(result) => result,
             other => panic!("{other:?}"),
@@ -115,10 +115,10 @@ fn administrator_aborts_open_transaction() {
         ..ending(1, epoch, 0, false)
     };
     harness.produce_in_transaction(Some(4), 0, transactional_batch(1, 3, 0)).unwrap();
-    assert_eq!(harness.end(admin_abort(2, 9)), Err(EndError::StaleEpoch));
+    assert_eq!(harness.end(admin_abort(2, 9)), Err(EndTransactionError::StaleEpoch));
     assert_eq!(harness.end(admin_abort(3, 9)), Ok(()));
     assert_eq!(harness.aborted(0, 9), [(1, 0, 1)]);
-    assert_eq!(harness.end(admin_abort(3, 8)), Err(EndError::StaleCoordinator));
+    assert_eq!(harness.end(admin_abort(3, 8)), Err(EndTransactionError::StaleCoordinator));
     assert_eq!(
         harness.produce_in_transaction(Some(4), 0, transactional_batch(1, 3, 1)),
         Err(ProduceError::TransactionOver)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use klamm_partition::{Compaction, Fork, LastOffsets};
+use klamm_partition::{Compaction, Fork, KeyOffsetMap};
 
 use super::*;
 
@@ -33,7 +33,7 @@ pub(super) async fn offsets(running: &RunningShard, index: i32) -> Vec<i64> {
 
 /// Compacts the sealed part of partition 0, and returns the end of the compacted offsets.
 pub(super) async fn compact(running: &RunningShard) -> i64 {
-    let (view, mut last) = (running.view(0), LastOffsets::new([1, 2], 1000));
+    let (view, mut last) = (running.view(0), KeyOffsetMap::new([1, 2], 1000));
     let stats = view.dirty_stats();
     let mut at = stats.compacted;
     while at < stats.sealed_end {

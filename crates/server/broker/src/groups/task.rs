@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use klamm_group::{
-    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, Ticket, Token, TopicLookup,
+    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, CommandId, Token, TopicLookup,
     Topics,
 };
 use klamm_model::{TopicId, TopicName};
@@ -26,7 +26,7 @@ use crate::{
 /// The delay before a coordinator that lost its shard loads again.
 const RELOAD_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
-type PendingWrite = BoxFuture<'static, (Ticket, Option<Reply>)>;
+type PendingWrite = BoxFuture<'static, (CommandId, Option<Reply>)>;
 
 struct ClusterTopics(Arc<Cluster>);
 

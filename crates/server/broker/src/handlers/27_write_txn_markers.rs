@@ -1,7 +1,7 @@
 //! WriteTxnMarkers v1-2: ends a producer's open transaction in partitions, without its coordinator. Administrators use it for hanging
 //! transactions (KIP-664, `kafka-transactions abort`). Klamm's own coordinators use a peer call instead.
 
-use klamm_partition::{Command, EndError, Reply, TransactionEnd};
+use klamm_partition::{Command, EndTransactionError, Reply, TransactionEnd};
 use klamm_protocol::{
     ErrorCode, Uuid, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
     write_txn_markers::{
@@ -76,10 +76,10 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
     match located.shard.shard.submit_one(Command::End { partition: located.id, ending }).await {
         Ok(Reply::Ended(Ok(()))) => ErrorCode::NONE,
         Ok(Reply::Ended(Err(error))) => match error {
-            EndError::UnknownPartition | EndError::Moving => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            EndError::StaleEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
-            EndError::StaleCoordinator => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
-            EndError::Unreserved => ErrorCode::NOT_ENOUGH_REPLICAS,
+            EndTransactionError::UnknownPartition | EndTransactionError::Moving => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            EndTransactionError::StaleEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
+            EndTransactionError::StaleCoordinator => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
+            EndTransactionError::Unreserved => ErrorCode::NOT_ENOUGH_REPLICAS,
         },
         Ok(_) => ErrorCode::KAFKA_STORAGE_ERROR,
         Err(error) => errors::shard_error_code(&error),

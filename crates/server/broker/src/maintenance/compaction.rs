@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use klamm_env::busy;
 use klamm_model::{Offset, PartitionId, ShardId};
-use klamm_partition::{Command, Compaction as Rules, LastOffsets, MovePhase};
+use klamm_partition::{Command, Compaction as Rules, KeyOffsetMap, MovePhase};
 use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -267,7 +267,7 @@ impl Broker {
         let end = dirt.sealed_end.min(marks.last_stable_offset);
         let now_ms = self.env.clock.steady_ms();
         let lag_cutoff_ms = now_ms.saturating_sub(log.compaction_lag_min_ms);
-        let mut offset_map = LastOffsets::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
+        let mut offset_map = KeyOffsetMap::new([self.env.entropy.u64(), self.env.entropy.u64()], keys_max);
         let mut offset = dirt.compacted.max(marks.log_start);
         // A pass for expired tombstones reads no new keys. That would set new delete horizons, and each of them would cause another pass.
         'reading: while offset < end && due != CompactionTrigger::Tombstones {

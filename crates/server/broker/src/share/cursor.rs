@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_group::{Availability, DeadLetters, WindowSummary};
+use klamm_group::{PartitionAvailability, DeadLetterRange, WindowSummary};
 use klamm_model::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -33,7 +33,7 @@ pub(super) struct ShareCursor {
 #[derive(Default)]
 struct State {
     /// The availability in the coordinator's last reply, and the time when it arrived.
-    last_reply: Option<(Availability, Duration)>,
+    last_reply: Option<(PartitionAvailability, Duration)>,
     /// The offset ranges that are being offered to members, each with the number of its reservation.
     reserved: Vec<(u64, Range<Offset>)>,
     reservations: u64,
@@ -57,7 +57,7 @@ pub(super) struct OfferReservation {
 impl State {
     fn summary(&self) -> Option<(&WindowSummary, Duration)> {
         match &self.last_reply {
-            Some((Availability::Known(summary), at)) => Some((summary, *at)),
+            Some((PartitionAvailability::Known(summary), at)) => Some((summary, *at)),
             _ => None,
         }
     }
@@ -70,10 +70,10 @@ impl State {
 
 impl ShareCursor {
     /// Updates the cursor from the coordinator's reply to a command that was sent at `sent`. Replies may arrive out of order.
-    pub(super) fn update_from_reply(&self, availability: &Availability, sent: Duration, now: Duration) {
+    pub(super) fn update_from_reply(&self, availability: &PartitionAvailability, sent: Duration, now: Duration) {
         let mut state = self.state.lock();
         let is_different = match (availability, &state.last_reply) {
-            (Availability::Known(new), Some((Availability::Known(old), at))) => {
+            (PartitionAvailability::Known(new), Some((PartitionAvailability::Known(old), at))) => {
                 // A lower version is stale only if its command was sent before the cached reply arrived: versions restart when a group is
                 // deleted.
                 if new.version < old.version && sent <= *at {
@@ -96,7 +96,7 @@ impl ShareCursor {
     }
 
     pub(super) fn is_unset(&self) -> bool {
-        matches!(self.state.lock().last_reply, Some((Availability::Unset, _)))
+        matches!(self.state.lock().last_reply, Some((PartitionAvailability::Unset, _)))
     }
 
     /// Returns true if the coordinator must be queried even when there is nothing to offer: the cached state is missing or old, or a lock
@@ -112,7 +112,7 @@ impl ShareCursor {
         self.state.lock().next_lock_expiry()
     }
 
-    pub(super) fn dead_letters(&self) -> Vec<DeadLetters> {
+    pub(super) fn dead_letters(&self) -> Vec<DeadLetterRange> {
         self.state.lock().summary().map(|(summary, _)| summary.dead_letters.clone()).unwrap_or_default()
     }
 
@@ -162,8 +162,8 @@ impl Drop for OfferReservation {
 mod tests {
     use super::*;
 
-    fn known(version: u64, available: &[Range<Offset>]) -> Availability {
-        Availability::Known(WindowSummary {
+    fn known(version: u64, available: &[Range<Offset>]) -> PartitionAvailability {
+        PartitionAvailability::Known(WindowSummary {
             version,
             available: available.to_vec(),
             locks_free: 100,

@@ -8,7 +8,7 @@ use std::{
 
 use klamm_cluster::Topic;
 use klamm_env::offload;
-use klamm_group::{DeadLetterCause, DeadLetters, Delivery, GroupId, PartitionDelivery};
+use klamm_group::{DeadLetterCause, DeadLetterRange, Delivery, GroupId, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{
@@ -93,7 +93,7 @@ async fn copy_and_archive_batch(
 async fn copy_or_drop(
     broker: &Broker,
     (group, leading): (&GroupId, &LeaderPartition),
-    pending: &[DeadLetters],
+    pending: &[DeadLetterRange],
     config: Option<&DeadLetterTopic>,
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     if let Some(config) = config {
@@ -152,7 +152,7 @@ fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, 
 async fn append_dead_letters(
     broker: &Broker,
     (group, leading): (&GroupId, &LeaderPartition),
-    pending: &[DeadLetters],
+    pending: &[DeadLetterRange],
     (topic, config): (&Topic, &DeadLetterTopic),
 ) -> Result<Vec<Range<Offset>>, ErrorCode> {
     let id = leading.view.id;
@@ -218,7 +218,7 @@ struct DeadLetterBatch<'a> {
 impl DeadLetterBatch<'_> {
     /// Adds a dead letter for each record of `stored` within `offsets`, until the batch is full. Returns the first offset that was not
     /// processed.
-    fn add_batch(&mut self, stored: &StoredBatch, offsets: Range<Offset>, pending: &DeadLetters) -> Offset {
+    fn add_batch(&mut self, stored: &StoredBatch, offsets: Range<Offset>, pending: &DeadLetterRange) -> Offset {
         let Some(header) = stored.header() else { return offsets.end };
         let offsets = offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
         let mut next_offset = offsets.start;
@@ -238,7 +238,7 @@ impl DeadLetterBatch<'_> {
         header: &BatchHeader,
         next_offset: &mut Offset,
         end: Offset,
-        pending: &DeadLetters,
+        pending: &DeadLetterRange,
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
         let Self { broker, destination, .. } = *self;
@@ -276,7 +276,7 @@ impl DeadLetterBatch<'_> {
     }
 
     /// Adds one dead letter, with the same headers as in Kafka.
-    fn add(&mut self, offset: Offset, (key, value): (Option<&[u8]>, Option<&[u8]>), pending: &DeadLetters) {
+    fn add(&mut self, offset: Offset, (key, value): (Option<&[u8]>, Option<&[u8]>), pending: &DeadLetterRange) {
         let [topic, partition, group] = &self.origin;
         let (offset, deliveries) = (offset.to_string(), pending.deliveries.to_string());
         let message = match pending.cause {

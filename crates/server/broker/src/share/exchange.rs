@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use klamm_env::Backoff;
-use klamm_group::{AcknowledgeError, Availability, Delivered, Delivery, PartitionDelivery};
+use klamm_group::{AcknowledgeError, PartitionAvailability, Delivered, Delivery, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::Waiter;
@@ -270,7 +270,7 @@ impl ShareRequestState<'_> {
         let outcome = self.outcomes.entry(part.id).or_default();
         if let Some(acknowledgements) = self.acknowledgements.remove(&part.id) {
             let refusal = |error| match (error, &availability) {
-                (_, Availability::Unsubscribed | Availability::Unset) => {
+                (_, PartitionAvailability::Unsubscribed | PartitionAvailability::Unset) => {
                     (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)
                 }
                 (AcknowledgeError::NotAcquired, _) => (
@@ -286,7 +286,7 @@ impl ShareRequestState<'_> {
                 self.incoming.broker.share_counts.acknowledged(&acknowledgements);
             }
         }
-        if part.is_fetched && availability == Availability::Unsubscribed {
+        if part.is_fetched && availability == PartitionAvailability::Unsubscribed {
             // Kafka uses this code too. Java's consumer fails on the more specific codes.
             let message = "No member of a share group of this name has subscribed to the topic.";
             outcome.fetch_error = Some((ErrorCode::UNKNOWN_SERVER_ERROR, Some(message)));

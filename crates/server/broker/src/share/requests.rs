@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use klamm_group::{ConsumerProgress, Event, GroupId, GroupResponse, MemberId, ShareOperation};
+use klamm_group::{HeartbeatResponse, Event, GroupId, GroupResponse, MemberId, ShareOperation};
 use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
@@ -73,7 +73,7 @@ impl Broker {
         &self,
         group: &str,
         operation: ShareOperation,
-    ) -> Result<ConsumerProgress, Refusal> {
+    ) -> Result<HeartbeatResponse, Refusal> {
         if group.is_empty() {
             return Err((ErrorCode::INVALID_GROUP_ID, Some("The group id is invalid.".to_owned())));
         }

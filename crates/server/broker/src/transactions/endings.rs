@@ -5,7 +5,7 @@ use std::time::Duration;
 use klamm_cluster::Cluster;
 use klamm_group::{Command as GroupCommand, Request, Transaction};
 use klamm_model::PartitionId;
-use klamm_partition::{Command, EndError, Reply};
+use klamm_partition::{Command, EndTransactionError, Reply};
 use klamm_peer::Refusal;
 use klamm_shard::{Ack, ShardError};
 
@@ -60,7 +60,7 @@ impl LocalShards {
         for (partition, reply) in partitions.iter().zip(replies) {
             match reply {
                 Reply::Ended(Ok(())) => {}
-                Reply::Ended(Err(EndError::Unreserved)) => {
+                Reply::Ended(Err(EndTransactionError::Unreserved)) => {
                     self.reserve_offsets(*partition).await?;
                     return Err(EffectError::TimedOut);
                 }

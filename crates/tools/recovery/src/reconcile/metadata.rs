@@ -118,7 +118,7 @@ fn skip_producer_ids(shards: &mut RecoveredShards, owner: &RepairOwner) {
     let Reply::ProducerIds(first) = decision.reply else { unreachable!("a reservation is never refused") };
     let mut ids_in_use = vec![first];
     for state in shards.partitions.values() {
-        ids_in_use.extend(state.machine.iter().flat_map(|(_, partition)| partition.own_producer_ids()));
+        ids_in_use.extend(state.machine.iter().flat_map(|(_, partition)| partition.locally_issued_producer_ids()));
     }
     for state in shards.groups.values() {
         ids_in_use.extend(state.machine.transactions.iter().map(|(_, transaction)| transaction.producer.id));

@@ -46,7 +46,7 @@ fn truncations(
         for (index, _) in topic_state.windows() {
             let partition = PartitionId { topic, index };
             let Some(&end) = ends.get(&partition) else { continue };
-            let Some(change) = group.truncation(partition, end) else { continue };
+            let Some(change) = group.change_for_truncation(partition, end) else { continue };
             let lost = report::offsets(&(end..group.first_new_offset(partition).unwrap_or(end)));
             let label = partition_name(cluster, partition);
             report.lost.push(format!("{label}: {lost}, which share group {name} has taken"));

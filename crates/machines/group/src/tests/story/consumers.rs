@@ -11,7 +11,7 @@ use klamm_model::{PartitionId, TopicId, TopicName};
 
 use super::{MemberAction, partition, topic_id};
 use crate::{
-    Assignor, ConsumerHeartbeat, ConsumerProgress, Partitions, Pattern, ShareHeartbeat, ShareOperation,
+    Assignor, ConsumerHeartbeat, HeartbeatResponse, Partitions, Pattern, ShareHeartbeat, ShareOperation,
     TopicLookup, TopicNames, Topics, consumer::embedded,
 };
 
@@ -46,7 +46,7 @@ fn show(partitions: &Partitions) -> String {
     format!("[{}]", ids.collect::<Vec<_>>().join(" "))
 }
 
-pub(super) fn show_progress(progress: &ConsumerProgress) -> String {
+pub(super) fn show_progress(progress: &HeartbeatResponse) -> String {
     let assigned = progress.assigned.as_ref().map(show).unwrap_or_default();
     format!("at {} {assigned}", progress.epoch).trim_end().to_owned()
 }
