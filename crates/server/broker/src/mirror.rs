@@ -19,7 +19,7 @@ use klamm_env::watch;
 use klamm_protocol::ErrorCode;
 
 pub use self::{
-    partitions::{Tail, WriteError},
+    partitions::{LogEndState, WriteError},
     topics::ChangeError,
 };
 use crate::{Broker, Principal, observability::audit};

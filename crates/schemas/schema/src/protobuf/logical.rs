@@ -5,7 +5,7 @@ use chrono::{DateTime, Datelike, NaiveDate, NaiveTime, Timelike};
 use num_bigint::{BigInt, Sign};
 use prost_reflect::MessageDescriptor;
 
-use super::scalar::{self, DIGITS_MAX};
+use super::scalar::{self, DECIMAL_DIGITS_MAX};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// Protobuf's limit for a `Duration`: 10,000 years.
@@ -161,7 +161,7 @@ fn format_fraction(nanos: i64) -> Option<String> {
 /// Formats the fields of a `confluent.type.Decimal` as a number. Returns `None` if the number is too long, or if `precision` is below its
 /// digit count and so would require rounding.
 pub(super) fn print_decimal(unscaled: &[u8], precision: i64, scale: i64) -> Option<String> {
-    if unscaled.len() > DIGITS_MAX / 2 || scale.unsigned_abs() > DIGITS_MAX as u64 {
+    if unscaled.len() > DECIMAL_DIGITS_MAX / 2 || scale.unsigned_abs() > DECIMAL_DIGITS_MAX as u64 {
         return None;
     }
     let unscaled = BigInt::from_signed_bytes_be(unscaled);

@@ -14,7 +14,7 @@ use super::wire::{WireType, WireValue, unzigzag, zigzag};
 use crate::Mismatch;
 
 /// The limit on the digits of a decimal number, and on the magnitude of its scale.
-pub(super) const DIGITS_MAX: usize = 1000;
+pub(super) const DECIMAL_DIGITS_MAX: usize = 1000;
 
 /// An integer type that is wide enough for every Protobuf integer type.
 pub(super) type WideInteger = i128;
@@ -184,11 +184,11 @@ pub(super) fn parse_decimal_digits(text: &str) -> Option<(BigInt, i32)> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let mut digits = whole.strip_prefix('-').unwrap_or(whole).bytes().chain(fraction.bytes());
-    if mantissa.len() > 2 * DIGITS_MAX + 3 || !digits.all(|byte| byte.is_ascii_digit()) {
+    if mantissa.len() > 2 * DECIMAL_DIGITS_MAX + 3 || !digits.all(|byte| byte.is_ascii_digit()) {
         return None;
     }
     let scale = (fraction.len() as i32).checked_sub(exponent.parse().ok()?)?;
-    (scale.unsigned_abs() as usize <= DIGITS_MAX).then_some(([whole, fraction].concat().parse().ok()?, scale))
+    (scale.unsigned_abs() as usize <= DECIMAL_DIGITS_MAX).then_some(([whole, fraction].concat().parse().ok()?, scale))
 }
 
 /// Returns the unscaled value of the same number at the scale `to`, or `None` if that would drop nonzero digits.

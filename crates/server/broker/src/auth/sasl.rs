@@ -37,7 +37,7 @@ struct LoginState {
     principal: Option<Principal>,
     /// The monotonic time at which the client must re-authenticate. None for never.
     expires_at: Option<Duration>,
-    exchange: Exchange,
+    exchange: SaslExchange,
     /// The mechanism of the last exchange, and the user that the client named in it.
     attempt: (&'static str, Option<String>),
     /// The name and version of the client library, as reported in ApiVersions.
@@ -46,7 +46,7 @@ struct LoginState {
     is_raw: bool,
 }
 
-enum Exchange {
+enum SaslExchange {
     None,
     Chosen(Sasl),
     Scram {
@@ -93,7 +93,7 @@ impl Login {
     /// Creates the state of a new connection. Without SASL, the client starts as the anonymous principal.
     pub(crate) fn new(has_sasl: bool) -> Self {
         let principal = (!has_sasl).then(Principal::anonymous);
-        let exchange = Exchange::None;
+        let exchange = SaslExchange::None;
         Self(Mutex::new(LoginState {
             has_sasl,
             principal,
@@ -162,15 +162,15 @@ impl Login {
         is_raw: bool,
     ) -> Result<bool, SaslError> {
         let mut state = self.0.lock();
-        let is_expected = state.has_sasl && matches!(state.exchange, Exchange::None);
+        let is_expected = state.has_sasl && matches!(state.exchange, SaslExchange::None);
         if !is_expected {
             return Err(SaslError::IllegalState("SaslHandshake is not expected now"));
         }
         let Some(chosen) = Sasl::named(mechanism).filter(|sasl| enabled.contains(sasl)) else {
-            state.exchange = Exchange::Failed;
+            state.exchange = SaslExchange::Failed;
             return Ok(false);
         };
-        (state.exchange, state.is_raw) = (Exchange::Chosen(chosen), is_raw);
+        (state.exchange, state.is_raw) = (SaslExchange::Chosen(chosen), is_raw);
         state.attempt = (chosen.name(), None);
         Ok(true)
     }
@@ -208,7 +208,7 @@ impl Login {
                 if let SaslError::Failed(reason) = &error {
                     broker.log_failed_login(state.attempt.1.as_deref(), address, reason);
                 }
-                state.exchange = Exchange::Failed;
+                state.exchange = SaslExchange::Failed;
                 Err(error)
             }
         }
@@ -229,11 +229,11 @@ impl LoginState {
             ))
         };
         let image = broker.local_shards.image.load();
-        match std::mem::replace(&mut self.exchange, Exchange::None) {
-            Exchange::None | Exchange::Failed => {
+        match std::mem::replace(&mut self.exchange, SaslExchange::None) {
+            SaslExchange::None | SaslExchange::Failed => {
                 Err(SaslError::IllegalState("SaslAuthenticate is not expected now"))
             }
-            Exchange::Chosen(Sasl::Plain) => {
+            SaslExchange::Chosen(Sasl::Plain) => {
                 let login = plain::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 self.attempt.1 = Some(login.user.to_owned());
                 let is_valid = match &listener.plain_users {
@@ -247,7 +247,7 @@ impl LoginState {
                     )),
                 }
             }
-            Exchange::Chosen(Sasl::Scram(mechanism)) => {
+            SaslExchange::Chosen(Sasl::Scram(mechanism)) => {
                 let first =
                     scram::ClientFirst::read(token).map_err(|error| SaslError::Failed(error.to_string()))?;
                 let (user, secret) = (first.user.clone(), image.secret().unwrap_or_default());
@@ -270,10 +270,10 @@ impl LoginState {
                         _ => (None, Credential::decoy(mechanism, &secret, &user)),
                     };
                 let (pending, token) = first.challenge(mechanism, credential, broker.env.entropy.bytes16());
-                self.exchange = Exchange::Scram { authenticated, pending: Box::new(pending) };
+                self.exchange = SaslExchange::Scram { authenticated, pending: Box::new(pending) };
                 Ok((token, None))
             }
-            Exchange::Chosen(Sasl::Token) => {
+            SaslExchange::Chosen(Sasl::Token) => {
                 let token = klamm_bearer::extract_token(token)
                     .map_err(|error| SaslError::Failed(error.to_string()))?;
                 match broker.verify_bearer_token(listener.tokens.as_deref(), token) {
@@ -281,15 +281,15 @@ impl LoginState {
                         Ok((Vec::new(), Some(AuthenticatedUser { principal, expires_ms: Some(expires_ms) })))
                     }
                     Err(error) => {
-                        self.exchange = Exchange::BadToken(error);
+                        self.exchange = SaslExchange::BadToken(error);
                         Ok((br#"{"status":"invalid_token"}"#.to_vec(), None))
                     }
                 }
             }
-            Exchange::BadToken(error) => {
+            SaslExchange::BadToken(error) => {
                 Err(SaslError::Failed(format!("{}: {error}", r#"{"status":"invalid_token"}"#)))
             }
-            Exchange::Scram { authenticated, pending } => {
+            SaslExchange::Scram { authenticated, pending } => {
                 let token = pending.finish(token).map_err(|_| invalid("SCRAM"))?;
                 authenticated
                     .map(|authenticated| (token, Some(authenticated)))

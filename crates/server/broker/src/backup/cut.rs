@@ -27,7 +27,7 @@ pub(super) async fn hold_commits(caller: &Caller, request: api::HoldCommits) -> 
         return Err(Failure::retriable("too many backups are taking their cuts"));
     }
     caller.audit("commits held", &format!("lease {:016x}", request.lease));
-    let epochs = epochs(broker);
+    let epochs = group_shard_epochs(broker);
     let reason = match timeout(LEASE_DURATION, await_unfinished_commits(broker, &epochs)).await {
         Ok(Ok(())) => return Ok(api::Coordinators { epochs }),
         Ok(Err(error)) => error.to_string(),
@@ -45,7 +45,7 @@ pub(super) async fn release_commits(
         return Err(Failure::retriable(format!("the cut took longer than {} s", LEASE_DURATION.as_secs())));
     }
     // Another broker may have taken a shard over, and decided commits there.
-    let (epochs, shards) = (epochs(broker), broker.local_shards.groups());
+    let (epochs, shards) = (group_shard_epochs(broker), broker.local_shards.groups());
     let mut proofs = Vec::new();
     for id in epochs.keys() {
         let groups = shards.get(&ShardId(*id));
@@ -54,7 +54,7 @@ pub(super) async fn release_commits(
     }
     let proofs: Result<Vec<()>, ShardError> = join_all(proofs).await.into_iter().collect();
     proofs.map_err(Failure::retriable)?;
-    if self::epochs(broker) != epochs {
+    if group_shard_epochs(broker) != epochs {
         return Err(Failure::retriable(ShardError::NotServing));
     }
     Ok(api::Coordinators { epochs })

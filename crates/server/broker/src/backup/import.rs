@@ -201,7 +201,7 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
     {
         create_consumer_group(caller, &name).await?;
     }
-    let restore_group_offsets = Commit {
+    let commit = Commit {
         group: name.as_str().into(),
         member: "".into(),
         instance: None,
@@ -211,7 +211,7 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
         transaction: None,
         offsets,
     };
-    let error = match caller.broker.send_group_event(&name, move |token| Event::Commit(token, restore_group_offsets)).await {
+    let error = match caller.broker.send_group_event(&name, move |token| Event::Commit(token, commit)).await {
         Ok(GroupResponse::Offsets(Ok(results))) => results.into_iter().find_map(Result::err),
         Ok(GroupResponse::Offsets(Err(error))) => Some(error),
         Ok(_) | Err(_) => Some(GroupError::NotCoordinator),

@@ -45,7 +45,7 @@ pub(super) async fn create_closed_topic(
             let id = TopicId(broker.env.entropy.bytes16());
             broker
                 .check_name_not_reserved(&new.name)
-                .and(broker.check_name(&new.name))
+                .and(broker.check_name_available(&new.name))
                 .map_err(|(_, reason)| Failure::fatal(reason))?;
             if !request.validate_only {
                 submit_closed_topic(caller, NewTopic { id, ..new }, &request.restore).await?;

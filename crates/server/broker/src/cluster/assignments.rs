@@ -25,7 +25,7 @@ const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(5);
 const REPLICA_ORDERS_PER_RECORD_MAX: usize = 1000;
 
 /// The replica lists that a client has specified for new partitions, and the shards that were chosen for them.
-pub(crate) struct Assignment {
+pub(crate) struct ManualAssignment {
     replica_lists: Vec<Vec<BrokerId>>,
     /// The shard chosen for each list. None lets the cluster pick any shard.
     pub(crate) shards: Vec<Option<ShardId>>,
@@ -39,10 +39,10 @@ impl Broker {
         &self,
         pool: Pool,
         replica_lists: Vec<Vec<BrokerId>>,
-    ) -> Result<Assignment, ShardError> {
+    ) -> Result<ManualAssignment, ShardError> {
         // A single broker leads all partitions, and spreads them over its shards.
         if self.local_shards.peers().is_none() {
-            return Ok(Assignment {
+            return Ok(ManualAssignment {
                 shards: vec![None; replica_lists.len()],
                 replica_lists,
                 pins: BTreeMap::new(),
@@ -58,7 +58,7 @@ impl Broker {
         let chosen = self.local_shards.image.load().shards_of_leaders(pool, &distinct);
         let shards = leaders.into_iter().map(|leader| chosen.get(&leader?).copied()).collect();
         let pins = chosen.into_iter().map(|(leader, shard)| (shard, leader)).collect();
-        Ok(Assignment { replica_lists, shards, pins })
+        Ok(ManualAssignment { replica_lists, shards, pins })
     }
 
     /// Like [`Self::create_topic`], with an explicit replica list for each partition.
@@ -78,8 +78,8 @@ impl Broker {
 
     /// Pins the shards of newly created partitions, starting at index `first`, to their assigned leaders. The partitions exist even if this
     /// fails, so it reports no error.
-    pub(crate) async fn pin_leaders(&self, topic: TopicId, first: i32, assignment: Assignment) {
-        let Assignment { replica_lists, pins, .. } = assignment;
+    pub(crate) async fn pin_leaders(&self, topic: TopicId, first: i32, assignment: ManualAssignment) {
+        let ManualAssignment { replica_lists, pins, .. } = assignment;
         let (Some(_), Ok(cluster)) = (self.local_shards.peers(), self.local_shards.cluster()) else { return };
         let orders: Vec<_> = (first..).map(|index| PartitionId { topic, index }).zip(replica_lists).collect();
         let mut commands = vec![Command::PinShards(pins.clone().into_iter().collect())];

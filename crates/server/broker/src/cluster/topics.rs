@@ -131,7 +131,7 @@ impl Broker {
     }
 
     /// Checks that the name is currently free. Another client may still take it before this one creates the topic.
-    pub(crate) fn check_name(&self, name: &TopicName) -> Result<(), TopicError> {
+    pub(crate) fn check_name_available(&self, name: &TopicName) -> Result<(), TopicError> {
         self.local_shards.image.load().check_name(name).map_err(|error| create_error(name, &error))
     }
 

@@ -77,7 +77,7 @@ impl FetchFilter {
             for batch in batches(read.pieces) {
                 let Some(header) = batch.header() else { continue };
                 let (whole_bytes, before) = (header.batch_bytes(), budget);
-                let picked = self.pick(pools, &header, batch, requested, &mut budget).await;
+                let picked = self.filtered_pieces(pools, &header, batch, requested, &mut budget).await;
                 unyielded_bytes += before - budget;
                 if unyielded_bytes > self.filter.inline_bytes_max() {
                     unyielded_bytes = 0;
@@ -111,7 +111,7 @@ impl FetchFilter {
     pub(crate) async fn filter_batch(&self, pools: &FilterMemoryPools, batch: Bytes) -> Vec<Bytes> {
         let batch = StoredBatch::whole(batch);
         let Some(header) = batch.header() else { return Vec::new() };
-        let mut pieces = self.pick(pools, &header, batch, header.base_offset, &mut 0).await;
+        let mut pieces = self.filtered_pieces(pools, &header, batch, header.base_offset, &mut 0).await;
         if pieces.is_empty() {
             pieces.push(gap_batch(header.last_offset(), header.next_offset(), header.partition_leader_epoch));
         }
@@ -119,7 +119,7 @@ impl FetchFilter {
     }
 
     /// Returns the pieces of a batch that the client gets, from offset `from` on. A large batch is filtered off the I/O threads.
-    async fn pick(
+    async fn filtered_pieces(
         &self,
         pools: &FilterMemoryPools,
         header: &BatchHeader,

@@ -49,7 +49,7 @@ impl Drop for SessionGuard<'_> {
 }
 
 /// Adds or updates the requested partitions in a session, and removes those that the request lists as forgotten.
-pub(crate) fn update_partitions(
+pub(crate) fn update_session_partitions(
     partitions: &mut RequestedPartitions,
     requested: RequestedPartitions,
     request: &FetchRequest<'_>,

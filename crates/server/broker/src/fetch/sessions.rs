@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 const EVICTION_IDLE_MIN: Duration = Duration::from_secs(120);
 
 /// The limit on the total number of partitions in all sessions. At the limit they use about 100 MiB.
-const PARTITIONS_MAX: usize = 500_000;
+const CACHED_PARTITIONS_MAX: usize = 500_000;
 
 /// Identifies a partition in a fetch request, by topic name or by topic id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -67,7 +67,7 @@ struct SessionCache {
     partitions: usize,
 }
 
-/// The fetch sessions of a broker. Invariant: they have at most [`PARTITIONS_MAX`] partitions in total, so that many clients can't exhaust
+/// The fetch sessions of a broker. Invariant: they have at most [`CACHED_PARTITIONS_MAX`] partitions in total, so that many clients can't exhaust
 /// the memory with topic names.
 pub(crate) struct FetchSessions {
     cache: Mutex<SessionCache>,
@@ -79,7 +79,7 @@ impl SessionCache {
         let partition_count = session.partitions.len();
         self.partitions += partition_count;
         self.by_id.insert(id, CachedSession { session: Some(session), used_at, partition_count });
-        assert!(self.partitions <= PARTITIONS_MAX, "checked by the caller");
+        assert!(self.partitions <= CACHED_PARTITIONS_MAX, "checked by the caller");
     }
 
     fn remove(&mut self, id: i32) -> bool {
@@ -89,7 +89,7 @@ impl SessionCache {
     }
 
     fn has_capacity_for(&self, partitions: usize) -> bool {
-        self.partitions + partitions <= PARTITIONS_MAX
+        self.partitions + partitions <= CACHED_PARTITIONS_MAX
     }
 }
 
@@ -193,7 +193,7 @@ mod tests {
     #[test]
     fn the_partitions_of_all_sessions_are_bounded() {
         let sessions = FetchSessions::new(10);
-        let half = PARTITIONS_MAX as i32 / 2;
+        let half = CACHED_PARTITIONS_MAX as i32 / 2;
         let mut ids = 1..;
         let mut create =
             |count| sessions.create(partitions(0..count), Duration::ZERO, || ids.next().unwrap());

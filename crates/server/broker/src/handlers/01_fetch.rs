@@ -11,7 +11,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     fetch::{
         derived,
-        incremental::{SessionGuard, has_partition_update, record_reported_offsets, update_partitions},
+        incremental::{SessionGuard, has_partition_update, record_reported_offsets, update_session_partitions},
         read::FetchParams,
         request::{fetch_params, requested_partitions},
         response::{build_response, error_response},
@@ -103,7 +103,7 @@ async fn incremental_fetch<'a>(
     let session_id = session.id;
     let mut guard = SessionGuard::new(&incoming.broker, session);
     let partitions = guard.partitions();
-    update_partitions(partitions, requested, request);
+    update_session_partitions(partitions, requested, request);
 
     let (mut results, preferred) = derived::fetch(incoming, &request.rack_id, partitions, params).await;
     results.retain(|result| has_partition_update(&partitions[result.position], result, &preferred));

@@ -96,11 +96,11 @@ async fn create(
     );
     broker.check_name_not_reserved(&plan.name)?;
     if validate_only {
-        broker.check_name(&plan.name)?;
+        broker.check_name_available(&plan.name)?;
     } else {
         if incoming.has_quota(Quota::Mutations) {
             // Check the name first, so that a client that only ensures that a topic exists gets TOPIC_ALREADY_EXISTS and is not throttled.
-            broker.check_name(&plan.name)?;
+            broker.check_name_available(&plan.name)?;
             incoming.check_mutation_quota()?;
         }
         match &fork {

@@ -73,7 +73,7 @@ impl Compaction {
     }
 
     /// Also starts the task that removes the bytes of deleted records from the stores at this interval. A zero interval disables it.
-    pub fn erase_every(mut self, interval: Duration) -> Self {
+    pub fn with_erasure_task(mut self, interval: Duration) -> Self {
         if !interval.is_zero() {
             self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.broker), interval)));
         }
@@ -136,7 +136,7 @@ impl Broker {
     ) -> Vec<(CompactionTrigger, &'a mut CompactionSchedule)> {
         let (now_ms, mut needs_roll) = (self.env.clock.steady_ms(), false);
         for schedule in partitions.values_mut() {
-            schedule.observe(&shard.view, now_ms).await;
+            schedule.update_offsets(&shard.view, now_ms).await;
         }
         let (mut forked, mut candidates) = (None::<BTreeSet<PartitionId>>, Vec::new());
         for (id, schedule) in partitions {

@@ -18,7 +18,7 @@ use crate::{PartitionShard, observability::traffic::Direction};
 
 /// The state of the end of a partition's log, from which a mirror resumes copying.
 #[derive(Debug, Clone)]
-pub struct Tail {
+pub struct LogEndState {
     /// The range from the log start offset to the end offset.
     pub offsets: Range<Offset>,
     /// The partition's last batch, or None if it was deleted.
@@ -62,7 +62,7 @@ impl Host {
 
     /// Reads the tail of a partition that this broker leads.
     #[klamm_env::boxed]
-    pub async fn tail(&self, id: PartitionId) -> Result<Tail, WriteError> {
+    pub async fn tail(&self, id: PartitionId) -> Result<LogEndState, WriteError> {
         let (_, shard, view) = self.locate(id)?;
         if !view.is_all_mirrored() {
             return Err(NOT_MIRRORED_ERROR);
@@ -76,7 +76,7 @@ impl Host {
             last = single(&bytes).and_then(|batch| validate(batch, &Limits::broker())).ok();
         }
         let last = last.filter(|batch| batch.header().next_offset() == offsets.end);
-        Ok(Tail { offsets, last, aborting: transactions.all_open().map(|(producer, _)| producer).collect() })
+        Ok(LogEndState { offsets, last, aborting: transactions.all_open().map(|(producer, _)| producer).collect() })
     }
 
     /// Applies the mirror steps of several partitions, waits until they are durable, and returns the first error of each partition that

@@ -31,7 +31,7 @@ macro_rules! report {
                 use $crate::observability::{audit_queue::TARGET, ocsf};
                 tracing::$level!(target: TARGET, $($name = $name,)+ $message);
                 if queue.topic().is_some() {
-                    let fields = [$((stringify!($name).to_owned(), ocsf::Field::to_json(&$name)),)+];
+                    let fields = [$((stringify!($name).to_owned(), ocsf::JsonLogField::to_json(&$name)),)+];
                     let fields = fields.into_iter().filter(|(_, value)| !value.is_null()).collect();
                     queue.push(&ocsf::Event { kind: ocsf::Kind::$kind, message: $message, fields });
                 }
@@ -96,7 +96,7 @@ impl AuditQueue {
     }
 
     /// Returns the oldest events, up to and including the one that reaches `bytes_max`. They stay queued until [`Self::remove`].
-    pub(super) fn oldest(&self, bytes_max: usize) -> Vec<(i64, Bytes)> {
+    pub(super) fn oldest_events(&self, bytes_max: usize) -> Vec<(i64, Bytes)> {
         let mut bytes = 0;
         let fits = |(_, json): &&(i64, Bytes)| {
             bytes += json.len();
@@ -127,8 +127,8 @@ fn full_queue_counts_dropped_events() {
     let fields = [("why".to_owned(), "x".repeat(QUEUE_BYTES_MAX / 4).into())].into_iter().collect();
     let event = Event { kind: super::ocsf::Kind::Change, message: "changed", fields };
     (0..10).for_each(|_| queue.push(&event));
-    assert_eq!((queue.oldest(1).len(), queue.oldest(usize::MAX).len()), (1, 4));
+    assert_eq!((queue.oldest_events(1).len(), queue.oldest_events(usize::MAX).len()), (1, 4));
     assert_eq!((queue.remove(1), queue.remove(1)), (6, 0));
     queue.push(&event);
-    assert_eq!(queue.oldest(usize::MAX).len(), 3);
+    assert_eq!(queue.oldest_events(usize::MAX).len(), 3);
 }

@@ -104,7 +104,7 @@ impl Broker {
         self.audit.wait_until(true).await;
         let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(AuditWriteError::Append)?;
         self.require_not_mirrored(&topic)?;
-        let events = self.audit.oldest(BATCH_BYTES);
+        let events = self.audit.oldest_events(BATCH_BYTES);
         let batch = build_batch(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
         let partition = PartitionId { topic: topic.id, index: 0 };
         self.append_internal_batch(partition, batch).await.map_err(AuditWriteError::Append)?;

@@ -125,13 +125,13 @@ impl Event {
 }
 
 /// Converts the value of a log field to JSON. Null means that the log line omits the field.
-pub(crate) trait Field {
+pub(crate) trait JsonLogField {
     fn to_json(&self) -> Value;
 }
 
 macro_rules! plain_fields {
     ($($type:ty),*) => {$(
-        impl Field for $type {
+        impl JsonLogField for $type {
             fn to_json(&self) -> Value {
                 json!(self)
             }
@@ -140,25 +140,25 @@ macro_rules! plain_fields {
 }
 plain_fields!(str, String, bool, i16, i32, i64, u64, usize);
 
-impl<T: Field + ?Sized> Field for &T {
+impl<T: JsonLogField + ?Sized> JsonLogField for &T {
     fn to_json(&self) -> Value {
         (**self).to_json()
     }
 }
 
-impl<T: Field> Field for Option<T> {
+impl<T: JsonLogField> JsonLogField for Option<T> {
     fn to_json(&self) -> Value {
-        self.as_ref().map_or(Value::Null, Field::to_json)
+        self.as_ref().map_or(Value::Null, JsonLogField::to_json)
     }
 }
 
-impl<T: fmt::Display> Field for DisplayValue<T> {
+impl<T: fmt::Display> JsonLogField for DisplayValue<T> {
     fn to_json(&self) -> Value {
         self.to_string().into()
     }
 }
 
-impl<T: fmt::Debug> Field for DebugValue<T> {
+impl<T: fmt::Debug> JsonLogField for DebugValue<T> {
     fn to_json(&self) -> Value {
         format!("{self:?}").into()
     }

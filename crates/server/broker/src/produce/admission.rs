@@ -27,7 +27,7 @@ use crate::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         inflate_budget::DecompressionBudget,
         plan::{AdmittedBatch, AppendPlan},
-        refusal::Refused,
+        refusal::BatchRejection,
         response::{ResponseIndex, empty_response, error_response},
         schemas::RegistryView,
         validation::LogValidator,
@@ -74,25 +74,25 @@ impl<'r> BatchAdmission<'r> {
     /// Checks all batches of the request. The plan has an error response for each refused batch, and an empty one for each admitted batch.
     pub(crate) async fn admit_topics<'a>(&mut self, topics: Vec<TopicProduceData<'a>>) -> AppendPlan<'a> {
         let topics = merge_duplicate_entries(topics);
-        let mut plan_restored_topic = AppendPlan::with_topic_capacity(topics.len());
+        let mut plan = AppendPlan::with_topic_capacity(topics.len());
         for data in topics {
             let topic = self.authorize_topic(&data);
             let mut partition_responses = Vec::with_capacity(data.partition_data.len());
             for partition in data.partition_data {
-                let at = ResponseIndex { topic: plan_restored_topic.responses.len(), partition: partition_responses.len() };
+                let at = ResponseIndex { topic: plan.responses.len(), partition: partition_responses.len() };
                 let mut predecessor = Ok(());
                 if let Some(sequence) = self.sequence_of(&data.name, data.topic_id, &partition) {
-                    plan_restored_topic.idempotent.push((at, sequence));
+                    plan.idempotent.push((at, sequence));
                     predecessor = self.check_predecessor(sequence);
                 }
                 let admitted = match (&topic, predecessor) {
-                    (Err(code), _) => Err(Refused::new(*code, "")),
-                    (Ok(_), Err(code)) => Err(Refused::new(code, PREDECESSOR_FAILED_MESSAGE)),
+                    (Err(code), _) => Err(BatchRejection::new(*code, "")),
+                    (Ok(_), Err(code)) => Err(BatchRejection::new(code, PREDECESSOR_FAILED_MESSAGE)),
                     (Ok(topic), Ok(())) => self.admit_batch(topic, &partition).await,
                 };
                 partition_responses.push(match admitted {
                     Ok(batch) => {
-                        plan_restored_topic.add(at, batch);
+                        plan.add(at, batch);
                         empty_response(partition.index)
                     }
                     Err(refused) => error_response(partition.index, refused),
@@ -101,10 +101,10 @@ impl<'r> BatchAdmission<'r> {
             // As in Kafka, the response omits a topic that the request names without partitions.
             if !partition_responses.is_empty() {
                 let (name, topic_id) = (data.name, data.topic_id);
-                plan_restored_topic.responses.push(TopicProduceResponse { name, topic_id, partition_responses });
+                plan.responses.push(TopicProduceResponse { name, topic_id, partition_responses });
             }
         }
-        plan_restored_topic
+        plan
     }
 
     /// Looks a topic up for writing. A denial is audited even if the whole request fails anyway.
@@ -135,7 +135,7 @@ impl<'r> BatchAdmission<'r> {
         &mut self,
         topic: &Arc<Topic>,
         partition: &PartitionProduceData<'_>,
-    ) -> Result<AdmittedBatch, Refused> {
+    ) -> Result<AdmittedBatch, BatchRejection> {
         match self.check_batch(topic, partition) {
             Err(refused) if refused.registry_may_lag && self.catch_up == RegistryCatchUp::NotTried => {}
             checked => return checked,
@@ -149,13 +149,13 @@ impl<'r> BatchAdmission<'r> {
         &mut self,
         topic: &Arc<Topic>,
         partition: &PartitionProduceData<'_>,
-    ) -> Result<AdmittedBatch, Refused> {
+    ) -> Result<AdmittedBatch, BatchRejection> {
         let incoming = self.incoming;
         let broker = &incoming.broker;
         let replicas_required = required_replicas(broker, topic, partition.index, self.acks)?;
         let located = locate_writable(broker, topic, partition.index)?;
         let Some(records) = &partition.records else {
-            return Err(Refused::new(ErrorCode::INVALID_RECORD, "no records"));
+            return Err(BatchRejection::new(ErrorCode::INVALID_RECORD, "no records"));
         };
         let records = records.in_frame(&incoming.frame);
         let tunables = broker.tunables();
@@ -188,7 +188,7 @@ impl<'r> BatchAdmission<'r> {
         index: i32,
         log: &LogConfig,
         records: &Bytes,
-    ) -> Result<ValidBatch, Refused> {
+    ) -> Result<ValidBatch, BatchRejection> {
         let (incoming, arrived) = (self.incoming, self.arrived);
         let is_current = self.catch_up == RegistryCatchUp::Succeeded;
         let broker = &incoming.broker;
@@ -242,7 +242,7 @@ fn merge_duplicate_entries(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduc
 
 /// Applies `min.insync.replicas`, which is capped at the number of replicas as in Kafka. Returns the replicas that must hold a batch
 /// before the response is sent, or 0 if the majority that makes it durable is enough.
-fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> Result<usize, Refused> {
+fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> Result<usize, BatchRejection> {
     let image = broker.local_shards.image.load();
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let replicas = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
@@ -251,26 +251,26 @@ fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> R
         return Ok(0);
     }
     if image.in_sync(replicas).count() < required {
-        return Err(Refused::new(ErrorCode::NOT_ENOUGH_REPLICAS, ""));
+        return Err(BatchRejection::new(ErrorCode::NOT_ENOUGH_REPLICAS, ""));
     }
     Ok(if required > replicas.len() / 2 + 1 { required } else { 0 })
 }
 
 /// Finds a partition that this broker leads and that accepts writes.
-fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<LocatedPartition, Refused> {
-    let located = broker.locate(Arc::clone(topic), index).map_err(|code| Refused::new(code, ""))?;
-    broker.require_not_mirrored(topic).map_err(|(code, message)| Refused::new(code, message))?;
+fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<LocatedPartition, BatchRejection> {
+    let located = broker.locate(Arc::clone(topic), index).map_err(|code| BatchRejection::new(code, ""))?;
+    broker.require_not_mirrored(topic).map_err(|(code, message)| BatchRejection::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
     // the partition's creation.
     if located.shard.view.get(located.id).is_none() {
         let (code, message) = errors::produce_error(ProduceError::UnknownPartition);
-        return Err(Refused::new(code, message));
+        return Err(BatchRejection::new(code, message));
     }
     Ok(located)
 }
 
 /// Adds a valid batch, or one with invalid records, to its topic's metrics.
-fn count_traffic(broker: &Broker, topic: &Topic, bytes: usize, validated: &Result<ValidBatch, Refused>) {
+fn count_traffic(broker: &Broker, topic: &Topic, bytes: usize, validated: &Result<ValidBatch, BatchRejection>) {
     let (direction, records) = match validated {
         Ok(batch) => (Direction::In, i64::from(batch.header().record_count)),
         Err(refused) if refused.code == ErrorCode::INVALID_RECORD => {

@@ -51,12 +51,12 @@ struct ShardAppendResult {
 /// queued are revoked.
 pub(crate) async fn append<'a>(
     incoming: &Incoming,
-    plan_restored_topic: AppendPlan<'a>,
+    plan: AppendPlan<'a>,
     mut enqueue_guard: EnqueueGuard<'_>,
     acks: i16,
     timeout_ms: i32,
 ) -> Vec<TopicProduceResponse<'a>> {
-    let AppendPlan { shards, idempotent, mut responses } = plan_restored_topic;
+    let AppendPlan { shards, idempotent, mut responses } = plan;
     let is_idempotent = !idempotent.is_empty();
     let completion = is_idempotent.then(|| enqueue_guard.reserve_completion_position());
     let blocks_next_request = has_reorderable_first_batch(incoming, &shards);

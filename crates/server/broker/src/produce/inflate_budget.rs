@@ -86,7 +86,7 @@ impl DecompressionBudget {
     }
 
     /// Charges `bytes` to the connection's memory until the request completes and drops this budget.
-    pub(crate) fn hold(&mut self, bytes: usize) {
+    pub(crate) fn charge_memory(&mut self, bytes: usize) {
         self.held_bytes += bytes;
         self.extra_memory.0.fetch_add(bytes, Ordering::Relaxed);
     }

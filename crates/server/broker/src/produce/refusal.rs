@@ -7,7 +7,7 @@ use crate::request::errors;
 
 /// The error code and messages of a refused batch.
 #[derive(Debug, Clone)]
-pub(crate) struct Refused {
+pub(crate) struct BatchRejection {
     pub(crate) code: ErrorCode,
     /// The response's error message; empty if it has none.
     pub(crate) message: String,
@@ -17,7 +17,7 @@ pub(crate) struct Refused {
     pub(crate) registry_may_lag: bool,
 }
 
-impl Refused {
+impl BatchRejection {
     /// Creates a refusal of the whole batch, without per-record errors.
     pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into(), records: Vec::new(), registry_may_lag: false }
@@ -30,7 +30,7 @@ impl Refused {
     }
 }
 
-impl From<BatchError> for Refused {
+impl From<BatchError> for BatchRejection {
     fn from(error: BatchError) -> Self {
         Self::new(errors::batch_error_code(&error), error.to_string())
     }

@@ -10,7 +10,7 @@ use klamm_protocol::{
 
 use crate::{
     cluster::nodes::{LeaderHints, Node},
-    produce::refusal::Refused,
+    produce::refusal::BatchRejection,
     request::context::Incoming,
 };
 
@@ -45,7 +45,7 @@ pub(super) fn empty_response<'a>(index: i32) -> PartitionProduceResponse<'a> {
 }
 
 /// The response of a partition whose batch was refused before it reached the shard.
-pub(super) fn error_response<'a>(index: i32, refused: Refused) -> PartitionProduceResponse<'a> {
+pub(super) fn error_response<'a>(index: i32, refused: BatchRejection) -> PartitionProduceResponse<'a> {
     PartitionProduceResponse {
         error_code: refused.code,
         error_message: Some(refused.message).filter(|message| !message.is_empty()).map(Into::into),

@@ -2,7 +2,7 @@
 //! pass.
 //!
 //! Contract: a record is refused for an unregistered schema only if this broker's image has caught up with the registry since the request
-//! arrived. An image that may lag gives [`Refused::registry_lagging`] instead. Each schema is looked up once per batch, not once per record.
+//! arrived. An image that may lag gives [`BatchRejection::registry_lagging`] instead. Each schema is looked up once per batch, not once per record.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
     LogConfig, SchemaRule, SchemaValidation, SubjectStrategy,
-    produce::{inflate_budget::DecompressionBudget, refusal::Refused},
+    produce::{inflate_budget::DecompressionBudget, refusal::BatchRejection},
 };
 
 /// The check of a batch stops after this many invalid records.
@@ -156,16 +156,16 @@ impl<'a> BatchSchemaCheck<'a> {
     }
 
     /// Returns an error if any record was invalid, if the registry may lag, or if the deadline has passed.
-    pub(crate) fn finish(mut self, budget: &mut DecompressionBudget) -> Result<(), Refused> {
+    pub(crate) fn finish(mut self, budget: &mut DecompressionBudget) -> Result<(), BatchRejection> {
         if self.may_lag {
-            return Err(Refused::registry_lagging());
+            return Err(BatchRejection::registry_lagging());
         }
         if self.is_timed_out && self.record_errors.is_empty() {
             let message = format!(
                 "the records were not checked against their schemas within {} s; retry, or send smaller batches",
                 CHECK_TIMEOUT.as_secs()
             );
-            return Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, message));
+            return Err(BatchRejection::new(ErrorCode::REQUEST_TIMED_OUT, message));
         }
         let Some((index, first)) = self.record_errors.first() else { return Ok(()) };
         let message = match self.record_errors.len() {
@@ -176,7 +176,7 @@ impl<'a> BatchSchemaCheck<'a> {
             count => format!("record {index}: {first} ({count} records are bad)"),
         };
         self.record_errors.retain(|_| budget.take_record_error());
-        Err(Refused { records: self.record_errors, ..Refused::new(ErrorCode::INVALID_RECORD, message) })
+        Err(BatchRejection { records: self.record_errors, ..BatchRejection::new(ErrorCode::INVALID_RECORD, message) })
     }
 }
 

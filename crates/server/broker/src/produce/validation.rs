@@ -21,7 +21,7 @@ use crate::{
     LogConfig, SchemaValidation,
     produce::{
         inflate_budget::{DecompressionBudget, SerialValidationQueue},
-        refusal::Refused,
+        refusal::BatchRejection,
         schemas::{RegistryView, BatchSchemaCheck},
     },
 };
@@ -48,15 +48,15 @@ impl LogValidator<'_> {
         &self,
         records: &Bytes,
         budget: &mut DecompressionBudget,
-    ) -> Result<ValidBatch, Refused> {
+    ) -> Result<ValidBatch, BatchRejection> {
         let batch = self.check(records, budget)?;
         if batch.bytes().as_ptr() != records.as_ptr() {
-            budget.hold(batch.bytes().len());
+            budget.charge_memory(batch.bytes().len());
         }
         Ok(batch)
     }
 
-    fn check(&self, records: &Bytes, budget: &mut DecompressionBudget) -> Result<ValidBatch, Refused> {
+    fn check(&self, records: &Bytes, budget: &mut DecompressionBudget) -> Result<ValidBatch, BatchRejection> {
         let batch = validate(single(records)?, &Limits::client(self.log.message_bytes_max))?;
         let target_codec = self.log.compression.unwrap_or(batch.codec());
         if self.registry.is_some() {
@@ -98,7 +98,7 @@ impl LogValidator<'_> {
         batch: ValidBatch,
         target_codec: Codec,
         budget: &mut DecompressionBudget,
-    ) -> Result<ValidBatch, Refused> {
+    ) -> Result<ValidBatch, BatchRejection> {
         let plain = budget.decompress(batch.codec(), &batch.payload())?;
         self.check_decompressed(batch, &plain, target_codec, budget)
     }
@@ -109,7 +109,7 @@ impl LogValidator<'_> {
         plain: &Bytes,
         target_codec: Codec,
         budget: &mut DecompressionBudget,
-    ) -> Result<ValidBatch, Refused> {
+    ) -> Result<ValidBatch, BatchRejection> {
         let mut schemas = self.registry.map(|view| BatchSchemaCheck::new(view, self.topic, self.log));
         let info = match &mut schemas {
             Some(schemas) => walk_with(batch.header(), plain, |record| schemas.add(record))?,
@@ -126,20 +126,20 @@ impl LogValidator<'_> {
     }
 
     /// Applies `max.decompressed.message.bytes`. As in Kafka, it limits only compressed batches: `max.message.bytes` bounds the others.
-    fn check_record_sizes(&self, batch: &ValidBatch, info: &RecordsInfo) -> Result<(), Refused> {
+    fn check_record_sizes(&self, batch: &ValidBatch, info: &RecordsInfo) -> Result<(), BatchRejection> {
         match self.log.record_bytes_max {
             Some(bytes_max) if batch.codec() != Codec::None && info.record_bytes_max > bytes_max => {
                 let message = format!(
                     "a record has {} bytes after decompression, and max.decompressed.message.bytes allows {bytes_max}",
                     info.record_bytes_max
                 );
-                Err(Refused::new(ErrorCode::INVALID_RECORD, message))
+                Err(BatchRejection::new(ErrorCode::INVALID_RECORD, message))
             }
             _ => Ok(()),
         }
     }
 
-    fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, Refused> {
+    fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, BatchRejection> {
         // With LogAppendTime, the broker overwrites the timestamp anyway. Otherwise the header must have the records' true maximum.
         let is_correct = info.max_timestamp == batch.header().max_timestamp;
         if is_correct || self.log.timestamp_type == TimestampType::LogAppendTime {
@@ -202,7 +202,7 @@ impl LogValidator<'_> {
         header: &BatchHeader,
         plain: &Bytes,
         budget: &mut DecompressionBudget,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), BatchRejection> {
         let (mut records, mut first_errors, mut count, mut bad_time) =
             (Vec::new(), Vec::new(), 0usize, false);
         for (index, record) in (0..).zip(RecordIter::new(plain, header.record_count)) {
@@ -249,7 +249,7 @@ impl LogValidator<'_> {
             );
             (ErrorCode::INVALID_RECORD, message)
         };
-        Err(Refused { records, ..Refused::new(code, message) })
+        Err(BatchRejection { records, ..BatchRejection::new(code, message) })
     }
 }
 
@@ -274,7 +274,7 @@ mod tests {
         LogValidator { log, topic: "t", index: 7, now_ms: NOW_MS, registry: None, serial_lane }
     }
 
-    fn admit(log: &LogConfig, batch: &Bytes) -> Result<ValidBatch, Refused> {
+    fn admit(log: &LogConfig, batch: &Bytes) -> Result<ValidBatch, BatchRejection> {
         let mut budget = OutOfFrameMemory::default().budget(100 << 20);
         validator(log, &SerialValidationQueue::default()).validate(batch, &mut budget)
     }

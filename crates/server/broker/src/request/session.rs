@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{
     FutureExt as _,
-    future::{self, BoxFuture, GroupOrTransaction},
+    future::{self, BoxFuture, Either},
 };
 use klamm_model::{Bug, planted};
 use klamm_protocol::{
@@ -249,7 +249,7 @@ impl Session {
     pub fn call(&mut self, frame: Bytes) -> (bool, impl Future<Output = ResponseAction> + Send + use<>) {
         let is_raw = self.login.is_raw();
         if !is_raw && let Some(api) = PRIVATE_APIS.iter().find(|api| api.matches(&frame)) {
-            return (false, GroupOrTransaction::Left(self.call_private_api(api, frame)));
+            return (false, Either::Left(self.call_private_api(api, frame)));
         }
         let (overlaps, parsed) = match is_raw {
             true => (false, Err(self.handle_raw_sasl_token(&frame))),
@@ -275,7 +275,7 @@ impl Session {
                 }
             }
         };
-        (overlaps, GroupOrTransaction::Right(handling))
+        (overlaps, Either::Right(handling))
     }
 
     /// Starts a call of a private API.

@@ -201,7 +201,7 @@ impl Klamm {
         let interval = Duration::from_millis(config.log_cleaner_backoff_ms);
         let memory_bytes = stores.memory.compaction_bytes;
         let compaction = Compaction::start(Arc::clone(&broker), interval, memory_bytes)
-            .erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
+            .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms));
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
         let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use klamm_broker::mirror::Tail;
+use klamm_broker::mirror::LogEndState;
 use klamm_model::{Offset, ProducerId};
 use klamm_partition::MirrorStep;
 use klamm_records::{BatchError, ErrorClass, ValidBatch};
@@ -64,8 +64,8 @@ pub(crate) struct Cursor {
 }
 
 impl Cursor {
-    pub(crate) fn at(tail: Tail) -> Self {
-        let Tail { offsets, last, aborting } = tail;
+    pub(crate) fn at(tail: LogEndState) -> Self {
+        let LogEndState { offsets, last, aborting } = tail;
         Self {
             start: offsets.start,
             end: offsets.end,

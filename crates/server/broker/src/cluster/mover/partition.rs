@@ -110,7 +110,7 @@ impl MoveAttempt {
             if is_small && was_small {
                 break;
             }
-            let is_limited = throttles.pass(self.id, shard, bytes).await?;
+            let is_limited = throttles.wait_for_rate_limits(self.id, shard, bytes).await?;
             if is_small && !is_limited {
                 break;
             }

@@ -37,7 +37,7 @@ impl MoveThrottles {
     ///
     /// # Errors
     /// If the move is canceled during the wait.
-    pub(super) async fn pass(
+    pub(super) async fn wait_for_rate_limits(
         &self,
         id: PartitionId,
         to: ShardId,

@@ -62,7 +62,7 @@ impl CompactionSchedule {
     }
 
     /// Updates the first unsealed offset and the first dirty offset. After each compaction, this reads one batch to get its timestamp.
-    pub(super) async fn observe(&mut self, partitions: &Partitions, now_ms: i64) {
+    pub(super) async fn update_offsets(&mut self, partitions: &Partitions, now_ms: i64) {
         let (stable_end, dirt) = (self.view.watermarks().last_stable_offset, self.view.dirty_stats());
         let known = self.first_unsealed.filter(|(offset, _)| *offset == dirt.sealed_end);
         self.first_unsealed = known.or((dirt.sealed_end < stable_end).then_some((dirt.sealed_end, now_ms)));

@@ -13,7 +13,7 @@ use klamm_records::{BatchError, RecordsInfo, ValidBatch, scan};
 use parking_lot::FairMutex;
 use tokio::sync::Semaphore;
 
-use crate::produce::refusal::Refused;
+use crate::produce::refusal::BatchRejection;
 
 /// The compression ratio that every batch is allowed. LZ4 and snappy can't exceed it.
 const COMPRESSION_RATIO_MAX: usize = 256;
@@ -65,7 +65,7 @@ impl StreamingValidationBudget {
         &mut self,
         batch: &ValidBatch,
         serial_lane: &SerialValidationQueue,
-    ) -> Result<RecordsInfo, Refused> {
+    ) -> Result<RecordsInfo, BatchRejection> {
         let bytes = batch.bytes().len();
         let (usual_bytes, own_bytes) = (bytes.saturating_mul(FAST_PATH_RATIO_MAX), bytes.saturating_mul(COMPRESSION_RATIO_MAX));
         let limit_bytes = own_bytes.saturating_add(self.excess_bytes);
@@ -77,7 +77,7 @@ impl StreamingValidationBudget {
             self.excess_bytes = self.excess_bytes.min(limit_bytes - (lane_bytes - left_bytes));
             match scanned {
                 Err(BatchError::Inflated { .. }) if lane_bytes < limit_bytes => None,
-                scanned => Some(scanned.map_err(Refused::from)),
+                scanned => Some(scanned.map_err(BatchRejection::from)),
             }
         };
         if bytes <= self.inline_bytes {
@@ -96,7 +96,7 @@ impl StreamingValidationBudget {
         scanned.unwrap_or_else(|| {
             let message =
                 "too many highly compressed batches wait for validation; retry, or send smaller batches";
-            Err(Refused::new(ErrorCode::REQUEST_TIMED_OUT, message))
+            Err(BatchRejection::new(ErrorCode::REQUEST_TIMED_OUT, message))
         })
     }
 }
