@@ -219,7 +219,7 @@ async fn open_replicas(
         space: Some(monitor.space()),
         ..Options::default()
     };
-    let shard = klamm_store_raft::LOG_SHARD;
+    let shard = klamm_store_raft::SHARED_LOG_SHARD_ID;
     let log =
         FileStore::open(Arc::clone(&env.disk), &path.join("log"), shard, options, fatal_handler(failure))
             .await?;
@@ -255,7 +255,7 @@ async fn open_replicas(
     };
     let opened = klamm_store_raft::open(env.clone(), &path, log.store, listener, settings).await;
     let replicas = opened.map_err(connect_to_store_error)?;
-    replicas.erase_every(Duration::from_millis(config.klamm_erase_interval_ms));
+    replicas.set_erasure_interval(Duration::from_millis(config.klamm_erase_interval_ms));
     Ok((folder, monitor, log.files, replicas))
 }
 

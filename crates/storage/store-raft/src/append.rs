@@ -38,7 +38,7 @@ pub(crate) async fn put_if_absent(
     let early_ack = if written.is_wanted() { EarlyAck::register(&route, name, &value) } else { None };
     let proposal = pin!(route.propose(command));
     let outcome = match early_ack {
-        Some(early_ack) => early_ack.signal_during(proposal, written).await?,
+        Some(early_ack) => early_ack.signal_while_proposing(proposal, written).await?,
         None => proposal.await?,
     };
     outcome_to_put_result(shard, &route, name, &value, outcome)

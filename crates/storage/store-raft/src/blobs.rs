@@ -127,11 +127,11 @@ impl RaftBlobs {
     /// Refuses a large put for which the disks may lack space. A replica's log can't skip an entry, so a put that filled the disk would
     /// block the deletions after it. The caller holds the returned guard during the put.
     async fn reserve_space(&self, shard: u32, bytes: u64) -> Result<Option<MutexGuard<'_, ()>>, Failure> {
-        if bytes < SPACE_CHECKED_PUT_BYTES_MIN || self.0.pressure_of(shard).is_none() {
+        if bytes < SPACE_CHECKED_PUT_BYTES_MIN || self.0.pressure_of_group(shard).is_none() {
             return Ok(None);
         }
         let guard = self.0.large_put_lock.lock().await;
-        match self.0.pressure_of(shard) {
+        match self.0.pressure_of_group(shard) {
             Some(pressure) if bytes > pressure.available_bytes / 2 => {
                 let text = format!("the replicas' disks have no space for {bytes} bytes");
                 Err(Failure { text, refused: true })

@@ -57,7 +57,7 @@ impl JoinState {
 
 /// The contents of a disk's identity file: its random number and its cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct DiskIdentity {
     pub(crate) disk: u64,
     pub(crate) cluster: Option<Cluster>,
     /// For each other disk, the durable end of its shared log that it last reported. A stale copy of that disk would report a lower slot.
@@ -105,7 +105,7 @@ pub(crate) enum JoinStep {
 
 impl Cluster {
     /// Returns whether a disk belongs to a cluster that this one was recovered from.
-    pub(crate) fn supersedes(&self, disk: u64) -> bool {
+    pub(crate) fn supersedes_cluster_of(&self, disk: u64) -> bool {
         self.founders.get(&disk).is_some_and(|info| info.is_leaving)
     }
 
@@ -131,7 +131,7 @@ fn decode_option(input: &mut PayloadReader) -> Result<Option<Cluster>, Corrupt> 
     Ok(if input.u8()? == 0 { None } else { Some(Cluster::decode(input)?) })
 }
 
-impl Identity {
+impl DiskIdentity {
     /// Reads a disk's identity file. If there is none, creates one with a new random disk number.
     pub(crate) async fn open(env: &Env, folder: &Path) -> io::Result<Self> {
         env.disk.create_folder(folder).await?;
@@ -326,8 +326,8 @@ mod tests {
         assert_eq!(step(31, -1, 2, &[new(5, 7), knows.clone()]), JoinStep::RequestAdmission(cluster.clone()));
         let mut encoded = PayloadReader::new(to_bytes(|out| knows.encode(out)));
         assert_eq!(PeerStatus::decode(&mut encoded), Ok(knows));
-        let identity = Identity { disk: 4, cluster: Some(cluster), peer_durable_slots: [(5, 6)].into() };
-        assert_eq!(Identity::decode(identity.encode()), Ok(identity));
+        let identity = DiskIdentity { disk: 4, cluster: Some(cluster), peer_durable_slots: [(5, 6)].into() };
+        assert_eq!(DiskIdentity::decode(identity.encode()), Ok(identity));
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Connections {
     }
 
     /// Sends a cluster-level call to the broker at `address`.
-    pub(crate) async fn call_at<C: Call<Service = Kind>>(
+    pub(crate) async fn call_address<C: Call<Service = Kind>>(
         &self,
         call: C,
         address: &str,
@@ -64,7 +64,7 @@ impl Connections {
         time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = C::encode_request(request);
-        C::decode_response(self.exchange(disk, Some(info), C::KIND, body, time_limit).await?)
+        C::decode_response(self.call_encoded(disk, Some(info), C::KIND, body, time_limit).await?)
     }
 
     /// Sends a call about a group to one of its replicas.
@@ -77,10 +77,10 @@ impl Connections {
         time_limit: Duration,
     ) -> Result<C::Response, PeerError> {
         let body = flatten(to.encode_with(call, request));
-        C::decode_response(self.exchange(to.disk, info, C::KIND, body, time_limit).await?)
+        C::decode_response(self.call_encoded(to.disk, info, C::KIND, body, time_limit).await?)
     }
 
-    async fn exchange(
+    async fn call_encoded(
         &self,
         disk: u64,
         info: Option<&NodeInfo>,
@@ -92,7 +92,7 @@ impl Connections {
         let peers =
             if Kind::from_number(kind).is_some_and(Kind::is_bulk) { &self.bulk } else { &self.control };
         let response = peers.call(&peer_at(&address), kind, body, time_limit).await;
-        response.inspect_err(|error| self.call_failed(disk, &address, error))
+        response.inspect_err(|error| self.forget_unreachable_address(disk, &address, error))
     }
 
     /// Returns the address of the broker that owns `disk`. The caller's `info` is used if neither that broker nor the cluster has supplied
@@ -107,7 +107,7 @@ impl Connections {
     }
 
     /// Drops a reported address at which a disk was unreachable, so that the next call uses the address in the cluster's membership.
-    pub(crate) fn call_failed(&self, disk: u64, address: &str, error: &PeerError) {
+    pub(crate) fn forget_unreachable_address(&self, disk: u64, address: &str, error: &PeerError) {
         let mut reported = self.reported_addresses.lock();
         if matches!(error, PeerError::NotSent(_)) && reported.get(&disk).is_some_and(|known| known == address)
         {

@@ -97,7 +97,7 @@ impl Driver for RaftDriver {
         let slots =
             names.iter().filter_map(|name| if let Name::Entry(key) = name { Some(key.slot) } else { None });
         if let Some(slot) = slots.max() {
-            self.1.origins.lock().remove_through(slot);
+            self.1.origins.lock().remove_entries_through(slot);
         }
         let names: Vec<_> = names.iter().copied().map(ValueName::Journal).collect();
         self.1.origins.lock().remove(&names);
@@ -106,7 +106,7 @@ impl Driver for RaftDriver {
     }
 
     fn pressure(&self) -> Option<SpacePressure> {
-        self.0.pressure_of(self.1.id)
+        self.0.pressure_of_group(self.1.id)
     }
 
     fn gets_ahead(&self) -> usize {

@@ -9,7 +9,7 @@ use klamm_model::Slot;
 use klamm_store::{Header, Key, Name, Value, Written, entry::HEADER_BYTES, value_bytes};
 use tokio::sync::oneshot;
 
-use crate::{command::ValueName, group::Group, group_log::journal_put, router::Route};
+use crate::{command::ValueName, group::Group, group_log::as_journal_put, router::Route};
 
 /// A put that waits for the leader's write. It is registered with the group's log until it is dropped.
 pub(crate) struct EarlyAck<'a> {
@@ -32,7 +32,7 @@ impl<'a> EarlyAck<'a> {
     }
 
     /// Waits for the proposal, and meanwhile signals `written` if the leader's write comes first.
-    pub(crate) async fn signal_during<F: Future>(
+    pub(crate) async fn signal_while_proposing<F: Future>(
         self,
         mut proposal: Pin<&mut F>,
         written: Written,
@@ -57,7 +57,7 @@ impl<'a> EarlyAck<'a> {
         let (machine, Header { key, durable, .. }) = (&self.group.machine, self.header);
         // Read the log before the state, so that an entry that is applied in between is seen twice rather than missed.
         let unapplied = machine.applied.lock().last.map_or(0, |last| last.index() + 1);
-        let Some(earlier) = self.puts_before(unapplied) else { return false };
+        let Some(earlier) = self.earlier_put_sizes(unapplied) else { return false };
         let applied = machine.applied.lock();
         let applied_bytes = |key| {
             applied.state.values.get(&ValueName::Journal(Name::Entry(key))).map(|stored| stored.bytes())
@@ -74,11 +74,11 @@ impl<'a> EarlyAck<'a> {
 
     /// Returns the size of the first put under each key, from the log index `from` up to this put. Returns None if this put is not the
     /// first under its key in that range, or if an entry before it is not in memory.
-    fn puts_before(&self, from: u64) -> Option<BTreeMap<Key, u64>> {
+    fn earlier_put_sizes(&self, from: u64) -> Option<BTreeMap<Key, u64>> {
         let index = self.group.machine.log.index.lock();
         let mut earlier = BTreeMap::new();
         for entry in index.recent_entries(from) {
-            let Some((key, value)) = journal_put(entry?) else { continue };
+            let Some((key, value)) = as_journal_put(entry?) else { continue };
             if key == self.header.key {
                 return (header_of(value) == Some(self.header)).then_some(earlier);
             }

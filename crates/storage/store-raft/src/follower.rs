@@ -30,7 +30,7 @@ impl Group {
         let first_poll = unconstrained(&mut response).now_or_never();
         match first_poll {
             Some(result) => Box::pin(ready(result)),
-            None => Box::pin(FinishOnDrop(Some(response))),
+            None => Box::pin(SpawnOnDrop(Some(response))),
         }
     }
 
@@ -57,9 +57,9 @@ impl Group {
 
 /// A Raft call that is spawned as its own task if it is dropped, so that it still completes. If a call is dropped while it waits for a
 /// stopping Raft instance, the next such call panics in `openraft`.
-struct FinishOnDrop(Option<Response>);
+struct SpawnOnDrop(Option<Response>);
 
-impl Future for FinishOnDrop {
+impl Future for SpawnOnDrop {
     type Output = Result<Bytes, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -72,7 +72,7 @@ impl Future for FinishOnDrop {
     }
 }
 
-impl Drop for FinishOnDrop {
+impl Drop for SpawnOnDrop {
     fn drop(&mut self) {
         if let (Some(response), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(response);
@@ -87,6 +87,6 @@ async fn dropped_call_still_completes() {
         Box::pin(
             async move { sender.send(()).map(|()| Bytes::new()).map_err(|()| Refusal::new("nobody waits")) },
         );
-    drop(FinishOnDrop(Some(response)));
+    drop(SpawnOnDrop(Some(response)));
     assert_eq!(finished.await, Ok(()));
 }

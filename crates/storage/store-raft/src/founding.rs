@@ -15,7 +15,7 @@ use openraft::{
 use crate::{
     cluster::Cluster,
     command::{Command, ValueName},
-    group::{Group, indeterminate},
+    group::{Group, indeterminate_failure},
     node::Node,
     placement::{Nodes, decode_nodes, encode_nodes, place_replicas},
     types::{Entry, LogId},
@@ -25,7 +25,7 @@ use crate::{
 /// How long a broker waits for another broker to bootstrap a group.
 const BOOTSTRAP_WAIT: Duration = Duration::from_secs(1);
 /// The name prefix under which the metadata group stores the founders of each other group.
-pub(crate) const FOUNDERS_PREFIX: &str = "founders/";
+pub(crate) const FOUNDERS_BLOB_PREFIX: &str = "founders/";
 
 /// Returns whether a value decodes as a list of founders. Such a value has no checksum to verify.
 pub(crate) fn is_founders_list(value: &Bytes) -> bool {
@@ -42,9 +42,9 @@ impl Group {
         cluster: &Cluster,
     ) -> Result<(), Failure> {
         let bootstrap = async {
-            let failed = |error| indeterminate(format!("a replica of shard {}: {error}", self.id));
+            let failed = |error| indeterminate_failure(format!("a replica of shard {}: {error}", self.id));
             if self.raft.is_initialized().await.map_err(failed)?
-                && !self.machine.log.index.lock().lacks_founders()
+                && !self.machine.log.index.lock().is_uninitialized()
             {
                 return Ok(());
             }
@@ -52,7 +52,7 @@ impl Group {
             let founders = if self.id == ShardId::CLUSTER.0 {
                 // All brokers need the metadata group at the same moment. They bootstrap it in turn, so that there is only one candidate.
                 let turn = cluster.founders.keys().take_while(|disk| **disk != own).count() as u32;
-                self.await_log(BOOTSTRAP_WAIT * turn).await;
+                self.wait_for_first_entry(BOOTSTRAP_WAIT * turn).await;
                 cluster.founders.clone()
             } else {
                 node.founders(cluster, self.id).await?
@@ -60,20 +60,20 @@ impl Group {
             // `initialize` fails once this replica has voted or heard from a leader.
             if !founders.contains_key(&own)
                 || self.raft.initialize(founders.clone()).await.is_ok()
-                || self.await_log(BOOTSTRAP_WAIT).await
+                || self.wait_for_first_entry(BOOTSTRAP_WAIT).await
             {
                 return Ok(());
             }
             // Spawn the restart, so that a cancelled caller can't leave the replica stopped.
             let restarted =
                 tokio::spawn(Arc::clone(self).restart_with_founders(Arc::clone(node), founders)).await;
-            restarted.map_err(|panic| indeterminate(panic.to_string()))?
+            restarted.map_err(|panic| indeterminate_failure(panic.to_string()))?
         };
         self.bootstrapped.get_or_try_init(|| bootstrap).await.copied()
     }
 
     /// Waits up to `time_limit` for the log to get an entry, and returns whether it did.
-    async fn await_log(&self, time_limit: Duration) -> bool {
+    async fn wait_for_first_entry(&self, time_limit: Duration) -> bool {
         self.raft.wait(Some(time_limit)).log_index_at_least(Some(0), "another broker begins it").await.is_ok()
     }
 
@@ -85,7 +85,7 @@ impl Group {
         self.stop().await;
         let mut log = self.machine.log.clone();
         let mut written = Ok(());
-        if log.index.lock().lacks_founders() {
+        if log.index.lock().is_uninitialized() {
             let entry = Entry {
                 log_id: LogId::new_term_index(0, 0),
                 payload: EntryPayload::Membership(founders.into()),
@@ -93,7 +93,7 @@ impl Group {
             written = log.append([entry], IOFlushed::noop()).await;
         }
         node.remove(&self);
-        written.map_err(|error| indeterminate(format!("a replica of shard {}: {error}", self.id)))
+        written.map_err(|error| indeterminate_failure(format!("a replica of shard {}: {error}", self.id)))
     }
 }
 
@@ -103,9 +103,9 @@ impl Node {
         let Some(metadata) = self.running_group(ShardId::CLUSTER.0) else { return Vec::new() };
         // ':' is the character after '9'.
         let range =
-            ValueName::Blob(FOUNDERS_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_PREFIX}:").into());
+            ValueName::Blob(FOUNDERS_BLOB_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}:").into());
         let shards = metadata.list(range).into_iter().filter_map(|(name, _)| match name {
-            ValueName::Blob(name) => name.strip_prefix(FOUNDERS_PREFIX)?.parse::<u32>().ok().map(ShardId),
+            ValueName::Blob(name) => name.strip_prefix(FOUNDERS_BLOB_PREFIX)?.parse::<u32>().ok().map(ShardId),
             ValueName::Journal(_) => None,
         });
         shards.collect()
@@ -114,7 +114,7 @@ impl Node {
     /// Returns the founders of a group. It proposes a placement to the metadata group, where the first proposal by any broker wins.
     pub(crate) async fn founders(self: &Arc<Self>, cluster: &Cluster, id: u32) -> Result<Nodes, Failure> {
         let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
-        let name = ValueName::Blob(format!("{FOUNDERS_PREFIX}{id}").into());
+        let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
         let mut placed = place_replicas(&cluster.nodes, id);
         if ShardId(id).is_single() {
             // The cached cluster may be stale, and a single replica can't move away from a disk that is leaving.
@@ -134,6 +134,6 @@ impl Node {
         let nodes = written.map(|written| decode_nodes(&mut PayloadReader::new(written)));
         nodes
             .and_then(Result::ok)
-            .ok_or_else(|| indeterminate("the founders of a group are not there".to_owned()))
+            .ok_or_else(|| indeterminate_failure("the founders of a group are not there".to_owned()))
     }
 }

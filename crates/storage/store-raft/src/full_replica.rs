@@ -14,18 +14,18 @@ use tokio::time::timeout;
 use crate::{command::ValueName, group::Group, network::PausedReplicas, node::Node, router::RemoteGroup};
 
 /// The timeout of one leadership transfer or cleanup for a paused replica.
-const STEP_MAX: Duration = Duration::from_secs(3);
+const TRANSFER_OR_CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl PausedReplicas for Node {
     fn contains(&self, group: u32, disk: u64) -> bool {
-        self.is_paused(group, disk)
+        self.is_replica_paused(group, disk)
     }
 }
 
 impl Node {
     /// Returns whether a group's replica on `disk`, which may be another broker's, should get no entries. The metadata group is never
     /// paused, because all brokers need it.
-    pub(crate) fn is_paused(&self, id: u32, disk: u64) -> bool {
+    pub(crate) fn is_replica_paused(&self, id: u32, disk: u64) -> bool {
         let is_full = |disk: u64| self.pressure_of_disk(disk).is_some_and(|pressure| pressure.is_full);
         if id == ShardId::CLUSTER.0 || !is_full(disk) {
             return false;
@@ -41,23 +41,23 @@ impl Node {
     }
 
     fn paused_replicas(&self) -> impl Iterator<Item = Arc<Group>> {
-        self.running_groups().into_iter().filter(|group| self.is_paused(group.id, self.disk))
+        self.running_groups().into_iter().filter(|group| self.is_replica_paused(group.id, self.disk))
     }
 
     /// Transfers the leadership of groups whose replicas on this disk are paused, because a leader must write every entry.
-    pub(crate) async fn hand_over_paused_replicas(self: Arc<Self>) {
+    pub(crate) async fn transfer_leadership_of_paused_replicas(self: Arc<Self>) {
         let led: Vec<_> = self.paused_replicas().filter(|group| group.is_leader()).collect();
         // A timeout is harmless: the caller retries while the disk is full.
-        let _ = timeout(STEP_MAX, join_all(led.iter().map(|group| group.transfer_leadership()))).await;
+        let _ = timeout(TRANSFER_OR_CLEANUP_TIMEOUT, join_all(led.iter().map(|group| group.transfer_leadership()))).await;
     }
 
     /// Drops the blobs that their groups have deleted from this disk's paused replicas.
-    pub(crate) async fn free_paused_replicas(self: &Arc<Self>) {
+    pub(crate) async fn reclaim_space_of_paused_replicas(self: &Arc<Self>) {
         let Some(cluster) = self.known_cluster() else { return };
         for group in self.paused_replicas().filter(|group| !group.is_leader()).collect::<Vec<_>>() {
-            let remote = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).without(self.disk);
+            let remote = RemoteGroup::new(self, group.id, Arc::clone(&cluster)).excluding_disk(self.disk);
             // If this fails, the next garbage collection pass retries it.
-            let _ = timeout(STEP_MAX, group.drop_deleted_blobs(&remote)).await;
+            let _ = timeout(TRANSFER_OR_CLEANUP_TIMEOUT, group.drop_deleted_blobs(&remote)).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 //! When an old file is retired from the log, either its live values are copied and it is deleted, or it stays on disk as a *kept file*.
 //!
 //! A pass reads only counts of live bytes, and visits no value. Snapshots and sweeps cost more when more data is stored, so they become
-//! proportionally rarer: see [`stride`]. An idle broker makes no pass until its log grows.
+//! proportionally rarer: see [`files_per_gc_batch`]. An idle broker makes no pass until its log grows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,28 +20,28 @@ use crate::{Replicas, group::Group, log::LogError, node::Node};
 /// The interval between garbage collection passes.
 const GC_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between passes while the disk is full. Freeing a file takes several passes.
-const FULL_DISK_INTERVAL: Duration = Duration::from_millis(500);
+const FULL_DISK_GC_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest time between passes on an idle broker. A follower may apply entries without writing to its log.
-const IDLE_INTERVAL_MAX: Duration = Duration::from_secs(60);
+const IDLE_GC_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// For every this many files that values use, the shared log may grow by one more file between two snapshots.
-const FILES_PER_STRIDE: usize = 16_384;
+const USED_FILES_PER_EXTRA_LOG_FILE: usize = 16_384;
 /// The number of complete files that the shared log retains. Older ones are retired, after their live values have been relocated.
-const COMPLETE_FILES_MAX: usize = 4;
+const RETAINED_LOG_FILES_MAX: usize = 4;
 /// One sweep may empty at least this many kept files together. Their values are copied before any of the files is deleted.
-const EMPTIED_FILES_MIN: usize = 8;
+const SWEEP_BATCH_FILES_MIN: usize = 8;
 /// The longest delay before the first erasure. Without it, a broker that restarts within every interval would never erase.
-const FIRST_ERASURE_MAX: Duration = Duration::from_secs(3600);
+const FIRST_ERASURE_DELAY_MAX: Duration = Duration::from_secs(3600);
 
 impl Replicas {
     /// Sets the interval at which the bytes of deleted values are erased from this disk. Zero disables erasure. To allow it, each live
     /// value is moved once to a value file.
-    pub fn erase_every(&self, interval: Duration) {
+    pub fn set_erasure_interval(&self, interval: Duration) {
         self.node.storage.relocation.lock().erase_interval = interval;
     }
 }
 
 /// The state of the most recent erasure.
-struct Erasure {
+struct ErasureProgress {
     /// The start time of the erasure, by the monotonic clock.
     started: Duration,
     /// The erasure removes all log files and kept files below this slot.
@@ -82,17 +82,17 @@ impl GcRoots {
 }
 
 /// Returns how many files are retired from the shared log together, and how many kept files are emptied together, when values use
-/// `used_files` files. Each such batch takes a snapshot of the groups, whose size grows with that number.
-fn stride(used_files: usize) -> usize {
-    1 + used_files / FILES_PER_STRIDE
+/// `count_used_files` files. Each such batch takes a snapshot of the groups, whose size grows with that number.
+fn files_per_gc_batch(count_used_files: usize) -> usize {
+    1 + count_used_files / USED_FILES_PER_EXTRA_LOG_FILE
 }
 
-/// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `stride`.
-fn files_to_retire(complete: usize, stride: usize) -> Option<usize> {
-    complete.checked_sub(COMPLETE_FILES_MAX).filter(|count| *count >= stride)
+/// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `files_per_gc_batch`.
+fn files_to_retire(complete: usize, files_per_gc_batch: usize) -> Option<usize> {
+    complete.checked_sub(RETAINED_LOG_FILES_MAX).filter(|count| *count >= files_per_gc_batch)
 }
 
-fn used_files(group: &Group) -> usize {
+fn count_used_files(group: &Group) -> usize {
     let applied = group.machine.applied.lock();
     let usage = applied.state.values.usage();
     usage.kept.by_key().len() + usage.files.by_key().len()
@@ -102,7 +102,7 @@ impl Node {
     /// Runs garbage collection of the shared log for as long as the node lives.
     pub(crate) async fn run_gc(self: Arc<Self>) {
         let Ok(_) = self.cluster().await else { return };
-        let mut erasure = Erasure {
+        let mut erasure = ErasureProgress {
             started: self.env.clock.monotonic(),
             below: Slot(0),
             next_file: (Slot(0), Duration::ZERO),
@@ -110,10 +110,10 @@ impl Node {
         };
         let (mut swept, mut written, mut rolled_at) = (None, Slot(0), 0);
         loop {
-            sleep(if self.is_disk_full() { FULL_DISK_INTERVAL } else { GC_INTERVAL }).await;
+            sleep(if self.is_disk_full() { FULL_DISK_GC_INTERVAL } else { GC_INTERVAL }).await;
             if self.is_disk_full() {
-                self.free_paused_replicas().await;
-                self.roll_if_wasteful(&mut rolled_at).await;
+                self.reclaim_space_of_paused_replicas().await;
+                self.roll_if_much_garbage(&mut rolled_at).await;
             }
             let durable = self.storage.log.durable();
             let is_quiet = std::mem::replace(&mut written, durable) == durable;
@@ -124,7 +124,7 @@ impl Node {
                 Ok(true) if is_quiet && !self.is_disk_full() => {
                     // Both a new write and the timeout lead to the next pass.
                     let _ =
-                        timeout(next_erasure.min(IDLE_INTERVAL_MAX), self.storage.log.wait_durable(durable))
+                        timeout(next_erasure.min(IDLE_GC_INTERVAL_MAX), self.storage.log.wait_durable(durable))
                             .await;
                 }
                 Ok(_) => {}
@@ -144,7 +144,7 @@ impl Node {
 
     /// Rolls the active file if much of it is garbage, because on a full disk it would never fill up. `rolled_at` is the total of applied
     /// entries at the last roll, so that the snapshots caused by one roll don't trigger another.
-    async fn roll_if_wasteful(&self, rolled_at: &mut u64) {
+    async fn roll_if_much_garbage(&self, rolled_at: &mut u64) {
         let ((slots, bytes), groups) = (self.storage.log.active_file(), self.running_groups());
         let garbage = bytes.saturating_sub(groups.iter().map(|group| group.bytes_in(&slots)).sum());
         let applied = groups.iter().map(|group| group.last_applied()).sum();
@@ -169,9 +169,9 @@ impl Node {
 
     /// Starts an erasure if one is due, by rolling the active file. An idle broker writes nothing. Returns the time until the next erasure
     /// is due, assuming that nothing is written.
-    fn erase_if_due(&self, last: &mut Erasure) -> Duration {
+    fn erase_if_due(&self, last: &mut ErasureProgress) -> Duration {
         let (now, interval) = (self.env.clock.monotonic(), self.storage.relocation.lock().erase_interval);
-        let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_MAX) };
+        let wait = if last.applied.is_some() { interval } else { interval.min(FIRST_ERASURE_DELAY_MAX) };
         if interval.is_zero() {
             return Duration::MAX;
         }
@@ -185,7 +185,7 @@ impl Node {
         let is_stuck =
             log.start() < last.below && log.files().iter().all(|(slots, _)| slots.end < last.below);
         if applied != last.applied || is_stuck {
-            *last = Erasure { started: now, below: log.roll(), next_file: last.next_file, applied };
+            *last = ErasureProgress { started: now, below: log.roll(), next_file: last.next_file, applied };
             return interval;
         }
         Duration::MAX
@@ -193,9 +193,9 @@ impl Node {
 
     /// Returns the kept file to empty now, within the copy rate limit. All are emptied, because after a restart it is not known which ones
     /// contain deleted records. Files take turns, so that an unreadable one does not block the others.
-    fn next_to_erase(&self, erasure: &mut Erasure) -> Option<Slot> {
+    fn next_file_to_erase(&self, erasure: &mut ErasureProgress) -> Option<Slot> {
         let (now, (from, not_before)) = (self.env.clock.monotonic(), erasure.next_file);
-        if now < not_before || !self.storage.log.has_kept_below(erasure.below) {
+        if now < not_before || !self.storage.log.has_kept_file_below(erasure.below) {
             return None;
         }
         let files = self.storage.log.kept_files().into_iter().filter(|file| *file < erasure.below);
@@ -209,7 +209,7 @@ impl Node {
     /// work to do. Returns true if nothing is left to do.
     async fn collect_garbage(
         &self,
-        erasure: &mut Erasure,
+        erasure: &mut ErasureProgress,
         swept: &mut Option<GcRoots>,
     ) -> Result<bool, LogError> {
         let (log, groups) = (&self.storage.log, self.running_groups());
@@ -217,8 +217,8 @@ impl Node {
         let mut horizon = erasure.below;
         // On a full disk, retain no entries for lagging followers, and don't wait for more files to accumulate.
         let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
-        let stride = if is_full { 1 } else { stride(groups.iter().map(|group| used_files(group)).sum()) };
-        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), stride) };
+        let files_per_gc_batch = if is_full { 1 } else { files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum()) };
+        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), files_per_gc_batch) };
         if let old @ [.., (last, _)] = &files[..retired_count.unwrap_or(0)] {
             horizon = horizon.max(last.end);
             let is_kept = |slots: &Range<Slot>| {
@@ -267,18 +267,18 @@ impl Node {
         for group in &groups {
             group.staged.discard_if_obsolete(group.last_applied());
         }
-        let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_to_erase(erasure));
-        let slack_bytes = (stride as u64 - 1) * self.settings.file_bytes;
+        let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_file_to_erase(erasure));
+        let slack_bytes = (files_per_gc_batch as u64 - 1) * self.settings.file_bytes;
         if is_full
             || erased.is_some()
             || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes))
         {
             *swept = None;
-            if self.sweep(&groups, erased, stride).await? {
+            if self.sweep(&groups, erased, files_per_gc_batch).await? {
                 *swept = Some(roots);
             }
         }
-        Ok(swept.is_some() && log.start() >= horizon && !log.has_kept_below(erasure.below))
+        Ok(swept.is_some() && log.start() >= horizon && !log.has_kept_file_below(erasure.below))
     }
 
     /// Deletes unreferenced files, and schedules kept files to be emptied: `erased`, and those that are mostly garbage. Returns false if it
@@ -287,12 +287,12 @@ impl Node {
         &self,
         groups: &[Arc<Group>],
         erased: Option<Slot>,
-        stride: usize,
+        files_per_gc_batch: usize,
     ) -> Result<bool, LogError> {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::<u64>::new(), BTreeMap::<Slot, u64>::new());
         for group in groups {
-            group.visit_usage(|usage, is_current| {
+            group.visit_disk_usage(|usage, is_current| {
                 files.extend(usage.files.by_key().keys());
                 for (file, bytes) in usage.kept.by_key() {
                     *kept.entry(*file).or_default() += if is_current { *bytes } else { 0 };
@@ -311,7 +311,7 @@ impl Node {
                 Some(_) => {}
             }
         }
-        let mut copy_bytes = self.copy_bytes_max().min(stride.max(EMPTIED_FILES_MIN) as u64 * live_max);
+        let mut copy_bytes = self.copy_bytes_max().min(files_per_gc_batch.max(SWEEP_BATCH_FILES_MIN) as u64 * live_max);
         let mut to_empty = BTreeSet::new();
         for (bytes, file) in sparse {
             let Some(rest) = copy_bytes.checked_sub(bytes) else { break };
@@ -320,13 +320,13 @@ impl Node {
         }
         to_empty.extend(erased);
         self.storage.relocation.lock().files = to_empty.clone();
-        // Fewer than `stride` files don't justify a snapshot, so they wait for the next one.
-        if erased.is_none() && to_empty.len() < stride {
+        // Fewer than `files_per_gc_batch` files don't justify a snapshot, so they wait for the next one.
+        if erased.is_none() && to_empty.len() < files_per_gc_batch {
             return Ok(true);
         }
         for group in groups {
             let mut is_affected = false;
-            group.visit_usage(|usage, _| {
+            group.visit_disk_usage(|usage, _| {
                 is_affected |= to_empty.iter().any(|file| usage.kept.by_key().contains_key(file));
             });
             if is_affected {
@@ -345,20 +345,20 @@ mod tests {
     #[test]
     fn snapshots_are_rare_in_proportion_to_their_size() {
         for used in [0, 1000, 100_000, 10_000_000] {
-            let (mut complete, mut listed) = (COMPLETE_FILES_MAX, 0);
+            let (mut complete, mut listed) = (RETAINED_LOG_FILES_MAX, 0);
             for _ in 0..10_000 {
                 complete += 1;
-                if let Some(retired) = files_to_retire(complete, stride(used)) {
+                if let Some(retired) = files_to_retire(complete, files_per_gc_batch(used)) {
                     complete -= retired;
                     listed += used;
-                    assert_eq!(complete, COMPLETE_FILES_MAX);
+                    assert_eq!(complete, RETAINED_LOG_FILES_MAX);
                 }
             }
-            assert!(listed / 10_000 <= FILES_PER_STRIDE, "{used}: {listed}");
-            assert!(complete < COMPLETE_FILES_MAX + stride(used));
+            assert!(listed / 10_000 <= USED_FILES_PER_EXTRA_LOG_FILE, "{used}: {listed}");
+            assert!(complete < RETAINED_LOG_FILES_MAX + files_per_gc_batch(used));
         }
         assert_eq!(
-            [4, 5, 7].map(|complete| files_to_retire(complete, stride(1000))),
+            [4, 5, 7].map(|complete| files_to_retire(complete, files_per_gc_batch(1000))),
             [None, Some(1), Some(3)]
         );
     }

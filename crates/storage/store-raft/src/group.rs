@@ -32,10 +32,10 @@ use crate::{
     error::{ReplicaError, closed},
     group_log::GroupLog,
     machine::{Machine, ValueStorage},
-    network::Network,
+    network::RaftClientFactory,
     pieces::StoredValue,
     placement::{Membership, Nodes},
-    rpc::{GroupHeader, ReadIndex, RequestLeadership, Routed},
+    rpc::{GroupHeader, ReadIndex, RequestLeadership, DoneOrRedirect},
     staged_snapshot::StagedSnapshot,
     timing::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS},
     types::Types,
@@ -45,11 +45,11 @@ use crate::{
 type Raft = openraft::Raft<Types, Machine>;
 
 /// The delay before a request is retried while the group has no reachable leader.
-const LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
+const NO_LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 /// The interval between checks of whether a leadership transfer has finished.
 const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of one call to a leader.
-const LEADER_CALL_MAX: Duration = Duration::from_secs(3);
+const LEADER_CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest time between two requests for leadership.
 const LEADERSHIP_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -81,7 +81,7 @@ pub(crate) struct Group {
     caught_up: tokio::sync::Mutex<u64>,
 }
 
-pub(crate) fn indeterminate(text: String) -> Failure {
+pub(crate) fn indeterminate_failure(text: String) -> Failure {
     Failure { text, refused: false }
 }
 
@@ -90,7 +90,7 @@ impl Group {
     pub(crate) async fn start(
         log: GroupLog,
         storage: ValueStorage,
-        network: Network,
+        network: RaftClientFactory,
     ) -> Result<Arc<Self>, Failure> {
         let (id, disk, connections) = (log.group, log.disk, network.connections.clone());
         let failed =
@@ -189,7 +189,7 @@ impl Group {
     }
 
     /// Records the result of a check, and returns the number of consecutive checks that found this replica removed from its group.
-    pub(crate) fn count_removed(&self, is_removed: bool) -> u32 {
+    pub(crate) fn record_removal_check(&self, is_removed: bool) -> u32 {
         if !is_removed {
             self.removed_checks.store(0, Ordering::Relaxed);
             return 0;
@@ -235,56 +235,56 @@ impl Group {
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let connections = self.connections()?;
         let forward =
-            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), LEADER_CALL_MAX);
-        self.with_leader(|| self.read_index(), forward).await
+            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), LEADER_CALL_TIMEOUT);
+        self.run_on_leader(|| self.read_index(), forward).await
     }
 
     /// Waits until this replica has applied the log up to `index`, for at most [`DEADLINE`].
     pub(crate) async fn wait_for_applied(&self, index: u64) -> Result<(), Failure> {
         let applied = self.raft.wait(Some(DEADLINE)).applied_index_at_least(Some(index), "a read").await;
-        applied.map(drop).map_err(|error| indeterminate(error.to_string()))
+        applied.map(drop).map_err(|error| indeterminate_failure(error.to_string()))
     }
 
     /// Runs a request on the leader: `local` tries this replica, and `forward` calls the leader that this replica redirects to. Retries
     /// until [`DEADLINE`].
-    pub(crate) async fn with_leader<T, L, F>(
+    pub(crate) async fn run_on_leader<T, L, F>(
         &self,
         local: impl Fn() -> L,
         forward: impl Fn(u64) -> F,
     ) -> Result<T, Failure>
     where
-        L: Future<Output = Result<Routed<T>, ReplicaError>>,
-        F: Future<Output = Result<Routed<T>, PeerError>>,
+        L: Future<Output = Result<DoneOrRedirect<T>, ReplicaError>>,
+        F: Future<Output = Result<DoneOrRedirect<T>, PeerError>>,
     {
         let (own, mut last_error) = (*self.raft.node_id(), ReplicaError::NoLeader);
         let call = async {
             loop {
                 let mut routed = local().await;
-                if let Ok(Routed::Redirect(Some(leader))) = routed
+                if let Ok(DoneOrRedirect::Redirect(Some(leader))) = routed
                     && leader != own
                 {
                     routed = forward(leader).await.map_err(ReplicaError::Peer);
                 }
                 match routed {
-                    Ok(Routed::Done(response)) => return response,
-                    Ok(Routed::Redirect(_)) => {}
+                    Ok(DoneOrRedirect::Done(response)) => return response,
+                    Ok(DoneOrRedirect::Redirect(_)) => {}
                     Err(error) => last_error = error,
                 }
-                sleep(LEADER_BACKOFF.initial()).await;
+                sleep(NO_LEADER_BACKOFF.initial()).await;
             }
         };
         let response = timeout(DEADLINE, call).await;
         response.map_err(|_| {
-            indeterminate(format!("the replicas of shard {} do not answer: {last_error}", self.id))
+            indeterminate_failure(format!("the replicas of shard {} do not answer: {last_error}", self.id))
         })
     }
 
-    pub(crate) async fn read_index(&self) -> Result<Routed<u64>, ReplicaError> {
+    pub(crate) async fn read_index(&self) -> Result<DoneOrRedirect<u64>, ReplicaError> {
         if !self.raft.is_leader() {
-            return Ok(Routed::Redirect(self.raft.current_leader().await));
+            return Ok(DoneOrRedirect::Redirect(self.raft.current_leader().await));
         }
         let read = self.raft.get_read_log_id(ReadPolicy::ReadIndex).await;
-        read.map(|(id, _)| Routed::Done(id.index())).map_err(ReplicaError::raft)
+        read.map(|(id, _)| DoneOrRedirect::Done(id.index())).map_err(ReplicaError::raft)
     }
 
     /// Requests a transfer of leadership to this broker, because it makes most of the group's writes.
@@ -309,7 +309,7 @@ impl Group {
             let own = *group.raft.node_id();
             if let Some(leader) = group.raft.current_leader().await.filter(|leader| *leader != own) {
                 let to = group.header_for(leader);
-                let _ = connections.call_group(RequestLeadership, to, None, &own, LEADER_CALL_MAX).await;
+                let _ = connections.call_group(RequestLeadership, to, None, &own, LEADER_CALL_TIMEOUT).await;
             }
         });
     }
@@ -336,7 +336,7 @@ impl Group {
                 Ok(value) => return Ok(Some(value)),
                 // The value may have been relocated during the read, so look it up again.
                 Err(_) if failed_layout.as_ref() != Some(&stored) => failed_layout = Some(stored),
-                Err(error) => return Err(indeterminate(format!("a replica of shard {}: {error}", self.id))),
+                Err(error) => return Err(indeterminate_failure(format!("a replica of shard {}: {error}", self.id))),
             }
         }
     }
@@ -366,7 +366,7 @@ impl Group {
     pub(crate) async fn purge_below(&self, horizon: Slot) {
         let (last, covered) = {
             let index = self.machine.log.index.lock();
-            (index.last_below(horizon), index.snapshot_index())
+            (index.last_index_below_slot(horizon), index.snapshot_index())
         };
         let requested = last.filter(|_| last <= covered);
         let earlier = std::mem::replace(&mut *self.purge_requested.lock(), requested);
@@ -383,7 +383,7 @@ impl Group {
 
     /// Calls `visit` with the disk usage of the staged values, the current values, and the values in the saved snapshot. The flag is true
     /// only for the current values.
-    pub(crate) fn visit_usage(&self, mut visit: impl FnMut(&Usage, bool)) {
+    pub(crate) fn visit_disk_usage(&self, mut visit: impl FnMut(&Usage, bool)) {
         self.staged.with_usage(|usage| visit(usage, false));
         let saved = self.machine.log.index.lock().saved_snapshot.clone();
         visit(self.machine.applied.lock().state.values.usage(), true);

@@ -38,26 +38,26 @@ use crate::{
     wire,
 };
 
-const RECORD_VOTE: u8 = 1;
-const RECORD_ENTRIES: u8 = 2;
-const RECORD_TRUNCATED: u8 = 3;
-const RECORD_PURGED: u8 = 4;
-const RECORD_SNAPSHOT: u8 = 5;
+const VOTE_RECORD_TAG: u8 = 1;
+const ENTRIES_RECORD_TAG: u8 = 2;
+const TRUNCATION_RECORD_TAG: u8 = 3;
+const PURGE_RECORD_TAG: u8 = 4;
+const SNAPSHOT_RECORD_TAG: u8 = 5;
 /// A record with the bytes of values that the state refers to.
-const RECORD_VALUES: u8 = 6;
+const VALUES_RECORD_TAG: u8 = 6;
 /// A record that marks the replica as deleted. It retains the vote, because the replica may be recreated.
-const RECORD_TOMBSTONE: u8 = 7;
+const TOMBSTONE_RECORD_TAG: u8 = 7;
 /// A record with one part of a snapshot that is too large for a single record.
-const RECORD_SNAPSHOT_PART: u8 = 8;
-/// A record with the last part of such a snapshot, and all other fields of a [`RECORD_SNAPSHOT`] record.
-const RECORD_SNAPSHOT_END: u8 = 9;
+const SNAPSHOT_PART_RECORD_TAG: u8 = 8;
+/// A record with the last part of such a snapshot, and all other fields of a [`SNAPSHOT_RECORD_TAG`] record.
+const SNAPSHOT_END_RECORD_TAG: u8 = 9;
 
 /// The most bytes of recent entries that each group caches in memory, so that replicas that keep up need no disk reads.
-const RECENT_BYTES_MAX: usize = 16 << 20;
+const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
 /// The smallest limit of a group's entry cache, however small its share of the broker's memory is.
-const RECENT_BYTES_MIN: usize = 2 << 20;
+const ENTRY_CACHE_BYTES_MIN: usize = 2 << 20;
 /// The approximate size limit of one message to a replica.
-pub(crate) const MESSAGE_BYTES: usize = 4 << 20;
+pub(crate) const REPLICATION_MESSAGE_BYTES: usize = 4 << 20;
 /// The approximate size limit of a record with several entries, or with part of a snapshot.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 
@@ -113,7 +113,7 @@ pub(crate) struct GroupIndex {
     pub(crate) has_newer_entry: bool,
     /// The election delays that result from how long the last vote took to save.
     pub(crate) pace: ElectionPace,
-    /// A lower limit than [`MESSAGE_BYTES`], while a replica's disk is short of space.
+    /// A lower limit than [`REPLICATION_MESSAGE_BYTES`], while a replica's disk is short of space.
     pub(crate) message_bytes_max: Option<usize>,
     /// Notified after entries were appended.
     pub(crate) appended: Arc<tokio::sync::Notify>,
@@ -142,7 +142,7 @@ pub(crate) fn split_group_id(record: Bytes) -> Result<(u32, PayloadReader), Corr
 }
 
 /// Returns the key and the value if this Raft entry puts a journal entry.
-pub(crate) fn journal_put(entry: &Entry) -> Option<(Key, &Value)> {
+pub(crate) fn as_journal_put(entry: &Entry) -> Option<(Key, &Value)> {
     match &entry.payload {
         EntryPayload::Normal(Command::Put { name: ValueName::Journal(Name::Entry(key)), value }) => {
             Some((*key, value))
@@ -159,8 +159,8 @@ impl GroupIndex {
         self.first_slot.get_or_insert(slot);
         self.is_deleted = false;
         match input.u8()? {
-            RECORD_VOTE => self.vote = Some(wire::read_vote(input)?),
-            RECORD_ENTRIES => {
+            VOTE_RECORD_TAG => self.vote = Some(wire::read_vote(input)?),
+            ENTRIES_RECORD_TAG => {
                 for _ in 0..input.u32()? {
                     let start = record_bytes - input.remaining();
                     let log_id = wire::read_entry(input)?.log_id;
@@ -170,20 +170,20 @@ impl GroupIndex {
                     self.is_blank = false;
                 }
             }
-            RECORD_TRUNCATED => drop(self.entries.split_off(&input.u64()?)),
-            RECORD_PURGED => self.purge(wire::read_log_id(input)?),
-            kind @ (RECORD_SNAPSHOT | RECORD_SNAPSHOT_END) => {
+            TRUNCATION_RECORD_TAG => drop(self.entries.split_off(&input.u64()?)),
+            PURGE_RECORD_TAG => self.purge(wire::read_log_id(input)?),
+            kind @ (SNAPSHOT_RECORD_TAG | SNAPSHOT_END_RECORD_TAG) => {
                 self.vote = if input.u8()? == 0 { None } else { Some(wire::read_vote(input)?) };
                 let purged = wire::read_log_id(input)?;
                 self.purge(purged);
                 let meta = wire::read_snapshot_meta(input)?;
                 // Ignore parts that are left over from an interrupted snapshot.
-                let parts = self.partial_snapshot.take().filter(|_| kind == RECORD_SNAPSHOT_END);
+                let parts = self.partial_snapshot.take().filter(|_| kind == SNAPSHOT_END_RECORD_TAG);
                 let (slot, mut state) = parts.unwrap_or((slot, State::default()));
                 state.read_part(input)?;
                 self.record_snapshot(SavedSnapshot { meta, state: Arc::new(state), slot });
             }
-            RECORD_SNAPSHOT_PART => {
+            SNAPSHOT_PART_RECORD_TAG => {
                 if input.u8()? == 0 {
                     self.partial_snapshot = Some((slot, State::default()));
                 }
@@ -193,9 +193,9 @@ impl GroupIndex {
                     .ok_or(Corrupt::Malformed("a snapshot without its beginning"))?;
                 state.read_part(input)?;
             }
-            RECORD_VALUES => {}
-            RECORD_TOMBSTONE => {
-                *self = self.after_deletion(wire::read_vote(input)?, slot);
+            VALUES_RECORD_TAG => {}
+            TOMBSTONE_RECORD_TAG => {
+                *self = self.to_tombstoned(wire::read_vote(input)?, slot);
                 // Release d0f5763 neither writes nor reads this field.
                 if input.remaining() > 0 {
                     self.last_log_id_before_deletion = wire::read_log_id(input)?;
@@ -207,7 +207,7 @@ impl GroupIndex {
     }
 
     /// Returns whether the replica has never had an entry or a snapshot. It may have voted.
-    pub(crate) fn lacks_founders(&self) -> bool {
+    pub(crate) fn is_uninitialized(&self) -> bool {
         self.entries.is_empty() && self.purged.is_none() && self.saved_snapshot.is_none() && !self.is_blank
     }
 
@@ -217,7 +217,7 @@ impl GroupIndex {
     }
 
     /// Returns the total size of the entries after `index`, or None if some of them are purged, so that a follower needs a snapshot.
-    pub(crate) fn bytes_after(&self, index: u64) -> Option<usize> {
+    pub(crate) fn entry_bytes_after(&self, index: u64) -> Option<usize> {
         let sizes = self.entries.range(index + 1..).map(|(_, indexed)| indexed.end - indexed.start);
         self.purged.is_none_or(|purged| purged.index() <= index).then(|| sizes.sum())
     }
@@ -234,7 +234,7 @@ impl GroupIndex {
         last.max(self.purged).max(saved).max(self.last_log_id_before_deletion)
     }
 
-    fn after_deletion(&self, vote: Vote, slot: Slot) -> Self {
+    fn to_tombstoned(&self, vote: Vote, slot: Slot) -> Self {
         let last_log_id_before_deletion = self.highest_log_id();
         let (vote, first_slot) = (Some(vote), Some(slot));
         Self {
@@ -276,8 +276,8 @@ impl GroupIndex {
 
     /// Evicts the oldest cached entries until the rest fit into this group's share of memory.
     pub(crate) fn evict(&mut self) {
-        let share = self.memory.as_ref().map_or(RECENT_BYTES_MAX, MemoryLease::share);
-        while self.recent_bytes > share.clamp(RECENT_BYTES_MIN, RECENT_BYTES_MAX) {
+        let share = self.memory.as_ref().map_or(ENTRY_CACHE_BYTES_MAX, MemoryLease::share);
+        while self.recent_bytes > share.clamp(ENTRY_CACHE_BYTES_MIN, ENTRY_CACHE_BYTES_MAX) {
             let Some((index, oldest)) = self.entries.range_mut(self.recent_from..).next() else { break };
             self.recent_from = index + 1;
             if oldest.entry.take().is_some() {
@@ -317,14 +317,14 @@ impl GroupIndex {
     }
 
     /// Returns the index of the last entry that is stored below the slot `horizon`. Later entries have later slots.
-    pub(crate) fn last_below(&self, horizon: Slot) -> Option<u64> {
+    pub(crate) fn last_index_below_slot(&self, horizon: Slot) -> Option<u64> {
         self.entries.iter().take_while(|(_, indexed)| indexed.slot < horizon).map(|(index, _)| *index).last()
     }
 
     /// Returns whether the snapshot needs a slot below `horizon`, or does not cover the entries stored there.
     pub(crate) fn needs_snapshot(&self, horizon: Slot) -> bool {
         self.first_slot_of_snapshot().is_some_and(|slot| slot < horizon)
-            || self.last_below(horizon) > self.snapshot_index()
+            || self.last_index_below_slot(horizon) > self.snapshot_index()
     }
 
     /// Returns the index of the last entry that the snapshot covers.
@@ -347,7 +347,7 @@ fn noop_callback() -> DurableCallback {
 impl GroupLog {
     /// Appends values that the state will refer to, and returns the location of each.
     pub(crate) async fn put_values(&self, values: Vec<Value>) -> io::Result<Vec<Location>> {
-        let mut out = record(self.group, RECORD_VALUES);
+        let mut out = record(self.group, VALUES_RECORD_TAG);
         let mut starts = Vec::with_capacity(values.len());
         for value in values {
             starts.push(out.len() as u64);
@@ -360,7 +360,7 @@ impl GroupLog {
     /// Deletes the replica's log and snapshot. The vote is retained, so that the replica can't vote twice in one term.
     pub(crate) async fn delete_replica(&self) -> io::Result<()> {
         *self.saving.lock().await = true;
-        self.write_tombstone_if(|_| true, |index, vote, slot| *index = index.after_deletion(vote, slot))
+        self.write_tombstone_if(|_| true, |index, vote, slot| *index = index.to_tombstoned(vote, slot))
             .await
             .map(drop)
     }
@@ -387,7 +387,7 @@ impl GroupLog {
                 return Ok(false);
             }
             let vote = index.vote.unwrap_or_else(|| Vote::new(0, 0));
-            let mut out = record(self.group, RECORD_TOMBSTONE);
+            let mut out = record(self.group, TOMBSTONE_RECORD_TAG);
             wire::write_vote(&mut out, &vote);
             wire::write_log_id(&mut out, index.highest_log_id().as_ref());
             let slot = permit.append(out.finish(), Box::new(|result| drop(sender.send(result))));
@@ -416,7 +416,7 @@ impl GroupLog {
         let (mut parts, mut first_slot) = (state.encode_parts(RECORD_BYTES_MAX), None);
         let last = parts.pop().expect("there is at least one");
         for part in parts {
-            let mut out = record(self.group, RECORD_SNAPSHOT_PART);
+            let mut out = record(self.group, SNAPSHOT_PART_RECORD_TAG);
             out.u8(first_slot.is_some().into());
             part.iter().for_each(|piece| out.shared(piece));
             let slot = self.log.append(out.finish()).await?;
@@ -428,7 +428,7 @@ impl GroupLog {
             // Hold the lock until the record has its slot, so that no newer vote can be logged before it.
             let index = self.index.lock();
             let mut out =
-                record(self.group, if first_slot.is_some() { RECORD_SNAPSHOT_END } else { RECORD_SNAPSHOT });
+                record(self.group, if first_slot.is_some() { SNAPSHOT_END_RECORD_TAG } else { SNAPSHOT_RECORD_TAG });
             out.u8(index.vote.is_some().into());
             if let Some(vote) = &index.vote {
                 wire::write_vote(&mut out, vote);
@@ -509,7 +509,7 @@ impl RaftLogReader<Types> for GroupLog {
     {
         let (log, end) = (&*self, range.end_bound().cloned());
         let chunks = stream::try_unfold(range.start_bound().cloned(), move |start| async move {
-            let entries = log.read_entries((start, end), MESSAGE_BYTES).await?;
+            let entries = log.read_entries((start, end), REPLICATION_MESSAGE_BYTES).await?;
             let next = entries.last().map(|last| Bound::Excluded(last.log_id.index()));
             io::Result::Ok(next.map(|next| (stream::iter(entries.into_iter().map(Ok)), next)))
         });
@@ -517,7 +517,7 @@ impl RaftLogReader<Types> for GroupLog {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let bytes_max = self.index.lock().message_bytes_max.unwrap_or(MESSAGE_BYTES);
+        let bytes_max = self.index.lock().message_bytes_max.unwrap_or(REPLICATION_MESSAGE_BYTES);
         self.read_entries(start..end, bytes_max).await
     }
 
@@ -544,7 +544,7 @@ impl RaftLogStorage<Types> for GroupLog {
             tracing::info!(shard = self.group, term = vote.leader_id.term, "this replica leads");
         }
         let started = Types::now();
-        let mut out = record(self.group, RECORD_VOTE);
+        let mut out = record(self.group, VOTE_RECORD_TAG);
         wire::write_vote(&mut out, vote);
         let (sender, durable) = tokio::sync::oneshot::channel();
         let permit = self.log.reserve().await?;
@@ -569,7 +569,7 @@ impl RaftLogStorage<Types> for GroupLog {
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let next = last.map_or(0, |last| last.index() + 1);
-        let mut out = record(self.group, RECORD_TRUNCATED);
+        let mut out = record(self.group, TRUNCATION_RECORD_TAG);
         out.u64(next);
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
@@ -581,7 +581,7 @@ impl RaftLogStorage<Types> for GroupLog {
     }
 
     async fn purge(&mut self, up_to: LogId) -> io::Result<()> {
-        let mut out = record(self.group, RECORD_PURGED);
+        let mut out = record(self.group, PURGE_RECORD_TAG);
         wire::write_log_id(&mut out, Some(&up_to));
         let permit = self.log.reserve().await?;
         let mut index = self.index.lock();
@@ -605,5 +605,5 @@ fn bytes_after_measures_lag_unless_entries_are_purged() {
         });
     }
     index.purge(Some(LogId::new_term_index(1, 2)));
-    assert_eq!([1, 2, 3, 4].map(|matched| index.bytes_after(matched)), [None, Some(200), Some(100), Some(0)]);
+    assert_eq!([1, 2, 3, 4].map(|matched| index.entry_bytes_after(matched)), [None, Some(200), Some(100), Some(0)]);
 }

@@ -14,16 +14,16 @@ use tokio::time::sleep;
 
 use crate::{group::Group, node::Node, timing::ELECTION_TIMEOUT_MS};
 
-const PERIOD_MS: u64 = phase::PERIOD.as_millis() as u64;
+const HEARTBEAT_INTERVAL_MS: u64 = phase::PERIOD.as_millis() as u64;
 /// A replica's ticks resume after it has been out of contact for this long.
-const SILENCE_MAX_MS: u64 = 600;
+const RESUME_TICKS_AFTER_SILENCE_MS: u64 = 600;
 /// The longest supported round trip between brokers.
 const ROUND_TRIP_MAX_MS: u64 = 300;
 /// A replica whose ticks are switched on gets the first one within this time.
-const FIRST_TICK_MS: u64 = 60;
+const FIRST_TICK_DELAY_MAX_MS: u64 = 60;
 
-const _: () = assert!(PERIOD_MS + ROUND_TRIP_MAX_MS < ELECTION_TIMEOUT_MS.end);
-const _: () = assert!(SILENCE_MAX_MS + PERIOD_MS + FIRST_TICK_MS < ELECTION_TIMEOUT_MS.end + ELECTION_TIMEOUT_MS.start);
+const _: () = assert!(HEARTBEAT_INTERVAL_MS + ROUND_TRIP_MAX_MS < ELECTION_TIMEOUT_MS.end);
+const _: () = assert!(RESUME_TICKS_AFTER_SILENCE_MS + HEARTBEAT_INTERVAL_MS + FIRST_TICK_DELAY_MAX_MS < ELECTION_TIMEOUT_MS.end + ELECTION_TIMEOUT_MS.start);
 
 impl Node {
     /// Runs the shared timer for as long as the node lives.
@@ -53,7 +53,7 @@ impl Group {
             let heard = *self.leader_heard.lock();
             heard.map(|at| at.elapsed())
         };
-        silence.is_some_and(|silence| silence <= Duration::from_millis(SILENCE_MAX_MS))
+        silence.is_some_and(|silence| silence <= Duration::from_millis(RESUME_TICKS_AFTER_SILENCE_MS))
     }
 
     /// Switches the ticks back on when the leader is changing, because no lease delays the next election then.

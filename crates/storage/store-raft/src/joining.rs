@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::{
-        Cluster, Identity, Introduction, JoinState, JoinStep, NO_DISK, PeerStatus, filter_by_cluster,
+        Cluster, DiskIdentity, Introduction, JoinState, JoinStep, NO_DISK, PeerStatus, filter_by_cluster,
         newest_cluster, next_join_step,
     },
     error::{MembershipError, ReplicaError},
@@ -27,17 +27,17 @@ use crate::{
 };
 
 /// The timeout of discovery calls. A broker that responds at all does so within this time.
-const DISCOVERY_CALL_MAX: Duration = Duration::from_secs(1);
+const DISCOVERY_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay before a broker retries the discovery of its peers.
 const DISCOVERY_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 /// The delay after the cluster has refused this broker, or its identity could not be saved.
 const REFUSAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(2));
 /// How long a broker keeps its promise to join one cluster and no other. The founder uses at most half of that time.
-const PROMISE_DURATION: Duration = Duration::from_secs(10);
+const JOIN_PROMISE_DURATION: Duration = Duration::from_secs(10);
 /// The longest time between two announcements of a member to its peers.
 const ANNOUNCE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// The peers' durable slots are saved to the identity file once per this many announcements.
-const ANNOUNCEMENTS_PER_SAVE: u32 = 6;
+const ANNOUNCEMENTS_PER_IDENTITY_SAVE: u32 = 6;
 /// The most broker addresses that a broker or seed remembers.
 pub(crate) const KNOWN_ADDRESSES_MAX: usize = 1000;
 const SUPERSEDED_MESSAGE: &str = "the cluster was recovered without this disk (`klamm cluster recover`); move the data folder away, because it \
@@ -51,19 +51,19 @@ impl Node {
         loop {
             let join_state = self.join_state.borrow().clone();
             let delay = match join_state {
-                JoinState::Discovering => self.discover(&mut last_refusal).await,
+                JoinState::Discovering => self.try_join_or_found(&mut last_refusal).await,
                 JoinState::Rejoining(cluster) => self.rejoin(&cluster).await,
                 JoinState::Member(cluster) => {
                     announcements += 1;
                     let current_slots = self.peer_durable_slots.lock().clone();
                     // Save the peers' durable slots, so that they survive a restart of all brokers.
-                    if announcements % ANNOUNCEMENTS_PER_SAVE == 0
+                    if announcements % ANNOUNCEMENTS_PER_IDENTITY_SAVE == 0
                         && current_slots != saved_slots
                         && self.save_identity(Some(&cluster)).await.is_ok()
                     {
                         saved_slots = current_slots;
                     }
-                    self.announce(&cluster).await
+                    self.announce_durable_slot(&cluster).await
                 }
                 JoinState::Refused(_) => return,
             };
@@ -81,7 +81,7 @@ impl Node {
         let own = self.introduction();
         let peers = own.known_addresses.iter().filter(|address| **address != own.info.address);
         let requests = peers.map(|address| async {
-            let status = self.connections.call_at(Introduce, address, &own, DISCOVERY_CALL_MAX).await.ok()?;
+            let status = self.connections.call_address(Introduce, address, &own, DISCOVERY_CALL_TIMEOUT).await.ok()?;
             Some((address.clone(), status))
         });
         let (mut responded, mut reported): (BTreeSet<_>, Vec<_>) =
@@ -96,7 +96,7 @@ impl Node {
 
     /// Returns the status of the broker at `address`, if one responds. This broker does not introduce itself.
     async fn status_at(&self, address: &str) -> Option<PeerStatus> {
-        self.connections.call_at(Introduce, address, &Introduction::default(), DISCOVERY_CALL_MAX).await.ok()
+        self.connections.call_address(Introduce, address, &Introduction::default(), DISCOVERY_CALL_TIMEOUT).await.ok()
     }
 
     /// Adds the addresses in a peer's introduction to the known addresses.
@@ -113,7 +113,7 @@ impl Node {
 
     /// Handles a peer's introduction, and returns this broker's status.
     pub(crate) async fn handle_introduction(&self, other: Introduction) -> PeerStatus {
-        if self.known_cluster().is_some_and(|cluster| cluster.supersedes(other.disk)) {
+        if self.known_cluster().is_some_and(|cluster| cluster.supersedes_cluster_of(other.disk)) {
             // Omit the cluster: the caller ignores responses from other clusters, and must not learn of this one's disks.
             return PeerStatus {
                 introduction: self.introduction(),
@@ -122,7 +122,7 @@ impl Node {
             };
         }
         self.learn_addresses(&other);
-        let refusal = if other.disk == 0 { String::new() } else { self.validate_disk(&other).await };
+        let refusal = if other.disk == 0 { String::new() } else { self.check_disk_not_stale_or_cloned(&other).await };
         if other.disk != 0 && refusal.is_empty() {
             self.connections.reported_addresses.lock().insert(other.disk, other.info.address.clone());
         }
@@ -132,7 +132,7 @@ impl Node {
 
     /// Checks that a peer's disk is neither a stale copy nor a clone of a running disk. Returns the reason for refusing it, or an empty
     /// string.
-    async fn validate_disk(&self, other: &Introduction) -> String {
+    async fn check_disk_not_stale_or_cloned(&self, other: &Introduction) -> String {
         {
             let mut last_durable = self.peer_durable_slots.lock();
             let last_durable = last_durable.entry(other.disk).or_default();
@@ -166,7 +166,7 @@ impl Node {
 
     /// Makes one attempt to join or found a cluster, and returns the delay before the next. `last_refusal` prevents logging the same
     /// warning twice.
-    async fn discover(self: &Arc<Self>, last_refusal: &mut String) -> Duration {
+    async fn try_join_or_found(self: &Arc<Self>, last_refusal: &mut String) -> Duration {
         let ((reported, unresponsive), own) = (self.poll_peers().await, self.introduction());
         // Seeds know every broker that may have founded a cluster, so no minimum number of brokers is needed once all of those have
         // responded.
@@ -203,12 +203,12 @@ impl Node {
     /// Founds a cluster if all other founders promise to join no other one. Returns the delay before the next step.
     async fn found_cluster(&self, nodes: Nodes) -> Duration {
         let clock = &self.env.clock;
-        let until = clock.monotonic() + PROMISE_DURATION / 2;
+        let until = clock.monotonic() + JOIN_PROMISE_DURATION / 2;
         let peers = nodes.iter().filter(|(disk, _)| **disk != self.disk);
         let requests = peers.map(|(_, info)| {
-            self.connections.call_at(Promise, &info.address, &self.disk, DISCOVERY_CALL_MAX)
+            self.connections.call_address(Promise, &info.address, &self.disk, DISCOVERY_CALL_TIMEOUT)
         });
-        let is_agreed = self.promise(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
+        let is_agreed = self.promise_to_join(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // Withdraw only the promise that this broker made to itself. A promise to another founder still holds.
             self.promised.lock().take_if(|(founder, _)| *founder == self.disk);
@@ -227,7 +227,7 @@ impl Node {
     }
 
     /// Promises to join the cluster that the disk `founder` is founding, and no other.
-    pub(crate) fn promise(&self, founder: u64) -> Result<(), MembershipError> {
+    pub(crate) fn promise_to_join(&self, founder: u64) -> Result<(), MembershipError> {
         let (now, mut promised) = (self.env.clock.monotonic(), self.promised.lock());
         if *self.join_state.borrow() != JoinState::Discovering {
             return Err(MembershipError::AlreadyMember);
@@ -235,7 +235,7 @@ impl Node {
         if promised.is_some_and(|(other, until)| other != founder && now < until) {
             return Err(MembershipError::AlreadyPromised);
         }
-        *promised = Some((founder, now + PROMISE_DURATION));
+        *promised = Some((founder, now + JOIN_PROMISE_DURATION));
         Ok(())
     }
 
@@ -254,7 +254,7 @@ impl Node {
     pub(crate) async fn save_identity(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
         let cluster = cluster.map(|cluster| (**cluster).clone());
         let identity =
-            Identity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
+            DiskIdentity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
         identity.save(&self.env, &self.folder).await
     }
 
@@ -293,7 +293,7 @@ impl Node {
 
     /// Reports this disk's durable slot to the peers, so that they can later detect a stale copy of it. Returns the delay before the next
     /// announcement.
-    async fn announce(&self, cluster: &Arc<Cluster>) -> Duration {
+    async fn announce_durable_slot(&self, cluster: &Arc<Cluster>) -> Duration {
         let reported = filter_by_cluster(cluster, self.peer_statuses().await);
         let newer = newest_cluster(&reported).filter(|newer| newer.version > cluster.version);
         if let Some(reason) = self.refusal_reason(newer.unwrap_or(cluster), &reported) {
@@ -340,7 +340,7 @@ impl Node {
 
     /// Returns whether `disk` is a member of any of this broker's groups other than the metadata group. Also returns true while a group has
     /// not started.
-    pub(crate) fn has_member(&self, disk: u64) -> bool {
+    pub(crate) fn is_disk_in_any_shard_group(&self, disk: u64) -> bool {
         let groups = self.running_groups();
         let [known, _] = self.known_and_settled_groups(0);
         known.iter().any(|id| groups.iter().all(|group| group.id != *id))
@@ -351,9 +351,9 @@ impl Node {
     pub(crate) async fn is_disk_unused(&self, cluster: &Cluster, disk: u64) -> bool {
         let remaining = cluster.nodes.iter().filter(|(other, info)| !info.is_leaving && **other != self.disk);
         let requests = remaining.map(|(other, info)| async move {
-            let holds = self.connections.call(HasMember, *other, info, &disk, DISCOVERY_CALL_MAX).await;
+            let holds = self.connections.call(HasMember, *other, info, &disk, DISCOVERY_CALL_TIMEOUT).await;
             holds.is_ok_and(|holds| !holds)
         });
-        !self.has_member(disk) && join_all(requests).await.into_iter().all(|is_free| is_free)
+        !self.is_disk_in_any_shard_group(disk) && join_all(requests).await.into_iter().all(|is_free| is_free)
     }
 }

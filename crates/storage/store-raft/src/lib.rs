@@ -111,7 +111,7 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     blobs::RaftBlobs,
-    cluster::{Identity, JoinState},
+    cluster::{DiskIdentity, JoinState},
     driver::RaftDriver,
     files::ValueFiles,
     group_log::GroupIndex,
@@ -124,8 +124,8 @@ use crate::{
 };
 
 pub use change_requests::ChangeRequest;
-pub use group_log::forced::LogFiles;
-pub use operator::{ClusterDisk, Operator, OperatorError, Settlement, VerifyError};
+pub use group_log::forced::OfflineLogReader;
+pub use operator::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, VerifyError};
 pub use seed::Seed;
 pub use survivor::{LocalReplica, RaftLogs, RecoveryWrites, Survivor};
 pub use verification_progress::Verification;
@@ -134,10 +134,10 @@ const REPLACE_DISK_ADVICE: &str =
     "; start with an empty data folder and run `klamm cluster replace-disk`, or see docs/operate/recovery.md";
 
 /// The shard id of the log that all groups share. No shard of a cluster has this id.
-pub const LOG_SHARD: ShardId = ShardId(u32::MAX);
+pub const SHARED_LOG_SHARD_ID: ShardId = ShardId(u32::MAX);
 
 /// How long [`Backend::check`] waits for the other brokers.
-const CHECK_MAX: Duration = Duration::from_secs(5);
+const BACKEND_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The configuration of this broker's replicas and of its cluster membership.
 pub struct Settings {
@@ -184,7 +184,7 @@ pub struct Replicas {
     port: SharedPort,
 }
 
-/// Opens the replicas in a directory that no other process uses. `log` is the store for [`LOG_SHARD`] in that directory. The other brokers
+/// Opens the replicas in a directory that no other process uses. `log` is the store for [`SHARED_LOG_SHARD_ID`] in that directory. The other brokers
 /// connect to `listener`.
 ///
 /// # Errors
@@ -201,9 +201,9 @@ pub async fn open(
         |context: String| move |error: std::io::Error| ConnectError::Refused(format!("{context}: {error}"));
     let context = || format!("the replicas in {}", folder.display());
     runtime::seed(env.entropy.u64());
-    let identity = Identity::open(&env, folder).await.map_err(refused(context()))?;
+    let identity = DiskIdentity::open(&env, folder).await.map_err(refused(context()))?;
     let mut found = BTreeMap::<u32, GroupIndex>::new();
-    let claim = claim(LOG_SHARD, 0, env.entropy.bytes16(), env.clock.wall_ms());
+    let claim = claim(SHARED_LOG_SHARD_ID, 0, env.entropy.bytes16(), env.clock.wall_ms());
     let store = log;
     let log = SharedLog::open(store.clone(), claim, settings.file_bytes, |slot, record| {
         let (group, record) = group_log::split_group_id(record)?;
@@ -298,7 +298,7 @@ impl Backend for Replicas {
     async fn check(&self) -> Result<(), ConnectError> {
         let node = &self.node;
         let barrier = async { node.route(ShardId::CLUSTER.0).await?.ensure_linearizable().await };
-        if let Ok(response) = timeout(CHECK_MAX, barrier).await {
+        if let Ok(response) = timeout(BACKEND_CHECK_TIMEOUT, barrier).await {
             return Ok(response?);
         }
         let expects = node.expected_brokers.load(std::sync::atomic::Ordering::Relaxed);

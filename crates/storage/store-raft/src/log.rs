@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use tokio::{sync::mpsc, task::JoinHandle};
 
 pub(crate) use self::append::AppendPermit;
-use self::writer::Job;
+use self::writer::WriterJob;
 use crate::pieces::{Location, Piece};
 
 /// The capacity of the writer's queue. A group that appends while it is full has to wait.
@@ -84,7 +84,7 @@ pub(crate) struct SharedLog {
     nonce: Nonce,
     file_bytes: u64,
     end: Mutex<LogEnd>,
-    jobs: mpsc::Sender<Job>,
+    jobs: mpsc::Sender<WriterJob>,
     /// The durable end of the log: all slots below it are synced.
     durable: watch::Receiver<Slot>,
     task: JoinHandle<()>,
@@ -286,7 +286,7 @@ impl SharedLog {
     }
 
     /// Returns whether a kept file before the start of the log starts below `slot`.
-    pub(crate) fn has_kept_below(&self, slot: Slot) -> bool {
+    pub(crate) fn has_kept_file_below(&self, slot: Slot) -> bool {
         let (start, end) = (self.start(), self.end.lock());
         end.kept.values().next().is_some_and(|slots| slots.start < slot && slots.end <= start)
     }

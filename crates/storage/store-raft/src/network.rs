@@ -38,9 +38,9 @@ use crate::{
 };
 
 /// How long a new commit index waits for entries to piggyback on. This delays no response to a producer.
-const COMMIT_DELAY: Duration = Duration::from_millis(5);
+const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(5);
 /// The timeout of InstallSnapshot, during which the follower copies all values.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(3600);
+const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The replicas that must get no entries, because their disks are full.
 pub(crate) trait PausedReplicas: Send + Sync {
@@ -48,7 +48,7 @@ pub(crate) trait PausedReplicas: Send + Sync {
 }
 
 /// The factory of one group's [`RaftClient`]s.
-pub(crate) struct Network {
+pub(crate) struct RaftClientFactory {
     pub(crate) group: u32,
     pub(crate) connections: Weak<Connections>,
     pub(crate) paused: Weak<dyn PausedReplicas>,
@@ -67,8 +67,8 @@ pub(crate) struct RaftClient {
     is_for_heartbeats: bool,
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = RaftClient;
+impl RaftNetworkFactory<Types> for RaftClientFactory {
+    type RaftClientFactory = RaftClient;
 
     async fn new_client(&mut self, to: u64, info: &NodeInfo) -> RaftClient {
         RaftClient {
@@ -96,7 +96,7 @@ impl RaftClient {
     }
 
     /// Fails a vote request from a replica that was deleted, until its log is as long as it was before.
-    fn check_caught_up(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
+    fn check_log_restored_before_vote(&self, request: &VoteRequest<Types>) -> Result<(), RPCError<Types>> {
         if request.last_log_id < self.index.lock().last_log_id_before_deletion {
             return Err(NetworkError::from_string(ReplicaError::BlankReplica).into());
         }
@@ -145,7 +145,7 @@ impl Call for AppendCall {
     async fn response(&mut self) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let response = self.call.response().await;
         if let (Err(error), Some(connections)) = (&response, self.connections.upgrade()) {
-            connections.call_failed(self.disk, &self.address, error);
+            connections.forget_unreachable_address(self.disk, &self.address, error);
         }
         response.and_then(AppendEntries::decode_response).map_err(rpc_error)
     }
@@ -172,7 +172,7 @@ impl Transport for RaftClient {
         let peers = if self.is_for_heartbeats { &connections.control } else { &connections.bulk };
         let queued = peers.send(&peer_at(&address), AppendEntries::KIND, body, time_limit).await;
         let call =
-            queued.inspect_err(|error| connections.call_failed(disk, &address, error)).map_err(rpc_error)?;
+            queued.inspect_err(|error| connections.forget_unreachable_address(disk, &address, error)).map_err(rpc_error)?;
         let call: Box<dyn Call> = Box::new(AppendCall {
             call,
             connections: self.connections.clone(),
@@ -183,7 +183,7 @@ impl Transport for RaftClient {
         Ok(call)
     }
 
-    async fn appended_after(&self, last: Option<LogId>) {
+    async fn wait_for_entry_after(&self, last: Option<LogId>) {
         loop {
             let appended = Arc::clone(&self.index.lock().appended);
             let notified = appended.notified();
@@ -217,7 +217,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         // Don't delay the metadata's commit index, because every broker reads the metadata from its own replica.
-        let commit_delay = if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_DELAY };
+        let commit_delay = if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_PIGGYBACK_DELAY };
         let client: &'s RaftClient = self;
         Box::pin(std::future::ready(Ok(replicate(client, input, commit_delay))))
     }
@@ -227,7 +227,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        self.check_caught_up(&request)?;
+        self.check_log_restored_before_vote(&request)?;
         self.call(RequestVote, &request, VOTE_TIMEOUT).await
     }
 
@@ -236,10 +236,10 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        if !self.index.lock().pace.may_stand() {
+        if !self.index.lock().pace.may_request_pre_votes() {
             return Err(NetworkError::from_string("the last election may not be over").into());
         }
-        self.check_caught_up(&request)?;
+        self.check_log_restored_before_vote(&request)?;
         self.call(PreVote, &request, VOTE_TIMEOUT).await
     }
 
@@ -256,7 +256,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         let request = SnapshotRequest { vote, meta: snapshot.meta, manifest };
         tokio::select! { biased;
             closed = cancel => Err(closed.into()),
-            response = self.call(InstallSnapshot, &request, SNAPSHOT_MAX) => Ok(response?),
+            response = self.call(InstallSnapshot, &request, INSTALL_SNAPSHOT_TIMEOUT) => Ok(response?),
         }
     }
 

@@ -20,19 +20,19 @@ use tokio::{
 use crate::{
     Settings,
     change_requests::ChangeRequests,
-    cluster::{Cluster, Identity, Introduction, JoinState},
+    cluster::{Cluster, DiskIdentity, Introduction, JoinState},
     connections::Connections,
     error::closed,
     group::Group,
     group_log::{GroupIndex, GroupLog},
     machine::ValueStorage,
-    network::Network,
+    network::RaftClientFactory,
     placement::{NO_BROKER_ID, NodeInfo, place_replicas},
     verification_progress::VerificationJobsByDisk,
 };
 
 /// How long a shutdown waits for leadership to transfer to other brokers.
-const TRANSFER_MAX: Duration = Duration::from_secs(1);
+const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// This broker as a node of the Raft cluster: its replicas, storage, connections and membership state.
 pub(crate) struct Node {
@@ -51,7 +51,7 @@ pub(crate) struct Node {
     pub(crate) awaited_addresses: Mutex<Vec<String>>,
     /// The founder's disk whose cluster this broker has promised to join, and the time at which that promise expires.
     pub(crate) promised: Mutex<Option<(u64, Duration)>>,
-    /// See [`Identity::peer_durable_slots`].
+    /// See [`DiskIdentity::peer_durable_slots`].
     pub(crate) peer_durable_slots: Mutex<BTreeMap<u64, u64>>,
     /// A cache of the disk of each single-replica group. These disks never change.
     pub(crate) single_replica_disks: Mutex<BTreeMap<u32, u64>>,
@@ -73,7 +73,7 @@ impl Node {
         env: Env,
         folder: PathBuf,
         settings: Settings,
-        identity: Identity,
+        identity: DiskIdentity,
         storage: ValueStorage,
         replayed: BTreeMap<u32, GroupIndex>,
     ) -> Arc<Self> {
@@ -147,7 +147,7 @@ impl Node {
         // A replica that is no longer placed here may already have been removed from its group without knowing it.
         let is_placed = match ShardId(id).is_single() {
             true => self.single_replica_disk(&cluster, id).await? == self.disk,
-            false => self.is_placed(&cluster, id),
+            false => self.should_have_replica(&cluster, id),
         };
         if let Some(group) =
             self.running_group(id).filter(|group| group.is_leader() || is_placed && group.is_member())
@@ -173,7 +173,7 @@ impl Node {
     }
 
     /// Returns whether this broker should have a replica of a group. Every broker has a replica of the metadata.
-    pub(crate) fn is_placed(&self, cluster: &Cluster, id: u32) -> bool {
+    pub(crate) fn should_have_replica(&self, cluster: &Cluster, id: u32) -> bool {
         id == 0 || place_replicas(&cluster.nodes, id).contains(&self.disk)
     }
 
@@ -197,9 +197,9 @@ impl Node {
         GroupLog { group: id, disk: self.disk, log, index, saving: Arc::default() }
     }
 
-    fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<GroupIndex>>) -> Network {
+    fn network(self: &Arc<Self>, id: u32, index: Arc<Mutex<GroupIndex>>) -> RaftClientFactory {
         let node: Weak<Self> = Arc::downgrade(self);
-        Network { group: id, connections: Arc::downgrade(&self.connections), paused: node, index }
+        RaftClientFactory { group: id, connections: Arc::downgrade(&self.connections), paused: node, index }
     }
 
     pub(crate) fn running_groups(&self) -> Vec<Arc<Group>> {
@@ -214,7 +214,7 @@ impl Node {
     /// Transfers leadership to other brokers, and stops all groups.
     pub(crate) async fn close(&self) {
         let groups = self.running_groups();
-        let _ = timeout(TRANSFER_MAX, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
+        let _ = timeout(LEADERSHIP_TRANSFER_TIMEOUT, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused(closed().text));
     }

@@ -14,16 +14,16 @@ use klamm_peer::{PeerError, Peers};
 use crate::{
     cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster},
     placement::NodeInfo,
-    rpc::{ClusterVersion, Introduce, Retire, SetExpectedBrokers, Settled, Verify, peer_at, peer_identity},
+    rpc::{RequiredClusterVersion, Introduce, Retire, SetExpectedBrokers, Settled, Verify, peer_at, peer_identity},
     verification_progress::Verification,
 };
 
-const CALL_MAX: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout of a call that changes the cluster.
-const CHANGE_MAX: Duration = Duration::from_secs(20);
+const CLUSTER_CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The timeout of one verification step, which may have to repair a large value.
-const VERIFY_MAX: Duration = Duration::from_secs(120);
+const VERIFY_STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Why an [`Operator`] could not read or change a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,7 +78,7 @@ pub struct ClusterDisk {
 
 /// The progress of moving replicas after a change of the cluster's disks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Settlement {
+pub struct ReplicaMoveProgress {
     /// The number of shards that the brokers know.
     pub shards: usize,
     /// The shards whose replicas are not yet on the right disks.
@@ -87,7 +87,7 @@ pub struct Settlement {
     pub silent_brokers: Vec<BrokerId>,
 }
 
-impl Settlement {
+impl ReplicaMoveProgress {
     /// Returns whether all brokers respond and all replicas are on the right disks.
     pub fn is_complete(&self) -> bool {
         self.shards > 0 && self.pending_shards.is_empty() && self.silent_brokers.is_empty()
@@ -106,9 +106,9 @@ impl Operator {
         Self { peers: Peers::new(env, peer_identity(secret)), seeds }
     }
 
-    async fn introduce(&self, address: &str, known_addresses: Vec<String>) -> Option<PeerStatus> {
+    async fn fetch_peer_status(&self, address: &str, known_addresses: Vec<String>) -> Option<PeerStatus> {
         let introduction = Introduction { known_addresses, ..Introduction::default() };
-        self.peers.request(Introduce, &peer_at(address), &introduction, CALL_MAX).await.ok()
+        self.peers.request(Introduce, &peer_at(address), &introduction, CALL_TIMEOUT).await.ok()
     }
 
     /// Returns the status of every broker that can be discovered from the seeds.
@@ -124,7 +124,7 @@ impl Operator {
                 break;
             }
             reported.extend(
-                join_all(next.iter().map(|address| self.introduce(address, Vec::new())))
+                join_all(next.iter().map(|address| self.fetch_peer_status(address, Vec::new())))
                     .await
                     .into_iter()
                     .flatten(),
@@ -160,7 +160,7 @@ impl Operator {
         let count = reported.len() as u32;
         for reported in &reported {
             let to = peer_at(&reported.introduction.info.address);
-            self.peers.request(SetExpectedBrokers, &to, &count, CALL_MAX).await?;
+            self.peers.request(SetExpectedBrokers, &to, &count, CALL_TIMEOUT).await?;
         }
         Ok(Some(reported.len()))
     }
@@ -172,7 +172,7 @@ impl Operator {
     pub async fn join(&self, broker: &str) -> Result<(), OperatorError> {
         let cluster = self.cluster().await?;
         let known = cluster.nodes.values().map(|info| info.address.clone()).collect();
-        match self.introduce(broker, known).await {
+        match self.fetch_peer_status(broker, known).await {
             None => Err(OperatorError::BrokerUnreachable(broker.to_owned())),
             Some(reported) if reported.cluster.is_some() => {
                 Err(OperatorError::AlreadyMember(broker.to_owned()))
@@ -186,7 +186,7 @@ impl Operator {
     ///
     /// # Errors
     /// See [`VerifyError`].
-    pub async fn verify_without(
+    pub async fn verify_replicas_shared_with(
         &self,
         disk: u64,
         is_lost: bool,
@@ -203,7 +203,7 @@ impl Operator {
         let mut total = Verification::default();
         while !pending.is_empty() {
             let step = async |info: &NodeInfo| {
-                self.peers.request(Verify, &peer_at(&info.address), &disk, VERIFY_MAX).await
+                self.peers.request(Verify, &peer_at(&info.address), &disk, VERIFY_STEP_TIMEOUT).await
             };
             let responses = join_all(pending.iter().map(|(_, info)| step(info))).await;
             for ((other, info), response) in pending.iter().zip(responses) {
@@ -239,7 +239,7 @@ impl Operator {
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
         let mut last_error = OperatorError::LastDisk;
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
-            match self.peers.request(Retire, &peer_at(&info.address), &(disk, is_lost), CHANGE_MAX).await {
+            match self.peers.request(Retire, &peer_at(&info.address), &(disk, is_lost), CLUSTER_CHANGE_TIMEOUT).await {
                 Ok(()) => return Ok(()),
                 Err(error @ PeerError::Refused(_)) => return Err(error.into()),
                 Err(error) => last_error = error.into(),
@@ -260,13 +260,13 @@ impl Operator {
     ///
     /// # Errors
     /// If there is no cluster.
-    pub async fn settlement(&self) -> Result<Settlement, OperatorError> {
+    pub async fn settlement(&self) -> Result<ReplicaMoveProgress, OperatorError> {
         let (cluster, mut silent_brokers) = (self.cluster().await?, Vec::new());
         let (mut known, mut settled) = (BTreeSet::<u32>::new(), BTreeSet::<u32>::new());
         // Require the current version, because a leader may not have noticed the last change of the cluster yet.
-        let version = ClusterVersion(cluster.version);
+        let version = RequiredClusterVersion(cluster.version);
         for info in cluster.nodes.values() {
-            match self.peers.request(Settled, &peer_at(&info.address), &version, CALL_MAX).await {
+            match self.peers.request(Settled, &peer_at(&info.address), &version, CALL_TIMEOUT).await {
                 Ok([its_known, its_settled]) => {
                     known.extend(its_known);
                     settled.extend(its_settled);
@@ -276,7 +276,7 @@ impl Operator {
             }
         }
         let pending_shards = known.difference(&settled).copied().collect();
-        Ok(Settlement { shards: known.len(), pending_shards, silent_brokers })
+        Ok(ReplicaMoveProgress { shards: known.len(), pending_shards, silent_brokers })
     }
 
     /// Returns the cluster's disks, sorted by broker id. Disks that have left are not included, but the brokers' view may be slightly

@@ -16,14 +16,14 @@ const RETAINED_BYTES_MAX: usize = 256 << 20;
 /// Maps the memory addresses of buffers to the values that they belong to. It holds a reference to each buffer, so the address can't be
 /// reused.
 #[derive(Debug, Default)]
-pub(crate) struct Origins {
+pub(crate) struct BufferOrigins {
     buffers: BTreeMap<usize, (Bytes, ValueName, u64)>,
     /// The addresses of each value's buffers.
     values: BTreeMap<ValueName, Vec<usize>>,
     bytes: usize,
 }
 
-impl Origins {
+impl BufferOrigins {
     /// Records that the buffers in `value` hold the value `name`.
     pub(crate) fn add(&mut self, name: &ValueName, value: &[Bytes]) {
         // When full, keep the oldest buffers, because segments need them first.
@@ -53,7 +53,7 @@ impl Origins {
     }
 
     /// Drops all journal entries up to and including `slot`. An earlier owner may have deleted some of them after this owner read them.
-    pub(crate) fn remove_through(&mut self, slot: Slot) {
+    pub(crate) fn remove_entries_through(&mut self, slot: Slot) {
         let is_trimmed =
             |name: &&ValueName| matches!(name, ValueName::Journal(Name::Entry(key)) if key.slot <= slot);
         self.remove(&Vec::from_iter(self.values.keys().filter(is_trimmed).cloned()));
@@ -76,7 +76,7 @@ impl Origins {
 fn parts_of_known_buffers_are_recognized() {
     let (first, second) = (Bytes::from(vec![1; 100]), Bytes::from(vec![2; 50]));
     let (a, b) = (ValueName::Blob("a".into()), ValueName::Blob("b".into()));
-    let mut origins = Origins::default();
+    let mut origins = BufferOrigins::default();
     origins.add(&a, &[first.clone(), Bytes::new(), second.clone()]);
     let part = |offset, bytes| Some(Part { value_name: a.clone(), offset, bytes });
     assert_eq!(origins.find(&first.slice(10..30)), part(10, 20));
@@ -94,11 +94,11 @@ fn parts_of_known_buffers_are_recognized() {
 
 #[test]
 fn trim_frees_entries_that_an_earlier_owner_deleted() {
-    let mut origins = Origins::default();
+    let mut origins = BufferOrigins::default();
     for slot in 0..4 {
         let key = klamm_store::Key { epoch: klamm_model::Epoch(1), slot: Slot(slot) };
         origins.add(&ValueName::Journal(Name::Entry(key)), &[Bytes::from(vec![1; 10])]);
     }
-    origins.remove_through(Slot(2));
+    origins.remove_entries_through(Slot(2));
     assert_eq!(origins.bytes, 10);
 }

@@ -44,7 +44,7 @@ struct PageCache {
 pub(crate) struct PieceTables(Mutex<PageCache>);
 
 /// Returns whether a value should get a piece table: it has many pieces, and all of them are in kept files or value files.
-pub(crate) fn wants_table(stored: &StoredValue) -> bool {
+pub(crate) fn needs_piece_table(stored: &StoredValue) -> bool {
     let is_settled = |piece: &Piece| matches!(piece.location, Location::Kept { .. } | Location::File { .. });
     stored.pieces().len() > DIRECT_PIECES_MAX && stored.pieces().iter().all(is_settled)
 }
@@ -88,14 +88,14 @@ fn layout_with_table(number: u64, pieces: &[Piece]) -> StoredValue {
         location: Location::Table { number, page, offset: 0 },
         bytes: pieces.iter().map(|piece| piece.bytes).sum(),
     });
-    StoredValue::with_indirect(
+    StoredValue::with_indirect_pieces(
         pages,
         files.into_iter().map(|(location, bytes)| Piece { location, bytes }).collect(),
     )
 }
 
-/// Writes and syncs the table of a value for which [`wants_table`] is true. Returns the value's new layout, which refers to the table.
-pub(crate) async fn put_table(files: &ValueFiles, stored: &StoredValue) -> io::Result<StoredValue> {
+/// Writes and syncs the table of a value for which [`needs_piece_table`] is true. Returns the value's new layout, which refers to the table.
+pub(crate) async fn write_piece_table(files: &ValueFiles, stored: &StoredValue) -> io::Result<StoredValue> {
     let number = files.put(&encode(stored.pieces())).await?;
     Ok(layout_with_table(number, stored.pieces()))
 }

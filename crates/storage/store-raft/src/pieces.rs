@@ -10,13 +10,13 @@ use klamm_model::{FormatLevel, Slot, use_format_level};
 /// The size of an encoded piece. A piece that points into a piece table is followed by its page number.
 pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
 
-const TAG_LOG: u8 = 0;
-const TAG_FILE: u8 = 1;
-const TAG_KEPT: u8 = 2;
+const LOG_PIECE_TAG: u8 = 0;
+const VALUE_FILE_PIECE_TAG: u8 = 1;
+const KEPT_FILE_PIECE_TAG: u8 = 2;
 /// The tag of a piece that points into a piece table. This tag and the following ones need [`FormatLevel::PIECE_TABLES`].
-const TAG_TABLE: u8 = 3;
-const TAG_INDIRECT_FILE: u8 = 4;
-const TAG_INDIRECT_KEPT: u8 = 5;
+const TABLE_PIECE_TAG: u8 = 3;
+const INDIRECT_VALUE_FILE_PIECE_TAG: u8 = 4;
+const INDIRECT_KEPT_FILE_PIECE_TAG: u8 = 5;
 
 /// The location of some bytes on this disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,10 +40,10 @@ pub(crate) struct Piece {
 
 /// The layout of a value on this disk: its pieces, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct StoredValue(Arc<Layout>);
+pub(crate) struct StoredValue(Arc<PieceLayout>);
 
 #[derive(Debug, PartialEq, Eq)]
-struct Layout {
+struct PieceLayout {
     pieces: Box<[Piece]>,
     /// The end offset of each piece within the value.
     ends: Box<[u64]>,
@@ -66,11 +66,11 @@ impl Location {
 impl StoredValue {
     /// Creates a value from pieces, and merges adjacent ones.
     pub(crate) fn new(pieces: impl IntoIterator<Item = Piece>) -> Self {
-        Self::with_indirect(pieces, Vec::new())
+        Self::with_indirect_pieces(pieces, Vec::new())
     }
 
     /// Like `new`, for a value with piece tables, which point into the files listed in `indirect`.
-    pub(crate) fn with_indirect(pieces: impl IntoIterator<Item = Piece>, indirect: Vec<Piece>) -> Self {
+    pub(crate) fn with_indirect_pieces(pieces: impl IntoIterator<Item = Piece>, indirect: Vec<Piece>) -> Self {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
             match joined.last_mut() {
@@ -85,7 +85,7 @@ impl StoredValue {
             Some(*end)
         });
         let ends = ends.collect();
-        Self(Arc::new(Layout { pieces: joined.into(), ends, indirect: indirect.into() }))
+        Self(Arc::new(PieceLayout { pieces: joined.into(), ends, indirect: indirect.into() }))
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -101,7 +101,7 @@ impl StoredValue {
     }
 
     /// Iterates over all direct and indirect pieces, which must stay on the disk for this value.
-    pub(crate) fn references(&self) -> impl Iterator<Item = &Piece> {
+    pub(crate) fn referenced_pieces(&self) -> impl Iterator<Item = &Piece> {
         self.pieces().iter().chain(self.indirect())
     }
 
@@ -118,22 +118,22 @@ impl StoredValue {
 
     /// Returns a byte range as a value of its own. It still refers to all files that this value's piece tables point into.
     pub(crate) fn slice(&self, range: Range<u64>) -> Self {
-        Self::with_indirect(self.pieces_in(range), self.indirect().to_vec())
+        Self::with_indirect_pieces(self.pieces_in(range), self.indirect().to_vec())
     }
 
     pub(crate) fn encode(&self, out: &mut PayloadWriter) {
         out.u32((self.pieces().len() + self.indirect().len()) as u32);
-        for (index, piece) in self.references().enumerate() {
+        for (index, piece) in self.referenced_pieces().enumerate() {
             let is_indirect = index >= self.pieces().len();
             let (kind, id, offset) = match piece.location {
-                Location::Log { slot, offset } => (TAG_LOG, slot.0, offset),
+                Location::Log { slot, offset } => (LOG_PIECE_TAG, slot.0, offset),
                 Location::File { number, offset } => {
-                    (if is_indirect { TAG_INDIRECT_FILE } else { TAG_FILE }, number, offset)
+                    (if is_indirect { INDIRECT_VALUE_FILE_PIECE_TAG } else { VALUE_FILE_PIECE_TAG }, number, offset)
                 }
                 Location::Kept { file, offset } => {
-                    (if is_indirect { TAG_INDIRECT_KEPT } else { TAG_KEPT }, file.0, offset)
+                    (if is_indirect { INDIRECT_KEPT_FILE_PIECE_TAG } else { KEPT_FILE_PIECE_TAG }, file.0, offset)
                 }
-                Location::Table { number, offset, .. } => (TAG_TABLE, number, offset),
+                Location::Table { number, offset, .. } => (TABLE_PIECE_TAG, number, offset),
             };
             out.u8(kind);
             out.u64(id);
@@ -151,20 +151,20 @@ impl StoredValue {
         for _ in 0..input.count(ENCODED_PIECE_BYTES)? {
             let (kind, id, offset, bytes) = (input.u8()?, input.u64()?, input.u64()?, input.u64()?);
             let location = match kind {
-                TAG_LOG => Location::Log { slot: Slot(id), offset },
-                TAG_FILE | TAG_INDIRECT_FILE => Location::File { number: id, offset },
-                TAG_KEPT | TAG_INDIRECT_KEPT => Location::Kept { file: Slot(id), offset },
-                TAG_TABLE => Location::Table { number: id, page: input.u32()?, offset },
+                LOG_PIECE_TAG => Location::Log { slot: Slot(id), offset },
+                VALUE_FILE_PIECE_TAG | INDIRECT_VALUE_FILE_PIECE_TAG => Location::File { number: id, offset },
+                KEPT_FILE_PIECE_TAG | INDIRECT_KEPT_FILE_PIECE_TAG => Location::Kept { file: Slot(id), offset },
+                TABLE_PIECE_TAG => Location::Table { number: id, page: input.u32()?, offset },
                 _ => return Err(Corrupt::Unknown("an unknown kind of place")),
             };
-            let list = if matches!(kind, TAG_INDIRECT_FILE | TAG_INDIRECT_KEPT) {
+            let list = if matches!(kind, INDIRECT_VALUE_FILE_PIECE_TAG | INDIRECT_KEPT_FILE_PIECE_TAG) {
                 &mut indirect
             } else {
                 &mut pieces
             };
             list.push(Piece { location, bytes });
         }
-        Ok(Self::with_indirect(pieces, indirect))
+        Ok(Self::with_indirect_pieces(pieces, indirect))
     }
 }
 
@@ -175,7 +175,7 @@ fn all_kinds_of_pieces_survive_a_round_trip() {
         (piece(Location::Kept { file: Slot(2), offset: 3 }), piece(Location::File { number: 4, offset: 5 }));
     let table = piece(Location::Table { number: 6, page: 7, offset: 8 });
     let direct = StoredValue::new([piece(Location::Log { slot: Slot(1), offset: 0 }), kept, file]);
-    for stored in [direct, StoredValue::with_indirect([kept, table], vec![kept, file])] {
+    for stored in [direct, StoredValue::with_indirect_pieces([kept, table], vec![kept, file])] {
         let mut out = PayloadWriter::default();
         stored.encode(&mut out);
         let mut input = PayloadReader::new(out.finish().concat().into());

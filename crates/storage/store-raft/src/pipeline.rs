@@ -35,7 +35,7 @@ const WINDOW_REQUESTS_MAX: usize = 4;
 const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// The most times that a request without entries is replaced by a later one. `openraft` may offer such requests endlessly, and retains each
 /// until there is a response.
-const REPLACEMENTS_MAX: usize = 64;
+const EMPTY_REQUEST_REPLACEMENTS_MAX: usize = 64;
 
 type Request = AppendEntriesRequest<Types>;
 type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
@@ -48,7 +48,7 @@ pub(crate) trait Transport: Send + Sync {
     /// Queues a request behind the earlier ones.
     async fn send(&self, request: &Request, time_limit: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
     /// Waits until the leader's log has an entry after `last`.
-    async fn appended_after(&self, last: Option<LogId>);
+    async fn wait_for_entry_after(&self, last: Option<LogId>);
 }
 
 /// A request in flight.
@@ -60,7 +60,7 @@ pub(crate) trait Call: Send {
     async fn response(&mut self) -> Response;
 }
 
-struct InFlight {
+struct InFlightAppend {
     call: Box<dyn Call>,
     prev: Option<LogId>,
     last: Option<LogId>,
@@ -69,7 +69,7 @@ struct InFlight {
     is_pipelined: bool,
 }
 
-enum Event {
+enum PipelineEvent {
     /// The window has capacity for this request.
     Request(Request),
     /// The oldest request in flight has completed.
@@ -80,7 +80,7 @@ struct Pipeline<'a, S> {
     transport: &'a dyn Transport,
     input: Fuse<S>,
     commit_delay: Duration,
-    window: VecDeque<InFlight>,
+    window: VecDeque<InFlightAppend>,
     is_ended: bool,
 }
 
@@ -105,8 +105,8 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         while !self.is_ended {
             let event = self.next_event().await?;
             let result = match event {
-                Event::Request(request) => self.send(request).await.err().map(|error| self.fail(error)),
-                Event::Response(response) => self.complete(response),
+                PipelineEvent::Request(request) => self.send(request).await.err().map(|error| self.fail(error)),
+                PipelineEvent::Response(response) => self.complete_oldest_request(response),
             };
             if let Some(result) = result {
                 return Some((result, self));
@@ -117,29 +117,29 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
 
     /// Waits for the oldest response or, while the window is open, for a request. Returns None if the input has ended and the window is
     /// empty.
-    async fn next_event(&mut self) -> Option<Event> {
+    async fn next_event(&mut self) -> Option<PipelineEvent> {
         let Some(last_sent) = self.window.back().map(|sent| sent.last) else {
-            return self.first_request().await.map(Event::Request);
+            return self.next_request_for_empty_window().await.map(PipelineEvent::Request);
         };
-        let (is_open, transport) = (self.is_open(), self.transport);
+        let (is_open, transport) = (self.has_window_capacity(), self.transport);
         let input = &mut self.input;
         // Only new entries are pipelined. A new commit index alone waits until the window is empty.
         let next_request = async move {
-            transport.appended_after(last_sent).await;
+            transport.wait_for_entry_after(last_sent).await;
             input.next().await
         };
         let oldest = self.window.front_mut().expect("the window is not empty");
         tokio::select! { biased;
-            response = oldest.call.response() => Some(Event::Response(response)),
-            Some(request) = next_request, if is_open => Some(Event::Request(request)),
+            response = oldest.call.response() => Some(PipelineEvent::Response(response)),
+            Some(request) = next_request, if is_open => Some(PipelineEvent::Request(request)),
         }
     }
 
     /// Returns the next request for an empty window. A request without entries waits up to `commit_delay` to be replaced.
-    async fn first_request(&mut self) -> Option<Request> {
+    async fn next_request_for_empty_window(&mut self) -> Option<Request> {
         let mut request = self.input.next().await?;
         let mut due = pin!(sleep(self.commit_delay));
-        for _ in 0..REPLACEMENTS_MAX {
+        for _ in 0..EMPTY_REQUEST_REPLACEMENTS_MAX {
             if !request.entries.is_empty() || self.commit_delay.is_zero() {
                 break;
             }
@@ -158,7 +158,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         self.window.iter().map(|sent| sent.bytes).sum()
     }
 
-    fn is_open(&self) -> bool {
+    fn has_window_capacity(&self) -> bool {
         self.window.len() < WINDOW_REQUESTS_MAX
             && self.bytes_in_flight() < WINDOW_BYTES_MAX
             && self.window.iter().all(|sent| sent.call.is_ordered())
@@ -172,7 +172,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         let (prev, entries) = (request.prev_log_id, &request.entries);
         let last = entries.last().map(|entry| entry.log_id).or(prev);
         let (bytes, is_pipelined) = (entries.iter().map(value_bytes_of).sum(), !self.window.is_empty());
-        self.window.push_back(InFlight { call, prev, last, bytes, is_pipelined });
+        self.window.push_back(InFlightAppend { call, prev, last, bytes, is_pipelined });
         Ok(())
     }
 
@@ -184,7 +184,7 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
 
     /// Removes the oldest request from the window, and returns its result. Returns None if the next request has the same last entry and
     /// will report it instead.
-    fn complete(&mut self, response: Response) -> Option<AppendResult> {
+    fn complete_oldest_request(&mut self, response: Response) -> Option<AppendResult> {
         let sent = self.window.pop_front().expect("it was in flight");
         self.is_ended = !matches!(response, Ok(AppendEntriesResponse::Success));
         if !self.is_ended && self.window.front().is_some_and(|next| next.last == sent.last) {

@@ -43,7 +43,7 @@ impl NodeInfo {
 }
 
 /// The smallest encoded size of a disk number with its [`NodeInfo`].
-const NODE_BYTES_MIN: usize = 21;
+const ENCODED_NODE_BYTES_MIN: usize = 21;
 
 pub(crate) fn encode_nodes(out: &mut PayloadWriter, nodes: &Nodes) {
     out.u32(nodes.len() as u32);
@@ -54,7 +54,7 @@ pub(crate) fn encode_nodes(out: &mut PayloadWriter, nodes: &Nodes) {
 }
 
 pub(crate) fn decode_nodes(input: &mut PayloadReader) -> Result<Nodes, Corrupt> {
-    (0..input.count(NODE_BYTES_MIN)?).map(|_| Ok((input.u64()?, NodeInfo::decode(input)?))).collect()
+    (0..input.count(ENCODED_NODE_BYTES_MIN)?).map(|_| Ok((input.u64()?, NodeInfo::decode(input)?))).collect()
 }
 
 /// Returns the disks that should hold a group's replicas, spread over as many racks as possible. Each group ranks the disks by its own
@@ -65,7 +65,7 @@ pub(crate) fn place_replicas(nodes: &Nodes, group: u32) -> BTreeSet<u64> {
 
 /// Returns the voters of the metadata group. No shard is served without that group, so it tolerates as many failures as a group with
 /// `replicas_max` replicas.
-pub(crate) fn place_metadata(nodes: &Nodes, replicas_max: usize) -> BTreeSet<u64> {
+pub(crate) fn place_metadata_voters(nodes: &Nodes, replicas_max: usize) -> BTreeSet<u64> {
     let staying = nodes.values().filter(|info| !info.is_leaving).count();
     let count = replicas_max.min(staying).max(ShardId::REPLICAS_DEFAULT);
     // Round down to an odd count, because an even number of voters tolerates no more failures.
@@ -92,7 +92,7 @@ fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
 
 /// Returns the next membership change toward the voters in `wanted`. New disks are added one at a time, and catch up as learners before
 /// they vote. Unwanted members are removed last, unless `keep_learners` is set.
-pub(crate) fn next_change(
+pub(crate) fn next_membership_change(
     members: &Membership,
     wanted: &Nodes,
     keep_learners: bool,
@@ -151,9 +151,9 @@ mod tests {
                 assert!(placed.len() == expected && placed.contains(&(home as u64)), "{placed:?}");
             }
         }
-        assert_eq!([1, 3, 4, 5, 6, 9].map(|most| place_metadata(&all, most).len()), [3, 3, 3, 5, 5, 7]);
-        assert_eq!(place_metadata(&all, 3), place_replicas(&all, 0));
-        assert_eq!(place_metadata(&nodes(&["", "", "", ""]), 5).len(), 3);
+        assert_eq!([1, 3, 4, 5, 6, 9].map(|most| place_metadata_voters(&all, most).len()), [3, 3, 3, 5, 5, 7]);
+        assert_eq!(place_metadata_voters(&all, 3), place_replicas(&all, 0));
+        assert_eq!(place_metadata_voters(&nodes(&["", "", "", ""]), 5).len(), 3);
         all.get_mut(&2).unwrap().is_leaving = true;
         assert_eq!((place_replicas(&all, id(1, 2)).len(), place_replicas(&all, id(5, 2)).len()), (0, 5));
     }
@@ -166,7 +166,7 @@ mod tests {
             Membership::new(voters.iter().map(|set| set.iter().copied().collect()).collect(), nodes).unwrap()
         };
         let all_but_two: Nodes = all.extract_if(.., |disk, _| *disk != 2).collect();
-        let next = |members, is_ready| next_change(&members, &all_but_two, false, |_| is_ready);
+        let next = |members, is_ready| next_membership_change(&members, &all_but_two, false, |_| is_ready);
         let voters = Some(ChangeMembers::ReplaceAllVoters([1, 3, 4].into()));
         let add = Some(ChangeMembers::AddNodes([(4, NodeInfo::default())].into()));
         assert_eq!(next(members(&[&[1, 2, 3]], &[1, 2, 3]), true), add);
@@ -177,6 +177,6 @@ mod tests {
         assert_eq!(next(members(&[&[1, 3, 4]], &[1, 2, 3, 4]), true), gone);
         assert_eq!(next(members(&[&[1, 3, 4]], &[1, 3, 4]), true), None);
         let learner = members(&[&[1, 3, 4]], &[1, 2, 3, 4]);
-        assert_eq!(next_change(&learner, &all_but_two, true, |_| true), None);
+        assert_eq!(next_membership_change(&learner, &all_but_two, true, |_| true), None);
     }
 }

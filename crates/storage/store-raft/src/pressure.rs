@@ -19,7 +19,7 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A report expires after this time unless it is repeated.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 /// The interval between checks of this disk's free space while its log is being written.
-const CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the pressure of the worst disk in the best quorum of a group with `voters` voters. `disks` has the pressures of the voters that
 /// are in sync.
@@ -39,7 +39,7 @@ impl Node {
     }
 
     /// Returns the space pressure that applies to a group's writes.
-    pub(crate) fn pressure_of(&self, id: u32) -> Option<SpacePressure> {
+    pub(crate) fn pressure_of_group(&self, id: u32) -> Option<SpacePressure> {
         let own = self.storage.log.pressure();
         let mut reports = self.connections.pressure_reports.by_disk.lock();
         reports.retain(|_, (_, received)| self.env.clock.monotonic() < *received + REPORT_LIFETIME);
@@ -79,10 +79,10 @@ impl Node {
             {
                 (was_full, reported_at) = (is_full, clock.monotonic());
                 // Spawn the broadcast, so that an unresponsive broker does not delay the next report.
-                tokio::spawn(Arc::clone(&self).broadcast(pressure));
+                tokio::spawn(Arc::clone(&self).broadcast_pressure(pressure));
             }
             if is_full == Some(true) && handover.as_ref().is_none_or(JoinHandle::is_finished) {
-                handover = Some(tokio::spawn(Arc::clone(&self).hand_over_paused_replicas()));
+                handover = Some(tokio::spawn(Arc::clone(&self).transfer_leadership_of_paused_replicas()));
             }
             let written = log.wait_durable(durable);
             let waited = match pressure {
@@ -92,11 +92,11 @@ impl Node {
             if waited.is_err() {
                 return;
             }
-            sleep(CHECK_INTERVAL).await;
+            sleep(FREE_SPACE_CHECK_INTERVAL).await;
         }
     }
 
-    async fn broadcast(self: Arc<Self>, pressure: Option<SpacePressure>) {
+    async fn broadcast_pressure(self: Arc<Self>, pressure: Option<SpacePressure>) {
         let Some(cluster) = self.known_cluster() else { return };
         let report = (self.disk, pressure);
         let peers = cluster.nodes.iter().filter(|(disk, _)| **disk != self.disk);

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use klamm_store::SpacePressure;
 use parking_lot::Mutex;
 
-use crate::group_log::MESSAGE_BYTES;
+use crate::group_log::REPLICATION_MESSAGE_BYTES;
 
 /// A message to a replica is limited to its disk's available space divided by this number.
 const SPACE_TO_MESSAGE_RATIO: u64 = 32;
 /// Messages stay small for this long after a report, while the disk's replicas catch up.
-const SMALL_MESSAGES_TIME: Duration = Duration::from_secs(30);
+const REDUCED_MESSAGE_SIZE_DURATION: Duration = Duration::from_secs(30);
 
 /// The space pressure that other brokers have reported for their disks.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl PressureReports {
             return;
         };
         self.by_disk.lock().insert(disk, (pressure, now));
-        if pressure.available_bytes / SPACE_TO_MESSAGE_RATIO < MESSAGE_BYTES as u64 {
+        if pressure.available_bytes / SPACE_TO_MESSAGE_RATIO < REPLICATION_MESSAGE_BYTES as u64 {
             *self.small_messages.lock() =
                 Some(((pressure.available_bytes / SPACE_TO_MESSAGE_RATIO) as usize, now));
         }
@@ -39,6 +39,6 @@ impl PressureReports {
     /// it.
     pub(crate) fn message_bytes_max(&self, now: Duration) -> Option<usize> {
         let (bytes, received) = (*self.small_messages.lock())?;
-        (now < received + SMALL_MESSAGES_TIME).then_some(bytes)
+        (now < received + REDUCED_MESSAGE_SIZE_DURATION).then_some(bytes)
     }
 }

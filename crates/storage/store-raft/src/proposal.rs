@@ -8,7 +8,7 @@ use crate::{
     error::ReplicaError,
     group::Group,
     router::Route,
-    rpc::{Propose, Routed},
+    rpc::{Propose, DoneOrRedirect},
 };
 
 impl Route {
@@ -28,15 +28,15 @@ impl Group {
         let commit_here = || self.commit_if_leader(command.clone());
         let forward =
             |leader| connections.call_group(Propose, self.header_for(leader), None, &command, DEADLINE);
-        self.with_leader(commit_here, forward).await
+        self.run_on_leader(commit_here, forward).await
     }
 
     /// Hands a command to Raft, which logs, replicates and applies it. A replica that does not lead returns a redirect.
-    pub(crate) async fn commit_if_leader(&self, command: Command) -> Result<Routed<Outcome>, ReplicaError> {
+    pub(crate) async fn commit_if_leader(&self, command: Command) -> Result<DoneOrRedirect<Outcome>, ReplicaError> {
         match self.raft.client_write(command).await {
-            Ok(applied) => Ok(Routed::Done(applied.data)),
+            Ok(applied) => Ok(DoneOrRedirect::Done(applied.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {
-                Ok(Routed::Redirect(to.leader_id))
+                Ok(DoneOrRedirect::Redirect(to.leader_id))
             }
             Err(error) => Err(ReplicaError::raft(error)),
         }

@@ -24,7 +24,7 @@ const READ_AHEAD_BYTES: usize = 1 << 20;
 /// The most pieces per read call when a complete value is read.
 const PIECES_PER_READ_MAX: usize = 1024;
 /// Smaller pieces are copied when a complete value is read, because their read buffer also holds the bytes between them.
-const SHARED_BYTES_MIN: usize = 16 << 10;
+const ZERO_COPY_PIECE_BYTES_MIN: usize = 16 << 10;
 
 fn slot_of(piece: &Piece) -> Option<Slot> {
     match piece.location {
@@ -33,7 +33,7 @@ fn slot_of(piece: &Piece) -> Option<Slot> {
     }
 }
 
-fn too_short() -> io::Error {
+fn truncated_value_error() -> io::Error {
     io::Error::other("a value of a replica has fewer bytes than were written")
 }
 
@@ -74,7 +74,7 @@ impl ValueStorage {
             }
         }
         if value_bytes(&value) as u64 != stored.bytes() {
-            return Err(too_short());
+            return Err(truncated_value_error());
         }
         Ok(value)
     }
@@ -90,7 +90,7 @@ impl ValueStorage {
             let batch: Vec<Piece> = indexes.iter().map(|index| pieces[*index]).collect();
             let read = self.read_pieces(&batch).await?;
             for (index, bytes) in indexes.iter().zip(read) {
-                let is_shared = indexes.len() == 1 || bytes.len() >= SHARED_BYTES_MIN;
+                let is_shared = indexes.len() == 1 || bytes.len() >= ZERO_COPY_PIECE_BYTES_MIN;
                 value[*index] = if is_shared { bytes } else { Bytes::copy_from_slice(&bytes) };
             }
         }
@@ -106,7 +106,7 @@ impl ValueStorage {
         let mut pieces = Vec::with_capacity(ranges.len());
         for range in ranges {
             if range.end > stored.bytes() {
-                return Err(too_short());
+                return Err(truncated_value_error());
             }
             pieces.extend(stored.pieces_in(range.clone()));
         }
@@ -116,7 +116,7 @@ impl ValueStorage {
         for range in ranges {
             let (mut value, mut position) = (Value::new(), range.start);
             while position < range.end {
-                let bytes = read.next().ok_or_else(too_short)?;
+                let bytes = read.next().ok_or_else(truncated_value_error)?;
                 position += bytes.len() as u64;
                 value.push(bytes);
             }
@@ -148,7 +148,7 @@ impl ValueStorage {
                 Location::File { number, .. } => from_files.get_mut(&number).and_then(Iterator::next),
                 _ => from_log.next(),
             };
-            all.push(bytes.ok_or_else(too_short)?);
+            all.push(bytes.ok_or_else(truncated_value_error)?);
         }
         Ok(all)
     }

@@ -9,25 +9,25 @@ use crate::{Replicas, node::Node};
 
 /// A group that has no leader for this long lacks its quorum. Only other brokers can restore that, so waiting any longer would block their
 /// restart.
-const LEADERLESS_MAX: Duration = Duration::from_secs(30);
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval between checks of a replica that has not started.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const REPLICA_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Replicas {
     /// Completes when this broker's replica of a shard has applied everything that its group had committed at the time of the call. It
     /// waits as long as the group has a leader. It does not wait if the shard's replicas are on other brokers, or if it has only one
     /// replica.
     pub fn caught_up(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
-        catch_up(Arc::clone(&self.node), shard.0)
+        wait_until_caught_up(Arc::clone(&self.node), shard.0)
     }
 }
 
-async fn catch_up(node: Arc<Node>, id: u32) {
+async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
     if ShardId(id).is_single() {
         return;
     }
     let (mut target, mut last_had_leader) = (None, node.env.clock.monotonic());
-    while node.known_cluster().is_some_and(|cluster| node.is_placed(&cluster, id)) {
+    while node.known_cluster().is_some_and(|cluster| node.should_have_replica(&cluster, id)) {
         // On an empty disk, the leader's first message starts the replica.
         let group = node.running_groups().into_iter().find(|group| group.id == id);
         if let Some(group) = group
@@ -40,10 +40,10 @@ async fn catch_up(node: Arc<Node>, id: u32) {
             }
             last_had_leader = node.env.clock.monotonic();
         }
-        if node.env.clock.monotonic() > last_had_leader + LEADERLESS_MAX {
+        if node.env.clock.monotonic() > last_had_leader + LEADERLESS_TIMEOUT {
             tracing::warn!(shard = id, "a shard's replicas have no leader; readiness does not wait for them");
             return;
         }
-        sleep(CHECK_INTERVAL).await;
+        sleep(REPLICA_START_POLL_INTERVAL).await;
     }
 }

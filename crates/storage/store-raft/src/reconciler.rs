@@ -13,16 +13,16 @@ use crate::{
     error::{MembershipError, ReplicaError},
     group::Group,
     node::Node,
-    placement::{Membership, NodeInfo, Nodes, next_change, place_metadata, place_replicas},
+    placement::{Membership, NodeInfo, Nodes, next_membership_change, place_metadata_voters, place_replicas},
     router::RemoteGroup,
 };
 
 /// The timeout of one membership change. A change that takes longer is retried in the next pass.
-const CHANGE_MAX: Duration = Duration::from_secs(5);
+const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A learner has caught up if it lags by at most this many entries.
-const LAG_MAX: u64 = 100;
+const LEARNER_LAG_ENTRIES_MAX: u64 = 100;
 /// A replica is deleted after this many consecutive checks have found it removed from its group, which takes about three seconds.
-const REMOVED_CHECKS_MAX: u32 = 8;
+const REMOVAL_CHECKS_BEFORE_DELETION: u32 = 8;
 
 fn nodes_of(members: &Membership) -> Nodes {
     members.nodes().map(|(disk, info)| (*disk, info.clone())).collect()
@@ -39,7 +39,7 @@ impl Node {
         let [found, _] = self.known_and_settled_groups(0);
         for id in found {
             if let Err(failure) = self.get_or_start_replica(id).await {
-                self.replica_failed(id, &failure.text);
+                self.stop_after_replica_failure(id, &failure.text);
             }
         }
         loop {
@@ -53,7 +53,7 @@ impl Node {
     }
 
     /// Stops the broker after a replica has failed. Otherwise the broker would look healthy while the shard has one replica fewer.
-    fn replica_failed(&self, id: u32, error: &str) {
+    fn stop_after_replica_failure(&self, id: u32, error: &str) {
         let is_newer = self.indexes.lock().get(&id).is_some_and(|index| index.lock().has_newer_entry);
         if is_newer {
             return (self.settings.on_fatal)(error.to_owned());
@@ -96,7 +96,7 @@ impl Node {
         own.is_leaving = known.is_leaving;
         if *known != own {
             let result =
-                timeout(CHANGE_MAX, RemoteGroup::new(self, 0, Arc::clone(cluster)).set_node(self.disk, own))
+                timeout(MEMBERSHIP_CHANGE_TIMEOUT, RemoteGroup::new(self, 0, Arc::clone(cluster)).set_node(self.disk, own))
                     .await;
             tracing::info!(?result, "this broker has moved");
         }
@@ -125,19 +125,19 @@ impl Node {
     /// Returns the members of the metadata group that should vote, based on the groups that this broker's replica knows.
     fn metadata_voters(&self, members: &Membership) -> BTreeSet<u64> {
         let replicas_max = self.founded_shards().into_iter().map(ShardId::replicas).max().unwrap_or(0);
-        place_metadata(&nodes_of(members), replicas_max)
+        place_metadata_voters(&nodes_of(members), replicas_max)
     }
 
     async fn reconcile_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
         if let Some(error) = group.fatal_error() {
-            return self.replica_failed(group.id, &format!("replica of shard {}: {error}", group.id));
+            return self.stop_after_replica_failure(group.id, &format!("replica of shard {}: {error}", group.id));
         }
         if ShardId(group.id).is_single() {
             *group.settled_version.lock() = Some(cluster.version);
             return;
         }
         if group.is_leader() {
-            let reconciled = timeout(CHANGE_MAX, group.reconcile(self, cluster)).await;
+            let reconciled = timeout(MEMBERSHIP_CHANGE_TIMEOUT, group.reconcile(self, cluster)).await;
             if let Ok(Err(reason)) = reconciled {
                 tracing::debug!(
                     shard = group.id,
@@ -147,13 +147,13 @@ impl Node {
             }
             return;
         }
-        let is_removed = !self.is_placed(cluster, group.id) && {
+        let is_removed = !self.should_have_replica(cluster, group.id) && {
             // A replica is not notified when it is removed from its group, so query the other members.
-            let remote = RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).without(self.disk);
-            let members = timeout(CHANGE_MAX, remote.members()).await;
+            let remote = RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).excluding_disk(self.disk);
+            let members = timeout(MEMBERSHIP_CHANGE_TIMEOUT, remote.members()).await;
             members.is_ok_and(|members| members.is_ok_and(|members| !members.contains(&self.disk)))
         };
-        if group.count_removed(is_removed) >= REMOVED_CHECKS_MAX {
+        if group.record_removal_check(is_removed) >= REMOVAL_CHECKS_BEFORE_DELETION {
             match group.delete_replica().await {
                 Ok(()) => self.remove(group),
                 Err(error) => {
@@ -187,9 +187,9 @@ impl Group {
         };
         let has_caught_up = |disk: u64| {
             let matched = replication.get(&disk).copied().flatten();
-            matched.is_some_and(|matched| matched.index() + LAG_MAX >= last)
+            matched.is_some_and(|matched| matched.index() + LEARNER_LAG_ENTRIES_MAX >= last)
         };
-        let change = next_change(&members, &wanted, is_metadata, has_caught_up);
+        let change = next_membership_change(&members, &wanted, is_metadata, has_caught_up);
         let are_voters = voters_of(&members) == placed;
         *self.settled_version.lock() = (change.is_none() && are_voters).then_some(cluster.version);
         if let Some(change) = change {

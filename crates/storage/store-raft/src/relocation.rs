@@ -14,7 +14,7 @@ use crate::{
     Replicas,
     command::ValueName,
     machine::{Machine, RelocationPlan},
-    piece_table::{put_table, wants_table},
+    piece_table::{write_piece_table, needs_piece_table},
     pieces::{Location, Piece, StoredValue},
     state::State,
 };
@@ -22,7 +22,7 @@ use crate::{
 /// The approximate number of bytes that are moved at a time.
 const MOVE_BATCH_BYTES: usize = 4 << 20;
 /// Without piece tables, a value whose pieces are smaller than this on average is rewritten completely.
-const KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
+const MEAN_KEPT_PIECE_BYTES_MIN: u64 = 16 << 10;
 /// A blob is small if this many of its size fit into one log file. A small blob is moved completely, or it would end up in many tiny files.
 const SMALL_BLOBS_PER_FILE: u64 = 8;
 
@@ -34,14 +34,14 @@ impl Replicas {
 }
 
 impl RelocationPlan {
-    fn has_tables(&self) -> bool {
+    fn allows_piece_tables(&self) -> bool {
         self.format_level >= FormatLevel::PIECE_TABLES
     }
 
-    fn affects(&self, stored: &StoredValue) -> bool {
+    fn must_relocate(&self, stored: &StoredValue) -> bool {
         // A segment may need a table right away, if it was composed from journal entries that are already in kept files.
-        (self.has_tables() && wants_table(stored))
-            || stored.references().any(|piece| match piece.location {
+        (self.allows_piece_tables() && needs_piece_table(stored))
+            || stored.referenced_pieces().any(|piece| match piece.location {
                 Location::Log { slot, .. } => slot < self.horizon,
                 Location::Kept { file, .. } => self.files.contains(&file),
                 Location::File { .. } | Location::Table { .. } => false,
@@ -70,8 +70,8 @@ impl Machine {
     pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
         let (old, has_tables): (Vec<(ValueName, StoredValue)>, bool) = {
             let plan = self.storage.relocation.lock();
-            let old = state.values.iter().filter(|(_, stored)| plan.affects(stored));
-            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), plan.has_tables())
+            let old = state.values.iter().filter(|(_, stored)| plan.must_relocate(stored));
+            (old.map(|(name, stored)| (name.clone(), stored.clone())).collect(), plan.allows_piece_tables())
         };
         let (mut gathered, mut bytes, mut unreadable) = (Vec::new(), 0, None::<io::Error>);
         for (name, stored) in old {
@@ -90,12 +90,12 @@ impl Machine {
                 let is_small = stored.bytes() <= self.storage.log.file_bytes() / SMALL_BLOBS_PER_FILE;
                 kept.contains(&None) && (is_small || !is_blob)
             } else {
-                kept.contains(&None) || stored.bytes() < KEPT_PIECE_BYTES_MIN * pieces.len() as u64
+                kept.contains(&None) || stored.bytes() < MEAN_KEPT_PIECE_BYTES_MIN * pieces.len() as u64
             };
             if moves_whole && !is_blob {
                 let value = self.storage.read(&stored).await?;
                 if bytes + value_bytes(&value) > MOVE_BATCH_BYTES {
-                    self.append_again(state, std::mem::take(&mut gathered)).await?;
+                    self.reappend_values_to_log(state, std::mem::take(&mut gathered)).await?;
                     bytes = 0;
                 }
                 bytes += value_bytes(&value);
@@ -106,12 +106,12 @@ impl Machine {
                 kept.fill(None);
             }
             let mut relocated = self.copy_unretained_pieces(&pieces, &kept).await?;
-            if has_tables && wants_table(&relocated) {
-                relocated = put_table(&self.storage.files, &relocated).await?;
+            if has_tables && needs_piece_table(&relocated) {
+                relocated = write_piece_table(&self.storage.files, &relocated).await?;
             }
             self.record_move(state, name, &stored, relocated);
         }
-        self.append_again(state, gathered).await?;
+        self.reappend_values_to_log(state, gathered).await?;
         unreadable.map_or(Ok(()), Err)
     }
 
@@ -145,7 +145,7 @@ impl Machine {
         Ok(StoredValue::new(relocated))
     }
 
-    async fn append_again(
+    async fn reappend_values_to_log(
         &self,
         state: &mut State,
         values: Vec<(ValueName, StoredValue, Value)>,

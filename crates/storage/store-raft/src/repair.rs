@@ -14,12 +14,12 @@ use klamm_store_remote::{DEADLINE, Failure};
 use crate::{
     command::ValueName,
     error::{ReplicaError, SnapshotError},
-    founding::{FOUNDERS_PREFIX, is_founders_list},
+    founding::{FOUNDERS_BLOB_PREFIX, is_founders_list},
     group::Group,
     node::Node,
     pieces::{Location, Piece, StoredValue},
     placement::place_replicas,
-    rpc::{FetchValue, PART_BYTES, ValueRange},
+    rpc::{FetchValue, VALUE_TRANSFER_PART_BYTES, ValueRange},
 };
 
 /// The most memory that is preallocated for a value whose size another broker reported.
@@ -56,17 +56,17 @@ impl Group {
             _ if planted(Bug::CopyUnverified) => true,
             ValueName::Journal(Name::Entry(_)) => Entry::decode(std::slice::from_ref(value)).is_ok(),
             ValueName::Journal(Name::Head(_)) => Head::decode(value).is_some(),
-            ValueName::Blob(name) if name.starts_with(FOUNDERS_PREFIX) => is_founders_list(value),
+            ValueName::Blob(name) if name.starts_with(FOUNDERS_BLOB_PREFIX) => is_founders_list(value),
             // A piece of a blob that is being put has no checksum of its own.
             ValueName::Blob(name) => {
                 name.contains('#') || (node.settings.verify)(name, value, index.as_ref())
             }
         };
-        if value.len() as u64 > PART_BYTES { busy(check) } else { check() }
+        if value.len() as u64 > VALUE_TRANSFER_PART_BYTES { busy(check) } else { check() }
     }
 
     /// Returns the other disks that may have this group's values: `first`, followed by `members` and the disks that the group is placed on.
-    pub(crate) fn sources(
+    pub(crate) fn repair_source_disks(
         &self,
         node: &Node,
         first: Option<u64>,
@@ -83,8 +83,8 @@ impl Group {
             .collect()
     }
 
-    /// Fetches a value of `bytes` bytes from the first of `sources` that has an intact copy.
-    pub(crate) async fn fetch_intact(
+    /// Fetches a value of `bytes` bytes from the first of `repair_source_disks` that has an intact copy.
+    pub(crate) async fn fetch_intact_copy(
         &self,
         node: &Node,
         sources: &[u64],
@@ -95,7 +95,7 @@ impl Group {
             NoIntactCopy { damaged: None, unresponsive: Vec::new(), error: ReplicaError::ValueGone };
         for &disk in sources {
             let info = node.known_cluster().and_then(|cluster| cluster.nodes.get(&disk).cloned());
-            match self.fetch_from(node, disk, name, bytes).await {
+            match self.fetch_value_from(node, disk, name, bytes).await {
                 Ok(value) if self.is_intact(node, name, &value).await => return Ok(value),
                 Ok(value) => {
                     let broker = info.map(|info| info.broker);
@@ -123,7 +123,7 @@ impl Group {
         Err(failure)
     }
 
-    async fn fetch_from(
+    async fn fetch_value_from(
         &self,
         node: &Node,
         disk: u64,
@@ -133,7 +133,7 @@ impl Group {
         let mut value = BytesMut::with_capacity(bytes.min(PREALLOCATED_BYTES_MAX) as usize);
         while (value.len() as u64) < bytes {
             let start = value.len() as u64;
-            let range = ValueRange { name: name.clone(), start, bytes: (bytes - start).min(PART_BYTES) };
+            let range = ValueRange { name: name.clone(), start, bytes: (bytes - start).min(VALUE_TRANSFER_PART_BYTES) };
             let Raw(part) = node
                 .connections
                 .call_group(FetchValue, self.header_for(disk), None, &range, DEADLINE)
@@ -183,8 +183,8 @@ impl Group {
             return self.read(name, range).await.ok()?; // a concurrent caller has already repaired it
         }
         let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
-        let sources = self.sources(node, None, self.members().voter_ids());
-        let peer_copy = match self.fetch_intact(node, &sources, name, bytes).await {
+        let sources = self.repair_source_disks(node, None, self.members().voter_ids());
+        let peer_copy = match self.fetch_intact_copy(node, &sources, name, bytes).await {
             Ok(value) => value,
             Err(_) if self.read(name, 0..u64::MAX).await.is_ok() => return None,
             Err(failure) => failure.damaged?,

@@ -15,20 +15,20 @@ use crate::{
     group::Group,
     node::Node,
     router::RemoteGroup,
-    rpc::{AwaitReplicas, Routed},
+    rpc::{AwaitReplicas, DoneOrRedirect},
 };
 
 /// A replica that has not responded for this long is out of sync.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const IN_SYNC_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A replica that lags by more entries than this is out of sync.
-const LAG_MAX: u64 = 1000;
+const IN_SYNC_LAG_ENTRIES_MAX: u64 = 1000;
 /// A replica that lags by more bytes than this is out of sync. If its broker took the shard over, it would accept no records until it had
 /// caught up.
-const LAG_BYTES_MAX: usize = 128 << 20;
+const IN_SYNC_LAG_BYTES_MAX: usize = 128 << 20;
 /// How long a leader waits for its followers before the caller checks again which replica leads.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+const FOLLOWER_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delay before a wait for the followers is retried.
-const WAIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
+const FOLLOWER_WAIT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(10));
 
 /// The replication status of one shard, identified by its group's id.
 pub(crate) struct RaftReplication(pub(crate) Arc<Node>, pub(crate) u32);
@@ -40,7 +40,7 @@ impl RaftReplication {
 
     /// Requests that the leader wait until `replicas` voters have the log up to `index`, or up to its commit index if that is None. Returns
     /// the awaited index, and whether they reached it.
-    async fn call_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
+    async fn await_replicas_on_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
         let remote = RemoteGroup::new(&self.0, self.1, self.0.cluster().await?);
         remote.call(AwaitReplicas, &(index.unwrap_or_default(), replicas as u32)).await
     }
@@ -50,7 +50,7 @@ impl RaftReplication {
 impl Replication for RaftReplication {
     fn replicas(&self) -> Option<Vec<Replica>> {
         let with_pause = |(disk, replica): (u64, Replica)| Replica {
-            is_in_sync: replica.is_in_sync && (disk == self.0.disk || !self.0.is_paused(self.1, disk)),
+            is_in_sync: replica.is_in_sync && (disk == self.0.disk || !self.0.is_replica_paused(self.1, disk)),
             ..replica
         };
         let mut replicas: Vec<_> = self.group()?.voters()?.into_iter().map(with_pause).collect();
@@ -64,10 +64,10 @@ impl Replication for RaftReplication {
         loop {
             let is_reached = match self.group().filter(|group| group.is_leader()) {
                 Some(group) => {
-                    let index = *index.get_or_insert_with(|| group.written_index());
+                    let index = *index.get_or_insert_with(|| group.acknowledged_write_index());
                     group.await_replicas(index, replicas).await
                 }
-                None => match self.call_leader(index, replicas).await {
+                None => match self.await_replicas_on_leader(index, replicas).await {
                     Ok((awaited, is_reached)) => {
                         index = Some(awaited);
                         is_reached
@@ -78,7 +78,7 @@ impl Replication for RaftReplication {
             if is_reached {
                 return;
             }
-            sleep(WAIT_BACKOFF.initial()).await;
+            sleep(FOLLOWER_WAIT_BACKOFF.initial()).await;
         }
     }
 }
@@ -97,18 +97,18 @@ impl Group {
         let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
             let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
             let is_heard =
-                heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < SILENCE_MAX);
-            let lag_bytes = || self.machine.log.index.lock().bytes_after(matched);
+                heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < IN_SYNC_SILENCE_MAX);
+            let lag_bytes = || self.machine.log.index.lock().entry_bytes_after(matched);
             let keeps_up = is_heard
-                && matched + LAG_MAX >= last
-                && lag_bytes().is_some_and(|bytes| bytes <= LAG_BYTES_MAX);
+                && matched + IN_SYNC_LAG_ENTRIES_MAX >= last
+                && lag_bytes().is_some_and(|bytes| bytes <= IN_SYNC_LAG_BYTES_MAX);
             (disk, Replica { broker: info.broker, is_in_sync: disk == metrics.id || keeps_up })
         };
         Some(voters.map(replica).collect())
     }
 
     /// Returns an index that covers all writes that this broker has seen acknowledged. Only valid on the leader.
-    fn written_index(&self) -> u64 {
+    fn acknowledged_write_index(&self) -> u64 {
         let applied = self.machine.applied.lock().last;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -119,10 +119,10 @@ impl Group {
         }
     }
 
-    /// Waits up to [`WAIT_MAX`] until `replicas` voters have the log up to `index`, and returns whether they do. Only a leader can know
+    /// Waits up to [`FOLLOWER_WAIT_TIMEOUT`] until `replicas` voters have the log up to `index`, and returns whether they do. Only a leader can know
     /// that.
     async fn await_replicas(&self, index: u64, replicas: usize) -> bool {
-        let wait = self.raft.wait(Some(WAIT_MAX));
+        let wait = self.raft.wait(Some(FOLLOWER_WAIT_TIMEOUT));
         let reached = wait.metrics(
             |metrics| {
                 let members = metrics.membership_config.membership();
@@ -143,9 +143,9 @@ impl Group {
         &self,
         index: u64,
         replicas: u32,
-    ) -> Result<Routed<(u64, bool)>, ReplicaError> {
+    ) -> Result<DoneOrRedirect<(u64, bool)>, ReplicaError> {
         if !self.is_leader() {
-            return Ok(Routed::Redirect(self.raft.current_leader().await));
+            return Ok(DoneOrRedirect::Redirect(self.raft.current_leader().await));
         }
         let index = match index {
             // Confirm the index with a quorum, because a deposed leader's own index would not cover the caller's write.
@@ -153,6 +153,6 @@ impl Group {
             index => index,
         };
         let is_reached = self.await_replicas(index, replicas as usize).await;
-        Ok(Routed::Done((index, is_reached)))
+        Ok(DoneOrRedirect::Done((index, is_reached)))
     }
 }

@@ -15,11 +15,11 @@ use crate::{
     group::Group,
     node::Node,
     placement::{NodeInfo, place_replicas},
-    rpc::{Get, GroupHeader, Kind, List, Members, PART_BYTES, Routed, SetNode, ValueRange},
+    rpc::{Get, GroupHeader, Kind, List, Members, VALUE_TRANSFER_PART_BYTES, DoneOrRedirect, SetNode, ValueRange},
 };
 
 /// The delay after a round in which no broker served the call.
-const ROUND_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
+const ALL_BROKERS_FAILED_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 
 /// The way in which this broker reaches a group: through its own replica, or through other brokers.
 pub(crate) enum Route {
@@ -38,9 +38,9 @@ impl Node {
     /// Returns the route to a group. It is remote if this broker has no replica, or only a paused follower.
     pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
         match self.local_group(id).await? {
-            Some(group) if group.is_leader() || !self.is_paused(id, self.disk) => Ok(Route::Local(group)),
+            Some(group) if group.is_leader() || !self.is_replica_paused(id, self.disk) => Ok(Route::Local(group)),
             Some(_) => {
-                Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?).without(self.disk)))
+                Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?).excluding_disk(self.disk)))
             }
             None => Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?))),
         }
@@ -94,7 +94,7 @@ impl RemoteGroup {
     /// Tries the brokers in turn and follows redirects, until one serves the call. Brokers that should have a replica are tried first.
     pub(crate) async fn call<C, T>(&self, call: C, request: &C::Request) -> Result<T, Failure>
     where
-        C: Call<Service = Kind, Response = Routed<T>>,
+        C: Call<Service = Kind, Response = DoneOrRedirect<T>>,
     {
         let nodes = &self.cluster.nodes;
         let mut disks: Vec<u64> = place_replicas(nodes, self.id).into_iter().collect();
@@ -113,12 +113,12 @@ impl RemoteGroup {
                 let (to, info) = (GroupHeader { group: self.id, disk }, nodes.get(&disk));
                 let response = self.node.connections.call_group(call, to, info, request, DEADLINE / 4).await;
                 match response {
-                    Ok(Routed::Done(response)) => return response,
-                    Ok(Routed::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
+                    Ok(DoneOrRedirect::Done(response)) => return response,
+                    Ok(DoneOrRedirect::Redirect(leader)) => hint = leader.filter(|leader| *leader != disk),
                     Err(error) => last_error = error.to_string(),
                 }
                 if hint.is_none() && next % disks.len() == 0 {
-                    sleep(ROUND_BACKOFF.initial()).await;
+                    sleep(ALL_BROKERS_FAILED_BACKOFF.initial()).await;
                 }
             }
         };
@@ -130,7 +130,7 @@ impl RemoteGroup {
     }
 
     /// Excludes `disk` from the disks that are tried.
-    pub(crate) fn without(mut self, disk: u64) -> Self {
+    pub(crate) fn excluding_disk(mut self, disk: u64) -> Self {
         Arc::make_mut(&mut self.cluster).nodes.remove(&disk);
         self
     }
@@ -139,7 +139,7 @@ impl RemoteGroup {
         let mut value = Value::new();
         let mut offset = range.start;
         loop {
-            let bytes = (range.end - offset).min(PART_BYTES);
+            let bytes = (range.end - offset).min(VALUE_TRANSFER_PART_BYTES);
             let request = ValueRange { name: name.clone(), start: offset, bytes };
             let response: Option<Value> = self.call(Get, &request).await?;
             let Some(part) = response.map(flatten) else { return Ok(None) };

@@ -34,7 +34,7 @@ klamm_peer::calls! {
         /// Returns whether a disk is a member of one of the callee's groups.
         HasMember = 4: u64 => bool,
         /// Returns the groups that the callee knows, and those that it leads and whose replicas are correctly placed.
-        Settled = 5: ClusterVersion => [Vec<u32>; 2],
+        Settled = 5: RequiredClusterVersion => [Vec<u32>; 2],
         /// Reports that a disk is short of space or, with None, no longer is.
         ReportPressure = 6: (u64, Option<SpacePressure>) => (),
         /// Verifies the next values of the groups that the callee shares with a disk. An earlier release refuses it.
@@ -56,29 +56,29 @@ klamm_peer::calls! {
         FetchValues = 22: Vec<ValueName> => Repeated<Bytes>,
 
         /// Requests that the leader commit a command. Any broker may send this call and the following ones.
-        Propose = 32: Command => Routed<Outcome>,
+        Propose = 32: Command => DoneOrRedirect<Outcome>,
         /// Returns the index up to which a reader must have applied the log.
-        ReadIndex = 33: () => Routed<u64>,
+        ReadIndex = 33: () => DoneOrRedirect<u64>,
         /// Requests that the leader transfer leadership to the given disk.
         RequestLeadership = 34: u64 => (),
         /// Adds a disk to the cluster, or changes its `NodeInfo`. The response is the text of a refusal, or empty.
-        SetNode = 35: (u64, NodeInfo) => Routed<String>,
+        SetNode = 35: (u64, NodeInfo) => DoneOrRedirect<String>,
         /// Returns part of a value, if the value exists.
-        Get = 36: ValueRange => Routed<Option<Value>>,
+        Get = 36: ValueRange => DoneOrRedirect<Option<Value>>,
         /// Returns the names and sizes of the values in a half-open range of names.
-        List = 37: (ValueName, ValueName) => Routed<Manifest>,
+        List = 37: (ValueName, ValueName) => DoneOrRedirect<Manifest>,
         /// Returns the disks of the group's voters and learners.
-        Members = 38: () => Routed<Vec<u64>>,
+        Members = 38: () => DoneOrRedirect<Vec<u64>>,
         /// Waits until a number of voters have the log up to an index, where 0 means the commit index. Returns that index, and whether
         /// they have it. An earlier release refuses the call, and the caller's write times out.
-        AwaitReplicas = 48: (u64, u32) => Routed<(u64, bool)>,
+        AwaitReplicas = 48: (u64, u32) => DoneOrRedirect<(u64, bool)>,
     }
 }
 
 /// The size limit of a call's body. It is large because an entry with one large record is sent in a single message.
 const MESSAGE_BYTES_MAX: usize = 300 << 20;
 /// Values are transferred between brokers in parts of at most this size.
-pub(crate) const PART_BYTES: u64 = 4 << 20;
+pub(crate) const VALUE_TRANSFER_PART_BYTES: u64 = 4 << 20;
 
 impl Kind {
     /// Returns whether the call may be large, and so must not share a connection with votes and heartbeats.
@@ -114,14 +114,14 @@ impl GroupHeader {
 
 /// The result of a call that only some replicas can serve.
 #[derive(Debug)]
-pub(crate) enum Routed<T> {
+pub(crate) enum DoneOrRedirect<T> {
     Done(T),
     /// The caller must retry on another disk: the given one, or any other if that is None.
     Redirect(Option<u64>),
 }
 
 /// The lowest version of the cluster that the callee must have seen.
-pub(crate) struct ClusterVersion(pub(crate) u64);
+pub(crate) struct RequiredClusterVersion(pub(crate) u64);
 
 /// A leader's snapshot, without the bytes of its values.
 pub(crate) struct SnapshotRequest {
@@ -130,7 +130,7 @@ pub(crate) struct SnapshotRequest {
     pub(crate) manifest: Manifest,
 }
 
-/// A byte range of a value. The callee returns at most [`PART_BYTES`] of it.
+/// A byte range of a value. The callee returns at most [`VALUE_TRANSFER_PART_BYTES`] of it.
 pub(crate) struct ValueRange {
     pub(crate) name: ValueName,
     pub(crate) start: u64,
@@ -152,12 +152,12 @@ pub(crate) fn peer_at(address: &str) -> PeerAddress {
     PeerAddress { id: UNASSIGNED_ID, address: address.to_owned() }
 }
 
-/// Encodes the response of a broker that has no replica of the group. It is valid for every call with a [`Routed`] response.
+/// Encodes the response of a broker that has no replica of the group. It is valid for every call with a [`DoneOrRedirect`] response.
 pub(crate) fn redirect_to_any() -> Bytes {
-    wire::to_bytes(|out| Routed::<()>::Redirect(None).write_to(out))
+    wire::to_bytes(|out| DoneOrRedirect::<()>::Redirect(None).write_to(out))
 }
 
-impl<T: Wire<Kind>> Wire<Kind> for Routed<T> {
+impl<T: Wire<Kind>> Wire<Kind> for DoneOrRedirect<T> {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Done(response) => {
@@ -213,7 +213,7 @@ encodings! {
     [Vec<u32>; 2]: |value, out| value.iter().for_each(|list| write_list(out, list)),
         |input| Ok([read_list(input, 4)?, read_list(input, 4)?]);
     // Release d0f5763 sends no version, and ignores one.
-    ClusterVersion: |value, out| out.u64(value.0),
+    RequiredClusterVersion: |value, out| out.u64(value.0),
         |input| Ok(Self(if input.remaining() == 0 { 0 } else { input.u64()? }));
 }
 
@@ -317,9 +317,9 @@ mod tests {
         let body = header.encode_with(AwaitReplicas, &(5, 3)).concat();
         assert_eq!(body, [0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 3]);
         assert_eq!(redirect_to_any()[..], [1, 0, 0, 0, 0, 0, 0, 0, 0]);
-        assert_eq!(Propose::encode_response(&Routed::Done(Outcome::Exists))[..], [0, 1]);
-        assert_eq!(Get::encode_response(&Routed::Done(Some(vec!["ab".into()])))[..], *b"\0\x01ab");
-        assert_eq!(SetNode::encode_response(&Routed::Done("no".to_owned()))[..], *b"\0\0\0\0\x02no");
+        assert_eq!(Propose::encode_response(&DoneOrRedirect::Done(Outcome::Exists))[..], [0, 1]);
+        assert_eq!(Get::encode_response(&DoneOrRedirect::Done(Some(vec!["ab".into()])))[..], *b"\0\x01ab");
+        assert_eq!(SetNode::encode_response(&DoneOrRedirect::Done("no".to_owned()))[..], *b"\0\0\0\0\x02no");
         assert_eq!(Settled::encode_response(&[vec![4], vec![]])[..], [0, 0, 0, 1, 0, 0, 0, 4, 0, 0, 0, 0]);
         assert_eq!(ReportPressure::encode_request(&(2, None))[..], [0, 0, 0, 0, 0, 0, 0, 2]);
     }

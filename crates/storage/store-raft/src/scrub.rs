@@ -8,12 +8,12 @@ use futures_util::future::OptionFuture;
 use klamm_env::Throttle;
 use tokio::time::sleep;
 
-use crate::{command::ValueName, group::Group, node::Node, rpc::PART_BYTES};
+use crate::{command::ValueName, group::Group, node::Node, rpc::VALUE_TRANSFER_PART_BYTES};
 
 /// The longest delay before the first pass. Without it, a broker that restarts within every interval would never scrub.
-const FIRST_PASS_MAX: Duration = Duration::from_secs(3600);
+const FIRST_PASS_DELAY_MAX: Duration = Duration::from_secs(3600);
 /// The rate limit counts each value as at least this many bytes, because each one costs a seek.
-const VALUE_BYTES_MIN: u64 = 16 << 10;
+const THROTTLED_BYTES_PER_VALUE_MIN: u64 = 16 << 10;
 
 /// The state of a value after a scrub.
 #[derive(PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub(crate) enum ScrubOutcome {
 
 /// The counts of one pass.
 #[derive(Default)]
-struct PassStats {
+struct ScrubPassStats {
     bytes: u64,
     repaired: u64,
     damaged: u64,
@@ -40,9 +40,9 @@ impl Node {
             return;
         }
         let throttle = Throttle::new(Arc::clone(&self.env.clock), self.settings.scrub_rate);
-        sleep(interval.min(FIRST_PASS_MAX)).await;
+        sleep(interval.min(FIRST_PASS_DELAY_MAX)).await;
         loop {
-            let mut pass = PassStats::default();
+            let mut pass = ScrubPassStats::default();
             for group in self.running_groups() {
                 self.scrub(&group, &throttle, &mut pass).await;
             }
@@ -57,10 +57,10 @@ impl Node {
     }
 
     /// Scrubs a group's values in descending order of name, so that newer values that are added meanwhile do not prolong the pass.
-    async fn scrub(&self, group: &Group, throttle: &Throttle, pass: &mut PassStats) {
+    async fn scrub(&self, group: &Group, throttle: &Throttle, pass: &mut ScrubPassStats) {
         let mut end = Bound::Unbounded;
         while let Some((name, bytes)) = group.last_value(end) {
-            throttle.pass(bytes.max(VALUE_BYTES_MIN) as usize).await;
+            throttle.pass(bytes.max(THROTTLED_BYTES_PER_VALUE_MIN) as usize).await;
             pass.bytes += bytes;
             match self.scrub_value(group, &name, bytes).await {
                 ScrubOutcome::Intact => {}
@@ -90,10 +90,10 @@ impl Node {
 
     async fn is_damaged(&self, group: &Group, name: &ValueName, bytes: u64) -> bool {
         let _permit =
-            OptionFuture::from((bytes > PART_BYTES).then(|| self.large_value_permits.acquire())).await;
+            OptionFuture::from((bytes > VALUE_TRANSFER_PART_BYTES).then(|| self.large_value_permits.acquire())).await;
         let mut value = BytesMut::with_capacity(bytes as usize);
-        for start in (0..bytes).step_by(PART_BYTES as usize) {
-            match group.read(name, start..start + PART_BYTES).await {
+        for start in (0..bytes).step_by(VALUE_TRANSFER_PART_BYTES as usize) {
+            match group.read(name, start..start + VALUE_TRANSFER_PART_BYTES).await {
                 Ok(Some(pieces)) => pieces.iter().for_each(|piece| value.extend_from_slice(piece)),
                 // The value was deleted meanwhile.
                 Ok(None) => return false,

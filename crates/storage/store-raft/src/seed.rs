@@ -50,8 +50,8 @@ impl Seed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeSet::new(),
             Err(error) => return Err(error),
         };
-        let addresses = Addresses { disk: Arc::clone(&env.disk), path, known_addresses: Mutex::new(known) };
-        PeerServer::start(env, listener, peer_identity(secret), Handler(Arc::new(addresses))).map(Self)
+        let addresses = BrokerAddressFile { disk: Arc::clone(&env.disk), path, known_addresses: Mutex::new(known) };
+        PeerServer::start(env, listener, peer_identity(secret), SeedHandler(Arc::new(addresses))).map(Self)
     }
 
     /// Returns the address that the seed listens on.
@@ -65,13 +65,13 @@ impl Seed {
     }
 }
 
-struct Addresses {
+struct BrokerAddressFile {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     known_addresses: Mutex<BTreeSet<String>>,
 }
 
-impl Addresses {
+impl BrokerAddressFile {
     /// Durably adds an address, unless it is empty, as an operator's is. Returns all known addresses.
     async fn add(self: Arc<Self>, address: String) -> io::Result<Vec<String>> {
         let mut known = self.known_addresses.lock().await;
@@ -88,9 +88,9 @@ impl Addresses {
     }
 }
 
-struct Handler(Arc<Addresses>);
+struct SeedHandler(Arc<BrokerAddressFile>);
 
-impl PeerHandler for Handler {
+impl PeerHandler for SeedHandler {
     async fn handle(&self, _: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         if kind != Introduce::KIND {
             return Err(Refusal::new("this is a seed, not a broker"));

@@ -15,7 +15,7 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, ClusterVersion, GroupHeader, HasMember, Introduce, Kind, Promise, Propose,
+        AppendEntries, RequiredClusterVersion, GroupHeader, HasMember, Introduce, Kind, Promise, Propose,
         ReportPressure, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
@@ -58,7 +58,7 @@ impl RpcHandler {
                 Ok(Introduce::encode_response(&node.handle_introduction(caller).await))
             }
             Some(Kind::Promise) => {
-                node.promise(Promise::decode_request(input)?)?;
+                node.promise_to_join(Promise::decode_request(input)?)?;
                 Ok(Promise::encode_response(&()))
             }
             Some(Kind::SetExpectedBrokers) => {
@@ -72,10 +72,10 @@ impl RpcHandler {
                 Ok(Retire::encode_response(&()))
             }
             Some(Kind::HasMember) => {
-                Ok(HasMember::encode_response(&node.has_member(HasMember::decode_request(input)?)))
+                Ok(HasMember::encode_response(&node.is_disk_in_any_shard_group(HasMember::decode_request(input)?)))
             }
             Some(Kind::Settled) => {
-                let ClusterVersion(version) = Settled::decode_request(input)?;
+                let RequiredClusterVersion(version) = Settled::decode_request(input)?;
                 Ok(Settled::encode_response(&node.known_and_settled_groups(version)))
             }
             Some(Kind::ReportPressure) => {

@@ -7,13 +7,13 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::origins::Origins;
+use crate::origins::BufferOrigins;
 
 /// The state that a shard's journal driver and the blob store share in this process.
 #[derive(Debug, Default)]
 pub(crate) struct Shard {
     pub(crate) id: u32,
-    pub(crate) origins: Mutex<Origins>,
+    pub(crate) origins: Mutex<BufferOrigins>,
 }
 
 /// The shards whose journals are open in this process. A shard's state is dropped with its last journal driver.

@@ -13,7 +13,7 @@ use crate::{
     Replicas,
     cluster::Cluster,
     command::{Command, ValueName},
-    group::{Group, indeterminate},
+    group::{Group, indeterminate_failure},
     node::Node,
 };
 
@@ -36,7 +36,7 @@ impl Node {
             return Ok(disk);
         }
         let disk = Box::pin(self.founders(cluster, id)).await?.into_keys().next();
-        let disk = disk.ok_or_else(|| indeterminate(format!("shard {id} has no founder")))?;
+        let disk = disk.ok_or_else(|| indeterminate_failure(format!("shard {id} has no founder")))?;
         self.single_replica_disks.lock().insert(id, disk);
         Ok(disk)
     }

@@ -19,7 +19,7 @@ use crate::{
     node::Node,
     pieces::{Location, Piece, StoredValue},
     repair::NoIntactCopy,
-    rpc::{FetchValues, PART_BYTES, SnapshotRequest},
+    rpc::{FetchValues, VALUE_TRANSFER_PART_BYTES, SnapshotRequest},
     state::State,
     types::{Snapshot, Types},
 };
@@ -51,7 +51,7 @@ impl Group {
             "a replica that is far behind takes a snapshot in"
         );
         let members = meta.last_membership.membership().nodes().map(|(disk, _)| *disk);
-        let mut sources = self.sources(node, Some(vote.leader_id.voted_for), members);
+        let mut sources = self.repair_source_disks(node, Some(vote.leader_id.voted_for), members);
         // A value is verified against its index, so indexes are copied first.
         let (indexed, others) = missing.into_iter().partition(|(name, _)| node.index_name(name).is_some());
         self.fetch_and_stage_values(node, &mut sources, others).await?;
@@ -87,7 +87,7 @@ impl Group {
         Ok(state)
     }
 
-    /// Copies values from the leader, which is the first of `sources`. The other sources supply the values that the leader has lost or
+    /// Copies values from the leader, which is the first of `repair_source_disks`. The other sources supply the values that the leader has lost or
     /// damaged.
     async fn fetch_and_stage_values(
         &self,
@@ -98,7 +98,7 @@ impl Group {
         let (mut small, mut small_bytes) = (Vec::new(), 0);
         let mut missing_bytes: u64 = values.iter().map(|(_, bytes)| bytes).sum();
         for (name, bytes) in values {
-            if node.is_paused(self.id, node.disk)
+            if node.is_replica_paused(self.id, node.disk)
                 && missing_bytes
                     > node.storage.log.pressure().map_or(0, |pressure| pressure.rewrite_bytes_max())
             {
@@ -118,7 +118,7 @@ impl Group {
             }
             small.push((name.clone(), *bytes));
             small_bytes += bytes;
-            if small_bytes > PART_BYTES || small.len() >= FETCH_BATCH_VALUES_MAX {
+            if small_bytes > VALUE_TRANSFER_PART_BYTES || small.len() >= FETCH_BATCH_VALUES_MAX {
                 self.fetch_small_values(node, sources, std::mem::take(&mut small)).await?;
                 small_bytes = 0;
             }
@@ -165,7 +165,7 @@ impl Group {
 
     /// Returns the best available copy of a value, or zeros if no replica can read it. Waiting forever would leave the group one replica
     /// short. A later read or scrub repairs the value once a disk with an intact copy is back. Sources that stay unresponsive for too long
-    /// are removed from `sources`.
+    /// are removed from `repair_source_disks`.
     async fn fetch_best_copy(
         &self,
         node: &Node,
@@ -174,7 +174,7 @@ impl Group {
         bytes: u64,
     ) -> Result<Bytes, ReplicaError> {
         let NoIntactCopy { damaged, unresponsive, error } =
-            match self.fetch_intact(node, sources, name, bytes).await {
+            match self.fetch_intact_copy(node, sources, name, bytes).await {
                 Ok(value) => return Ok(value),
                 Err(failure) => failure,
             };

@@ -51,7 +51,7 @@ impl State {
             pieces.extend_from_slice(found.pieces());
             indirect.extend_from_slice(found.indirect());
         }
-        Some(StoredValue::with_indirect(pieces, indirect))
+        Some(StoredValue::with_indirect_pieces(pieces, indirect))
     }
 
     /// Returns the first slot of the shared log that the values need.

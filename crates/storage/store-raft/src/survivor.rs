@@ -21,13 +21,13 @@ use klamm_store::{
 
 use crate::{
     ClusterDisk,
-    cluster::{self, Cluster, Identity},
+    cluster::{self, Cluster, DiskIdentity},
     command::ValueName,
     files::ValueFiles,
-    founding::FOUNDERS_PREFIX,
+    founding::FOUNDERS_BLOB_PREFIX,
     group_log::{
         GroupIndex,
-        forced::{LogFiles, ReplayedGroup, snapshot_records, value_record},
+        forced::{OfflineLogReader, ReplayedGroup, snapshot_records, value_record},
         split_group_id,
     },
     piece_table::PieceTables,
@@ -63,7 +63,7 @@ pub struct Survivor {
     info: NodeInfo,
     cluster: Cluster,
     groups: BTreeMap<u32, ReplayedGroup>,
-    log: Arc<dyn LogFiles>,
+    log: Arc<dyn OfflineLogReader>,
     files: Arc<ValueFiles>,
 }
 
@@ -83,8 +83,8 @@ impl Survivor {
     ///
     /// # Errors
     /// If they can't be read, or the disk is not a member of a cluster.
-    pub async fn read(env: &Env, folder: &Path, logs: RaftLogs, log: Arc<dyn LogFiles>) -> io::Result<Self> {
-        let identity = Identity::read(env, folder).await;
+    pub async fn read(env: &Env, folder: &Path, logs: RaftLogs, log: Arc<dyn OfflineLogReader>) -> io::Result<Self> {
+        let identity = DiskIdentity::read(env, folder).await;
         let identity =
             identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?;
         let cluster = identity.cluster.ok_or_else(|| io::Error::other("it has never been in a cluster"))?;
@@ -167,12 +167,12 @@ impl Survivor {
         // Rewrite each group's founders. Without them, a joining broker would bootstrap the group again. With the old ones, a new group
         // would never start.
         for id in self.groups.keys().filter(|id| **id != 0) {
-            let name = ValueName::Blob(format!("{FOUNDERS_PREFIX}{id}").into());
+            let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
             values.push((0, name, vec![to_bytes(|out| encode_nodes(out, &nodes))]));
         }
         let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.
-        let is_stale = |name: &str| name.starts_with(FOUNDERS_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
+        let is_stale = |name: &str| name.starts_with(FOUNDERS_BLOB_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
         metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
         let version = metadata.index + LOG_INDEX_GAP;
 
@@ -187,7 +187,7 @@ impl Survivor {
             records.extend(snapshot_records(*id, &group.state, term_and_index, (disk, &info)));
         }
         let cluster = Cluster { id: env.entropy.bytes16(), founders: superseded, nodes, version };
-        let identity = Identity { disk, cluster: Some(cluster), peer_durable_slots: BTreeMap::new() };
+        let identity = DiskIdentity { disk, cluster: Some(cluster), peer_durable_slots: BTreeMap::new() };
         RecoveryWrites { records, identity: identity.encode() }
     }
 }
@@ -195,7 +195,7 @@ impl Survivor {
 /// The values of one group on a [`Survivor`]. It is also a read-only journal driver.
 pub struct LocalReplica {
     state: State,
-    log: Arc<dyn LogFiles>,
+    log: Arc<dyn OfflineLogReader>,
     files: Arc<ValueFiles>,
 }
 

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::{sync::Semaphore, time::timeout};
 
 use crate::{
-    LOG_SHARD,
+    SHARED_LOG_SHARD_ID,
     files::ValueFiles,
     group_log::{GroupIndex, GroupLog, split_group_id},
     log::{LogError, SharedLog, claim},
@@ -33,7 +33,7 @@ const FILE_BYTES: u64 = 1 << 20;
 async fn log(folder: &Path) -> OpenedStore {
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
-    let opened = FileStore::open(Env::os().disk, &folder.join("log"), LOG_SHARD, options, fatal).await;
+    let opened = FileStore::open(Env::os().disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal).await;
     opened.expect("the log opens")
 }
 
@@ -43,7 +43,7 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
     async fn build(&self) -> Result<((TempDir, Arc<FileStore>), GroupLog, Machine), StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
-        let claim = claim(LOG_SHARD, 1, [1; 16], 0);
+        let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);
         let shared = SharedLog::open(opened.store, claim, FILE_BYTES, |_, _| Ok(())).await;
         let shared = Arc::new(shared.expect("it opens"));
         let files = ValueFiles::open(&Env::os(), &folder.path().join("values")).await.expect("it opens");
@@ -77,7 +77,7 @@ async fn group(
     let store = ShardStore { journal: wrap(Arc::clone(&store.journal)), ..store };
     let replay =
         |slot, record| split_group_id(record).and_then(|(_, record)| index.lock().replay(slot, record));
-    let log = SharedLog::open(store, claim(LOG_SHARD, 1, [start; 16], 0), FILE_BYTES, replay).await;
+    let log = SharedLog::open(store, claim(SHARED_LOG_SHARD_ID, 1, [start; 16], 0), FILE_BYTES, replay).await;
     let log = Arc::new(log.expect("it opens"));
     (files, GroupLog { group: 1, disk: 1, log, index, saving: Arc::default() })
 }

@@ -66,7 +66,7 @@ pub(crate) struct Usage {
 
 impl Usage {
     fn add(&mut self, stored: &StoredValue) {
-        for piece in stored.references() {
+        for piece in stored.referenced_pieces() {
             match piece.location {
                 Location::Log { slot, .. } => self.log.add(slot, piece.bytes),
                 Location::Kept { file, .. } => self.kept.add(file, piece.bytes),
@@ -78,7 +78,7 @@ impl Usage {
     }
 
     fn subtract(&mut self, stored: &StoredValue) {
-        for piece in stored.references() {
+        for piece in stored.referenced_pieces() {
             match piece.location {
                 Location::Log { slot, .. } => self.log.subtract(slot, piece.bytes),
                 Location::Kept { file, .. } => self.kept.subtract(file, piece.bytes),

@@ -14,7 +14,7 @@ use klamm_env::Env;
 use klamm_model::{Replica, ShardId, StorageClass};
 use klamm_store::{EntryKind, SegmentId, Tail};
 use klamm_store_file::offline::{encode_journal, journal_path};
-use klamm_store_raft::{LOG_SHARD, Survivor};
+use klamm_store_raft::{SHARED_LOG_SHARD_ID, Survivor};
 
 use self::shared_log::SharedLog;
 use crate::{
@@ -72,14 +72,14 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     }
 
     let mut chain =
-        EntryChain::take_over(LOG_SHARD, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
+        EntryChain::take_over(SHARED_LOG_SHARD_ID, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
     let forced = survivor.force_single_member(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
     let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
     let mut exchange = FileReplacementPlan::default();
     // If a file with the new file's name exists, it has no entries, so move it aside.
     exchange.move_aside.extend(is_taken.then(|| file.clone()));
-    exchange.install.push((file, FileContents::Bytes(encode_journal(LOG_SHARD, next.slot, &chain.entries))));
+    exchange.install.push((file, FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries))));
     exchange.replace_startup_file(
         (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)),
         true,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use klamm::Env;
 use klamm_env::Backoff;
-use klamm_store_raft::{ClusterDisk, Operator, OperatorError, Settlement, Verification};
+use klamm_store_raft::{ClusterDisk, Operator, OperatorError, ReplicaMoveProgress, Verification};
 use tokio::time::sleep;
 
 use crate::cli::{
@@ -241,7 +241,7 @@ impl ProgressThrottle {
     }
 }
 
-fn settlement_progress(Settlement { shards, pending_shards, silent_brokers }: &Settlement) -> String {
+fn settlement_progress(ReplicaMoveProgress { shards, pending_shards, silent_brokers }: &ReplicaMoveProgress) -> String {
     let pending = pending_shards.iter().take(LISTED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
     let silent = silent_brokers.iter().map(|broker| format!("broker {broker}, which does not respond"));
     let awaited = Vec::from_iter(pending.chain(silent)).join("; ");
@@ -261,7 +261,7 @@ async fn verify_other_replicas(
         progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
     };
     let (result, unverified_brokers) =
-        operator.verify_without(leaving.disk, is_lost, report).await.map_err(CliError::failed)?;
+        operator.verify_replicas_shared_with(leaving.disk, is_lost, report).await.map_err(CliError::failed)?;
     for broker in unverified_brokers {
         print_stderr(format!(
             "note: broker {broker} has not verified its replicas; it is starting, or runs an earlier release"

@@ -8,7 +8,7 @@ use klamm_store::Written;
 use openraft::storage::IOFlushed;
 
 use super::{
-    GroupIndex, GroupLog, IndexedEntry, RECORD_BYTES_MAX, RECORD_ENTRIES, journal_put, noop_callback, record,
+    GroupIndex, GroupLog, IndexedEntry, RECORD_BYTES_MAX, ENTRIES_RECORD_TAG, as_journal_put, noop_callback, record,
 };
 use crate::{
     log::{AppendPermit, DurableCallback},
@@ -44,7 +44,7 @@ impl GroupLog {
     }
 
     fn encode(&self, entries: Vec<Entry>) -> EntriesRecord {
-        let mut payload = record(self.group, RECORD_ENTRIES);
+        let mut payload = record(self.group, ENTRIES_RECORD_TAG);
         payload.u32(entries.len() as u32);
         let mut positions = Vec::with_capacity(entries.len());
         for entry in &entries {
@@ -64,7 +64,7 @@ impl GroupLog {
     ) {
         let EntriesRecord { payload, entries, positions } = encoded;
         let mut index = self.index.lock();
-        let on_durable = on_flushed.map_or_else(noop_callback, notify_raft);
+        let on_durable = on_flushed.map_or_else(noop_callback, raft_flush_callback);
         let early_acks = index.take_early_acks(&entries);
         let slot = permit.append_signalling(payload.finish(), early_acks, on_durable);
         index.insert_appended(slot, entries, positions);
@@ -89,7 +89,7 @@ fn split_by_size(entries: impl IntoIterator<Item = Entry>) -> Vec<Vec<Entry>> {
 }
 
 /// Returns the callback that notifies Raft that this replica's entries are durable, so that they count toward a quorum.
-fn notify_raft(on_flushed: IOFlushed<Types>) -> DurableCallback {
+fn raft_flush_callback(on_flushed: IOFlushed<Types>) -> DurableCallback {
     if planted(Bug::CountUnsynced) {
         on_flushed.io_completed(Ok(()));
         return noop_callback();
@@ -103,7 +103,7 @@ impl GroupIndex {
         if self.early_acks.is_empty() {
             return Vec::new();
         }
-        entries.iter().filter_map(journal_put).filter_map(|(key, _)| self.early_acks.remove(&key)).collect()
+        entries.iter().filter_map(as_journal_put).filter_map(|(key, _)| self.early_acks.remove(&key)).collect()
     }
 
     /// Records the positions of these entries in the shared log, and caches them.

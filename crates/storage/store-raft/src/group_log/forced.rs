@@ -11,7 +11,7 @@ use klamm_store::{Value, value_bytes};
 use openraft::EntryPayload;
 
 use super::{
-    GroupIndex, RECORD_BYTES_MAX, RECORD_SNAPSHOT, RECORD_SNAPSHOT_END, RECORD_SNAPSHOT_PART, RECORD_VALUES,
+    GroupIndex, RECORD_BYTES_MAX, SNAPSHOT_RECORD_TAG, SNAPSHOT_END_RECORD_TAG, SNAPSHOT_PART_RECORD_TAG, VALUES_RECORD_TAG,
     record,
 };
 use crate::{
@@ -24,7 +24,7 @@ use crate::{
 
 /// Offline read access to the files of the log that all groups share.
 #[async_trait]
-pub trait LogFiles: Send + Sync + 'static {
+pub trait OfflineLogReader: Send + Sync + 'static {
     /// Reads `bytes` bytes from `offset` in the payload of the entry at `slot`.
     async fn payload(&self, slot: Slot, offset: u64, bytes: u64) -> io::Result<Bytes>;
     /// Reads `bytes` bytes from `offset` in the log file whose first slot is `first`.
@@ -48,7 +48,7 @@ fn nodes_of(membership: &Membership) -> Nodes {
 
 impl GroupIndex {
     /// Applies all entries. The disk does not record which ones were committed, and any of them may have been.
-    pub(crate) async fn apply_all(&self, log: &dyn LogFiles) -> io::Result<ReplayedGroup> {
+    pub(crate) async fn apply_all(&self, log: &dyn OfflineLogReader) -> io::Result<ReplayedGroup> {
         let (mut replayed, mut last) = (ReplayedGroup::default(), None::<LogId>);
         if let Some(saved) = &self.saved_snapshot {
             replayed.state = (*saved.state).clone();
@@ -81,7 +81,7 @@ impl GroupIndex {
 
 /// Builds a record with a value's bytes for `slot` of the shared log. Returns the record and the value's location in it.
 pub(crate) fn value_record(group: u32, slot: Slot, value: &Value) -> (Value, StoredValue) {
-    let mut out = record(group, RECORD_VALUES);
+    let mut out = record(group, VALUES_RECORD_TAG);
     let piece = Piece {
         location: Location::Log { slot, offset: out.len() as u64 },
         bytes: value_bytes(value) as u64,
@@ -106,12 +106,12 @@ pub(crate) fn snapshot_records(
     let (mut parts, mut records) = (state.encode_parts(RECORD_BYTES_MAX), Vec::<Value>::new());
     let last = parts.pop().expect("there is at least one");
     for part in parts {
-        let mut out = record(group, RECORD_SNAPSHOT_PART);
+        let mut out = record(group, SNAPSHOT_PART_RECORD_TAG);
         out.u8(u8::from(!records.is_empty()));
         part.iter().for_each(|piece| out.shared(piece));
         records.push(out.finish());
     }
-    let mut out = record(group, if records.is_empty() { RECORD_SNAPSHOT } else { RECORD_SNAPSHOT_END });
+    let mut out = record(group, if records.is_empty() { SNAPSHOT_RECORD_TAG } else { SNAPSHOT_END_RECORD_TAG });
     out.u8(1);
     wire::write_vote(&mut out, &Vote::new_committed(term, disk));
     wire::write_log_id(&mut out, Some(&id));

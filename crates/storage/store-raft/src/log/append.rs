@@ -7,13 +7,13 @@ use klamm_model::Slot;
 use klamm_store::{Entry, EntryKind, Header, Value, Written, entry::crc32c, value_bytes};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{DurableCallback, LogEnd, SharedLog, closed, writer::Job};
+use super::{DurableCallback, LogEnd, SharedLog, closed, writer::WriterJob};
 
 /// Reserved capacity in the writer's queue for one entry, and for the roll that may precede it. An append with a permit does not wait, so
 /// the caller may hold a lock.
 pub(crate) struct AppendPermit<'a> {
     log: &'a SharedLog,
-    jobs: [mpsc::Permit<'a, Job>; 2],
+    jobs: [mpsc::Permit<'a, WriterJob>; 2],
 }
 
 impl SharedLog {
@@ -46,7 +46,7 @@ impl AppendPermit<'_> {
         done: DurableCallback,
     ) -> Slot {
         let (log, mut permits) = (self.log, self.jobs.into_iter());
-        let mut enqueue = |job: Job| {
+        let mut enqueue = |job: WriterJob| {
             permits.next().expect("two were reserved").send(job);
         };
         let payload_crc = crc32c(payload.iter().map(|piece| &piece[..]));
@@ -56,7 +56,7 @@ impl AppendPermit<'_> {
         // Jobs are queued under this lock, so that they are in the order of their slots.
         let mut end = log.end.lock();
         if end.file_bytes >= log.file_bytes {
-            enqueue(Job::Roll(end.start_file()));
+            enqueue(WriterJob::Roll(end.start_file()));
         }
         let header = Header {
             kind: EntryKind::Records,
@@ -72,7 +72,7 @@ impl AppendPermit<'_> {
             payload_crc,
         };
         let slot = end.advance_past(&header);
-        enqueue(Job::Append { entry: Entry { header, payload }, written, done });
+        enqueue(WriterJob::Append { entry: Entry { header, payload }, written, done });
         slot
     }
 }

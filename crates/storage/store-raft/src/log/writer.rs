@@ -13,45 +13,45 @@ use tokio::{sync::mpsc, time::sleep};
 use super::DurableCallback;
 
 /// The most writes and rolls that are in flight at a time.
-const IN_FLIGHT_MAX: usize = 64;
+const JOBS_IN_FLIGHT_MAX: usize = 64;
 /// The delay before a write to a full or failing disk is retried.
-const DISK_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
+const DISK_ERROR_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(1));
 
-pub(super) enum Job {
+pub(super) enum WriterJob {
     /// Writes an entry. `written` is signalled after the write, and `done` is called after the sync.
     Append { entry: Entry, written: Vec<Written>, done: DurableCallback },
     /// Starts a new file at this slot.
     Roll(Slot),
 }
 
-enum Completion {
+enum JobCompletion {
     Appended(Slot, Result<(), AppendError>, DurableCallback),
     Rolled(Result<(), SegmentError>),
 }
 
 /// Runs jobs until the queue is closed, or until the log is fenced. All slots below `durable` are synced.
-pub(super) async fn run(store: ShardStore, mut jobs: mpsc::Receiver<Job>, durable: watch::Sender<Slot>) {
-    let mut in_flight = FuturesOrdered::<BoxFuture<'static, Completion>>::new();
+pub(super) async fn run(store: ShardStore, mut jobs: mpsc::Receiver<WriterJob>, durable: watch::Sender<Slot>) {
+    let mut in_flight = FuturesOrdered::<BoxFuture<'static, JobCompletion>>::new();
     let mut is_closed = false;
     while !(is_closed && in_flight.is_empty()) {
         let job = tokio::select! { biased;
             Some(completion) = in_flight.next(), if !in_flight.is_empty() => {
-                match report(completion, &durable) {
+                match report_completion(completion, &durable) {
                     ControlFlow::Continue(()) => continue,
                     ControlFlow::Break(()) => return,
                 }
             }
-            job = jobs.recv(), if !is_closed && in_flight.len() < IN_FLIGHT_MAX => job,
+            job = jobs.recv(), if !is_closed && in_flight.len() < JOBS_IN_FLIGHT_MAX => job,
         };
         match job {
-            Some(Job::Append { entry, written, done }) => {
+            Some(WriterJob::Append { entry, written, done }) => {
                 wait_for_space(&store, u64::from(entry.header.payload_bytes)).await;
                 in_flight
                     .push_back(write_with_retries(Arc::clone(&store.journal), entry, written, done).boxed());
             }
-            Some(Job::Roll(slot)) => {
+            Some(WriterJob::Roll(slot)) => {
                 let segments = Arc::clone(&store.segments);
-                in_flight.push_back(async move { Completion::Rolled(segments.roll(slot).await) }.boxed());
+                in_flight.push_back(async move { JobCompletion::Rolled(segments.roll(slot).await) }.boxed());
             }
             None => is_closed = true,
         }
@@ -66,7 +66,7 @@ async fn wait_for_space(store: &ShardStore, bytes: u64) {
         if store.segments.room() >= bytes {
             return;
         }
-        sleep(DISK_BACKOFF.initial()).await;
+        sleep(DISK_ERROR_BACKOFF.initial()).await;
     }
 }
 
@@ -77,7 +77,7 @@ async fn write_with_retries(
     entry: Entry,
     mut written: Vec<Written>,
     done: DurableCallback,
-) -> Completion {
+) -> JobCompletion {
     let mut logged_error = None;
     loop {
         match write(&*journal, entry.clone(), &mut written).await {
@@ -88,9 +88,9 @@ async fn write_with_retries(
                     logged_error = Some(error);
                 }
             }
-            result => return Completion::Appended(entry.header.key.slot, result, done),
+            result => return JobCompletion::Appended(entry.header.key.slot, result, done),
         }
-        sleep(DISK_BACKOFF.initial()).await;
+        sleep(DISK_ERROR_BACKOFF.initial()).await;
     }
 }
 
@@ -113,22 +113,22 @@ async fn write(journal: &dyn Journal, entry: Entry, tokens: &mut Vec<Written>) -
 }
 
 /// Reports the oldest job's result. Returns `Break` if the log can't continue.
-fn report(completion: Completion, durable: &watch::Sender<Slot>) -> ControlFlow<()> {
+fn report_completion(completion: JobCompletion, durable: &watch::Sender<Slot>) -> ControlFlow<()> {
     match completion {
-        Completion::Appended(slot, Ok(()), done) => {
+        JobCompletion::Appended(slot, Ok(()), done) => {
             durable.send_replace(slot.next());
             done(Ok(()));
         }
         // Another process has taken the log over, so later entries could never be read back.
-        Completion::Appended(_, Err(error), done) => {
+        JobCompletion::Appended(_, Err(error), done) => {
             done(Err(io::Error::other(error)));
             return ControlFlow::Break(());
         }
         // The current file keeps growing until the next roll.
-        Completion::Rolled(Err(error)) => {
+        JobCompletion::Rolled(Err(error)) => {
             tracing::warn!(%error, "can't roll the log of the replicas; continuing in the same file");
         }
-        Completion::Rolled(Ok(())) => {}
+        JobCompletion::Rolled(Ok(())) => {}
     }
     ControlFlow::Continue(())
 }

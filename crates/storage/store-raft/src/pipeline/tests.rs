@@ -53,7 +53,7 @@ impl Transport for Follower {
         Ok(call)
     }
 
-    async fn appended_after(&self, _: Option<LogId>) {
+    async fn wait_for_entry_after(&self, _: Option<LogId>) {
         if self.is_log_sent {
             pending::<()>().await;
         }
@@ -145,7 +145,7 @@ async fn an_overtaking_request_reports_no_conflict() {
     assert!(is_waiting(&mut stream), "results are in order");
     follower.respond(0, AppendEntriesResponse::Success);
     assert_eq!(acknowledged(&mut stream).await, log_id(1));
-    assert!(matches!(stream.next().await, Some(Err(RPCError::Network(_)))));
+    assert!(matches!(stream.next().await, Some(Err(RPCError::RaftClientFactory(_)))));
     assert!(stream.next().await.is_none());
 }
 

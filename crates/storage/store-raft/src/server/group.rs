@@ -19,7 +19,7 @@ use crate::{
     placement::NodeInfo,
     rpc::{
         AppendEntries, AwaitReplicas, FetchValue, FetchValues, Get, InstallSnapshot, Kind, List, Members,
-        PART_BYTES, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, Routed, SetNode,
+        VALUE_TRANSFER_PART_BYTES, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, DoneOrRedirect, SetNode,
         TransferLeader, ValueRange,
     },
     types::Types,
@@ -72,7 +72,7 @@ async fn vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteR
 async fn pre_vote(group: &Group, request: VoteRequest<Types>) -> HandlerResult<VoteResponse<Types>> {
     check_may_vote(group, &request)?;
     let mut response = group.raft.pre_vote(request).await.map_err(ReplicaError::raft)?;
-    response.vote_granted &= group.machine.log.index.lock().pace.may_grant();
+    response.vote_granted &= group.machine.log.index.lock().pace.may_grant_pre_vote();
     Ok(response)
 }
 
@@ -99,7 +99,7 @@ async fn install_snapshot(node: &Weak<Node>, group: &Group, input: PayloadReader
 
 async fn serve_value_range(group: &Group, request: ValueRange) -> HandlerResult<Raw> {
     let ValueRange { name, start, bytes } = request;
-    let range = start..start + bytes.min(PART_BYTES);
+    let range = start..start + bytes.min(VALUE_TRANSFER_PART_BYTES);
     if let Some(value) = group.read(&name, range.clone()).await? {
         return Ok(Raw(flatten(value)));
     }
@@ -140,40 +140,40 @@ async fn transfer_if_caught_up(group: &Group, to: u64) -> HandlerResult<()> {
     Ok(())
 }
 
-async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<Routed<String>> {
+async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<DoneOrRedirect<String>> {
     if !group.is_leader() {
-        return Ok(Routed::Redirect(group.raft.current_leader().await));
+        return Ok(DoneOrRedirect::Redirect(group.raft.current_leader().await));
     }
     // The change runs in its own task, because an interrupted one would stay half done until a later change.
     let group = Arc::clone(group);
     let result = tokio::spawn(async move { group.set_node(disk, info).await }).await?;
     // Only a refusal is final. After any other error, such as a lost lease, the caller retries.
     match result {
-        Ok(()) => Ok(Routed::Done(String::new())),
-        Err(ReplicaError::Membership(refusal)) => Ok(Routed::Done(refusal.to_string())),
+        Ok(()) => Ok(DoneOrRedirect::Done(String::new())),
+        Err(ReplicaError::Membership(refusal)) => Ok(DoneOrRedirect::Done(refusal.to_string())),
         Err(error) => Err(error),
     }
 }
 
-async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<Routed<Option<Value>>> {
+async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
-    let end = start.saturating_add(bytes.min(PART_BYTES));
+    let end = start.saturating_add(bytes.min(VALUE_TRANSFER_PART_BYTES));
     // Request the complete value if the range covers it, because only complete values are verified.
     let is_whole = start == 0 && group.find(&name).is_some_and(|stored| stored.bytes() <= end);
     let range = if is_whole { 0..u64::MAX } else { start..end };
     let node = node.upgrade().ok_or_else(closed)?;
-    Ok(Routed::Done(group.read_or_repair(&node, &name, range).await?))
+    Ok(DoneOrRedirect::Done(group.read_or_repair(&node, &name, range).await?))
 }
 
-async fn list(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<Routed<Manifest>> {
+async fn list(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<DoneOrRedirect<Manifest>> {
     group.ensure_linearizable().await?;
-    Ok(Routed::Done(group.list(start..end)))
+    Ok(DoneOrRedirect::Done(group.list(start..end)))
 }
 
-async fn members(group: &Group) -> HandlerResult<Routed<Vec<u64>>> {
+async fn members(group: &Group) -> HandlerResult<DoneOrRedirect<Vec<u64>>> {
     if !group.is_leader() {
-        return Ok(Routed::Redirect(group.raft.current_leader().await));
+        return Ok(DoneOrRedirect::Redirect(group.raft.current_leader().await));
     }
-    Ok(Routed::Done(group.members().nodes().map(|(disk, _)| *disk).collect()))
+    Ok(DoneOrRedirect::Done(group.members().nodes().map(|(disk, _)| *disk).collect()))
 }

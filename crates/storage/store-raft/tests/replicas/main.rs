@@ -12,7 +12,7 @@ use klamm_env::{Disk, Env, Listener, OsDisk};
 use klamm_model::{Epoch, FormatLevel, ShardId};
 use klamm_store::{Backend, Claim, Journal, Nonce, ShardStore, acquire};
 use klamm_store_file::{FileStore, OpenedStore, Options};
-use klamm_store_raft::{LOG_SHARD, Settings, open};
+use klamm_store_raft::{SHARED_LOG_SHARD_ID, Settings, open};
 use klamm_testing::{TempDir, servers::free_port};
 use parking_lot::Mutex;
 use tokio::sync::RwLock;
@@ -50,7 +50,7 @@ async fn log(folder: &Path) -> OpenedStore {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::default());
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
-    FileStore::open(disk, &folder.join("log"), LOG_SHARD, options, fatal).await.expect("the log opens")
+    FileStore::open(disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal).await.expect("the log opens")
 }
 
 /// A running broker of the test cluster.
@@ -179,7 +179,7 @@ async fn failed_raft_replica_stops_its_broker() {
     assert!(cluster.fatal_errors.lock().is_empty());
     // Another writer takes the log over, so the replica's next append fails permanently.
     let claim = Claim {
-        shard: LOG_SHARD,
+        shard: SHARED_LOG_SHARD_ID,
         writer: 9,
         nonce: Nonce([9; 16]),
         time_ms: 0,

@@ -16,7 +16,7 @@ use klamm_store_file::{
     OpenError,
     offline::{RawFile, journal_path, list_files, read_head},
 };
-use klamm_store_raft::{LOG_SHARD, LogFiles, RaftLogs};
+use klamm_store_raft::{SHARED_LOG_SHARD_ID, OfflineLogReader, RaftLogs};
 
 use crate::RecoveryError;
 
@@ -66,7 +66,7 @@ impl SharedLog {
             files: BTreeMap::new(),
             payloads: BTreeMap::new(),
         };
-        let mut files = list_files(disk, folder, LOG_SHARD).await?;
+        let mut files = list_files(disk, folder, SHARED_LOG_SHARD_ID).await?;
         files.retain(|listed| listed.id.first >= start);
         for (number, listed) in files.iter().enumerate() {
             let (raw, following) =
@@ -115,7 +115,7 @@ impl SharedLog {
 }
 
 #[async_trait]
-impl LogFiles for SharedLog {
+impl OfflineLogReader for SharedLog {
     async fn payload(&self, slot: Slot, at: u64, bytes: u64) -> io::Result<Bytes> {
         let found = self.payloads.get(&slot).copied();
         let (first, position) =
