@@ -122,7 +122,7 @@ impl ObservedPrincipals {
         }
         let mut access = Self::default();
         for rule in list::<AclRule>(rest, "acls").await? {
-            access.settings.entry(rule.principal.clone()).or_default().expand_acl_rules.insert(rule);
+            access.settings.entry(rule.principal.clone()).or_default().rules.insert(rule);
         }
         for quota in list::<Quota>(rest, "quotas").await? {
             if let (Some(name), None) = (quota.user, quota.client) {
@@ -151,8 +151,8 @@ pub async fn execute(
         Step::DeletePassword => (Method::DELETE, principal_path, None),
         Step::AddMembers(members) => (Method::POST, principal_path + "/members", Some(json!(members))),
         Step::RemoveMembers(members) => (Method::DELETE, principal_path + "/members", Some(json!(members))),
-        Step::AddRules(expand_acl_rules) => (Method::POST, "/api/v1/acls".to_owned(), Some(json!(expand_acl_rules))),
-        Step::RemoveRules(expand_acl_rules) => (Method::DELETE, "/api/v1/acls".to_owned(), Some(json!(expand_acl_rules))),
+        Step::AddRules(rules) => (Method::POST, "/api/v1/acls".to_owned(), Some(json!(rules))),
+        Step::RemoveRules(rules) => (Method::DELETE, "/api/v1/acls".to_owned(), Some(json!(rules))),
         Step::SetQuotas(limits) => {
             let mut body = json!(limits);
             body["user"] = json!(principal.quota_user());

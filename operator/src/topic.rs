@@ -50,7 +50,7 @@ async fn apply(
         status.managed_config = spec.config.keys().cloned().collect();
     }
     for step in &initial_plan.steps {
-        let (method, topic_api_path, body) = match step {
+        let (method, path, body) = match step {
             Step::Create => {
                 let configs = spec.config_strings();
                 let body = json!({ "name": name, "partitions": spec.partitions, "replicas": spec.replicas, "configs": configs });
@@ -59,7 +59,7 @@ async fn apply(
             Step::Configure(changes) => (Method::PATCH, topic_api_path(name), json!({ "configs": changes })),
             Step::GrowPartitions(count) => (Method::PATCH, topic_api_path(name), json!({ "partitions": count })),
         };
-        rest.send(method, &topic_api_path, Some(&body)).await?;
+        rest.send(method, &path, Some(&body)).await?;
         status.managed_config = spec.config.keys().cloned().collect();
         let (reason, mut note) = step.describe(name);
         let is_recreated = *step == Step::Create && resource.has_been_ready();

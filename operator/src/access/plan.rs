@@ -37,7 +37,7 @@ pub struct QuotaLimits {
 /// The actual or desired ACLs, quotas and members of a user or a role. The password is handled separately.
 #[derive(Clone, Debug, Default)]
 pub struct PrincipalSettings {
-    pub expand_acl_rules: BTreeSet<AclRule>,
+    pub rules: BTreeSet<AclRule>,
     pub limits: QuotaLimits,
     /// The principals of a role's members.
     pub members: BTreeSet<String>,
@@ -79,8 +79,8 @@ impl PrincipalSettings {
             requests: quotas.request_percentage,
             mutations: quotas.controller_mutation_rate,
         };
-        let expand_acl_rules = acls.iter().flat_map(|acl| expand_acl_rules(principal, acl)).collect();
-        Self { expand_acl_rules, limits, members: members.iter().cloned().collect() }
+        let rules = acls.iter().flat_map(|acl| expand_acl_rules(principal, acl)).collect();
+        Self { rules, limits, members: members.iter().cloned().collect() }
     }
 }
 
@@ -114,17 +114,17 @@ pub fn plan(
     actual: &PrincipalSettings,
     password_action: PasswordAction,
 ) -> Vec<Step> {
-    let mut missing: Vec<_> = desired.expand_acl_rules.difference(&actual.expand_acl_rules).cloned().collect();
+    let mut missing: Vec<_> = desired.rules.difference(&actual.rules).cloned().collect();
     missing.sort_by_key(|rule| rule.permission != "deny");
     // A deny rule may restrict an allow rule, so deny rules are removed last.
-    let mut extra: Vec<_> = actual.expand_acl_rules.difference(&desired.expand_acl_rules).cloned().collect();
+    let mut extra: Vec<_> = actual.rules.difference(&desired.rules).cloned().collect();
     extra.sort_by_key(|rule| rule.permission == "deny");
     let joining: Vec<_> = desired.members.difference(&actual.members).cloned().collect();
     let leaving: Vec<_> = actual.members.difference(&desired.members).cloned().collect();
     let remove_members = (!leaving.is_empty()).then_some(Step::RemoveMembers(leaving));
     // If the rules do not change, remove members last, so that a user who is replaced by its group never loses the role.
     let (remove_members_first, remove_members_last) =
-        if desired.expand_acl_rules == actual.expand_acl_rules { (None, remove_members) } else { (remove_members, None) };
+        if desired.rules == actual.rules { (None, remove_members) } else { (remove_members, None) };
     let steps = [
         (password_action == PasswordAction::Delete).then_some(Step::DeletePassword),
         remove_members_first,
@@ -141,18 +141,18 @@ pub fn plan(
 impl Step {
     /// Returns the reason and the note of the Kubernetes event for this step.
     pub fn describe(&self) -> (&'static str, String) {
-        let list = |expand_acl_rules: &[AclRule]| {
+        let list = |rules: &[AclRule]| {
             let text = |rule: &AclRule| {
                 let from = if rule.host == "*" { String::new() } else { format!(" from {}", rule.host) };
                 format!("{} {} {}{from}", rule.permission, rule.operation, rule.resource)
             };
-            expand_acl_rules.iter().map(text).collect::<Vec<_>>().join(", ")
+            rules.iter().map(text).collect::<Vec<_>>().join(", ")
         };
         match self {
             Self::SetPassword => ("PasswordSet", "set the password".to_owned()),
             Self::DeletePassword => ("PasswordDeleted", "deleted the password".to_owned()),
-            Self::AddRules(expand_acl_rules) => ("AclsAdded", format!("added {}", list(expand_acl_rules))),
-            Self::RemoveRules(expand_acl_rules) => ("AclsRemoved", format!("removed {}", list(expand_acl_rules))),
+            Self::AddRules(rules) => ("AclsAdded", format!("added {}", list(rules))),
+            Self::RemoveRules(rules) => ("AclsRemoved", format!("removed {}", list(rules))),
             Self::SetQuotas(limits) if *limits == QuotaLimits::default() => {
                 ("QuotasSet", "lifted the quotas".to_owned())
             }

@@ -146,9 +146,9 @@ async fn ping(rest: &RestClient) -> Result<(), NotReadyReason> {
     Ok(())
 }
 
-fn check_name_conflict<K: ManagedResource>(resource: &K, managing_resource_by_name: &BTreeMap<&str, &K>) -> Result<(), NotReadyReason> {
+fn check_name_conflict<K: ManagedResource>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), NotReadyReason> {
     let (name, kind) = (resource.claimed_name(), K::kind(&()));
-    let manager = managing_resource_by_name[name].name_any();
+    let manager = managers[name].name_any();
     if manager == resource.name_any() {
         return Ok(());
     }
@@ -191,10 +191,10 @@ impl ReconcilePass<'_> {
     }
 
     async fn reconcile_principals<K: PrincipalResource>(&mut self, resources: &[K]) -> kube::Result<()> {
-        let managing_resource_by_name = managing_resource_by_name(resources);
+        let managers = managing_resource_by_name(resources);
         let due: Vec<_> = resources.iter().filter(|resource| self.work.should_reconcile(*resource)).collect();
         let unclaimed =
-            K::managed_names(&mut self.ledger).iter().filter(|name| !managing_resource_by_name.contains_key(name.as_str()));
+            K::managed_names(&mut self.ledger).iter().filter(|name| !managers.contains_key(name.as_str()));
         let unclaimed: Vec<_> = unclaimed.cloned().collect();
         if due.is_empty() && unclaimed.is_empty() {
             return Ok(());
@@ -219,7 +219,7 @@ impl ReconcilePass<'_> {
             self.handle_problem(result.err()).await;
         }
         for resource in due {
-            let target = check_name_conflict(resource, &managing_resource_by_name).and_then(|()| {
+            let target = check_name_conflict(resource, &managers).and_then(|()| {
                 let access = access.as_ref().map_err(Clone::clone)?;
                 Ok((self.rest.as_ref().map_err(Clone::clone)?, access))
             });
@@ -231,12 +231,12 @@ impl ReconcilePass<'_> {
     }
 
     async fn reconcile_topics(&mut self, topics: &[KlammTopic]) -> kube::Result<()> {
-        let managing_resource_by_name = managing_resource_by_name(topics);
-        self.work.deleted_topics.retain(|name, _| !managing_resource_by_name.contains_key(name.as_str()));
-        self.work.unclaimed_since.retain(|name, _| !managing_resource_by_name.contains_key(name.as_str()));
+        let managers = managing_resource_by_name(topics);
+        self.work.deleted_topics.retain(|name, _| !managers.contains_key(name.as_str()));
+        self.work.unclaimed_since.retain(|name, _| !managers.contains_key(name.as_str()));
         let mut unclaimed: BTreeSet<_> =
             self.ledger.topics.iter().chain(self.work.deleted_topics.keys()).cloned().collect();
-        unclaimed.retain(|name| !managing_resource_by_name.contains_key(name.as_str()));
+        unclaimed.retain(|name| !managers.contains_key(name.as_str()));
         for name in unclaimed {
             match self.handle_unclaimed_topic(&name).await {
                 Ok(true) => {
@@ -248,7 +248,7 @@ impl ReconcilePass<'_> {
                 Err(problem) => self.handle_problem(Some(problem)).await,
             }
         }
-        for (name, manager) in &managing_resource_by_name {
+        for (name, manager) in &managers {
             match manager.spec.deletion_policy {
                 DeletionPolicy::Delete => self.ledger.topics.insert((*name).to_owned()),
                 DeletionPolicy::Retain => self.ledger.topics.remove(*name),
@@ -259,7 +259,7 @@ impl ReconcilePass<'_> {
         let due: Vec<_> = topics.iter().filter(|topic| self.work.should_reconcile(*topic)).collect();
         for resource in due {
             let rest =
-                check_name_conflict(resource, &managing_resource_by_name).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
+                check_name_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
             let problem = topic::reconcile(self.context, resource, rest).await?;
             self.handle_problem(problem).await;
         }

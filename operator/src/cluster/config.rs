@@ -99,21 +99,21 @@ pub fn config_env_vars(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTree
     if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved_key_advice(key)?))) {
         return Err(ConfigError::ReservedSecretKey { key: (*key).to_owned(), advice });
     }
-    let mut config_env_vars = BTreeMap::new();
+    let mut variables = BTreeMap::new();
     for (key, value) in &spec.config {
         let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         check_key(spec, key, &value)
             .and_then(|()| check_value(&value, secret_keys))
             .map_err(|problem| ConfigError::Setting { key: key.clone(), problem })?;
-        if config_env_vars.insert(env_var_name(key), value).is_some() {
+        if variables.insert(env_var_name(key), value).is_some() {
             return Err(ConfigError::DuplicateKey { key: key.clone() });
         }
     }
     if let Some(store) = &spec.store {
         check_value(store, secret_keys).map_err(ConfigError::Store)?;
-        config_env_vars.insert(env_var_name("store"), store.clone());
+        variables.insert(env_var_name("store"), store.clone());
     }
-    Ok(config_env_vars)
+    Ok(variables)
 }
 
 fn check_key(spec: &ClusterSpec, key: &str, value: &str) -> Result<(), SettingError> {
@@ -166,15 +166,15 @@ mod tests {
             "store.meta": "postgres://app@db:5432/klamm?password=$(PASSWORD)&schema=a",
             "listener.name.outside.sasl.plain.users": "$(PASSWORD)",
         });
-        let config_env_vars = convert(config, &["PASSWORD"]).unwrap();
-        assert_eq!(config_env_vars.len(), 6);
-        assert_eq!((&*config_env_vars["KLAMM_NUM_PARTITIONS"], &*config_env_vars["KLAMM_SHARDS_MIN"]), ("6", "5"));
+        let variables = convert(config, &["PASSWORD"]).unwrap();
+        assert_eq!(variables.len(), 6);
+        assert_eq!((&*variables["KLAMM_NUM_PARTITIONS"], &*variables["KLAMM_SHARDS_MIN"]), ("6", "5"));
     }
 
     #[test]
     fn integers_may_have_64_bits() {
-        let config_env_vars = convert(json!({ "log.retention.bytes": 10_u64 << 30 }), &[]).unwrap();
-        assert_eq!(config_env_vars["KLAMM_LOG_RETENTION_BYTES"], "10737418240");
+        let variables = convert(json!({ "log.retention.bytes": 10_u64 << 30 }), &[]).unwrap();
+        assert_eq!(variables["KLAMM_LOG_RETENTION_BYTES"], "10737418240");
     }
 
     #[test]

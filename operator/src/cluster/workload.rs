@@ -73,7 +73,7 @@ impl StatefulSetBuilder<'_> {
         let mut labels = pod.labels.unwrap_or_default();
         labels.extend(names.selector_labels(Some(id)));
         let mut annotations = pod.annotations.unwrap_or_default();
-        annotations.extend(self.env_secret_hash.clone().map(|short_sha256| ("klamm.io/env-secret".to_owned(), short_sha256)));
+        annotations.extend(self.env_secret_hash.clone().map(|hash| ("klamm.io/env-secret".to_owned(), hash)));
         let mut node_selector = pod.node_selector.unwrap_or_default();
         node_selector
             .extend(self.zone(id).map(|zone| ("topology.kubernetes.io/zone".to_owned(), zone.clone())));

@@ -33,9 +33,9 @@ pub fn managing_resource_by_name<K: ManagedResource>(resources: &[K]) -> BTreeMa
         (!resource.has_been_ready(), resource.creation_timestamp(), resource.name_any())
     });
     // Insert in reverse order: for equal keys the last insert wins, which must be the highest-ranked resource.
-    let mut managing_resource_by_name = BTreeMap::new();
-    managing_resource_by_name.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));
-    managing_resource_by_name
+    let mut managers = BTreeMap::new();
+    managers.extend(ranked.into_iter().rev().map(|resource| (resource.claimed_name(), resource)));
+    managers
 }
 
 #[cfg(test)]

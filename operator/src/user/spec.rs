@@ -138,7 +138,7 @@ impl ManagedResource for KlammUser {
 /// Returns the CustomResourceDefinition of KlammUser, with the validation rules that need `metadata.name`.
 pub fn definition() -> CustomResourceDefinition {
     let name = "(has(self.spec.userName) ? self.spec.userName : self.metadata.name)";
-    let expand_acl_rules = [
+    let rules = [
         (
             format!("{name} != '{ADMIN_USER}'"),
             format!("{ADMIN_USER} is the operator's own user; choose another name"),
@@ -148,5 +148,5 @@ pub fn definition() -> CustomResourceDefinition {
             "userName is one user's name, without the prefix User:".to_owned(),
         ),
     ];
-    with_validation_rules(KlammUser::crd(), expand_acl_rules)
+    with_validation_rules(KlammUser::crd(), rules)
 }

@@ -94,9 +94,9 @@ mod tests {
         assert_eq!(name, "klamm/journal/0000000a/entry/00000003-000000000000002a");
         assert!(prefix_range(&keys.entries()).contains(&name));
         assert_eq!(parse_entry_key(&name, &keys.entries()), Some(key));
-        let part_key = part_key(&keys.parts_prefix(key, 5), 1);
-        assert!(part_key.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
-        assert_eq!(parse_entry_key(&part_key, &keys.parts()), Some(key));
+        let part = part_key(&keys.parts_prefix(key, 5), 1);
+        assert!(part.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
+        assert_eq!(parse_entry_key(&part, &keys.parts()), Some(key));
         assert_eq!(head(&keys.key_for(Name::Head(Slot(7))), &keys.heads()), Some(Slot(7)));
         assert_eq!((parse_entry_key("klamm/x", &keys.entries()), head("klamm/x", &keys.heads())), (None, None));
     }

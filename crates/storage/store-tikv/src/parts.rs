@@ -43,14 +43,14 @@ pub(crate) async fn get(
     let gets = (first..end).map(|number| async move { retry(|| server.get(part_key(prefix, number))).await });
     let mut parts = stream::iter(gets).buffered(CONCURRENT_PARTS);
     let (mut value, mut at) = (BytesMut::new(), first * PART_BYTES);
-    while let Some(part_key) = parts.try_next().await? {
-        let Some(part_key) = part_key else { return Ok(None) };
+    while let Some(part) = parts.try_next().await? {
+        let Some(part) = part else { return Ok(None) };
         let [from, to] =
-            [range.start, range.end].map(|bound| bound.saturating_sub(at).min(part_key.len() as u64));
+            [range.start, range.end].map(|bound| bound.saturating_sub(at).min(part.len() as u64));
         if first + 1 == end {
-            return Ok(Some(Bytes::from(part_key).slice(from as usize..to as usize)));
+            return Ok(Some(Bytes::from(part).slice(from as usize..to as usize)));
         }
-        value.extend_from_slice(&part_key[from as usize..to as usize]);
+        value.extend_from_slice(&part[from as usize..to as usize]);
         at += PART_BYTES;
     }
     Ok(Some(value.freeze()))

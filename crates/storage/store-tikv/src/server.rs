@@ -71,8 +71,8 @@ impl Server {
         match retry(|| self.get(key.clone())).await? {
             Some(_) => Ok(()),
             None => {
-                let key_to_string = format!("{}: it does not return a value just written", self.display_url);
-                Err(Failure { key_to_string, refused: true })
+                let text = format!("{}: it does not return a value just written", self.display_url);
+                Err(Failure { text, refused: true })
             }
         }
     }
@@ -168,9 +168,9 @@ impl Server {
     }
 
     fn timeout_error(&self) -> Failure {
-        let key_to_string =
+        let text =
             format!("{}: no response in time; check the cluster's load and the network", self.display_url);
-        Failure { key_to_string, refused: false }
+        Failure { text, refused: false }
     }
 }
 

@@ -80,7 +80,7 @@ pub async fn create(
         if cut.catalog.cluster_id != run.cluster_id {
             return Err(Error::Changed("another cluster took this one's address".to_owned()));
         }
-        let notes = std::mem::take_consistent_cut(&mut cut.notes);
+        let notes = std::mem::take(&mut cut.notes);
         cuts += 1;
         match Box::pin(run.copy_to_cut(cut, &mut copies)).await {
             Ok(manifest) => {

@@ -44,9 +44,9 @@ pub(crate) async fn read(cluster: &ClusterClient, file: &File, position: u64) ->
 pub(crate) async fn read_catalog_entries(cluster: &ClusterClient) -> Result<Vec<SqlCatalogEntry>> {
     let files = list_files(cluster, CATALOG_FOLDER).await?;
     let files = files.iter().filter(|file| file.path.ends_with(".json"));
-    let mut read_catalog_entries = concurrently(files.map(|file| read_catalog_entry(cluster, file))).await?;
-    read_catalog_entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
-    Ok(read_catalog_entries)
+    let mut entries = concurrently(files.map(|file| read_catalog_entry(cluster, file))).await?;
+    entries.sort_unstable_by(|a, b| a.path.cmp(&b.path));
+    Ok(entries)
 }
 
 async fn read_catalog_entry(cluster: &ClusterClient, file: &File) -> Result<SqlCatalogEntry> {
@@ -57,13 +57,13 @@ async fn read_catalog_entry(cluster: &ClusterClient, file: &File) -> Result<SqlC
 }
 
 /// Returns the Delta tables that the catalog entries refer to.
-pub(crate) fn tables_in_catalog(read_catalog_entries: &[SqlCatalogEntry]) -> Vec<DeltaTable> {
-    let table = |read_catalog_entry: &SqlCatalogEntry| {
-        let json: Value = serde_json::from_slice(&read_catalog_entry.json).ok()?;
+pub(crate) fn tables_in_catalog(entries: &[SqlCatalogEntry]) -> Vec<DeltaTable> {
+    let table = |entry: &SqlCatalogEntry| {
+        let json: Value = serde_json::from_slice(&entry.json).ok()?;
         let folder = json["id"].as_str()?.to_owned();
         Some(DeltaTable { folder, is_view: json["kind"] == "materialized", version: None })
     };
-    read_catalog_entries.iter().filter_map(table).collect()
+    entries.iter().filter_map(table).collect()
 }
 
 /// Splits the name of a file in the table's transaction log into its version and its suffix, such as `.json`. Returns None for a file

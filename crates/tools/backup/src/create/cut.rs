@@ -41,9 +41,9 @@ pub(super) struct ConsistentCut {
 /// Makes one attempt at a cut. Fails with `Error::Changed` if the cluster changed in a way that invalidates the cut.
 pub(super) async fn take_consistent_cut(cluster: &ClusterClient) -> Result<ConsistentCut> {
     let (env, status) = (cluster.env(), cluster.status().await?);
-    let read_catalog_entries = if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
+    let entries = if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
     let (lease, started_at) = (env.entropy.u64(), env.clock.monotonic());
-    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::tables_in_catalog(&read_catalog_entries))).await;
+    let read = Box::pin(hold_and_read(cluster, &status, lease, tables::tables_in_catalog(&entries))).await;
     let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;
     let held_ms = (env.clock.monotonic() - started_at).as_millis() as u64;
     let (held, mut cut) = read?;
@@ -52,12 +52,12 @@ pub(super) async fn take_consistent_cut(cluster: &ClusterClient) -> Result<Consi
     }
     if !status.has_table_store {
         cut.catalog.omitted.push("SQL tables, as the cluster has no store for them".to_owned());
-    } else if tables::read_catalog_entries(cluster).await? != read_catalog_entries {
+    } else if tables::read_catalog_entries(cluster).await? != entries {
         return Err(Error::Changed("SQL's catalog changed during the cut".to_owned()));
     }
     cut.notes = share_groups::clamp_to_cut(&mut cut.groups, &cut.catalog.topics, &cut.ends);
     cut.notes.extend(clamp_committed_offsets(&mut cut.groups, &cut.catalog.topics, &cut.ends));
-    Ok(ConsistentCut { read_catalog_entries, held_ms, ..cut })
+    Ok(ConsistentCut { entries, held_ms, ..cut })
 }
 
 async fn hold_and_read(

@@ -42,14 +42,14 @@ struct CompactionStateAtStart {
 }
 
 impl CompactionStateAtStart {
-    /// Returns whether every tombstone and marker that the chain needs still existed at the time of `read_batches`. They are retained for
+    /// Returns whether every tombstone and marker that the chain needs still existed at the time of `read`. They are retained for
     /// `delete.retention.ms` from the start of the compaction that removed the records before them. Half of that time is reserved for the
     /// duration of that compaction.
-    fn tombstones_retained(&self, read_batches: &Batches, now: Duration) -> bool {
-        let is_unchanged = (self.compacted, self.leader_epoch) == (read_batches.compacted, read_batches.leader_epoch);
+    fn tombstones_retained(&self, read: &Batches, now: Duration) -> bool {
+        let is_unchanged = (self.compacted, self.leader_epoch) == (read.compacted, read.leader_epoch);
         is_unchanged
             || now - self.started_at
-                < Duration::from_millis(read_batches.delete_retention_ms.max(0).cast_unsigned() / 2)
+                < Duration::from_millis(read.delete_retention_ms.max(0).cast_unsigned() / 2)
     }
 }
 
@@ -170,9 +170,9 @@ impl PartitionCopyState {
                 return writing.await.map(|()| outcome);
             }
             let reading = read_batches(run, topic, offsets, next, until, PAYLOAD_BYTES_MAX);
-            let ((), (read_batches, body)) = try_join(writing, reading).await?;
-            let from = next.max(read_batches.log_start);
-            if read_batches.is_deleted || from > next {
+            let ((), (read, body)) = try_join(writing, reading).await?;
+            let from = next.max(read.log_start);
+            if read.is_deleted || from > next {
                 self.parts.clear();
                 outcome = CopyOutcome::RecordsMissing;
             }
@@ -181,12 +181,12 @@ impl PartitionCopyState {
             };
             if self.parts.is_empty() {
                 self.origin = Some(CompactionStateAtStart {
-                    compacted: read_batches.compacted,
-                    leader_epoch: read_batches.leader_epoch,
+                    compacted: read.compacted,
+                    leader_epoch: read.leader_epoch,
                     started_at,
                 });
             } else if !is_dense
-                && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read_batches, clock.monotonic()))
+                && self.origin.is_none_or(|origin| !origin.tombstones_retained(&read, clock.monotonic()))
             {
                 self.parts.clear();
                 return Ok(CopyOutcome::Restart);
@@ -197,8 +197,8 @@ impl PartitionCopyState {
             let parent = self.parts.last().map_or(0, |last| last.checksum);
             let last_batch = blind(run.archive.key(), last_batch);
             let part =
-                Part { from, end, parent, last_batch, is_provisional: end > read_batches.stable, ..Part::default() };
-            let (part, contents) = part.seal(body, read_batches.aborted, run.archive.key());
+                Part { from, end, parent, last_batch, is_provisional: end > read.stable, ..Part::default() };
+            let (part, contents) = part.seal(body, read.aborted, run.archive.key());
             self.parts.push(part);
             unwritten = Some((part, contents));
         }
@@ -271,14 +271,14 @@ mod tests {
     #[test]
     fn a_chain_survives_compaction_only_while_tombstones_are_retained() {
         let origin = CompactionStateAtStart { compacted: 10, leader_epoch: 1, started_at: Duration::ZERO };
-        let read_batches = |compacted| Batches {
+        let read = |compacted| Batches {
             compacted,
             leader_epoch: 1,
             delete_retention_ms: 4000,
             ..Batches::default()
         };
-        assert!(origin.tombstones_retained(&read_batches(10), Duration::from_secs(9)));
-        assert!(origin.tombstones_retained(&read_batches(20), Duration::from_secs(1)));
-        assert!(!origin.tombstones_retained(&read_batches(20), Duration::from_secs(2)));
+        assert!(origin.tombstones_retained(&read(10), Duration::from_secs(9)));
+        assert!(origin.tombstones_retained(&read(20), Duration::from_secs(1)));
+        assert!(!origin.tombstones_retained(&read(20), Duration::from_secs(2)));
     }
 }

@@ -31,7 +31,7 @@ fn clamp_topic(
     topic: &Topic,
     ends: &BTreeMap<PartitionKey, LogBounds>,
 ) -> Vec<String> {
-    let mut by_index: BTreeMap<i32, SharePartition> = std::mem::take_consistent_cut(&mut share_topic.partitions)
+    let mut by_index: BTreeMap<i32, SharePartition> = std::mem::take(&mut share_topic.partitions)
         .into_iter()
         .map(|partition| (partition.index, partition))
         .collect();

@@ -35,7 +35,7 @@ struct PartitionImporter<'a> {
     label: String,
 }
 
-pub(super) async fn import_backup(
+pub(super) async fn import_partition(
     run: &RestoreRun<'_>,
     log: &PartitionBackup,
     target: TargetTopic<'_>,

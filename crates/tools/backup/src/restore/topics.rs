@@ -227,7 +227,7 @@ fn point_in_time_notes(manifest: &Manifest, topic: &Topic) -> Vec<String> {
     notes
 }
 
-async fn import_backup(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
+async fn import_topics(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions) -> Result<()> {
     let (cluster, manifest, mut created) = (run.cluster, run.manifest, BTreeMap::new());
     for request in create_topic_requests(manifest, topic_options) {
         let (closed, _) = cluster.call_controller(&request, Bytes::new()).await?;

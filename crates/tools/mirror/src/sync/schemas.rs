@@ -1,4 +1,4 @@
-//! Copies the source's schema registry with its ids, as `klamm schema import_schemas` does.
+//! Copies the source's schema registry with its ids, as `klamm schema import` does.
 
 use std::sync::atomic::AtomicBool;
 

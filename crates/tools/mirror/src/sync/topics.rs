@@ -76,7 +76,7 @@ impl SyncRound<'_> {
                     Some(Ok(entries)) => {
                         let (configs, keys) = configs::configs_for_target(entries, &defaults);
                         keys.into_iter()
-                            .for_each(|key| skipped_configs.mirrored_topic(key).or_default().push(&topic.name));
+                            .for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
                         ready.push((*topic, configs));
                     }
                     // Skip a topic whose configuration is unknown: without its retention settings, this cluster might delete its records.
@@ -303,7 +303,7 @@ impl SyncRound<'_> {
                 leader_epoch: -1,
                 offset,
             };
-            by_leader.mirrored_topic(first.leader).or_default().push(request);
+            by_leader.entry(first.leader).or_default().push(request);
         }
         for (leader, requests) in by_leader {
             let (responses, _) =
