@@ -157,6 +157,6 @@ pub(crate) fn combine_in_some_runs(seed: u64, log: &Log) {
     if cfg!(feature = "planted") && seed % 2 == 1 {
         log.count("run whose small shards combine their segments", 1);
         #[cfg(feature = "planted")]
-        klamm_model::combine_early();
+        klamm_model::enable_early_segment_combining();
     }
 }

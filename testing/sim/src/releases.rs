@@ -3,13 +3,13 @@
 //! An old release is today's code, limited to the first level by `klamm.format.level.max`. Invariants:
 //!
 //! - Nothing above the first level is stored or sent unless a raise was requested, and not refused. Encoders report what they write
-//!   ([`format_level_used`]); that needs the feature `planted`, and a process for each seed.
+//!   ([`highest_format_level_used`]); that needs the feature `planted`, and a process for each seed.
 //! - The level is never raised while a broker that has served with the old release has not been started with the new one. So the old
 //!   release can always come back before the raise, and never serves after it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use klamm_model::{FormatLevel, format_level_used};
+use klamm_model::{FormatLevel, highest_format_level_used};
 use parking_lot::Mutex;
 
 use crate::{Dice, Log};
@@ -94,7 +94,7 @@ impl Releases {
 
     /// The invariant that does not hold, if there is one.
     pub(crate) fn violation(&self) -> Option<String> {
-        self.0.lock().violation(format_level_used())
+        self.0.lock().violation(highest_format_level_used())
     }
 }
 

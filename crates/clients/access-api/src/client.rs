@@ -21,9 +21,9 @@ pub enum Error {
 
 /// A client that manages a cluster's roles and runs access checks.
 #[derive(Clone)]
-pub struct Access(Client);
+pub struct AccessClient(Client);
 
-impl Access {
+impl AccessClient {
     /// Creates an access client for the cluster of `client`, with that client's permissions.
     pub fn of(client: &Client) -> Self {
         Self(client.with_id(CLIENT_ID))

@@ -1,4 +1,4 @@
-//! The brokers' private API for roles and access checks (`docs/adr/0055`): its messages, and [`Access`], which the command line and REST call.
+//! The brokers' private API for roles and access checks (`docs/adr/0055`): its messages, and [`AccessClient`], which the command line and REST call.
 //!
 //! | frame | contents |
 //! |---|---|
@@ -9,7 +9,7 @@
 
 mod client;
 
-pub use client::{Access, Error};
+pub use client::{AccessClient, Error};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 

@@ -29,7 +29,7 @@ use tokio::{
     time::timeout,
 };
 
-use self::sasl::{Credentials, SendPermit, Session};
+use self::sasl::{Credentials, SendPermit, SaslSession};
 use crate::{
     Error, Options, Result, TokenSource,
     versions::{API_VERSIONS_VERSION_MAX, Unsupported, BrokerApiVersions},
@@ -58,7 +58,7 @@ pub(crate) struct Connection {
     /// True if a response timed out, so the broker may have silently gone away, or if a re-authentication did not complete.
     is_abandoned: AtomicBool,
     /// The SASL session, if it expires and must be renewed.
-    session: Option<Session>,
+    session: Option<SaslSession>,
 }
 
 struct QueuedRequest {
@@ -145,7 +145,7 @@ impl Connection {
                     (None, Some(login)) => Credentials::Password(login.clone()),
                     (None, None) => return Ok(connection),
                 };
-                let session = Session::authenticate(&connection, env, credentials, wait_max).await?;
+                let session = SaslSession::authenticate(&connection, env, credentials, wait_max).await?;
                 connection.session = session;
                 Ok(connection)
             }
@@ -179,7 +179,7 @@ impl Connection {
                 response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)),
             );
             if is_old_broker {
-                version = served.pick(ApiKey::ApiVersions, version - 1).unwrap_or(0);
+                version = served.highest_common(ApiKey::ApiVersions, version - 1).unwrap_or(0);
                 continue;
             }
             let what = || format!("negotiating versions with {}", self.address);
@@ -202,7 +202,7 @@ impl Connection {
     /// Returns the highest version of `api` that both sides support, up to `cap`.
     pub(crate) fn version(&self, api: ApiKey, cap: i16) -> Result<i16> {
         let address = self.address.clone();
-        self.versions.pick(api, cap).map_err(|missing| match missing {
+        self.versions.highest_common(api, cap).map_err(|missing| match missing {
             Unsupported::Api => Error::NotServed { address, api },
             Unsupported::Version(theirs) => {
                 let ours = (api.version_min(), api.version_max().min(cap));

@@ -28,7 +28,7 @@ pub use self::{
 };
 use self::{
     inbox::ShareResults,
-    session::{Session, SessionRequest, SessionResponse},
+    session::{ShareSession, SessionRequest, SessionResponse},
 };
 use crate::{
     Client, Error, Result,
@@ -117,7 +117,7 @@ pub struct ShareConsumer {
     /// Signals when the assignment is out of date. None until an assignment is taken.
     health: Option<watch::Receiver<MemberStatus>>,
     /// The share session with each broker, by broker id.
-    sessions: BTreeMap<i32, Session>,
+    sessions: BTreeMap<i32, ShareSession>,
     /// The requests in flight. Each task returns its broker's id with the response.
     calls: JoinSet<(i32, Result<SessionResponse>)>,
     inbox: ShareResults,
@@ -181,7 +181,7 @@ impl ShareConsumer {
             self.update_assignment().await?;
             self.refresh_leaders().await;
             self.start_fetches();
-            self.wait().await;
+            self.wait_for_event().await;
         } else {
             self.start_acknowledgements();
         }
@@ -302,7 +302,7 @@ impl ShareConsumer {
         for broker in wanted.keys() {
             self.sessions
                 .entry(*broker)
-                .or_insert_with(|| Session::new(*broker, &self.options.group, &self.member));
+                .or_insert_with(|| ShareSession::new(*broker, &self.options.group, &self.member));
         }
         let (mut calls, mut options, mut waiting) = (Vec::new(), self.options.clone(), BTreeSet::new());
         if options.fetches_in_turn && !wanted.is_empty() {
@@ -321,7 +321,7 @@ impl ShareConsumer {
             };
             calls.extend(call.map(|call| (*broker, call)));
         }
-        self.start(calls);
+        self.start_requests(calls);
     }
 
     fn start_acknowledgements(&mut self) {
@@ -331,7 +331,7 @@ impl ShareConsumer {
             .iter_mut()
             .filter_map(|(broker, session)| Some((*broker, session.acknowledge()?)))
             .collect();
-        self.start(calls);
+        self.start_requests(calls);
     }
 
     /// After a renewal, also renews the buffered records: the application is slow, and can't renew records that it has not received yet.
@@ -347,7 +347,7 @@ impl ShareConsumer {
         }
     }
 
-    fn start(&mut self, calls: Vec<(i32, SessionRequest)>) {
+    fn start_requests(&mut self, calls: Vec<(i32, SessionRequest)>) {
         let wait_max = self.client.timeout().saturating_add(self.options.wait_max);
         for (broker, call) in calls {
             let reply = send_session_request(self.fetch_client.clone(), broker, call, wait_max);
@@ -357,7 +357,7 @@ impl ShareConsumer {
 
     /// Waits for a response, for a change of the member's status, or until a fetch may be retried.
     #[klamm_env::boxed]
-    async fn wait(&mut self) {
+    async fn wait_for_event(&mut self) {
         let now = self.client.env().clock.monotonic();
         let is_backing_off = self.sessions.values().any(|session| session.is_backing_off(now));
         let step = FETCH_BACKOFF.initial();
@@ -368,7 +368,7 @@ impl ShareConsumer {
             _ = health.changed() => return,
             () = sleep(delay) => return,
         };
-        self.receive(done);
+        self.handle_response(done);
     }
 
     /// Sends the acknowledgements, and waits until each has a result.
@@ -376,7 +376,7 @@ impl ShareConsumer {
     async fn flush(&mut self) {
         self.receive_finished_responses();
         self.start_acknowledgements();
-        while self.sessions.values().any(Session::has_outstanding_acks) && !self.calls.is_empty() {
+        while self.sessions.values().any(ShareSession::has_outstanding_acks) && !self.calls.is_empty() {
             self.receive_next_response().await;
             self.start_acknowledgements();
         }
@@ -385,17 +385,17 @@ impl ShareConsumer {
     #[klamm_env::boxed]
     async fn receive_next_response(&mut self) {
         if let Some(done) = self.calls.join_next().await {
-            self.receive(done);
+            self.handle_response(done);
         }
     }
 
     fn receive_finished_responses(&mut self) {
         while let Some(done) = self.calls.try_join_next() {
-            self.receive(done);
+            self.handle_response(done);
         }
     }
 
-    fn receive(&mut self, done: std::result::Result<(i32, Result<SessionResponse>), JoinError>) {
+    fn handle_response(&mut self, done: std::result::Result<(i32, Result<SessionResponse>), JoinError>) {
         match done {
             Ok((broker, reply)) => {
                 if let Some(session) = self.sessions.get_mut(&broker) {

@@ -35,7 +35,7 @@ impl BrokerApiVersions {
     }
 
     /// Returns the highest common version up to `cap`.
-    pub(crate) fn pick(&self, api: ApiKey, cap: i16) -> Result<i16, Unsupported> {
+    pub(crate) fn highest_common(&self, api: ApiKey, cap: i16) -> Result<i16, Unsupported> {
         let &(min, max) = self.0.get(&api.key()).ok_or(Unsupported::Api)?;
         let version = max.min(api.version_max()).min(cap);
         if version < min.max(api.version_min()) { Err(Unsupported::Version((min, max))) } else { Ok(version) }
@@ -49,11 +49,11 @@ mod tests {
     #[test]
     fn picks_the_highest_common_version() {
         let versions = BrokerApiVersions::new([(0, 0, 9), (1, 0, 99), (3, 90, 99), (8, 2, 10)]);
-        assert_eq!(versions.pick(ApiKey::Produce, i16::MAX), Ok(9));
-        assert_eq!(versions.pick(ApiKey::Fetch, i16::MAX), Ok(ApiKey::Fetch.version_max()));
-        assert_eq!(versions.pick(ApiKey::Metadata, i16::MAX), Err(Unsupported::Version((90, 99))));
-        assert_eq!(versions.pick(ApiKey::OffsetCommit, 9), Ok(9));
-        assert_eq!(versions.pick(ApiKey::Heartbeat, i16::MAX), Err(Unsupported::Api));
+        assert_eq!(versions.highest_common(ApiKey::Produce, i16::MAX), Ok(9));
+        assert_eq!(versions.highest_common(ApiKey::Fetch, i16::MAX), Ok(ApiKey::Fetch.version_max()));
+        assert_eq!(versions.highest_common(ApiKey::Metadata, i16::MAX), Err(Unsupported::Version((90, 99))));
+        assert_eq!(versions.highest_common(ApiKey::OffsetCommit, 9), Ok(9));
+        assert_eq!(versions.highest_common(ApiKey::Heartbeat, i16::MAX), Err(Unsupported::Api));
         assert!(versions.serves(ApiKey::Produce) && !versions.serves(ApiKey::Heartbeat));
     }
 }

@@ -151,12 +151,12 @@ fn decode_integer_parameter(jwk: &Value, name: &'static str) -> Result<Vec<u8>, 
 
 /// Builds an EC public key from `x` and `y` as an uncompressed point (SEC 1), with each coordinate padded to `width_bytes`.
 fn ec_public_key(jwk: &Value, width_bytes: usize) -> Result<DecodingKey, BadKey> {
-    let mut ec_public_key = vec![4_u8];
+    let mut point = vec![4_u8];
     for name in ["x", "y"] {
         let coordinate = decode_integer_parameter(jwk, name)?;
         let padding = width_bytes.checked_sub(coordinate.len()).ok_or(BadKey::Parameter(name))?;
-        ec_public_key.resize(ec_public_key.len() + padding, 0);
-        ec_public_key.extend(coordinate);
+        point.resize(point.len() + padding, 0);
+        point.extend(coordinate);
     }
-    Ok(DecodingKey::from_ec_der(&ec_public_key))
+    Ok(DecodingKey::from_ec_der(&point))
 }

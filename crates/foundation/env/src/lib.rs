@@ -54,7 +54,7 @@ pub use net::{Connection, Listener, Net};
 pub use offload::offload;
 pub use os_disk::OsDisk;
 pub use os_net::{OsNet, ReservedPort};
-pub use process::{Process, process};
+pub use process::{ProcessUsage, process};
 pub use steady_clock::{CLOCK_SKEW_MAX_MS, ClockAgreement, SteadyClock};
 pub use throttle::Throttle;
 pub use times::{Counted, LATENCY_BUCKET_BOUNDS_S, LatencyHistogram};

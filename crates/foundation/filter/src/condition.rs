@@ -58,7 +58,7 @@ impl Condition {
             Self::All(all) => all.iter().all(|one| one.may_match_payload(payload)),
             Self::Any(any) => any.iter().any(|one| one.may_match_payload(payload)),
             Self::Not(_) => true,
-            Self::Is(_, predicate) => predicate.may_pass_in(payload),
+            Self::Is(_, predicate) => predicate.may_pass_in_payload(payload),
         }
     }
 }

@@ -117,7 +117,7 @@ impl Like {
         LikeMatcher { like: self, text, states }
     }
 
-    fn class(&self, character: &[u8]) -> u16 {
+    fn character_class(&self, character: &[u8]) -> u16 {
         if let Some(class) = self.ascii_classes.get(usize::from(character[0])) {
             return *class;
         }
@@ -139,7 +139,7 @@ impl LikeMatcher<'_> {
                 return None;
             }
             let (character, rest) = text.split_at(first_character_bytes(text));
-            states = states.step(like.accepting[usize::from(like.class(character))], like.looping);
+            states = states.step(like.accepting[usize::from(like.character_class(character))], like.looping);
             text = rest;
         }
         Some(states.contains(like.end))

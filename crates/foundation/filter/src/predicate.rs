@@ -63,7 +63,7 @@ impl Predicate {
     }
 
     /// Returns false if a byte search of the payload shows that no record in it can pass the test.
-    pub(crate) fn may_pass_in(&self, payload: &[u8]) -> bool {
+    pub(crate) fn may_pass_in_payload(&self, payload: &[u8]) -> bool {
         match self {
             Self::Null => true,
             Self::OneOf(texts) => texts.iter().any(|exact| exact.encoded.find(payload).is_some()),

@@ -9,10 +9,10 @@
 
 use crate::{BrokerId, ShardId};
 
-const REPLICAS_UNIT: u32 = 100_000_000;
-const SERIAL_UNIT: u32 = 10_000;
+const ID_REPLICAS_MULTIPLIER: u32 = 100_000_000;
+const ID_SERIAL_MULTIPLIER: u32 = 10_000;
 /// A shard id contains its home broker's id modulo this number. It is prime, so that broker ids like 10001 and 20001 stay distinct.
-const HOME_MODULUS: u32 = 9973;
+const HOME_BROKER_MODULUS: u32 = 9973;
 
 impl ShardId {
     /// The number of replicas of a shard that is not homed.
@@ -26,27 +26,27 @@ impl ShardId {
     /// Unless `replicas` is from 1 to [`Self::REPLICAS_MAX`].
     pub fn homed(replicas: usize, home: BrokerId) -> impl Iterator<Item = Self> {
         assert!((1..=Self::REPLICAS_MAX).contains(&replicas), "the count has one digit");
-        let first = replicas as u32 * REPLICAS_UNIT + home.unsigned_abs() % HOME_MODULUS;
-        (0..REPLICAS_UNIT / SERIAL_UNIT).map(move |serial| Self(first + serial * SERIAL_UNIT))
+        let first = replicas as u32 * ID_REPLICAS_MULTIPLIER + home.unsigned_abs() % HOME_BROKER_MODULUS;
+        (0..ID_REPLICAS_MULTIPLIER / ID_SERIAL_MULTIPLIER).map(move |serial| Self(first + serial * ID_SERIAL_MULTIPLIER))
     }
 
     /// Whether this is the id of a homed shard, as [`Self::homed`] produces them.
     pub fn is_homed(self) -> bool {
-        (1..=Self::REPLICAS_MAX).contains(&((self.0 / REPLICAS_UNIT) as usize))
+        (1..=Self::REPLICAS_MAX).contains(&((self.0 / ID_REPLICAS_MULTIPLIER) as usize))
     }
 
     /// Whether `broker` is this shard's home.
     pub fn has_home(self, broker: BrokerId) -> bool {
-        self.is_homed() && self.0 % SERIAL_UNIT == broker.unsigned_abs() % HOME_MODULUS
+        self.is_homed() && self.0 % ID_SERIAL_MULTIPLIER == broker.unsigned_abs() % HOME_BROKER_MODULUS
     }
 
     /// Returns the shard's target number of replicas on the brokers' own disks. A cluster with fewer disks has fewer replicas.
     pub fn replicas(self) -> usize {
-        if self.is_homed() { (self.0 / REPLICAS_UNIT) as usize } else { Self::REPLICAS_DEFAULT }
+        if self.is_homed() { (self.0 / ID_REPLICAS_MULTIPLIER) as usize } else { Self::REPLICAS_DEFAULT }
     }
 
     /// Whether the shard has one replica, however many disks there are.
-    pub fn is_single(self) -> bool {
+    pub fn is_single_replica(self) -> bool {
         self.replicas() == 1
     }
 }
@@ -55,8 +55,8 @@ impl ShardId {
 fn id_encodes_replica_count_and_home() {
     let id = ShardId::homed(5, 17).nth(2).unwrap();
     assert_eq!((id, id.replicas()), (ShardId(500_020_017), 5));
-    assert!(id.has_home(17) && !id.has_home(18) && !id.has_home(10_017) && !id.is_single());
-    assert!(ShardId::homed(1, BrokerId::MAX).all(|id| id.is_single() && id.has_home(BrokerId::MAX)));
+    assert!(id.has_home(17) && !id.has_home(18) && !id.has_home(10_017) && !id.is_single_replica());
+    assert!(ShardId::homed(1, BrokerId::MAX).all(|id| id.is_single_replica() && id.has_home(BrokerId::MAX)));
     for other in [0, 17, 99_999_999, u32::MAX].map(ShardId) {
         assert!(!other.is_homed() && !other.has_home(17) && other.replicas() == 3);
     }

@@ -105,7 +105,7 @@ pub enum Bug {
 
 impl Bug {
     /// The bugs that the simulation of a single broker detects.
-    pub const SINGLE_BROKER: [Self; 16] = [
+    pub const SINGLE_BROKER_BUGS: [Self; 16] = [
         Self::SkipSync,
         Self::AnswerEarly,
         Self::ForgetProducerWindow,
@@ -178,7 +178,7 @@ impl Bug {
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
-            &Self::SINGLE_BROKER[..],
+            &Self::SINGLE_BROKER_BUGS[..],
             &Self::OBJECTS,
             &Self::CLUSTER,
             &Self::DISKS,
@@ -234,19 +234,19 @@ static REPEATING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool:
 
 /// Makes retried calls between brokers arrive again later, as if the network had delayed a duplicate.
 #[cfg(feature = "planted")]
-pub fn repeat_calls() {
+pub fn enable_duplicate_calls() {
     REPEATING.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Whether delayed duplicates of calls between brokers are simulated.
 #[cfg(feature = "planted")]
-pub fn repeats_calls() -> bool {
+pub fn duplicate_calls_enabled() -> bool {
     REPEATING.load(std::sync::atomic::Ordering::Relaxed)
 }
 
 /// Whether delayed duplicates of calls between brokers are simulated. Always false without the feature `planted`.
 #[cfg(not(feature = "planted"))]
-pub const fn repeats_calls() -> bool {
+pub const fn duplicate_calls_enabled() -> bool {
     false
 }
 
@@ -255,19 +255,19 @@ static COMBINING: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool:
 
 /// Makes remote shards of any size combine their segments, a few at a time. Simulated shards are otherwise too small to do so.
 #[cfg(feature = "planted")]
-pub fn combine_early() {
+pub fn enable_early_segment_combining() {
     COMBINING.store(true, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Whether small shards combine their segments.
 #[cfg(feature = "planted")]
-pub fn combines_early() -> bool {
+pub fn early_segment_combining_enabled() -> bool {
     COMBINING.load(std::sync::atomic::Ordering::Relaxed)
 }
 
 /// Whether small shards combine their segments.
 #[cfg(not(feature = "planted"))]
-pub const fn combines_early() -> bool {
+pub const fn early_segment_combining_enabled() -> bool {
     false
 }
 
@@ -276,23 +276,23 @@ static LEVEL_USED: std::sync::atomic::AtomicI16 = std::sync::atomic::AtomicI16::
 
 /// Records for the simulator that data of this format level was encoded. Every encoder of a format above the first level calls it.
 #[cfg(feature = "planted")]
-pub fn use_format_level(level: FormatLevel) {
+pub fn record_format_level_use(level: FormatLevel) {
     LEVEL_USED.fetch_max(level.0, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// Does nothing without the feature `planted`. With the feature, it records for the simulator that data of this format level was encoded.
 /// Every encoder of a format above the first level calls it.
 #[cfg(not(feature = "planted"))]
-pub const fn use_format_level(_: FormatLevel) {}
+pub const fn record_format_level_use(_: FormatLevel) {}
 
 /// The highest format level that this process has encoded.
 #[cfg(feature = "planted")]
-pub fn format_level_used() -> FormatLevel {
+pub fn highest_format_level_used() -> FormatLevel {
     FormatLevel(LEVEL_USED.load(std::sync::atomic::Ordering::Relaxed))
 }
 
 /// Returns the first level, because the levels in use are recorded only with the feature `planted`.
 #[cfg(not(feature = "planted"))]
-pub const fn format_level_used() -> FormatLevel {
+pub const fn highest_format_level_used() -> FormatLevel {
     FormatLevel::FIRST
 }

@@ -16,7 +16,7 @@ use crate::PeerError;
 ///
 /// The parameter lets a service define encodings for the types of other crates. Integers are big-endian, a string is prefixed with its
 /// length, and a tuple is its fields in order.
-pub trait Wire<S>: Sized {
+pub trait WireEncoding<S>: Sized {
     /// Appends the value to a body.
     fn write_to(&self, out: &mut PayloadWriter);
 
@@ -32,9 +32,9 @@ pub trait Call: Copy {
     /// The enum of the table that declares the call.
     type Service;
     /// The type of the request's body.
-    type Request: Wire<Self::Service>;
+    type Request: WireEncoding<Self::Service>;
     /// The type of the response's body.
-    type Response: Wire<Self::Service>;
+    type Response: WireEncoding<Self::Service>;
     /// The number that identifies the call on the wire.
     const KIND: u16;
 
@@ -53,7 +53,7 @@ pub trait Call: Copy {
     /// # Errors
     /// If the body is truncated or invalid.
     fn decode_request(mut input: PayloadReader) -> Result<Self::Request, Corrupt> {
-        <Self::Request as Wire<Self::Service>>::read_from(&mut input)
+        <Self::Request as WireEncoding<Self::Service>>::read_from(&mut input)
     }
 
     /// Decodes the body of a response.
@@ -61,7 +61,7 @@ pub trait Call: Copy {
     /// # Errors
     /// [`PeerError::BadResponse`] if the body is truncated or invalid.
     fn decode_response(body: Bytes) -> Result<Self::Response, PeerError> {
-        <Self::Response as Wire<Self::Service>>::read_from(&mut PayloadReader::new(body))
+        <Self::Response as WireEncoding<Self::Service>>::read_from(&mut PayloadReader::new(body))
             .map_err(PeerError::BadResponse)
     }
 }
@@ -166,7 +166,7 @@ where
     Ok(C::encode_response(&response))
 }
 
-fn encode<S, T: Wire<S>>(value: &T) -> Bytes {
+fn encode<S, T: WireEncoding<S>>(value: &T) -> Bytes {
     let mut out = PayloadWriter::default();
     value.write_to(&mut out);
     join_pieces(out)
@@ -178,10 +178,10 @@ fn join_pieces(out: PayloadWriter) -> Bytes {
     if pieces.len() > 1 { pieces.concat().into() } else { pieces.pop().unwrap_or_default() }
 }
 
-/// Implements [`Wire`] for each listed type, for every service.
+/// Implements [`WireEncoding`] for each listed type, for every service.
 macro_rules! wire {
     ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
-        impl<S> Wire<S> for $type {
+        impl<S> WireEncoding<S> for $type {
             fn write_to(&self, $out: &mut PayloadWriter) {
                 let $value = self;
                 $write;
@@ -207,7 +207,7 @@ wire! {
     PartitionId: |value, out| out.raw(&value.to_bytes()), |input| input.array().map(PartitionId::from_bytes);
 }
 
-impl<S> Wire<S> for () {
+impl<S> WireEncoding<S> for () {
     fn write_to(&self, _: &mut PayloadWriter) {}
 
     fn read_from(_: &mut PayloadReader) -> Result<Self, Corrupt> {
@@ -215,7 +215,7 @@ impl<S> Wire<S> for () {
     }
 }
 
-impl<S, A: Wire<S>, B: Wire<S>> Wire<S> for (A, B) {
+impl<S, A: WireEncoding<S>, B: WireEncoding<S>> WireEncoding<S> for (A, B) {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.0.write_to(out);
         self.1.write_to(out);
@@ -226,7 +226,7 @@ impl<S, A: Wire<S>, B: Wire<S>> Wire<S> for (A, B) {
     }
 }
 
-impl<S, A: Wire<S>, B: Wire<S>, C: Wire<S>> Wire<S> for (A, B, C) {
+impl<S, A: WireEncoding<S>, B: WireEncoding<S>, C: WireEncoding<S>> WireEncoding<S> for (A, B, C) {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.0.write_to(out);
         self.1.write_to(out);
@@ -242,7 +242,7 @@ impl<S, A: Wire<S>, B: Wire<S>, C: Wire<S>> Wire<S> for (A, B, C) {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repeated<T>(pub Vec<T>);
 
-impl<S, T: Wire<S>> Wire<S> for Repeated<T> {
+impl<S, T: WireEncoding<S>> WireEncoding<S> for Repeated<T> {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.0.iter().for_each(|value| value.write_to(out));
     }
@@ -260,7 +260,7 @@ impl<S, T: Wire<S>> Wire<S> for Repeated<T> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raw(pub Bytes);
 
-impl<S> Wire<S> for Raw {
+impl<S> WireEncoding<S> for Raw {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.shared(&self.0);
     }

@@ -2,24 +2,24 @@
 //! CRC-32C of all three follows, which the length does not count. This file has no I/O.
 //!
 //! Contract: the decoded frames do not depend on how the stream is split into reads. A frame's claimed length reserves at most
-//! [`RESERVED_BYTES_MAX`]; beyond that, memory grows only with the bytes received. Only authenticated peers can send frames.
+//! [`PREALLOCATED_BYTES_MAX`]; beyond that, memory grows only with the bytes received. Only authenticated peers can send frames.
 
 use std::{fmt, time::Duration};
 
 use bytes::{Buf as _, BufMut, Bytes, BytesMut};
 
 /// The size of one read from the stream, unless a large frame is being received.
-const READ_BYTES: usize = 64 << 10;
+const READ_CHUNK_BYTES: usize = 64 << 10;
 /// An incomplete frame of at least this size gets its own buffer. A smaller one is copied out of the shared buffer, so that it does not pin
 /// it.
 const LARGE_FRAME_BYTES_MIN: usize = 32 << 10;
 /// The buffer of a frame up to this size is allocated at once, so that it never has to be reallocated.
-const RESERVED_BYTES_MAX: usize = 8 << 20;
-const LENGTH_BYTES: usize = 4;
+const PREALLOCATED_BYTES_MAX: usize = 8 << 20;
+const LENGTH_PREFIX_BYTES: usize = 4;
 const REQUEST_HEADER_BYTES: usize = 8 + 2 + 4;
 const RESPONSE_HEADER_BYTES: usize = 8 + 1;
 /// The first version whose frames have checksums. TCP's checksum misses some corruption, which a replica would store and acknowledge.
-pub(crate) const CHECKSUMS_SINCE: u16 = 2;
+pub(crate) const CHECKSUMS_VERSION_MIN: u16 = 2;
 const CHECKSUM_BYTES: usize = 4;
 
 pub(crate) fn checksum(head: &[u8], body: &[Bytes]) -> [u8; CHECKSUM_BYTES] {
@@ -44,11 +44,11 @@ pub(crate) struct RequestFrame {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ResponseFrame {
     pub(crate) call: u64,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: CallOutcome,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum CallOutcome {
     Done(Bytes),
     Refused(String),
     /// The server canceled the handler, because the caller's timeout had expired.
@@ -60,7 +60,7 @@ pub(crate) enum Outcome {
 pub(crate) enum BadFrame {
     TooLong(usize),
     TooShort,
-    Outcome(u8),
+    UnknownOutcome(u8),
     Checksum,
 }
 
@@ -70,19 +70,19 @@ impl fmt::Display for BadFrame {
             Self::TooLong(bytes) => write!(f, "it sent a frame of {bytes} bytes, which is above the limit"),
             Self::Checksum => write!(f, "a frame was damaged in transit: checksum mismatch"),
             Self::TooShort => write!(f, "it sent a frame with an incomplete header"),
-            Self::Outcome(code) => write!(f, "it sent a response with the unknown outcome {code}"),
+            Self::UnknownOutcome(code) => write!(f, "it sent a response with the unknown outcome {code}"),
         }
     }
 }
 
-fn length(head: usize, body_bytes: usize) -> u32 {
+fn frame_length(head: usize, body_bytes: usize) -> u32 {
     u32::try_from(head + body_bytes).expect("limits keep bodies below 4 GiB")
 }
 
 /// Encodes the length and the header of a request frame, which precede its body.
-pub(crate) fn request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usize) -> Bytes {
-    let mut head = BytesMut::with_capacity(LENGTH_BYTES + REQUEST_HEADER_BYTES);
-    head.put_u32(length(REQUEST_HEADER_BYTES, body_bytes));
+pub(crate) fn encode_request_head(call: u64, kind: u16, within_ms: u32, body_bytes: usize) -> Bytes {
+    let mut head = BytesMut::with_capacity(LENGTH_PREFIX_BYTES + REQUEST_HEADER_BYTES);
+    head.put_u32(frame_length(REQUEST_HEADER_BYTES, body_bytes));
     head.put_u64(call);
     head.put_u16(kind);
     head.put_u32(within_ms);
@@ -98,7 +98,7 @@ impl RequestFrame {
     /// Encodes the length and the header that precede this request's body.
     #[cfg(test)]
     pub(crate) fn head(&self) -> Bytes {
-        request_head(self.call, self.kind, self.within_ms, self.body.len())
+        encode_request_head(self.call, self.kind, self.within_ms, self.body.len())
     }
 
     pub(crate) fn decode(mut frame: Bytes) -> Result<Self, BadFrame> {
@@ -113,12 +113,12 @@ impl ResponseFrame {
     /// Encodes the frame in two parts: the length with the header, and the body.
     pub(crate) fn encode(self) -> (Bytes, Bytes) {
         let (code, body) = match self.outcome {
-            Outcome::Done(body) => (0, body),
-            Outcome::Refused(reason) => (1, reason.into()),
-            Outcome::TimedOut => (2, Bytes::new()),
+            CallOutcome::Done(body) => (0, body),
+            CallOutcome::Refused(reason) => (1, reason.into()),
+            CallOutcome::TimedOut => (2, Bytes::new()),
         };
-        let mut head = BytesMut::with_capacity(LENGTH_BYTES + RESPONSE_HEADER_BYTES);
-        head.put_u32(length(RESPONSE_HEADER_BYTES, body.len()));
+        let mut head = BytesMut::with_capacity(LENGTH_PREFIX_BYTES + RESPONSE_HEADER_BYTES);
+        head.put_u32(frame_length(RESPONSE_HEADER_BYTES, body.len()));
         head.put_u64(self.call);
         head.put_u8(code);
         (head.freeze(), body)
@@ -130,10 +130,10 @@ impl ResponseFrame {
         }
         let (call, code) = (frame.get_u64(), frame.get_u8());
         let outcome = match code {
-            0 => Outcome::Done(frame),
-            1 => Outcome::Refused(String::from_utf8_lossy(&frame).into_owned()),
-            2 => Outcome::TimedOut,
-            code => return Err(BadFrame::Outcome(code)),
+            0 => CallOutcome::Done(frame),
+            1 => CallOutcome::Refused(String::from_utf8_lossy(&frame).into_owned()),
+            2 => CallOutcome::TimedOut,
+            code => return Err(BadFrame::UnknownOutcome(code)),
         };
         Ok(Self { call, outcome })
     }
@@ -141,7 +141,7 @@ impl ResponseFrame {
 
 /// Splits a byte stream into frames.
 #[derive(Debug)]
-pub(crate) struct Framer {
+pub(crate) struct FrameSplitter {
     /// The reusable read buffer, which receives many small frames with one read.
     buffer: BytesMut,
     /// The buffer of a partly received large frame, and the frame's total size with length and checksum. `buffer` is empty meanwhile.
@@ -150,9 +150,9 @@ pub(crate) struct Framer {
     checksum_bytes: usize,
 }
 
-impl Framer {
+impl FrameSplitter {
     pub(crate) fn new(body_bytes_max: usize, version: u16) -> Self {
-        let checksum_bytes = if version >= CHECKSUMS_SINCE { CHECKSUM_BYTES } else { 0 };
+        let checksum_bytes = if version >= CHECKSUMS_VERSION_MIN { CHECKSUM_BYTES } else { 0 };
         Self {
             buffer: BytesMut::new(),
             large: None,
@@ -167,16 +167,16 @@ impl Framer {
             Some((large, _)) => large,
             None => &self.buffer,
         };
-        let Some(length) = read.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+        let Some(length) = read.first_chunk::<LENGTH_PREFIX_BYTES>() else { return Ok(None) };
         let length = u32::from_be_bytes(*length) as usize;
         if length > self.frame_bytes_max {
             return Err(BadFrame::TooLong(length));
         }
-        let end = LENGTH_BYTES + length;
+        let end = LENGTH_PREFIX_BYTES + length;
         let next = end + self.checksum_bytes;
         if read.len() < next {
             if self.large.is_none() && length >= LARGE_FRAME_BYTES_MIN {
-                let mut large = BytesMut::with_capacity(next.min(RESERVED_BYTES_MAX));
+                let mut large = BytesMut::with_capacity(next.min(PREALLOCATED_BYTES_MAX));
                 large.extend_from_slice(&self.buffer);
                 self.buffer.clear();
                 self.large = Some((large, next));
@@ -188,9 +188,9 @@ impl Framer {
         }
         if let Some((mut frame, _)) = self.large.take() {
             frame.truncate(end);
-            return Ok(Some(frame.freeze().slice(LENGTH_BYTES..)));
+            return Ok(Some(frame.freeze().slice(LENGTH_PREFIX_BYTES..)));
         }
-        let frame = Bytes::copy_from_slice(&self.buffer[LENGTH_BYTES..end]);
+        let frame = Bytes::copy_from_slice(&self.buffer[LENGTH_PREFIX_BYTES..end]);
         self.buffer.advance(next);
         Ok(Some(frame))
     }
@@ -207,8 +207,8 @@ impl Framer {
                 (large, missing.min(spare))
             }
             None => {
-                self.buffer.reserve(READ_BYTES);
-                (&mut self.buffer, READ_BYTES)
+                self.buffer.reserve(READ_CHUNK_BYTES);
+                (&mut self.buffer, READ_CHUNK_BYTES)
             }
         };
         BufMut::limit(buffer, limit)
@@ -223,9 +223,9 @@ mod tests {
 
     const BODY_BYTES_MAX: usize = 300 << 10;
 
-    /// Feeds a stream to a `Framer` in chunks of the sizes in `pieces`, and returns the frames up to the first error.
+    /// Feeds a stream to a `FrameSplitter` in chunks of the sizes in `pieces`, and returns the frames up to the first error.
     fn frames(stream: &[u8], pieces: &[usize]) -> (Vec<Bytes>, Option<BadFrame>) {
-        let (mut framer, mut frames, mut rest) = (Framer::new(BODY_BYTES_MAX, 1), Vec::new(), stream);
+        let (mut framer, mut frames, mut rest) = (FrameSplitter::new(BODY_BYTES_MAX, 1), Vec::new(), stream);
         for piece in pieces.iter().cycle() {
             loop {
                 match framer.next() {
@@ -243,7 +243,7 @@ mod tests {
             rest = later;
             drop(target);
             let held = framer.buffer.capacity();
-            assert!(held <= 4 * READ_BYTES, "{held} bytes are held for small frames");
+            assert!(held <= 4 * READ_CHUNK_BYTES, "{held} bytes are held for small frames");
         }
         (frames, None)
     }
@@ -295,9 +295,9 @@ mod tests {
         }
     }
 
-    /// Feeds a frame of `length` bytes to a `Framer`, and returns the successive capacities of the frame's buffer.
+    /// Feeds a frame of `length` bytes to a `FrameSplitter`, and returns the successive capacities of the frame's buffer.
     fn capacities(length: usize) -> Vec<usize> {
-        let (mut framer, mut capacities) = (Framer::new(length, 1), Vec::new());
+        let (mut framer, mut capacities) = (FrameSplitter::new(length, 1), Vec::new());
         framer.read_buffer().put_u32(length as u32);
         let frame = loop {
             if let Some(frame) = framer.next().unwrap() {
@@ -316,14 +316,14 @@ mod tests {
 
     #[test]
     fn a_large_frame_is_allocated_once_up_to_a_bound() {
-        assert_eq!(capacities(4 << 20), [LENGTH_BYTES + (4 << 20)]);
-        assert_eq!(capacities(12 << 20), [RESERVED_BYTES_MAX, 2 * RESERVED_BYTES_MAX]);
+        assert_eq!(capacities(4 << 20), [LENGTH_PREFIX_BYTES + (4 << 20)]);
+        assert_eq!(capacities(12 << 20), [PREALLOCATED_BYTES_MAX, 2 * PREALLOCATED_BYTES_MAX]);
     }
 
     #[test]
     fn responses_round_trip() {
         for outcome in
-            [Outcome::Done(b"yes".as_slice().into()), Outcome::Refused("no".into()), Outcome::TimedOut]
+            [CallOutcome::Done(b"yes".as_slice().into()), CallOutcome::Refused("no".into()), CallOutcome::TimedOut]
         {
             let response = ResponseFrame { call: 7, outcome };
             let frames = frames(&join_parts(response.clone().encode()), &[5]).0;
@@ -337,7 +337,7 @@ mod tests {
         assert_eq!(frames(&above.to_be_bytes(), &[1]), (vec![], Some(BadFrame::TooLong(above as usize))));
         assert_eq!(RequestFrame::decode(Bytes::from_static(&[0; 13])), Err(BadFrame::TooShort));
         assert_eq!(ResponseFrame::decode(Bytes::from_static(&[0; 8])), Err(BadFrame::TooShort));
-        assert_eq!(ResponseFrame::decode(Bytes::from_static(&[9; 9])), Err(BadFrame::Outcome(9)));
+        assert_eq!(ResponseFrame::decode(Bytes::from_static(&[9; 9])), Err(BadFrame::UnknownOutcome(9)));
     }
 
     #[test]

@@ -23,15 +23,15 @@ use crate::{
 };
 
 /// The supported versions of the protocol that follows the handshake. From version 2 on, frames have checksums.
-pub(crate) const VERSIONS: RangeInclusive<u16> = 1..=2;
+pub(crate) const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=2;
 /// The first version whose servers offer calls to [`crate::PeerHandler::submit`] in order.
-pub(crate) const ORDERED_SINCE: u16 = 2;
+pub(crate) const ORDERED_CALLS_VERSION_MIN: u16 = 2;
 const MAGIC: [u8; 4] = *b"KLPR";
 const NONCE_BYTES: usize = 32;
 const HELLO_BYTES: usize = 4 + 2 + 2 + 4 + 4 + NONCE_BYTES;
 const WELCOME_BYTES: usize = 2 + NONCE_BYTES;
-const REFUSED: u8 = 0;
-const WELCOME: u8 = 1;
+const REFUSED_TAG: u8 = 0;
+const WELCOME_TAG: u8 = 1;
 
 type Nonce = [u8; NONCE_BYTES];
 
@@ -118,8 +118,8 @@ pub(crate) async fn client_handshake(
     connection.write_all(&hello).await?;
     connection.flush().await?;
     match connection.read_u8().await? {
-        WELCOME => {}
-        REFUSED => {
+        WELCOME_TAG => {}
+        REFUSED_TAG => {
             let mut message = vec![0; connection.read_u8().await?.into()];
             connection.read_exact(&mut message).await?;
             return Err(HandshakeError::RefusedByServer(String::from_utf8_lossy(&message).into_owned()));
@@ -154,7 +154,7 @@ pub(crate) async fn read_hello(connection: &mut dyn Connection) -> Result<[u8; H
 }
 
 /// Returns the id of the broker that a hello is addressed to, or `None` if the bytes are not a hello.
-pub(crate) fn addressee(hello: &[u8; HELLO_BYTES]) -> Option<BrokerId> {
+pub(crate) fn addressed_broker(hello: &[u8; HELLO_BYTES]) -> Option<BrokerId> {
     Hello::decode(hello).map(|hello| hello.to)
 }
 
@@ -187,7 +187,7 @@ pub(crate) async fn authenticate(
         Err(reason) => {
             let message = reason.to_string();
             let length = u8::try_from(message.len()).expect("refusals are short");
-            let refusal = [&[REFUSED, length], message.as_bytes()].concat();
+            let refusal = [&[REFUSED_TAG, length], message.as_bytes()].concat();
             connection.write_all(&refusal).await?;
             connection.flush().await?;
             return Err(HandshakeError::RefusedClient { from: hello.from, reason });
@@ -196,7 +196,7 @@ pub(crate) async fn authenticate(
     let mut welcome = &mut transcript.welcome[..];
     welcome.put_u16(version);
     welcome.put_slice(&nonce(entropy));
-    let bytes = [&[WELCOME][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
+    let bytes = [&[WELCOME_TAG][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
     connection.write_all(&bytes).await?;
     connection.flush().await?;
     let mut proof = [0; PROOF_BYTES];
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn proof_is_valid_for_one_transcript_and_one_side() {
         let secret = Secret::new([1; 32]);
-        let hello = Hello { versions: VERSIONS, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
+        let hello = Hello { versions: PROTOCOL_VERSIONS, from: 1, to: 2, nonce: [7; NONCE_BYTES] };
         let transcript = Transcript { hello: hello.encode(), welcome: [3; WELCOME_BYTES] };
         let proof = transcript.prove(&secret, Side::Caller);
         assert!(transcript.accepts(&secret, Side::Caller, &proof));

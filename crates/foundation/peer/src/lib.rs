@@ -25,7 +25,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Call, Raw, Repeated, Wire, serve};
+pub use call::{Call, Raw, Repeated, WireEncoding, serve};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;

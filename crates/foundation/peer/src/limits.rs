@@ -34,4 +34,4 @@ impl Default for Limits {
 }
 
 /// A body below this size does not count toward [`Limits::calls_bytes_max`], so that heartbeats do not wait for bulk transfers.
-pub(crate) const SMALL_CALL_BYTES: usize = 4 << 10;
+pub(crate) const UNCOUNTED_CALL_BYTES: usize = 4 << 10;

@@ -21,15 +21,15 @@ use tokio::{
 use crate::{
     Limits, Member, PeerAddress,
     error::ConnectionError,
-    frame::{Outcome, RequestFrame, ResponseFrame, request_head},
-    handshake::{VERSIONS, client_handshake},
+    frame::{CallOutcome, RequestFrame, ResponseFrame, encode_request_head},
+    handshake::{PROTOCOL_VERSIONS, client_handshake},
     phase,
     room::{CallLimiter, CallPermit},
     stream::{FrameReader, FrameWriter},
 };
 
 /// The minimum time between two checks for overdue responses, unless the second check falls on the shared phase.
-const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const OVERDUE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// A call's body, which is present until the task sends it or the caller gives up.
 pub(crate) type UnsentBody = Arc<Mutex<Option<Vec<Bytes>>>>;
@@ -40,7 +40,7 @@ pub(crate) struct QueuedCall {
     pub(crate) body: UnsentBody,
     /// The monotonic time at which the caller gives up.
     pub(crate) due: Duration,
-    pub(crate) responder: oneshot::Sender<Outcome>,
+    pub(crate) responder: oneshot::Sender<CallOutcome>,
     pub(crate) permit: CallPermit,
 }
 
@@ -91,7 +91,7 @@ impl PeerConnection {
 struct SentCall {
     sent: Duration,
     due: Duration,
-    responder: oneshot::Sender<Outcome>,
+    responder: oneshot::Sender<CallOutcome>,
     _permit: CallPermit,
 }
 
@@ -135,15 +135,15 @@ impl ConnectionTask {
         let writer = FrameWriter::new(write, silence_max, version);
         let (clock, waiting) = (&*self.env.clock, &self.waiting);
         tokio::select! { biased;
-            error = receive(reader, waiting, clock, silence_max) => Err(error),
-            sent = send(writer, &mut self.calls, waiting, clock, &self.limiter, idle_max) => sent,
+            error = dispatch_responses(reader, waiting, clock, silence_max) => Err(error),
+            sent = send_queued_calls(writer, &mut self.calls, waiting, clock, &self.limiter, idle_max) => sent,
         }
     }
 
     async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
         let mut connection = self.env.net.connect(&self.peer.address).await?;
         let version =
-            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, VERSIONS).await;
+            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, PROTOCOL_VERSIONS).await;
         Ok((connection, version.map_err(ConnectionError::Handshake)?))
     }
 }
@@ -154,7 +154,7 @@ fn reconnect_delay(failures: u32, random: u64) -> Duration {
 }
 
 /// Sends queued calls, until the connection has been idle for `idle_max` or all handles have been dropped.
-async fn send(
+async fn send_queued_calls(
     mut writer: FrameWriter,
     calls: &mut mpsc::Receiver<QueuedCall>,
     waiting: &Mutex<InFlightCalls>,
@@ -200,12 +200,12 @@ async fn write_call(
         call
     };
     let within_ms = RequestFrame::within_ms(due.saturating_sub(sent));
-    let head = request_head(call, kind, within_ms, body.iter().map(Bytes::len).sum());
+    let head = encode_request_head(call, kind, within_ms, body.iter().map(Bytes::len).sum());
     writer.put(&head, &body).await
 }
 
 /// Dispatches responses to their callers until the connection fails, and returns the error.
-async fn receive(
+async fn dispatch_responses(
     mut reader: FrameReader,
     waiting: &Mutex<InFlightCalls>,
     clock: &dyn Clock,
@@ -223,7 +223,7 @@ async fn receive(
             if now >= deadline {
                 return ConnectionError::ReadTimeout(silence_max);
             }
-            check.set(sleep(until_check(clock, deadline - now)));
+            check.set(sleep(delay_until_timeout_check(clock, deadline - now)));
             continue;
         };
         let response = frame.and_then(|frame| ResponseFrame::decode(frame).map_err(ConnectionError::Frame));
@@ -242,10 +242,10 @@ async fn receive(
 }
 
 /// Returns the delay until the next check of a connection whose read timeout expires after `left`. An early check in the shared phase costs
-/// no extra wake-up. Such a check leaves at least [`CHECK_INTERVAL_MIN`], so that the following check is on time.
-fn until_check(clock: &dyn Clock, left: Duration) -> Duration {
-    phase::until_last_within(clock, left.saturating_sub(CHECK_INTERVAL_MIN))
-        .unwrap_or(left.max(CHECK_INTERVAL_MIN))
+/// no extra wake-up. Such a check leaves at least [`OVERDUE_CHECK_INTERVAL_MIN`], so that the following check is on time.
+fn delay_until_timeout_check(clock: &dyn Clock, left: Duration) -> Duration {
+    phase::until_last_tick_within(clock, left.saturating_sub(OVERDUE_CHECK_INTERVAL_MIN))
+        .unwrap_or(left.max(OVERDUE_CHECK_INTERVAL_MIN))
 }
 
 /// Returns the monotonic time at which the connection times out: a response is overdue, and nothing has been received for `silence_max`. A

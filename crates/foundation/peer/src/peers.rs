@@ -13,13 +13,13 @@ use tokio::{
 use crate::{
     Call, Member, PeerAddress, PeerError, Refusal, TransportError, Unreachable,
     error::ConnectionError,
-    frame::Outcome,
-    handshake::ORDERED_SINCE,
+    frame::CallOutcome,
+    handshake::ORDERED_CALLS_VERSION_MIN,
     line::{PeerConnection, QueuedCall, UnsentBody},
 };
 
 /// A failed connection's state, including its failure count, is dropped this long after its backoff has expired.
-const FAILURE_RETENTION: Duration = Duration::from_secs(10);
+const FAILED_CONNECTION_RETENTION: Duration = Duration::from_secs(10);
 
 /// A client for calls to other brokers, with one connection to each, opened on demand. Dropping it closes all connections.
 ///
@@ -81,7 +81,7 @@ impl Peers {
     ) -> Result<PendingCall, PeerError> {
         let (size, max) = (body.iter().map(Bytes::len).sum::<usize>(), self.me.limits.body_bytes_max);
         if size > max {
-            return Err(not_sent(peer, ConnectionError::BodyTooLarge { size, max }));
+            return Err(not_sent_error(peer, ConnectionError::BodyTooLarge { size, max }));
         }
         let body = Arc::new(Mutex::new(Some(body)));
         let due = self.env.clock.monotonic() + within;
@@ -90,7 +90,7 @@ impl Peers {
             queued = self.enqueue(peer, kind, size, &body, due) => queued,
             () = &mut deadline => Err(ConnectionError::CallTimeout(within)),
         };
-        let (connection, outcome) = queued.map_err(|cause| not_sent(peer, cause))?;
+        let (connection, outcome) = queued.map_err(|cause| not_sent_error(peer, cause))?;
         Ok(PendingCall { peer: peer.clone(), connection, body, outcome, within, deadline })
     }
 
@@ -101,7 +101,7 @@ impl Peers {
         size: usize,
         body: &UnsentBody,
         due: Duration,
-    ) -> Result<(PeerConnection, oneshot::Receiver<Outcome>), ConnectionError> {
+    ) -> Result<(PeerConnection, oneshot::Receiver<CallOutcome>), ConnectionError> {
         loop {
             let connection = self.connection_to(peer)?;
             let permit = connection.limiter.acquire(size).await;
@@ -135,7 +135,7 @@ impl Peers {
             }
         }
         let has_recent_failure = |connection: &PeerConnection| {
-            connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILURE_RETENTION)
+            connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILED_CONNECTION_RETENTION)
         };
         connections.retain(|_, connection| !connection.calls.is_closed() || has_recent_failure(connection));
         let connection = PeerConnection::open(self.env.clone(), self.me.clone(), peer.clone(), failures);
@@ -149,7 +149,7 @@ pub struct PendingCall {
     peer: PeerAddress,
     connection: PeerConnection,
     body: UnsentBody,
-    outcome: oneshot::Receiver<Outcome>,
+    outcome: oneshot::Receiver<CallOutcome>,
     within: Duration,
     deadline: Pin<Box<Sleep>>,
 }
@@ -157,7 +157,7 @@ pub struct PendingCall {
 impl PendingCall {
     /// Whether the peer is known to submit this connection's calls in order. False until the handshake is complete.
     pub fn is_ordered(&self) -> bool {
-        self.connection.version.get().is_some_and(|version| *version >= ORDERED_SINCE)
+        self.connection.version.get().is_some_and(|version| *version >= ORDERED_CALLS_VERSION_MIN)
     }
 
     /// Waits for the response. Cancel safe. It must not be called again after it has returned.
@@ -167,22 +167,22 @@ impl PendingCall {
     pub async fn response(&mut self) -> Result<Bytes, PeerError> {
         let outcome = tokio::select! { biased;
             outcome = &mut self.outcome => outcome,
-            () = &mut self.deadline => Ok(Outcome::TimedOut),
+            () = &mut self.deadline => Ok(CallOutcome::TimedOut),
         };
         let cause = match outcome {
-            Ok(Outcome::Done(body)) => return Ok(body),
-            Ok(Outcome::Refused(reason)) => return Err(PeerError::Refused(Refusal(reason))),
-            Ok(Outcome::TimedOut) => ConnectionError::CallTimeout(self.within),
+            Ok(CallOutcome::Done(body)) => return Ok(body),
+            Ok(CallOutcome::Refused(reason)) => return Err(PeerError::Refused(Refusal(reason))),
+            Ok(CallOutcome::TimedOut) => ConnectionError::CallTimeout(self.within),
             Err(_) => self.connection.failure().map_or(ConnectionError::Closed, |failure| failure.error),
         };
         let unsent = self.body.lock().take();
         Err(match unsent {
-            Some(_) => not_sent(&self.peer, cause),
+            Some(_) => not_sent_error(&self.peer, cause),
             None => PeerError::NoResponse(TransportError { peer: self.peer.clone(), cause }),
         })
     }
 }
 
-fn not_sent(peer: &PeerAddress, cause: ConnectionError) -> PeerError {
+fn not_sent_error(peer: &PeerAddress, cause: ConnectionError) -> PeerError {
     PeerError::NotSent(Unreachable::Transport(TransportError { peer: peer.clone(), cause }))
 }

@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use klamm_env::Clock;
 
-const PERIOD_MS: i64 = 400;
+const TICK_PERIOD_MS: i64 = 400;
 /// The interval between two ticks of the shared phase.
-pub const PERIOD: Duration = Duration::from_millis(PERIOD_MS as u64);
+pub const PERIOD: Duration = Duration::from_millis(TICK_PERIOD_MS as u64);
 
 /// Returns the time until the next tick of the shared phase: more than zero, and at most [`PERIOD`].
-pub fn until_next(clock: &dyn Clock) -> Duration {
-    PERIOD - Duration::from_millis(clock.wall_ms().rem_euclid(PERIOD_MS).unsigned_abs())
+pub fn until_next_tick(clock: &dyn Clock) -> Duration {
+    PERIOD - Duration::from_millis(clock.wall_ms().rem_euclid(TICK_PERIOD_MS).unsigned_abs())
 }
 
 /// Returns the time until the last tick of the shared phase within `limit`, or `None` if the next tick is later than that.
-pub fn until_last_within(clock: &dyn Clock, limit: Duration) -> Option<Duration> {
-    let next = until_next(clock);
+pub fn until_last_tick_within(clock: &dyn Clock, limit: Duration) -> Option<Duration> {
+    let next = until_next_tick(clock);
     let periods = limit.checked_sub(next)?.as_millis() / PERIOD.as_millis();
     Some(next + PERIOD * u32::try_from(periods).unwrap_or(u32::MAX))
 }
@@ -45,7 +45,7 @@ mod tests {
     fn next_phase_is_within_one_period_at_any_wall_time() {
         let cases = [(0, 400), (1, 399), (399, 1), (4003, 397), (-1, 1), (i64::MAX, 193), (i64::MIN, 208)];
         for (wall_ms, wait_ms) in cases {
-            assert_eq!(until_next(&FixedClock(wall_ms)), Duration::from_millis(wait_ms), "at {wall_ms} ms");
+            assert_eq!(until_next_tick(&FixedClock(wall_ms)), Duration::from_millis(wait_ms), "at {wall_ms} ms");
         }
     }
 
@@ -61,7 +61,7 @@ mod tests {
             (2, 5000, Some(4798)),
         ];
         for (wall_ms, limit_ms, wait_ms) in cases {
-            let wait = until_last_within(&FixedClock(wall_ms), Duration::from_millis(limit_ms));
+            let wait = until_last_tick_within(&FixedClock(wall_ms), Duration::from_millis(limit_ms));
             assert_eq!(wait, wait_ms.map(Duration::from_millis), "{limit_ms} ms from {wall_ms} ms");
         }
     }

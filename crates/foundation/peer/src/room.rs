@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::{Limits, limits::SMALL_CALL_BYTES};
+use crate::{Limits, limits::UNCOUNTED_CALL_BYTES};
 
 /// The semaphores that limit the in-flight calls and bytes of one connection.
 #[derive(Clone)]
@@ -31,7 +31,7 @@ impl CallLimiter {
 
     /// Waits for the permit for a call with a body of `bytes` bytes. A body above the byte limit takes all of that limit.
     pub(crate) async fn acquire(&self, bytes: usize) -> CallPermit {
-        let bytes = if bytes < SMALL_CALL_BYTES { 0 } else { bytes };
+        let bytes = if bytes < UNCOUNTED_CALL_BYTES { 0 } else { bytes };
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.bytes_max);
         let never_closed = "the semaphore is never closed";
         // Acquire the bytes first, so that a large call that waits for them holds no call slot that a small call could use.

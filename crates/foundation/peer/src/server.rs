@@ -16,13 +16,13 @@ use crate::{
     Member,
     error::HandshakeError,
     handler::{PeerHandler, ServerState},
-    handshake::{VERSIONS, addressee, authenticate, read_hello},
+    handshake::{PROTOCOL_VERSIONS, addressed_broker, authenticate, read_hello},
     serving,
     shared_port::{ReplayingConnection, SharedPort},
 };
 
 /// The maximum number of connections that have not authenticated yet. Any further connection is closed at once.
-const UNAUTHENTICATED_MAX: usize = 256;
+const UNAUTHENTICATED_CONNECTIONS_MAX: usize = 256;
 /// The delay after `accept` fails.
 const ACCEPT_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
@@ -50,7 +50,7 @@ impl PeerServer {
     ///
     /// # Errors
     /// If the listener has no address.
-    pub fn start_shared<H: PeerHandler>(
+    pub fn start_with_shared_port<H: PeerHandler>(
         env: &Env,
         listener: Box<dyn Listener>,
         me: Member,
@@ -100,7 +100,7 @@ impl Drop for PeerServer {
 }
 
 async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<ServerState<H>>) {
-    let unauthenticated = Arc::new(Semaphore::new(UNAUTHENTICATED_MAX));
+    let unauthenticated = Arc::new(Semaphore::new(UNAUTHENTICATED_CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! { biased;
@@ -116,9 +116,9 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<ServerS
             (Ok(connection), Ok(handshake_permit)) => {
                 connections.spawn(serve(connection, handshake_permit, Arc::clone(&shared)));
             }
-            (Ok(_), Err(_)) => shared.log_refused("too many unauthenticated connections"),
+            (Ok(_), Err(_)) => shared.log_refused_connection("too many unauthenticated connections"),
             (Err(error), _) => {
-                shared.log_refused(&error.to_string());
+                shared.log_refused_connection(&error.to_string());
                 sleep(ACCEPT_BACKOFF.initial()).await;
             }
         }
@@ -126,7 +126,7 @@ async fn accept<H: PeerHandler>(listener: Box<dyn Listener>, shared: Arc<ServerS
 }
 
 impl<H> ServerState<H> {
-    fn log_refused(&self, reason: &str) {
+    fn log_refused_connection(&self, reason: &str) {
         if self.refusal_log_limit.allows(self.clock.monotonic()) {
             warn!(why = %reason, "refused a connection to the port for brokers");
         }
@@ -140,12 +140,12 @@ async fn serve<H: PeerHandler>(
 ) {
     let address = connection.peer_address().map_or_else(|error| error.to_string(), |peer| peer.to_string());
     let connect_max = shared.me.limits.connect_max;
-    let admitted = timeout(connect_max, admit(connection, &shared)).await;
-    let Admitted { connection, from, version } =
+    let admitted = timeout(connect_max, accept_handshake(connection, &shared)).await;
+    let AuthenticatedConnection { connection, from, version } =
         match admitted.unwrap_or(Err(HandshakeError::Timeout(connect_max))) {
             Ok(Some(admitted)) => admitted,
             Ok(None) | Err(HandshakeError::Probe) => return,
-            Err(reason) => return shared.log_refused(&format!("{address}: {reason}")),
+            Err(reason) => return shared.log_refused_connection(&format!("{address}: {reason}")),
         };
     drop(handshake_permit);
     debug!(from, %address, "a broker connected");
@@ -153,26 +153,26 @@ async fn serve<H: PeerHandler>(
     info!(from, %address, why = %reason, "a broker's connection ended");
 }
 
-struct Admitted {
+struct AuthenticatedConnection {
     connection: Box<dyn Connection>,
     from: BrokerId,
     version: u16,
 }
 
 /// Runs the server's side of the handshake. Returns `None` if the connection was passed to the port's second server.
-async fn admit<H: PeerHandler>(
+async fn accept_handshake<H: PeerHandler>(
     mut connection: Box<dyn Connection>,
     shared: &ServerState<H>,
-) -> Result<Option<Admitted>, HandshakeError> {
+) -> Result<Option<AuthenticatedConnection>, HandshakeError> {
     let hello = read_hello(&mut *connection).await?;
     if let Some(port) = &shared.port
-        && addressee(&hello).is_some_and(|to| to != shared.me.id)
+        && addressed_broker(&hello).is_some_and(|to| to != shared.me.id)
     {
         let rewound: Box<dyn Connection> =
             Box::new(ReplayingConnection { read: Bytes::copy_from_slice(&hello), connection });
         return if port.forward(rewound) { Ok(None) } else { Err(HandshakeError::NotReady) };
     }
     let (from, version) =
-        authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, VERSIONS).await?;
-    Ok(Some(Admitted { connection, from, version }))
+        authenticate(&mut *connection, hello, &shared.me, &*shared.entropy, PROTOCOL_VERSIONS).await?;
+    Ok(Some(AuthenticatedConnection { connection, from, version }))
 }

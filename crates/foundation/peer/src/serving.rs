@@ -12,7 +12,7 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{Outcome, RequestFrame, ResponseFrame},
+    frame::{CallOutcome, RequestFrame, ResponseFrame},
     handler::{PeerHandler, Response, ServerState},
     stream::{FrameReader, FrameWriter},
 };
@@ -47,10 +47,10 @@ async fn write_responses(
 ) -> ConnectionError {
     let write = async {
         while let Some(response) = responses.recv().await {
-            put(&mut writer, response).await?;
+            queue_response(&mut writer, response).await?;
             writer.linger().await;
             while let Ok(response) = responses.try_recv() {
-                put(&mut writer, response).await?;
+                queue_response(&mut writer, response).await?;
             }
             writer.flush().await?;
         }
@@ -59,7 +59,7 @@ async fn write_responses(
     write.await.err().unwrap_or(ConnectionError::Finished)
 }
 
-async fn put(writer: &mut FrameWriter, response: ResponseFrame) -> Result<(), ConnectionError> {
+async fn queue_response(writer: &mut FrameWriter, response: ResponseFrame) -> Result<(), ConnectionError> {
     let (head, body) = response.encode();
     writer.put(&head, &[body]).await
 }
@@ -117,7 +117,7 @@ async fn handle<H: PeerHandler>(
     submitted: Option<Response>,
     from: BrokerId,
     shared: &ServerState<H>,
-) -> Outcome {
+) -> CallOutcome {
     let within = Duration::from_millis(request.within_ms.into());
     let max = shared.me.limits.body_bytes_max;
     let (kind, body) = (request.kind, request.body);
@@ -129,10 +129,10 @@ async fn handle<H: PeerHandler>(
     };
     match timeout(within, response).await {
         Ok(Ok(body)) if body.len() > max => {
-            Outcome::Refused(format!("the response has {} bytes, above the limit of {max}", body.len()))
+            CallOutcome::Refused(format!("the response has {} bytes, above the limit of {max}", body.len()))
         }
-        Ok(Ok(body)) => Outcome::Done(body),
-        Ok(Err(refusal)) => Outcome::Refused(refusal.0),
-        Err(_) => Outcome::TimedOut,
+        Ok(Ok(body)) => CallOutcome::Done(body),
+        Ok(Err(refusal)) => CallOutcome::Refused(refusal.0),
+        Err(_) => CallOutcome::TimedOut,
     }
 }

@@ -38,7 +38,7 @@ impl SharedPort {
     }
 
     /// Wraps `net`, so that listening on `address` returns a listener for this shared port instead of binding a socket.
-    pub fn bound_at(self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
+    pub fn wrap_net(self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
         Arc::new(SharedPortNet { port: self, address, net })
     }
 

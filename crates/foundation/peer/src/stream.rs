@@ -11,7 +11,7 @@ use tokio::{
 
 use crate::{
     error::ConnectionError,
-    frame::{BadFrame, CHECKSUMS_SINCE, Framer, checksum},
+    frame::{BadFrame, CHECKSUMS_VERSION_MIN, FrameSplitter, checksum},
 };
 
 /// Frames are queued up to this size before they are written.
@@ -19,14 +19,14 @@ const QUEUED_BYTES_MAX: usize = 256 << 10;
 /// A buffer of at least this size is written without a copy. Smaller ones are copied into one buffer.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The threshold for writing a buffer without a copy if the connection has no vectored writes, so that each buffer costs a write.
-const UNVECTORED_SHARED_BYTES_MIN: usize = 64 << 10;
+const UNVECTORED_ZERO_COPY_BYTES_MIN: usize = 64 << 10;
 /// The maximum number of buffers in one vectored write. Linux allows 1024.
-const SLICES_MAX: usize = 512;
+const IO_SLICES_MAX: usize = 512;
 
 /// Reads frames from a connection, and tracks when bytes last arrived.
 pub(crate) struct FrameReader {
     stream: ReadHalf<Box<dyn Connection>>,
-    framer: Framer,
+    framer: FrameSplitter,
     clock: Arc<dyn Clock>,
     last_read: Duration,
 }
@@ -39,7 +39,7 @@ impl FrameReader {
         version: u16,
     ) -> Self {
         let last_read = clock.monotonic();
-        Self { stream, framer: Framer::new(body_bytes_max, version), clock, last_read }
+        Self { stream, framer: FrameSplitter::new(body_bytes_max, version), clock, last_read }
     }
 
     /// Reads the next frame, and returns it without its length. Cancel safe.
@@ -87,19 +87,19 @@ impl FrameWriter {
     /// Queues a frame. It is written at the next [`FrameWriter::flush`], or as soon as enough bytes are queued.
     pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), ConnectionError> {
         let shared_min =
-            if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_SHARED_BYTES_MIN };
-        self.gather(head);
+            if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_ZERO_COPY_BYTES_MIN };
+        self.copy_to_gather_buffer(head);
         for piece in body {
             if piece.len() < shared_min {
-                self.gather(piece);
+                self.copy_to_gather_buffer(piece);
             } else {
                 self.queue_gathered();
                 self.queued_bytes += piece.len();
                 self.queue.push_back(piece.clone());
             }
         }
-        if self.version >= CHECKSUMS_SINCE {
-            self.gather(&checksum(head, body));
+        if self.version >= CHECKSUMS_VERSION_MIN {
+            self.copy_to_gather_buffer(&checksum(head, body));
         }
         if self.queued_bytes >= QUEUED_BYTES_MAX {
             self.write().await?;
@@ -120,7 +120,7 @@ impl FrameWriter {
         Ok(self.stream.flush().await?)
     }
 
-    fn gather(&mut self, bytes: &[u8]) {
+    fn copy_to_gather_buffer(&mut self, bytes: &[u8]) {
         self.queued_bytes += bytes.len();
         self.gathered.extend_from_slice(bytes);
     }
@@ -135,7 +135,7 @@ impl FrameWriter {
         self.queue_gathered();
         while !self.queue.is_empty() {
             let slices: Vec<IoSlice<'_>> =
-                self.queue.iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
+                self.queue.iter().take(IO_SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
             let written = match timeout(self.silence_max, self.stream.write_vectored(&slices)).await {
                 Ok(written) => written?,
                 Err(_) => return Err(ConnectionError::WriteTimeout(self.silence_max)),

@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, DecodeError>;
 /// Kafka's limit for strings, in bytes.
 pub(crate) const STRING_BYTES_MAX: usize = 0x7fff;
 
-const BUDGET_BYTES_MIN: usize = 1 << 20;
+const MEMORY_BUDGET_BYTES_MIN: usize = 1 << 20;
 
 /// Reads values from a frame.
 #[derive(Debug, Clone)]
@@ -32,13 +32,13 @@ pub struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     /// Creates a decoder for an untrusted frame, with a memory budget of three times the frame's size plus 1 MiB.
     pub fn new(frame: &'a [u8]) -> Self {
-        Self::with_budget(frame, frame.len().saturating_mul(3).saturating_add(BUDGET_BYTES_MIN))
+        Self::with_budget(frame, frame.len().saturating_mul(3).saturating_add(MEMORY_BUDGET_BYTES_MIN))
     }
 
     /// Creates a decoder for a response from a trusted broker. The memory budget is 32 times the frame's size plus 1 MiB, so that responses
     /// with very many small partitions fit.
     pub fn trusting(frame: &'a [u8]) -> Self {
-        Self::with_budget(frame, frame.len().saturating_mul(32).saturating_add(BUDGET_BYTES_MIN))
+        Self::with_budget(frame, frame.len().saturating_mul(32).saturating_add(MEMORY_BUDGET_BYTES_MIN))
     }
 
     /// Creates a decoder that may allocate at most `budget_bytes` bytes.
@@ -248,12 +248,12 @@ impl<'a> Decoder<'a> {
         if count.checked_mul(size_min).is_none_or(|bytes| bytes > self.left()) {
             return Err(DecodeError::Count { at: self.at, count, left: self.left() });
         }
-        self.charge(count.saturating_mul(element_bytes))?;
+        self.charge_budget(count.saturating_mul(element_bytes))?;
         Ok(Some(count))
     }
 
     #[inline]
-    fn charge(&mut self, wanted: usize) -> Result<()> {
+    fn charge_budget(&mut self, wanted: usize) -> Result<()> {
         let left = self.budget;
         self.budget = left.checked_sub(wanted).ok_or(DecodeError::Budget { at: self.at, wanted, left })?;
         Ok(())

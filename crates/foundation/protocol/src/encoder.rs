@@ -12,11 +12,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 type Result<T> = std::result::Result<T, EncodeError>;
 
 /// Record data up to this size is copied, which costs less than another segment in the vectored write.
-const COPIED_BYTES_MAX: usize = 512;
+const COPIED_RECORDS_BYTES_MAX: usize = 512;
 
-const LENGTH_BYTES: usize = 4;
+const LENGTH_PREFIX_BYTES: usize = 4;
 
-enum Part {
+enum OutputSegment {
     Own(BytesMut),
     Shared(Bytes),
 }
@@ -24,7 +24,7 @@ enum Part {
 /// Encodes a message into a list of buffers (segments) for a vectored write.
 #[derive(Default)]
 pub struct Encoder {
-    parts: Vec<Part>,
+    parts: Vec<OutputSegment>,
     buffer: BytesMut,
     framed: bool,
     first_error: ErrorCode,
@@ -51,8 +51,8 @@ impl Encoder {
     /// Returns the number of bytes written, including a frame's length prefix.
     pub fn len(&self) -> usize {
         let parts = self.parts.iter().map(|part| match part {
-            Part::Own(bytes) => bytes.len(),
-            Part::Shared(bytes) => bytes.len(),
+            OutputSegment::Own(bytes) => bytes.len(),
+            OutputSegment::Shared(bytes) => bytes.len(),
         });
         parts.sum::<usize>() + self.buffer.len()
     }
@@ -66,8 +66,8 @@ impl Encoder {
     pub fn finish(mut self) -> Vec<Bytes> {
         self.seal_buffer();
         let freeze = |part| match part {
-            Part::Own(bytes) => bytes.freeze(),
-            Part::Shared(bytes) => bytes,
+            OutputSegment::Own(bytes) => bytes.freeze(),
+            OutputSegment::Shared(bytes) => bytes,
         };
         self.parts.into_iter().map(freeze).collect()
     }
@@ -82,17 +82,17 @@ impl Encoder {
     pub fn finish_frame(mut self) -> Result<Vec<Bytes>> {
         assert!(self.framed, "a frame begins with Encoder::framed");
         self.seal_buffer();
-        let length = self.len() - LENGTH_BYTES;
+        let length = self.len() - LENGTH_PREFIX_BYTES;
         let prefix = i32::try_from(length).map_err(|_| EncodeError::FrameTooLong { length })?;
-        if let Some(Part::Own(first)) = self.parts.first_mut() {
-            first[..LENGTH_BYTES].copy_from_slice(&prefix.to_be_bytes());
+        if let Some(OutputSegment::Own(first)) = self.parts.first_mut() {
+            first[..LENGTH_PREFIX_BYTES].copy_from_slice(&prefix.to_be_bytes());
         }
         Ok(self.finish())
     }
 
     fn seal_buffer(&mut self) {
         if !self.buffer.is_empty() {
-            self.parts.push(Part::Own(self.buffer.split()));
+            self.parts.push(OutputSegment::Own(self.buffer.split()));
         }
     }
 
@@ -245,7 +245,7 @@ impl Encoder {
         self.count(flex, value.len(), field)?;
         match value {
             Records::Borrowed(bytes) => self.buffer.put_slice(bytes),
-            Records::Segments(segments) => segments.iter().for_each(|segment| self.share(segment)),
+            Records::Segments(segments) => segments.iter().for_each(|segment| self.append_shared(segment)),
         }
         Ok(())
     }
@@ -263,12 +263,12 @@ impl Encoder {
         }
     }
 
-    fn share(&mut self, segment: &Bytes) {
-        if segment.len() <= COPIED_BYTES_MAX {
+    fn append_shared(&mut self, segment: &Bytes) {
+        if segment.len() <= COPIED_RECORDS_BYTES_MAX {
             self.buffer.put_slice(segment);
         } else {
             self.seal_buffer();
-            self.parts.push(Part::Shared(segment.clone()));
+            self.parts.push(OutputSegment::Shared(segment.clone()));
         }
     }
 

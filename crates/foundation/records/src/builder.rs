@@ -150,12 +150,12 @@ impl BatchBuilder {
         let base_timestamp = *self.base_timestamp.get_or_insert(timestamp_ms);
         let timestamp_delta = timestamp_ms.wrapping_sub(base_timestamp);
         let headers_bytes: usize =
-            headers.clone().map(|(key, value)| field_bytes(Some(key)) + field_bytes(value)).sum();
+            headers.clone().map(|(key, value)| nullable_field_bytes(Some(key)) + nullable_field_bytes(value)).sum();
         let body_bytes = 1
             + size_bytes(timestamp_delta)
             + size_bytes(i64::from(offset_delta))
-            + field_bytes(key)
-            + field_bytes(value)
+            + nullable_field_bytes(key)
+            + nullable_field_bytes(value)
             + size_bytes(header_count as i64)
             + headers_bytes;
         let out = &mut self.payload;
@@ -164,12 +164,12 @@ impl BatchBuilder {
         out.push(0);
         put(out, timestamp_delta);
         put(out, i64::from(offset_delta));
-        put_field(out, key);
-        put_field(out, value);
+        put_nullable_field(out, key);
+        put_nullable_field(out, value);
         put(out, header_count as i64);
         for (key, value) in headers {
-            put_field(out, Some(key));
-            put_field(out, value);
+            put_nullable_field(out, Some(key));
+            put_nullable_field(out, value);
         }
         assert_eq!(out.len() - start, body_bytes, "a record is as long as it says");
         self.header.last_offset_delta = offset_delta;
@@ -212,12 +212,12 @@ impl BatchBuilder {
             Codec::None => self.payload,
             _ => compress(self.compression, &self.payload)?,
         };
-        close(header, &compressed)
+        assemble_batch(header, &compressed)
     }
 }
 
 /// Joins `header` and `payload` into a batch, and fills in its length and CRC. Errors: `TooLarge` above 2 GiB.
-pub(crate) fn close(mut header: BatchHeader, payload: &[u8]) -> Result<Bytes, BatchError> {
+pub(crate) fn assemble_batch(mut header: BatchHeader, payload: &[u8]) -> Result<Bytes, BatchError> {
     let bytes = HEAD_BYTES + payload.len();
     let too_large = |_| BatchError::TooLarge { bytes, bytes_max: i32::MAX as usize };
     header.batch_length = i32::try_from(bytes - LENGTH_PREFIX_BYTES).map_err(too_large)?;
@@ -229,11 +229,11 @@ pub(crate) fn close(mut header: BatchHeader, payload: &[u8]) -> Result<Bytes, Ba
     Ok(Bytes::from(out))
 }
 
-fn field_bytes(field: Option<&[u8]>) -> usize {
+fn nullable_field_bytes(field: Option<&[u8]>) -> usize {
     field.map_or(1, |bytes| size_bytes(bytes.len() as i64) + bytes.len())
 }
 
-fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
+fn put_nullable_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
     put(out, field.map_or(-1, |bytes| bytes.len() as i64));
     out.extend_from_slice(field.unwrap_or_default());
 }

@@ -134,13 +134,13 @@ impl Compression {
 pub struct DecompressCap {
     /// The maximum decompressed size, in bytes.
     pub bytes_max: usize,
-    /// The maximum ratio of decompressed to compressed size. It applies only to output above `RATIO_FREE_BYTES`.
+    /// The maximum ratio of decompressed to compressed size. It applies only to output above `RATIO_EXEMPT_BYTES`.
     pub ratio_max: usize,
 }
 
 impl DecompressCap {
     /// Output up to this size is exempt from the ratio limit, because a small batch of identical records can legitimately reach 10,000 : 1.
-    pub const RATIO_FREE_BYTES: usize = 1 << 20;
+    pub const RATIO_EXEMPT_BYTES: usize = 1 << 20;
 
     /// Creates a limit of `bytes_max` bytes and a ratio of 1024 (gzip cannot exceed 1032).
     pub const fn of_bytes(bytes_max: usize) -> DecompressCap {
@@ -149,7 +149,7 @@ impl DecompressCap {
 
     /// Returns the maximum decompressed size for `input_bytes` of compressed input.
     pub fn limit_bytes(self, input_bytes: usize) -> usize {
-        self.bytes_max.min(input_bytes.saturating_mul(self.ratio_max).max(Self::RATIO_FREE_BYTES))
+        self.bytes_max.min(input_bytes.saturating_mul(self.ratio_max).max(Self::RATIO_EXEMPT_BYTES))
     }
 }
 
@@ -162,7 +162,7 @@ impl Default for DecompressCap {
 
 /// The reason why compression or decompression failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum CodecFault {
     /// The output exceeded the size limit.
     LimitExceeded,
     /// The input is invalid, or the codec failed, as the text describes.
@@ -172,10 +172,10 @@ pub(crate) enum Fault {
 }
 
 /// Receives decompressed bytes, chunk by chunk. An error stops the codec.
-pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Fault>;
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), CodecFault>;
 
 /// Decompresses a payload into a sink. Codecs allocate no block above `limit_bytes`; the sink must limit the total.
-pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
+pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), CodecFault> {
     match codec {
         Codec::None => sink(payload),
         Codec::Gzip => gzip::stream(payload, sink),
@@ -186,7 +186,7 @@ pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sin
 }
 
 /// Copies a decoder's output into a sink. Returns the error `bad` if the decoder fails.
-fn drain(mut decoder: impl Read, bad: Fault, sink: Sink<'_>) -> Result<(), Fault> {
+fn copy_to_sink(mut decoder: impl Read, bad: CodecFault, sink: Sink<'_>) -> Result<(), CodecFault> {
     let mut chunk = vec![0; 32 << 10];
     loop {
         match decoder.read(&mut chunk).map_err(|_| bad)? {
@@ -214,7 +214,7 @@ pub fn decompress(codec: Codec, payload: &Bytes, cap: DecompressCap) -> Result<B
             assert!(out.len() <= limit_bytes, "{codec} went beyond its cap");
             Ok(Bytes::from(out))
         }
-        Err(fault) => Err(error(codec, fault, payload.len(), limit_bytes)),
+        Err(fault) => Err(fault_to_batch_error(codec, fault, payload.len(), limit_bytes)),
     }
 }
 
@@ -228,14 +228,14 @@ pub fn compress(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Bat
         Codec::Lz4 => lz4::compress(payload),
         Codec::Zstd => zstd::compress(payload, level),
     };
-    result.map_err(|fault| error(codec, fault, payload.len(), usize::MAX))
+    result.map_err(|fault| fault_to_batch_error(codec, fault, payload.len(), usize::MAX))
 }
 
-pub(crate) fn error(codec: Codec, fault: Fault, bytes: usize, bytes_max: usize) -> BatchError {
+pub(crate) fn fault_to_batch_error(codec: Codec, fault: CodecFault, bytes: usize, bytes_max: usize) -> BatchError {
     match fault {
-        Fault::LimitExceeded => BatchError::Inflated { codec, bytes, bytes_max },
-        Fault::Bad(what) => BatchError::Payload { codec, what },
-        Fault::Record(index, fault) => BatchError::Record { index, fault },
+        CodecFault::LimitExceeded => BatchError::Inflated { codec, bytes, bytes_max },
+        CodecFault::Bad(what) => BatchError::Payload { codec, what },
+        CodecFault::Record(index, fault) => BatchError::Record { index, fault },
     }
 }
 

@@ -46,7 +46,7 @@ impl Default for Crc32c {
 pub(crate) fn crc32c_of_changed_prefix(whole: u32, old: &[u8], new: &[u8], rest_bytes: u32) -> u32 {
     debug_assert_eq!(old.len(), new.len());
     let mut difference = crc32c(old) ^ crc32c(new);
-    for (bit, power) in POWERS[3..].iter().enumerate() {
+    for (bit, power) in X_POWERS_MOD_POLYNOMIAL[3..].iter().enumerate() {
         if rest_bytes >> bit & 1 == 1 {
             difference = multiply_mod(*power, difference);
         }
@@ -55,7 +55,7 @@ pub(crate) fn crc32c_of_changed_prefix(whole: u32, old: &[u8], new: &[u8], rest_
 }
 
 /// x^(2^n) modulo the CRC polynomial, for each n. A length in bytes has 32 bits, and converting it to bits adds three more.
-const POWERS: [u32; 35] = {
+const X_POWERS_MOD_POLYNOMIAL: [u32; 35] = {
     let mut powers = [1 << 30; 35];
     let mut n = 1;
     while n < powers.len() {

@@ -159,42 +159,42 @@ pub struct BatchHeader {
 impl BatchHeader {
     /// Parses a batch's header. Errors: `Magic` (with `at` 0) for any magic but 2.
     pub fn parse(head: &[u8; HEAD_BYTES]) -> Result<BatchHeader, BatchError> {
-        let magic = i8::from_be_bytes(get(head, field::MAGIC));
+        let magic = i8::from_be_bytes(read_field(head, field::MAGIC));
         if magic != MAGIC {
             return Err(BatchError::Magic { at: 0, magic });
         }
         Ok(BatchHeader {
-            base_offset: i64::from_be_bytes(get(head, field::BASE_OFFSET)),
-            batch_length: i32::from_be_bytes(get(head, field::BATCH_LENGTH)),
-            partition_leader_epoch: i32::from_be_bytes(get(head, field::PARTITION_LEADER_EPOCH)),
-            crc: u32::from_be_bytes(get(head, field::CRC)),
-            attributes: Attributes(i16::from_be_bytes(get(head, field::ATTRIBUTES))),
-            last_offset_delta: i32::from_be_bytes(get(head, field::LAST_OFFSET_DELTA)),
-            base_timestamp: i64::from_be_bytes(get(head, field::BASE_TIMESTAMP)),
-            max_timestamp: i64::from_be_bytes(get(head, field::MAX_TIMESTAMP)),
-            producer_id: i64::from_be_bytes(get(head, field::PRODUCER_ID)),
-            producer_epoch: i16::from_be_bytes(get(head, field::PRODUCER_EPOCH)),
-            base_sequence: i32::from_be_bytes(get(head, field::BASE_SEQUENCE)),
-            record_count: i32::from_be_bytes(get(head, field::RECORD_COUNT)),
+            base_offset: i64::from_be_bytes(read_field(head, field::BASE_OFFSET)),
+            batch_length: i32::from_be_bytes(read_field(head, field::BATCH_LENGTH)),
+            partition_leader_epoch: i32::from_be_bytes(read_field(head, field::PARTITION_LEADER_EPOCH)),
+            crc: u32::from_be_bytes(read_field(head, field::CRC)),
+            attributes: Attributes(i16::from_be_bytes(read_field(head, field::ATTRIBUTES))),
+            last_offset_delta: i32::from_be_bytes(read_field(head, field::LAST_OFFSET_DELTA)),
+            base_timestamp: i64::from_be_bytes(read_field(head, field::BASE_TIMESTAMP)),
+            max_timestamp: i64::from_be_bytes(read_field(head, field::MAX_TIMESTAMP)),
+            producer_id: i64::from_be_bytes(read_field(head, field::PRODUCER_ID)),
+            producer_epoch: i16::from_be_bytes(read_field(head, field::PRODUCER_EPOCH)),
+            base_sequence: i32::from_be_bytes(read_field(head, field::BASE_SEQUENCE)),
+            record_count: i32::from_be_bytes(read_field(head, field::RECORD_COUNT)),
         })
     }
 
     /// Encodes the header, with magic 2.
     pub fn encode(&self) -> [u8; HEAD_BYTES] {
         let mut head = [0; HEAD_BYTES];
-        put(&mut head, field::BASE_OFFSET, self.base_offset.to_be_bytes());
-        put(&mut head, field::BATCH_LENGTH, self.batch_length.to_be_bytes());
-        put(&mut head, field::PARTITION_LEADER_EPOCH, self.partition_leader_epoch.to_be_bytes());
-        put(&mut head, field::MAGIC, MAGIC.to_be_bytes());
-        put(&mut head, field::CRC, self.crc.to_be_bytes());
-        put(&mut head, field::ATTRIBUTES, self.attributes.0.to_be_bytes());
-        put(&mut head, field::LAST_OFFSET_DELTA, self.last_offset_delta.to_be_bytes());
-        put(&mut head, field::BASE_TIMESTAMP, self.base_timestamp.to_be_bytes());
-        put(&mut head, field::MAX_TIMESTAMP, self.max_timestamp.to_be_bytes());
-        put(&mut head, field::PRODUCER_ID, self.producer_id.to_be_bytes());
-        put(&mut head, field::PRODUCER_EPOCH, self.producer_epoch.to_be_bytes());
-        put(&mut head, field::BASE_SEQUENCE, self.base_sequence.to_be_bytes());
-        put(&mut head, field::RECORD_COUNT, self.record_count.to_be_bytes());
+        write_field(&mut head, field::BASE_OFFSET, self.base_offset.to_be_bytes());
+        write_field(&mut head, field::BATCH_LENGTH, self.batch_length.to_be_bytes());
+        write_field(&mut head, field::PARTITION_LEADER_EPOCH, self.partition_leader_epoch.to_be_bytes());
+        write_field(&mut head, field::MAGIC, MAGIC.to_be_bytes());
+        write_field(&mut head, field::CRC, self.crc.to_be_bytes());
+        write_field(&mut head, field::ATTRIBUTES, self.attributes.0.to_be_bytes());
+        write_field(&mut head, field::LAST_OFFSET_DELTA, self.last_offset_delta.to_be_bytes());
+        write_field(&mut head, field::BASE_TIMESTAMP, self.base_timestamp.to_be_bytes());
+        write_field(&mut head, field::MAX_TIMESTAMP, self.max_timestamp.to_be_bytes());
+        write_field(&mut head, field::PRODUCER_ID, self.producer_id.to_be_bytes());
+        write_field(&mut head, field::PRODUCER_EPOCH, self.producer_epoch.to_be_bytes());
+        write_field(&mut head, field::BASE_SEQUENCE, self.base_sequence.to_be_bytes());
+        write_field(&mut head, field::RECORD_COUNT, self.record_count.to_be_bytes());
         head
     }
 
@@ -236,13 +236,13 @@ pub fn next_sequence(sequence: i32, by: i32) -> i32 {
     sequence.wrapping_add(by) & i32::MAX
 }
 
-pub(crate) fn get<const N: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; N] {
+pub(crate) fn read_field<const N: usize>(head: &[u8; HEAD_BYTES], at: usize) -> [u8; N] {
     let mut out = [0; N];
     out.copy_from_slice(&head[at..at + N]);
     out
 }
 
-pub(crate) fn put<const N: usize>(head: &mut [u8; HEAD_BYTES], at: usize, bytes: [u8; N]) {
+pub(crate) fn write_field<const N: usize>(head: &mut [u8; HEAD_BYTES], at: usize, bytes: [u8; N]) {
     head[at..at + N].copy_from_slice(&bytes);
 }
 

@@ -53,5 +53,5 @@ pub use split::{Batches, RawBatch, batches, batches_lenient, single};
 pub use time::{TimestampOffset, first_at_or_after, max_timestamp};
 pub use validate::{Limits, Origin, ValidBatch, validate};
 pub use varint::put as put_varint;
-pub use walk::{RecordsInfo, validate_records, walk, walk_with};
+pub use walk::{RecordsInfo, validate_records, walk, walk_records_with};
 pub use without::{retain_decompressed_records, retain_records};

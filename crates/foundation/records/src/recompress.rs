@@ -2,7 +2,7 @@
 //!
 //! Contract: the records stay the same. Of the header, only the codec, the length and the CRC change.
 
-use crate::{BatchError, Codec, Compression, Limits, ValidBatch, builder::close, compress, single, validate};
+use crate::{BatchError, Codec, Compression, Limits, ValidBatch, builder::assemble_batch, compress, single, validate};
 
 /// Returns the batch compressed with another codec. If it already has that codec, it is returned unchanged. `plain` is the batch's
 /// decompressed payload.
@@ -20,8 +20,8 @@ pub fn recompress(
     let mut header = *batch.header();
     header.attributes = header.attributes.with_codec(compression.codec());
     let bytes = match compression.codec() {
-        Codec::None => close(header, plain)?,
-        _ => close(header, &compress(compression, plain)?)?,
+        Codec::None => assemble_batch(header, plain)?,
+        _ => assemble_batch(header, &compress(compression, plain)?)?,
     };
     validate(single(&bytes)?, limits)
 }

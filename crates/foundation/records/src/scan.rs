@@ -7,10 +7,10 @@ use std::mem;
 
 use crate::{
     BatchError, BatchHeader, HEAD_BYTES, RecordFault, RecordsInfo, ValidBatch,
-    codec::{self, Fault},
+    codec::{self, CodecFault},
     record::{read_record, record_length},
     varint::Reader,
-    walk::Summary,
+    walk::RecordsInfoBuilder,
 };
 
 const VARINT_BYTES_MAX: usize = 10;
@@ -21,33 +21,33 @@ const VARINT_BYTES_MAX: usize = 10;
 /// Errors: `Payload`; `Record`; `Inflated` as soon as a record's length prefix exceeds the remaining budget.
 pub fn scan(batch: &ValidBatch, budget_bytes: &mut usize) -> Result<RecordsInfo, BatchError> {
     let (payload, limit_bytes) = (&batch.bytes()[HEAD_BYTES..], *budget_bytes);
-    let mut parser = Parser::new(batch.header(), limit_bytes);
+    let mut parser = StreamingRecordParser::new(batch.header(), limit_bytes);
     let streamed = codec::stream(batch.codec(), payload, limit_bytes, &mut |chunk| parser.feed(chunk));
     *budget_bytes = limit_bytes.saturating_sub(parser.bytes);
     let scanned = streamed.and_then(|()| parser.finish());
-    scanned.map_err(|fault| codec::error(batch.codec(), fault, payload.len(), limit_bytes))
+    scanned.map_err(|fault| codec::fault_to_batch_error(batch.codec(), fault, payload.len(), limit_bytes))
 }
 
 /// A streaming record parser. A chunk of its input may end in the middle of a record.
-struct Parser<'a> {
-    summary: Summary<'a>,
+struct StreamingRecordParser<'a> {
+    summary: RecordsInfoBuilder<'a>,
     partial: Option<PartialRecord>,
     bytes: usize,
     limit_bytes: usize,
 }
 
-impl<'a> Parser<'a> {
+impl<'a> StreamingRecordParser<'a> {
     fn new(header: &'a BatchHeader, limit_bytes: usize) -> Self {
-        Self { summary: Summary::new(header), partial: None, bytes: 0, limit_bytes }
+        Self { summary: RecordsInfoBuilder::new(header), partial: None, bytes: 0, limit_bytes }
     }
 
-    fn feed(&mut self, chunk: &[u8]) -> Result<(), Fault> {
+    fn feed(&mut self, chunk: &[u8]) -> Result<(), CodecFault> {
         self.bytes = self.bytes.saturating_add(chunk.len());
-        self.parse(chunk).map_err(|fault| Fault::Record(self.summary.count, fault))?;
+        self.parse(chunk).map_err(|fault| CodecFault::Record(self.summary.count, fault))?;
         let announced_bytes =
             self.partial.as_ref().map_or(0, |partial| partial.remaining_bytes + partial.skip_bytes);
         if self.bytes.saturating_add(announced_bytes) > self.limit_bytes {
-            Err(Fault::LimitExceeded)
+            Err(CodecFault::LimitExceeded)
         } else {
             Ok(())
         }
@@ -89,9 +89,9 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    fn finish(self) -> Result<RecordsInfo, Fault> {
+    fn finish(self) -> Result<RecordsInfo, CodecFault> {
         if !self.summary.is_complete() {
-            return Err(Fault::Record(self.summary.count, RecordFault::Truncated));
+            return Err(CodecFault::Record(self.summary.count, RecordFault::Truncated));
         }
         Ok(RecordsInfo { bytes: self.bytes, ..self.summary.info })
     }
@@ -99,7 +99,7 @@ impl<'a> Parser<'a> {
 
 /// The varint fields of a record, in wire order.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Field {
+enum VarintField {
     #[default]
     Length,
     TimestampDelta,
@@ -114,7 +114,7 @@ enum Field {
 /// The parser's state for a record that spans several chunks.
 #[derive(Default)]
 struct PartialRecord {
-    next: Field,
+    next: VarintField,
     /// The record's length prefix, in bytes.
     length: usize,
     /// The number of bytes to skip before the next varint: the attributes, a key or a value.
@@ -136,7 +136,7 @@ impl PartialRecord {
             let skipped = self.skip_bytes.min(chunk.len());
             self.skip_bytes -= skipped;
             *chunk = &chunk[skipped..];
-            if self.next == Field::HeaderKeyLength && self.headers_left == 0 {
+            if self.next == VarintField::HeaderKeyLength && self.headers_left == 0 {
                 return if self.remaining_bytes == 0 {
                     Ok(self.skip_bytes == 0)
                 } else {
@@ -145,7 +145,7 @@ impl PartialRecord {
             }
             let Some((&byte, rest)) = chunk.split_first() else { return Ok(false) };
             *chunk = rest;
-            if self.next != Field::Length {
+            if self.next != VarintField::Length {
                 self.remaining_bytes = self.remaining_bytes.checked_sub(1).ok_or(RecordFault::Length)?;
             }
             *self.varint.get_mut(self.varint_bytes).ok_or(RecordFault::Varint)? = byte;
@@ -158,42 +158,42 @@ impl PartialRecord {
     }
 
     /// Interprets a complete varint as the current field, and returns the next field.
-    fn read_field(&mut self, mut varint: Reader<'_>) -> Result<Field, RecordFault> {
+    fn read_field(&mut self, mut varint: Reader<'_>) -> Result<VarintField, RecordFault> {
         Ok(match self.next {
-            Field::Length => {
+            VarintField::Length => {
                 self.length = usize::try_from(varint.varint()?).map_err(|_| RecordFault::Length)?;
                 self.remaining_bytes = self.length;
                 self.skip(1, RecordFault::Length)?;
-                Field::TimestampDelta
+                VarintField::TimestampDelta
             }
-            Field::TimestampDelta => {
+            VarintField::TimestampDelta => {
                 self.timestamp_delta = varint.varlong()?;
-                Field::OffsetDelta
+                VarintField::OffsetDelta
             }
-            Field::OffsetDelta => {
+            VarintField::OffsetDelta => {
                 self.offset_delta = varint.varint()?;
-                Field::KeyLength
+                VarintField::KeyLength
             }
-            Field::KeyLength => {
+            VarintField::KeyLength => {
                 self.has_key = self.skip_nullable(varint.varint()?, RecordFault::Key)?;
-                Field::ValueLength
+                VarintField::ValueLength
             }
-            Field::ValueLength => {
+            VarintField::ValueLength => {
                 self.skip_nullable(varint.varint()?, RecordFault::Value)?;
-                Field::HeaderCount
+                VarintField::HeaderCount
             }
-            Field::HeaderCount => {
+            VarintField::HeaderCount => {
                 self.headers_left = u32::try_from(varint.varint()?).map_err(|_| RecordFault::Headers)?;
-                Field::HeaderKeyLength
+                VarintField::HeaderKeyLength
             }
-            Field::HeaderKeyLength => {
+            VarintField::HeaderKeyLength => {
                 self.skip(varint.varint()?, RecordFault::Headers)?;
-                Field::HeaderValueLength
+                VarintField::HeaderValueLength
             }
-            Field::HeaderValueLength => {
+            VarintField::HeaderValueLength => {
                 self.skip_nullable(varint.varint()?, RecordFault::Headers)?;
                 self.headers_left -= 1;
-                Field::HeaderKeyLength
+                VarintField::HeaderKeyLength
             }
         })
     }

@@ -66,12 +66,12 @@ impl Iterator for Batches {
         if self.rest.is_empty() {
             return None;
         }
-        let header = match parse_frame(&self.rest, self.at) {
+        let header = match parse_first_batch_header(&self.rest, self.at) {
             Ok(header) => header,
-            Err(error) => {
+            Err(fault_to_batch_error) => {
                 self.rest = Bytes::new();
-                let quiet = self.ignores_truncated_tail && matches!(error, BatchError::Truncated { .. });
-                return if quiet { None } else { Some(Err(error)) };
+                let quiet = self.ignores_truncated_tail && matches!(fault_to_batch_error, BatchError::Truncated { .. });
+                return if quiet { None } else { Some(Err(fault_to_batch_error)) };
             }
         };
         let bytes = self.rest.split_to(header.batch_bytes());
@@ -83,7 +83,7 @@ impl Iterator for Batches {
 impl std::iter::FusedIterator for Batches {}
 
 /// Parses the header of the first batch in `bytes`, after checking that the batch is complete. `at` is its position, for errors.
-fn parse_frame(bytes: &[u8], at: usize) -> Result<BatchHeader, BatchError> {
+fn parse_first_batch_header(bytes: &[u8], at: usize) -> Result<BatchHeader, BatchError> {
     let truncated = |need_bytes| BatchError::Truncated { at, need_bytes, have_bytes: bytes.len() };
     // Check the magic first: it has the same position in all formats, and a message in an old format may be shorter than a v2 header.
     let Some(magic) = bytes.get(field::MAGIC) else {
@@ -152,9 +152,9 @@ mod tests {
         for magic in [0u8, 1, 3, 0xff] {
             let mut bytes = batch(b"x").to_vec();
             bytes[field::MAGIC] = magic;
-            let error = single(&bytes.into()).unwrap_err();
+            let fault_to_batch_error = single(&bytes.into()).unwrap_err();
             let class = if magic < 2 { ErrorClass::UnsupportedFormat } else { ErrorClass::Corrupt };
-            assert_eq!(error.class(), class, "magic {magic}");
+            assert_eq!(fault_to_batch_error.class(), class, "magic {magic}");
         }
         for length in [i32::MIN, -1, 0, 48] {
             let mut bytes = batch(b"x").to_vec();

@@ -24,29 +24,29 @@ impl<'a> Reader<'a> {
 
     #[inline]
     pub(crate) fn varint(&mut self) -> Result<i32, RecordFault> {
-        let raw = u32::try_from(self.unsigned(5)?).map_err(|_| RecordFault::Varint)?;
+        let raw = u32::try_from(self.unsigned_varint(5)?).map_err(|_| RecordFault::Varint)?;
         Ok((raw >> 1) as i32 ^ -((raw & 1) as i32))
     }
 
     #[inline]
     pub(crate) fn varlong(&mut self) -> Result<i64, RecordFault> {
-        let raw = self.unsigned(10)?;
+        let raw = self.unsigned_varint(10)?;
         Ok((raw >> 1) as i64 ^ -((raw & 1) as i64))
     }
 
     /// Reads an unsigned varint, with a fast path for one byte, the most common size in records.
     #[inline]
-    fn unsigned(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
+    fn unsigned_varint(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
         match self.0 {
             [byte, rest @ ..] if *byte < 0x80 => {
                 self.0 = rest;
                 Ok(u64::from(*byte))
             }
-            _ => self.unsigned_multibyte(bytes_max),
+            _ => self.unsigned_varint_multibyte(bytes_max),
         }
     }
 
-    fn unsigned_multibyte(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
+    fn unsigned_varint_multibyte(&mut self, bytes_max: u32) -> Result<u64, RecordFault> {
         let mut value = 0u64;
         for index in 0..bytes_max {
             let byte = self.u8()?;

@@ -47,18 +47,18 @@ pub fn validate_records(
 ///
 /// Errors: `Record`.
 pub fn walk(header: &BatchHeader, payload: &Bytes) -> Result<RecordsInfo, BatchError> {
-    walk_with(header, payload, |_| {})
+    walk_records_with(header, payload, |_| {})
 }
 
 /// Works like [`walk`], and also passes each well-formed record to `visit`.
 ///
 /// Errors: `Record`.
-pub fn walk_with(
+pub fn walk_records_with(
     header: &BatchHeader,
     payload: &Bytes,
     mut visit: impl FnMut(&Record<'_>),
 ) -> Result<RecordsInfo, BatchError> {
-    let mut summary = Summary::new(header);
+    let mut summary = RecordsInfoBuilder::new(header);
     let mut records = RecordIter::new(payload, header.record_count);
     while let (length, Some(record)) = (records.next_length(), records.next()) {
         let record = record?;
@@ -70,14 +70,14 @@ pub fn walk_with(
 }
 
 /// Checks the offsets of a batch's records, one by one, and collects their [`RecordsInfo`], except for their total size.
-pub(crate) struct Summary<'a> {
+pub(crate) struct RecordsInfoBuilder<'a> {
     header: &'a BatchHeader,
     last_delta: i32,
     pub(crate) count: u32,
     pub(crate) info: RecordsInfo,
 }
 
-impl<'a> Summary<'a> {
+impl<'a> RecordsInfoBuilder<'a> {
     pub(crate) fn new(header: &'a BatchHeader) -> Self {
         let info = RecordsInfo {
             max_timestamp: NO_TIMESTAMP,

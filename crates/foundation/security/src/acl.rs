@@ -82,7 +82,7 @@ impl Acl {
     }
 
     /// Returns whether the ACL applies to the operation. Only an `Allow` ACL extends to implied operations, as `Read` implies `Describe`.
-    fn covers(&self, operation: Operation) -> bool {
+    fn covers_operation(&self, operation: Operation) -> bool {
         match self.permission {
             Permission::Deny => self.operation == operation || self.operation == Operation::All,
             Permission::Allow => self.operation.implies(operation),
@@ -117,12 +117,12 @@ pub enum Verdict {
 }
 
 /// The ACLs for one resource name or prefix.
-type Rules = Arc<BTreeSet<Acl>>;
+type AclSet = Arc<BTreeSet<Acl>>;
 
 /// All ACLs of a cluster, indexed by resource. Cheap to clone.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Acls {
-    rules: OrdMap<(ResourceType, Pattern), OrdMap<Arc<str>, Rules>>,
+    rules: OrdMap<(ResourceType, Pattern), OrdMap<Arc<str>, AclSet>>,
 }
 
 impl Acls {
@@ -160,7 +160,7 @@ impl Acls {
     }
 
     /// Returns the sets of ACLs that apply to a resource: by its name, by the wildcard, or by a prefix.
-    fn for_resource(&self, resource: ResourceType, name: &str) -> Vec<&Rules> {
+    fn for_resource(&self, resource: ResourceType, name: &str) -> Vec<&AclSet> {
         let literal = self.rules.get(&(resource, Pattern::Literal));
         let mut found: Vec<_> =
             literal.into_iter().flat_map(|names| [names.get(name), names.get(ANY)]).flatten().collect();
@@ -199,7 +199,7 @@ impl Acls {
         }
         let mut verdict = Verdict::Denied;
         let rules = rules.into_iter().flat_map(|rules| rules.iter());
-        for acl in rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)) {
+        for acl in rules.filter(|acl| acl.covers_operation(operation) && acl.matches_subject(subject)) {
             match acl.permission {
                 Permission::Deny => return Verdict::Denied,
                 Permission::Allow => verdict = Verdict::Allowed,
@@ -209,7 +209,7 @@ impl Acls {
     }
 
     /// Returns the ACLs on which [`Self::decide`] bases its verdict. `Deny` ACLs come first, so the first ACL is the decisive one.
-    pub fn applicable(
+    pub fn applicable_acls(
         &self,
         subject: Subject<'_>,
         operation: Operation,
@@ -218,7 +218,7 @@ impl Acls {
     ) -> Vec<&Acl> {
         let rules = self.for_resource(resource, name).into_iter().flat_map(|rules| rules.iter());
         let mut rules: Vec<_> =
-            rules.filter(|acl| acl.covers(operation) && acl.matches_subject(subject)).collect();
+            rules.filter(|acl| acl.covers_operation(operation) && acl.matches_subject(subject)).collect();
         rules.sort_by_key(|acl| (acl.permission == Permission::Allow, *acl));
         rules
     }

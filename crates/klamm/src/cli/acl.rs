@@ -1,7 +1,7 @@
 //! `klamm acl`: access control lists.
 
 use clap::{Args, Subcommand};
-use klamm_access_api::{Access, Check, Decision, Reason};
+use klamm_access_api::{AccessClient, Check, Decision, Reason};
 use klamm_security::{ANY, Acl, AclFilter, GROUP_PREFIX, Operation, Permission};
 use serde_json::json;
 
@@ -134,7 +134,7 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
             }
             listing.print(&list)
         }
-        AclCommand::Check(args) => check(args, &Access::of(&client)).await,
+        AclCommand::Check(args) => check(args, &AccessClient::of(&client)).await,
         AclCommand::Allow(rule) => add(&rule, Permission::Allow).await,
         AclCommand::Deny(rule) => add(&rule, Permission::Deny).await,
         AclCommand::Remove(rule) => {
@@ -157,7 +157,7 @@ fn past_tense(permission: Permission) -> &'static str {
     }
 }
 
-async fn check(args: CheckArgs, access: &Access) -> Result<(), CliError> {
+async fn check(args: CheckArgs, access: &AccessClient) -> Result<(), CliError> {
     let CheckArgs { user, operation, resource, groups, host, list } = args;
     let groups =
         groups.iter().map(|group| group.strip_prefix(GROUP_PREFIX).unwrap_or(group).to_owned()).collect();

@@ -1,7 +1,7 @@
 //! `klamm role`: manages roles and their members. `klamm acl` grants a role its permissions.
 
 use clap::{Args, Subcommand};
-use klamm_access_api::Access;
+use klamm_access_api::AccessClient;
 use serde_json::json;
 
 use super::{
@@ -48,7 +48,7 @@ impl MembersArgs {
 
 /// Runs `klamm role`.
 pub(super) async fn run(command: RoleCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
-    let access = Access::of(&remote.client().await?);
+    let access = AccessClient::of(&remote.client().await?);
     match command {
         RoleCommand::List(args) => {
             let mut listing = Listing::new(&["role", "acls", "members"]);

@@ -2,7 +2,7 @@
 //! step can be repeated.
 
 use clap::{Args, Subcommand};
-use klamm_access_api::Access;
+use klamm_access_api::AccessClient;
 use klamm_security::{
     ANY, Acl, AclFilter, Membership, Named, Operation, Pattern, Permission, Quota, QuotaOwner, ROLE_PREFIX,
     ResourceType, role_principal,
@@ -71,7 +71,7 @@ pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &Connect
     let rates: Vec<_> = rates.into_iter().filter(|(_, rate)| rate.is_some()).collect();
 
     let client = remote.client().await?;
-    let access = Access::of(&client);
+    let access = AccessClient::of(&client);
     // List the roles only for the error: unlike Kafka's APIs, this call names the remedy if the cluster has no authorizer or no roles API.
     access.roles().await?;
     let existing = client.acls(&AclFilter::default()).await?;

@@ -8,7 +8,7 @@ use std::{fmt, sync::Arc};
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, TopicId, use_format_level};
+use klamm_model::{FormatLevel, TopicId, record_format_level_use};
 
 use crate::{Cluster, ClusterRecord, Reply, Topic};
 
@@ -87,7 +87,7 @@ pub enum MirrorChange {
 
 impl MirrorChange {
     pub(crate) fn encode(&self, mirror: &str, out: &mut PayloadWriter) {
-        use_format_level(FormatLevel::MIRRORS);
+        record_format_level_use(FormatLevel::MIRRORS);
         out.bytes(mirror.as_bytes());
         match self {
             Self::Set(settings) => {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, use_format_level};
+use klamm_model::{BrokerId, FormatLevel, record_format_level_use};
 
 use crate::{
     Cluster, ClusterRecord, Command, ConfigChange, ConfigError, ConfigsChange, Reply,
@@ -51,7 +51,7 @@ impl ConfigOwner {
                 out.bytes(name.as_bytes());
             }
             Self::Group(id) => {
-                use_format_level(FormatLevel::CONSUMER_GROUPS);
+                record_format_level_use(FormatLevel::CONSUMER_GROUPS);
                 out.u8(GROUP_TAG);
                 out.bytes(id.as_bytes());
             }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, use_format_level};
+use klamm_model::{BrokerId, FormatLevel, PartitionId, ShardId, StorageClass, record_format_level_use};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
@@ -12,7 +12,7 @@ use crate::{Cluster, ClusterRecord, Reply};
 pub(crate) type PinChanges = Vec<(ShardId, Option<BrokerId>)>;
 
 pub(crate) fn encode(out: &mut PayloadWriter, pins: &[(ShardId, Option<BrokerId>)]) {
-    use_format_level(FormatLevel::SCALE_OUT);
+    record_format_level_use(FormatLevel::SCALE_OUT);
     out.u32(pins.len() as u32);
     for (shard, broker) in pins {
         out.u32(shard.0);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{
     BrokerId, Epoch, FormatLevel, Offset, PartitionId, ProducerId, Replica, ShardId, StorageClass, TopicId,
-    TopicName, use_format_level,
+    TopicName, record_format_level_use,
 };
 
 use crate::{
@@ -312,14 +312,14 @@ impl Record for ClusterRecord {
             }
             Self::ShardAdded(id, role) => {
                 if id.is_homed() {
-                    use_format_level(FormatLevel::REPLICATION_FACTORS);
+                    record_format_level_use(FormatLevel::REPLICATION_FACTORS);
                 }
                 out.u8(SHARD_ADDED_TAG);
                 out.u32(id.0);
                 encode_role(out, *role);
             }
             Self::ShardRemoved { shard, successor } => {
-                use_format_level(FormatLevel::REPLICATION_FACTORS);
+                record_format_level_use(FormatLevel::REPLICATION_FACTORS);
                 out.u8(SHARD_REMOVED_TAG);
                 out.u32(shard.0);
                 out.u32(successor.unwrap_or(ShardId::CLUSTER).0);
@@ -373,7 +373,7 @@ impl Record for ClusterRecord {
                 }
             }
             Self::Registry(change) => {
-                use_format_level(FormatLevel::SCHEMA_REGISTRY);
+                record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
                 out.u8(REGISTRY_CHANGED_TAG);
                 change.encode(out);
             }

@@ -2,7 +2,7 @@
 //! list replicas in this order, because `kafka-reassign-partitions --verify` compares their list with the one that it requested.
 
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId, use_format_level};
+use klamm_model::{BrokerId, FormatLevel, PartitionId, TopicId, record_format_level_use};
 
 use crate::{Cluster, ClusterRecord, Reply};
 
@@ -30,7 +30,7 @@ pub(crate) fn decode(input: &mut PayloadReader) -> Result<ReplicaOrders, Corrupt
 }
 
 pub(crate) fn encode_brokers(out: &mut PayloadWriter, brokers: &[BrokerId]) {
-    use_format_level(FormatLevel::REPLICA_ORDER);
+    record_format_level_use(FormatLevel::REPLICA_ORDER);
     out.u32(brokers.len() as u32);
     brokers.iter().for_each(|broker| out.i32(*broker));
 }

@@ -5,7 +5,7 @@ use std::{num::NonZeroU32, sync::Arc};
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, Decision, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, LevelTooLow, use_format_level};
+use klamm_model::{FormatLevel, LevelTooLow, record_format_level_use};
 use klamm_security::{
     Acl, Acls, Credential, DelegationToken, Mechanism, Membership, Named, Operation, Pattern, Permission,
     Quota, QuotaOwner, Quotas, Rate, ResourceType, Roles,
@@ -218,7 +218,7 @@ impl SecurityChange {
             Self::AddMember(membership) => encode_membership(out, ROLE_MEMBER_ADDED_TAG, membership),
             Self::RemoveMember(membership) => encode_membership(out, ROLE_MEMBER_REMOVED_TAG, membership),
             Self::EndSession { user, id, expired_before_ms } => {
-                use_format_level(FormatLevel::SHARED_SESSIONS);
+                record_format_level_use(FormatLevel::SHARED_SESSIONS);
                 out.u8(SESSION_ENDED_TAG);
                 out.bytes(user.as_bytes());
                 out.i64(id.issued_ms);
@@ -281,7 +281,7 @@ impl SecurityChange {
 }
 
 fn encode_membership(out: &mut PayloadWriter, tag: u8, membership: &Membership) {
-    use_format_level(FormatLevel::ROLES);
+    record_format_level_use(FormatLevel::ROLES);
     out.u8(tag);
     out.bytes(membership.role.as_bytes());
     out.bytes(membership.member.as_bytes());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, use_format_level};
+use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, record_format_level_use};
 
 use crate::{
     Broker, Cluster, ConfigOwner, Effect, EffectKind, MirrorChange, PartitionMove, Registration,
@@ -159,14 +159,14 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         }));
     }
     for (shard, floor) in &cluster.removed {
-        use_format_level(FormatLevel::REPLICATION_FACTORS);
+        record_format_level_use(FormatLevel::REPLICATION_FACTORS);
         pairs.push(pair(REMOVED_SHARD_KEY_TAG, &shard.0.to_be_bytes(), |out| out.u32(floor.0)));
     }
     for (partition, lead) in &cluster.epoch_leads {
         pairs.push(pair(EPOCH_LEAD_KEY_TAG, &partition.to_bytes(), |out| out.u32(*lead)));
     }
     for (key, value) in cluster.registry.snapshot() {
-        use_format_level(FormatLevel::SCHEMA_REGISTRY);
+        record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
         pairs.push(([&[REGISTRY_KEY_TAG], &key[..]].concat().into(), [&[VALUE_VERSION], &value[..]].concat().into()));
     }
     for (name, mirror) in &cluster.mirrors {

@@ -2,7 +2,7 @@
 //! `codec`.
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
-use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, use_format_level};
+use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, record_format_level_use};
 
 use crate::{
     CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, Transaction, codec, consumer, share,
@@ -146,7 +146,7 @@ impl Record for GroupRecord {
                 share::codec::put_change(out, change);
             }
             Self::Downgraded { group, generation } => {
-                use_format_level(FormatLevel::CONSUMER_GROUPS);
+                record_format_level_use(FormatLevel::CONSUMER_GROUPS);
                 out.u8(GROUP_DOWNGRADED_TAG);
                 codec::put_text(out, group.as_str());
                 codec::put_generation(out, generation);
@@ -184,7 +184,7 @@ impl Record for GroupRecord {
                 out.raw(&id.0);
             }
             Self::PendingOffsetsForgotten { topic, id } => {
-                use_format_level(FormatLevel::FORGET_PENDING_OFFSETS);
+                record_format_level_use(FormatLevel::FORGET_PENDING_OFFSETS);
                 out.u8(PENDING_OFFSETS_FORGOTTEN_TAG);
                 codec::put_text(out, topic.as_str());
                 out.raw(&id.0);

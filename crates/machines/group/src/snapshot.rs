@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
+use klamm_model::{FormatLevel, PartitionId, TopicId, record_format_level_use};
 
 use crate::{
     ConsumerGroup, Group, GroupId, Groups, MemberId, ShareGroup, codec,
@@ -105,7 +105,7 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Snapshot
 
 fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>) {
     use share::codec::{put_member, put_window};
-    use_format_level(FormatLevel::SHARE_GROUPS);
+    record_format_level_use(FormatLevel::SHARE_GROUPS);
     pairs.push(pair(SHARE_GROUP_KEY_TAG, id, |_| (), |out| out.i32(group.epoch)));
     for (name, member) in group.members() {
         pairs.push(pair(

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
-use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, use_format_level};
+use klamm_model::{FormatLevel, Offset, PartitionId, ProducerId, TopicId, record_format_level_use};
 use klamm_records::{BatchHeader, EndTxnMarker, HEAD_BYTES, PatchedHead, RecordIter};
 
 use crate::{Fork, MovePhase, Partition, snapshot};
@@ -169,7 +169,7 @@ impl Record for PartitionRecord {
         match self {
             Self::Batch(batch) => {
                 if batch.is_mirrored {
-                    use_format_level(FormatLevel::MIRRORS);
+                    record_format_level_use(FormatLevel::MIRRORS);
                 }
                 out.u8(match batch.transaction {
                     Some(_) if batch.is_mirrored => MIRRORED_ABORTED_BATCH_TAG,
@@ -245,13 +245,13 @@ impl Record for PartitionRecord {
                 partitions.iter().for_each(|partition| out.raw(&partition.to_bytes()));
             }
             Self::Skipped { partition, to } => {
-                use_format_level(FormatLevel::MIRRORS);
+                record_format_level_use(FormatLevel::MIRRORS);
                 out.u8(MIRROR_SKIPPED_TAG);
                 out.raw(&partition.to_bytes());
                 out.i64(*to);
             }
             Self::Sealed(partition) => {
-                use_format_level(FormatLevel::MIRRORS);
+                record_format_level_use(FormatLevel::MIRRORS);
                 out.u8(MIRROR_SEALED_TAG);
                 out.raw(&partition.to_bytes());
             }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Epoch, FormatLevel, ProducerId, use_format_level};
+use klamm_model::{Epoch, FormatLevel, ProducerId, record_format_level_use};
 
 use crate::{
     EpochStart, MirrorProgress, MovePhase, Transactions, layers,
@@ -73,7 +73,7 @@ pub(crate) fn encode(partition: &Partition) -> Bytes {
         partition.transactions.encode(&mut out);
     }
     if version >= VERSION {
-        use_format_level(FormatLevel::MIRRORS);
+        record_format_level_use(FormatLevel::MIRRORS);
         out.i64(partition.mirrored.end);
         out.u8(partition.mirrored.is_sealed.into());
     }

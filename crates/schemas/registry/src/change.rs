@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, use_format_level};
+use klamm_model::{FormatLevel, record_format_level_use};
 
 use crate::{
     codec::{BinaryCodec, coded_enum},
@@ -54,7 +54,7 @@ pub struct Change(pub(crate) Vec<Edit>);
 impl Change {
     /// Writes the change in its persisted format.
     pub fn encode(&self, out: &mut PayloadWriter) {
-        use_format_level(FormatLevel::SCHEMA_REGISTRY);
+        record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
         self.0.put(out);
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, SnapshotPair};
-use klamm_model::{FormatLevel, use_format_level};
+use klamm_model::{FormatLevel, record_format_level_use};
 
 use crate::{
     change::Edit,
@@ -21,7 +21,7 @@ impl Registry {
         if self.revision() == 0 {
             return Vec::new();
         }
-        use_format_level(FormatLevel::SCHEMA_REGISTRY);
+        record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
         let contents = self.0.contents.values().cloned().map(Edit::Content);
         let versions =
             self.0.versions.iter().map(|((subject, _), version)| Edit::from_version(subject, version));

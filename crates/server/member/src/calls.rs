@@ -10,8 +10,8 @@ use klamm_broker::CALL_KIND_MIN;
 use klamm_cluster::{IdTaken, Registration};
 use klamm_env::ClockAgreement;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, use_format_level};
-use klamm_peer::{Repeated, Wire};
+use klamm_model::{BrokerId, Epoch, FormatLevel, Replica, ShardId, Slot, record_format_level_use};
+use klamm_peer::{Repeated, WireEncoding};
 use prost::Message;
 
 // The broker crate serves the higher numbers on the same port.
@@ -45,7 +45,7 @@ klamm_peer::calls! {
 /// Appends the optional Protocol Buffers fields to a call.
 fn write_extension_fields(out: &mut PayloadWriter, fields: Option<&impl Message>) {
     if let Some(fields) = fields {
-        use_format_level(FormatLevel::CALL_FIELDS);
+        record_format_level_use(FormatLevel::CALL_FIELDS);
         out.raw(&fields.encode_to_vec());
     }
 }
@@ -112,7 +112,7 @@ pub(crate) struct Heartbeat {
     pub(crate) fields: Option<HeartbeatExtensions>,
 }
 
-impl Wire<Kind> for Heartbeat {
+impl WireEncoding<Kind> for Heartbeat {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.incarnation);
         out.u64(self.next.0);
@@ -148,7 +148,7 @@ pub(crate) struct HeartbeatResponse {
     pub(crate) time: ClockAgreement,
 }
 
-impl Wire<Kind> for HeartbeatResponse {
+impl WireEncoding<Kind> for HeartbeatResponse {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self.status {
             HeartbeatStatus::State(slot) => {
@@ -157,7 +157,7 @@ impl Wire<Kind> for HeartbeatResponse {
             }
             HeartbeatStatus::Unknown => out.u8(1),
             HeartbeatStatus::Unconfirmed(slot) => {
-                use_format_level(FormatLevel::CALL_FIELDS);
+                record_format_level_use(FormatLevel::CALL_FIELDS);
                 out.u8(2);
                 out.u64(slot.0);
             }
@@ -187,7 +187,7 @@ impl Wire<Kind> for HeartbeatResponse {
     }
 }
 
-impl Wire<Kind> for Registration {
+impl WireEncoding<Kind> for Registration {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.to_bytes());
     }
@@ -197,7 +197,7 @@ impl Wire<Kind> for Registration {
     }
 }
 
-impl Wire<Kind> for Result<BrokerId, IdTaken> {
+impl WireEncoding<Kind> for Result<BrokerId, IdTaken> {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Ok(id) => {
@@ -229,7 +229,7 @@ pub(crate) struct ServedShard {
     pub(crate) handovers: u32,
 }
 
-impl Wire<Kind> for ServedShard {
+impl WireEncoding<Kind> for ServedShard {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         out.u32(self.epoch.0);
@@ -241,7 +241,7 @@ impl Wire<Kind> for ServedShard {
     }
 }
 
-impl Wire<Kind> for Vec<Replica> {
+impl WireEncoding<Kind> for Vec<Replica> {
     fn write_to(&self, out: &mut PayloadWriter) {
         klamm_cluster::encode_replicas(out, self);
     }
@@ -255,7 +255,7 @@ impl Wire<Kind> for Vec<Replica> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct CheckStoresResponse(pub(crate) bool);
 
-impl Wire<Kind> for CheckStoresResponse {
+impl WireEncoding<Kind> for CheckStoresResponse {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.0.into());
     }
@@ -272,18 +272,18 @@ mod tests {
 
     use super::*;
 
-    fn encode(value: &impl Wire<Kind>) -> Vec<u8> {
+    fn encode(value: &impl WireEncoding<Kind>) -> Vec<u8> {
         let mut out = PayloadWriter::default();
         value.write_to(&mut out);
         out.finish().concat()
     }
 
-    fn decode<T: Wire<Kind>>(body: &[u8]) -> Result<T, Corrupt> {
+    fn decode<T: WireEncoding<Kind>>(body: &[u8]) -> Result<T, Corrupt> {
         T::read_from(&mut PayloadReader::new(body.to_vec().into()))
     }
 
     /// Checks that the value survives a round trip, and that a shorter or longer body is rejected.
-    fn check<T: Wire<Kind> + Debug + PartialEq>(value: T) {
+    fn check<T: WireEncoding<Kind> + Debug + PartialEq>(value: T) {
         let written = encode(&value);
         assert_eq!(decode::<T>(&written), Ok(value));
         assert!(decode::<T>(&written[..written.len() - 1]).is_err(), "cut short");

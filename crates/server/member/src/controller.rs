@@ -147,7 +147,7 @@ impl Controller {
             return;
         }
         let last = common.env.clock.monotonic();
-        let next_phase = last + phase::until_next(&*common.env.clock);
+        let next_phase = last + phase::until_next_tick(&*common.env.clock);
         let mut has_changed = false;
         loop {
             // Create the future first, so that no heartbeat is missed. Each heartbeat may move the deadline.
@@ -482,7 +482,7 @@ impl Controller {
         let held = self.hold_times.lock().get(&from).copied().unwrap_or_default();
         let round_trip = heartbeat.silence.saturating_sub(held);
         // Align all responses with the phase of the controller's checks, so that they share one wake-up.
-        let hold = PERIOD.saturating_sub(round_trip).min(phase::until_next(&*common.env.clock));
+        let hold = PERIOD.saturating_sub(round_trip).min(phase::until_next_tick(&*common.env.clock));
         // The followers of a controller that may have been replaced verify with the store that they still own their shards. At format level
         // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
         let supports_unconfirmed = heartbeat.fields.is_some();
@@ -570,7 +570,7 @@ impl Controller {
         let mut changes = common.local_shards.image.changes();
         let image = common.local_shards.image.load();
         // A shard with a single replica can't move, and goes offline with its broker.
-        let own = image.shards().filter(|(shard, info)| info.owner == Some(id) && !shard.is_single());
+        let own = image.shards().filter(|(shard, info)| info.owner == Some(id) && !shard.is_single_replica());
         let own: Vec<_> = own.map(|(shard, _)| shard).collect();
         let served = async {
             let are_served = || {

@@ -76,7 +76,7 @@ impl State {
     /// Waits until heartbeats wake this broker anyway, but at most for [`POLL_INTERVAL`].
     async fn wait_for_heartbeat_period(&self) {
         if self.controller().is_some() {
-            sleep(phase::until_next(&*self.common.env.clock)).await;
+            sleep(phase::until_next_tick(&*self.common.env.clock)).await;
         } else {
             let _ = timeout(POLL_INTERVAL, self.common.idle_heartbeat.notified()).await;
         }

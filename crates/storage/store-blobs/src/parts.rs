@@ -6,7 +6,7 @@
 use std::{fmt, ops::Range};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use klamm_model::{Epoch, FormatLevel, use_format_level};
+use klamm_model::{Epoch, FormatLevel, record_format_level_use};
 use klamm_store::index::IndexError;
 
 const MAGIC: [u8; 4] = *b"KLP1";
@@ -99,7 +99,7 @@ pub(crate) fn encoded_bytes(parts: &[Part]) -> usize {
 
 /// Encodes the parts of a multipart segment. In the segment's manifest entry, they precede the directory.
 pub(crate) fn encode(parts: &[Part], out: &mut BytesMut) {
-    use_format_level(FormatLevel::MULTIPART_SEGMENTS);
+    record_format_level_use(FormatLevel::MULTIPART_SEGMENTS);
     out.put_slice(&MAGIC);
     out.put_u32(u32::try_from(parts.len()).expect("a segment has fewer parts than batches"));
     for Part { blob_name, bytes, boundaries, start: _ } in parts {

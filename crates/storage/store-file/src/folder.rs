@@ -11,7 +11,7 @@ use std::{
 };
 
 use klamm_env::{Disk, FolderLock};
-use klamm_model::{FormatLevel, ShardId, use_format_level};
+use klamm_model::{FormatLevel, ShardId, record_format_level_use};
 
 use crate::FolderError;
 
@@ -78,7 +78,7 @@ impl DataFolder {
         if format <= self.format.load(Ordering::Relaxed) {
             return Ok(());
         }
-        use_format_level(level);
+        record_format_level_use(level);
         let written = disk.replace(&self.path.join("format"), encode_format(format).as_bytes()).await;
         written.map_err(|error| FolderError::Io {
             what: "raise the format of",

@@ -29,7 +29,7 @@ impl Node {
     /// Runs the shared timer for as long as the node lives.
     pub(crate) async fn send_heartbeats(self: Arc<Self>) {
         loop {
-            sleep(phase::until_next(&*self.env.clock)).await;
+            sleep(phase::until_next_tick(&*self.env.clock)).await;
             for group in self.running_groups() {
                 group.raft.runtime_config().tick(!group.is_in_contact());
                 // Send a heartbeat even when out of contact: the lease is about to expire then, and the first tick would come later.

@@ -303,7 +303,7 @@ impl Node {
             }
             (self.settings.on_fatal)(reason);
         }
-        phase::until_last_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX).unwrap_or(ANNOUNCE_INTERVAL_MAX)
+        phase::until_last_tick_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX).unwrap_or(ANNOUNCE_INTERVAL_MAX)
     }
 
     /// Marks a disk as leaving, so that its replicas move to other disks. A disk that has left can't return. If it `is_lost`, shards that

@@ -232,7 +232,7 @@ pub async fn open(
     };
     let peer_identity = rpc::peer_identity(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
-    let server = PeerServer::start_shared(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
+    let server = PeerServer::start_with_shared_port(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
     let (server, port) = server.map_err(refused(context()))?;
     let server = Mutex::new(Some(server));
     let tasks = vec![
@@ -273,7 +273,7 @@ impl Replicas {
     /// Wraps `net` so that listening on `address` shares the replicas' port. That listener gets the calls that are addressed to a broker
     /// id.
     pub fn share_port(&self, address: String, net: Arc<dyn Net>) -> Arc<dyn Net> {
-        self.port.clone().bound_at(address, net)
+        self.port.clone().wrap_net(address, net)
     }
 
     /// Returns the ids of the brokers that should have a shard's replicas, in order. The list is empty while the cluster is unknown.

@@ -5,7 +5,7 @@
 use std::{ops::Range, sync::Arc};
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, Slot, use_format_level};
+use klamm_model::{FormatLevel, Slot, record_format_level_use};
 
 /// The size of an encoded piece. A piece that points into a piece table is followed by its page number.
 pub(crate) const ENCODED_PIECE_BYTES: usize = 25;
@@ -140,7 +140,7 @@ impl StoredValue {
             out.u64(offset);
             out.u64(piece.bytes);
             if let Location::Table { page, .. } = piece.location {
-                use_format_level(FormatLevel::PIECE_TABLES);
+                record_format_level_use(FormatLevel::PIECE_TABLES);
                 out.u32(page);
             }
         }

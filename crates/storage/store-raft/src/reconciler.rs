@@ -48,7 +48,7 @@ impl Node {
             self.update_own_info(&cluster).await;
             let groups = self.running_groups();
             join_all(groups.iter().map(|group| self.reconcile_group(group, &cluster))).await;
-            sleep(phase::until_next(&*self.env.clock)).await;
+            sleep(phase::until_next_tick(&*self.env.clock)).await;
         }
     }
 
@@ -132,7 +132,7 @@ impl Node {
         if let Some(error) = group.fatal_error() {
             return self.stop_after_replica_failure(group.id, &format!("replica of shard {}: {error}", group.id));
         }
-        if ShardId(group.id).is_single() {
+        if ShardId(group.id).is_single_replica() {
             *group.settled_version.lock() = Some(cluster.version);
             return;
         }

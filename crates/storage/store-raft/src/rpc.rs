@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID, Wire};
+use klamm_peer::{Call, Limits, Member, PeerAddress, Raw, Repeated, Secret, UNASSIGNED_ID, WireEncoding};
 use klamm_store::{SpacePressure, Value};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest,
@@ -103,7 +103,7 @@ impl GroupHeader {
         let mut out = PayloadWriter::default();
         out.u32(self.group);
         out.u64(self.disk);
-        <C::Request as Wire<Kind>>::write_to(request, &mut out);
+        <C::Request as WireEncoding<Kind>>::write_to(request, &mut out);
         out.finish()
     }
 
@@ -157,12 +157,12 @@ pub(crate) fn redirect_to_any() -> Bytes {
     wire::to_bytes(|out| DoneOrRedirect::<()>::Redirect(None).write_to(out))
 }
 
-impl<T: Wire<Kind>> Wire<Kind> for DoneOrRedirect<T> {
+impl<T: WireEncoding<Kind>> WireEncoding<Kind> for DoneOrRedirect<T> {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Done(response) => {
                 out.u8(0);
-                <T as Wire<Kind>>::write_to(response, out);
+                <T as WireEncoding<Kind>>::write_to(response, out);
             }
             Self::Redirect(leader) => {
                 out.u8(1);
@@ -173,16 +173,16 @@ impl<T: Wire<Kind>> Wire<Kind> for DoneOrRedirect<T> {
 
     fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            0 => <T as Wire<Kind>>::read_from(input).map(Self::Done),
+            0 => <T as WireEncoding<Kind>>::read_from(input).map(Self::Done),
             _ => Ok(Self::Redirect(Some(input.u64()?).filter(|disk| *disk != 0))),
         }
     }
 }
 
-/// Implements [`Wire`] from an expression that writes a value and one that reads it.
+/// Implements [`WireEncoding`] from an expression that writes a value and one that reads it.
 macro_rules! encodings {
     ($($type:ty: |$value:ident, $out:ident| $write:expr, |$input:ident| $read:expr;)+) => {$(
-        impl Wire<Kind> for $type {
+        impl WireEncoding<Kind> for $type {
             fn write_to(&self, $out: &mut PayloadWriter) {
                 let $value = self;
                 $write
@@ -217,17 +217,17 @@ encodings! {
         |input| Ok(Self(if input.remaining() == 0 { 0 } else { input.u64()? }));
 }
 
-fn write_list<T: Wire<Kind>>(out: &mut PayloadWriter, list: &[T]) {
+fn write_list<T: WireEncoding<Kind>>(out: &mut PayloadWriter, list: &[T]) {
     out.u32(list.len() as u32);
-    list.iter().for_each(|item| <T as Wire<Kind>>::write_to(item, out));
+    list.iter().for_each(|item| <T as WireEncoding<Kind>>::write_to(item, out));
 }
 
-fn read_list<T: Wire<Kind>>(input: &mut PayloadReader, item_bytes_min: usize) -> Result<Vec<T>, Corrupt> {
-    (0..input.count(item_bytes_min)?).map(|_| <T as Wire<Kind>>::read_from(input)).collect()
+fn read_list<T: WireEncoding<Kind>>(input: &mut PayloadReader, item_bytes_min: usize) -> Result<Vec<T>, Corrupt> {
+    (0..input.count(item_bytes_min)?).map(|_| <T as WireEncoding<Kind>>::read_from(input)).collect()
 }
 
 /// A command fills the rest of the body.
-impl Wire<Kind> for Command {
+impl WireEncoding<Kind> for Command {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.encode_header());
         self.value().iter().for_each(|piece| out.shared(piece));
@@ -239,7 +239,7 @@ impl Wire<Kind> for Command {
 }
 
 /// A value fills the rest of the body, after a flag for whether it exists.
-impl Wire<Kind> for Option<Value> {
+impl WireEncoding<Kind> for Option<Value> {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.is_some().into());
         self.iter().flatten().for_each(|piece| out.shared(piece));
@@ -251,7 +251,7 @@ impl Wire<Kind> for Option<Value> {
 }
 
 /// None is encoded as the end of the body.
-impl Wire<Kind> for Option<SpacePressure> {
+impl WireEncoding<Kind> for Option<SpacePressure> {
     fn write_to(&self, out: &mut PayloadWriter) {
         if let Some(pressure) = self {
             out.u8(pressure.is_full.into());
@@ -267,7 +267,7 @@ impl Wire<Kind> for Option<SpacePressure> {
     }
 }
 
-impl Wire<Kind> for Verification {
+impl WireEncoding<Kind> for Verification {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u64(self.bytes);
         out.u32(self.pending_replicas);
@@ -282,7 +282,7 @@ impl Wire<Kind> for Verification {
     }
 }
 
-impl Wire<Kind> for SnapshotRequest {
+impl WireEncoding<Kind> for SnapshotRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         wire::write_vote(out, &self.vote);
         wire::write_snapshot_meta(out, &self.meta);
@@ -295,7 +295,7 @@ impl Wire<Kind> for SnapshotRequest {
     }
 }
 
-impl Wire<Kind> for ValueRange {
+impl WireEncoding<Kind> for ValueRange {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.name.encode(out);
         out.u64(self.start);

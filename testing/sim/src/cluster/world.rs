@@ -151,7 +151,7 @@ fn simulate(seed: u64, kept: Kept, scenario: Scenario, time: &Time, log: &Log) -
     #[cfg(feature = "planted")]
     if dice.one_in(2) {
         log.count("run whose calls between brokers come again later", 1);
-        klamm_model::repeat_calls();
+        klamm_model::enable_duplicate_calls();
     }
     crate::host::combine_in_some_runs(seed, log);
     let remote = (kept == Kept::InOneStore).then(|| RemoteStore::shared(seed, log.clone()));

@@ -25,7 +25,7 @@ pub(super) enum Credentials {
 }
 
 /// A SASL session with a limited lifetime, which must be renewed.
-pub(super) struct Session {
+pub(super) struct SaslSession {
     env: Env,
     credentials: Credentials,
     /// The monotonic time at which to re-authenticate. The lock is held during a re-authentication, which blocks other requests.
@@ -46,7 +46,7 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-impl Session {
+impl SaslSession {
     /// Authenticates a new connection. Returns None if the session never expires.
     pub(super) async fn authenticate(
         connection: &Connection,

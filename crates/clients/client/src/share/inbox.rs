@@ -20,12 +20,12 @@ pub struct ShareRecord {
     pub delivery_count: i16,
     pub(super) topic_id: Uuid,
     /// The share session that acquired the record. Only that session can acknowledge it.
-    pub(super) session: SessionId,
+    pub(super) session: ShareSessionId,
 }
 
 /// Identifies a share session by its broker and by the number of earlier sessions with that broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct SessionId {
+pub(super) struct ShareSessionId {
     pub(super) broker: i32,
     pub(super) serial: u64,
 }

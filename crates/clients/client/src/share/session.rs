@@ -20,7 +20,7 @@ use klamm_protocol::{
 use super::{
     AcquireMode, ShareOptions,
     acks::{Acknowledgement, PendingAcks},
-    inbox::{ShareResults, SessionId, ShareRecord},
+    inbox::{ShareResults, ShareSessionId, ShareRecord},
 };
 use crate::{
     Error, Result, TopicPartition,
@@ -51,8 +51,8 @@ pub(super) enum SessionResponse {
     Acknowledge(Answer<ShareAcknowledgeRequest<'static>>),
 }
 
-pub(super) struct Session {
-    id: SessionId,
+pub(super) struct ShareSession {
+    id: ShareSessionId,
     group: String,
     member: String,
     /// The session epoch of the next request.
@@ -72,10 +72,10 @@ pub(super) struct Session {
     retry_at: Duration,
 }
 
-impl Session {
+impl ShareSession {
     pub(super) fn new(broker: i32, group: &str, member: &str) -> Self {
         Self {
-            id: SessionId { broker, serial: 0 },
+            id: ShareSessionId { broker, serial: 0 },
             group: group.to_owned(),
             member: member.to_owned(),
             epoch: OPEN_EPOCH,

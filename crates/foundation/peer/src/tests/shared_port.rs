@@ -9,9 +9,9 @@ async fn each_call_reaches_the_server_that_it_names() {
     let other = |id| Member { secret: Secret::new([8; 32]), ..member_with_long_timeouts(id) };
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
     let (server, port) =
-        PeerServer::start_shared(&env, listener, other(UNASSIGNED_ID), first.clone()).unwrap();
+        PeerServer::start_with_shared_port(&env, listener, other(UNASSIGNED_ID), first.clone()).unwrap();
     let address = server.local_address().to_string();
-    let net = port.bound_at(address.clone(), Arc::clone(&env.net));
+    let net = port.wrap_net(address.clone(), Arc::clone(&env.net));
     let listener = net.listen(&address).await.unwrap();
     let guest = PeerServer::start(&env, listener, member_with_long_timeouts(2), second.clone()).unwrap();
     assert_eq!(guest.local_address(), server.local_address());
@@ -38,9 +38,9 @@ async fn each_call_reaches_the_server_that_it_names() {
 async fn a_call_fails_at_once_while_the_second_server_does_not_listen() {
     let (env, handler) = (Env::os(), Handler::default());
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let (server, port) = PeerServer::start_shared(&env, listener, member(UNASSIGNED_ID), handler).unwrap();
+    let (server, port) = PeerServer::start_with_shared_port(&env, listener, member(UNASSIGNED_ID), handler).unwrap();
     let address = server.local_address().to_string();
-    let net = port.bound_at(address.clone(), Arc::clone(&env.net));
+    let net = port.wrap_net(address.clone(), Arc::clone(&env.net));
     let to = PeerAddress { id: 2, address };
     let patient =
         Member { limits: Limits { connect_max: 10 * LONG_TIMEOUT, ..Limits::default() }, ..member(1) };

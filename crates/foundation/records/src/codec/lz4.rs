@@ -13,7 +13,7 @@ use lz4_flex::{
 };
 use twox_hash::XxHash32;
 
-use super::{Fault, Sink};
+use super::{CodecFault, Sink};
 
 const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
 const WINDOW_BYTES: usize = 64 << 10;
@@ -35,42 +35,42 @@ struct Block<'a> {
     checksum: &'a [u8],
 }
 
-pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
+pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, CodecFault> {
     let mut rest = input;
-    let head = head(&mut rest)?;
+    let head = read_frame_descriptor(&mut rest)?;
     let mut out = Vec::new();
     while let Some(block) = next_block(&mut rest, &head)? {
         if block.is_compressed {
-            inflate(block.bytes, head.linked, head.block_bytes_max, &mut out, limit_bytes)?;
+            decompress_block(block.bytes, head.linked, head.block_bytes_max, &mut out, limit_bytes)?;
         } else if block.bytes.len() > limit_bytes - out.len() {
-            return Err(Fault::LimitExceeded);
+            return Err(CodecFault::LimitExceeded);
         } else {
             out.extend_from_slice(block.bytes);
         }
     }
-    trailer(rest, &head, out.len())?;
+    read_trailer(rest, &head, out.len())?;
     Ok(out)
 }
 
 /// Decompresses a frame into `sink`, with only one block in memory at a time.
-pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), Fault> {
+pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), CodecFault> {
     let mut rest = input;
-    let head = head(&mut rest)?;
+    let head = read_frame_descriptor(&mut rest)?;
     if !head.checksum_matches {
-        return Err(Fault::Bad("wrong checksum of the frame descriptor"));
+        return Err(CodecFault::Bad("wrong checksum of the frame descriptor"));
     }
     if head.linked {
-        return Err(Fault::Bad("linked blocks; Kafka's format needs independent ones"));
+        return Err(CodecFault::Bad("linked blocks; Kafka's format needs independent ones"));
     }
     let mut hasher = (head.content_checksum_bytes > 0).then(|| XxHash32::with_seed(0));
     let (mut out, mut content_bytes) = (Vec::new(), 0);
     while let Some(block) = next_block(&mut rest, &head)? {
         if !block.checksum.is_empty() && block.checksum != XxHash32::oneshot(0, block.bytes).to_le_bytes() {
-            return Err(Fault::Bad("wrong block checksum"));
+            return Err(CodecFault::Bad("wrong block checksum"));
         }
         let plain = if block.is_compressed {
             out.clear();
-            inflate(block.bytes, false, head.block_bytes_max, &mut out, limit_bytes)?;
+            decompress_block(block.bytes, false, head.block_bytes_max, &mut out, limit_bytes)?;
             &out[..]
         } else {
             block.bytes
@@ -81,15 +81,15 @@ pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result
             hasher.write(plain);
         }
     }
-    let checksum = trailer(rest, &head, content_bytes)?;
+    let checksum = read_trailer(rest, &head, content_bytes)?;
     if hasher.is_some_and(|hasher| checksum != hasher.finish_32().to_le_bytes()) {
-        return Err(Fault::Bad("wrong content checksum"));
+        return Err(CodecFault::Bad("wrong content checksum"));
     }
     Ok(())
 }
 
 /// Reads the next block, or returns `None` at the frame's end mark.
-fn next_block<'a>(rest: &mut &'a [u8], head: &FrameDescriptor) -> Result<Option<Block<'a>>, Fault> {
+fn next_block<'a>(rest: &mut &'a [u8], head: &FrameDescriptor) -> Result<Option<Block<'a>>, CodecFault> {
     let size = u32::from_le_bytes(array(rest)?);
     if size == 0 {
         return Ok(None);
@@ -97,39 +97,39 @@ fn next_block<'a>(rest: &mut &'a [u8], head: &FrameDescriptor) -> Result<Option<
     let bytes = take(rest, (size & !UNCOMPRESSED_FLAG) as usize)?;
     let checksum = take(rest, head.block_checksum_bytes)?;
     if bytes.len() > head.block_bytes_max {
-        return Err(Fault::Bad("block above the frame's block size"));
+        return Err(CodecFault::Bad("block above the frame's block size"));
     }
     Ok(Some(Block { bytes, is_compressed: size & UNCOMPRESSED_FLAG == 0, checksum }))
 }
 
 /// Checks what follows the end mark, and returns the content checksum, which may be empty.
-fn trailer<'a>(mut rest: &'a [u8], head: &FrameDescriptor, content_bytes: usize) -> Result<&'a [u8], Fault> {
+fn read_trailer<'a>(mut rest: &'a [u8], head: &FrameDescriptor, content_bytes: usize) -> Result<&'a [u8], CodecFault> {
     let checksum = take(&mut rest, head.content_checksum_bytes)?;
     if !rest.is_empty() {
-        return Err(Fault::Bad("bytes after the frame"));
+        return Err(CodecFault::Bad("bytes after the frame"));
     }
     if head.content_bytes.is_some_and(|bytes| bytes != content_bytes as u64) {
-        return Err(Fault::Bad("content is not as long as the frame says"));
+        return Err(CodecFault::Bad("content is not as long as the frame says"));
     }
     Ok(checksum)
 }
 
-fn head(rest: &mut &[u8]) -> Result<FrameDescriptor, Fault> {
+fn read_frame_descriptor(rest: &mut &[u8]) -> Result<FrameDescriptor, CodecFault> {
     if array(rest)? != MAGIC {
-        return Err(Fault::Bad("not an LZ4 frame"));
+        return Err(CodecFault::Bad("not an LZ4 frame"));
     }
     let descriptor = *rest;
     let [flags, block_descriptor] = array(rest)?;
     let flag = |bit: u8| flags >> bit & 1 == 1;
     if flags >> 6 != 1 || flag(1) || block_descriptor & 0x8f != 0 {
-        return Err(Fault::Bad("frame version or reserved bits"));
+        return Err(CodecFault::Bad("frame version or reserved bits"));
     }
     if flag(0) {
-        return Err(Fault::Bad("frame needs a dictionary"));
+        return Err(CodecFault::Bad("frame needs a dictionary"));
     }
     let block_bytes_max = match block_descriptor >> 4 {
         size @ 4..=7 => 1 << (8 + 2 * size),
-        _ => return Err(Fault::Bad("unknown block size")),
+        _ => return Err(CodecFault::Bad("unknown block size")),
     };
     let content_bytes = if flag(3) { Some(u64::from_le_bytes(array(rest)?)) } else { None };
     let hash = XxHash32::oneshot(0, &descriptor[..descriptor.len() - rest.len()]);
@@ -144,13 +144,13 @@ fn head(rest: &mut &[u8]) -> Result<FrameDescriptor, Fault> {
     })
 }
 
-fn inflate(
+fn decompress_block(
     block: &[u8],
     linked: bool,
     block_bytes_max: usize,
     out: &mut Vec<u8>,
     limit: usize,
-) -> Result<(), Fault> {
+) -> Result<(), CodecFault> {
     let start = out.len();
     // Bound the output size: one byte of LZ4 extends a match by at most 255 bytes, and 64 covers the first token.
     let capacity = block_bytes_max.min(block.len().saturating_mul(255).saturating_add(64)).min(limit - start);
@@ -166,28 +166,28 @@ fn inflate(
             out.truncate(start + bytes);
             Ok(())
         }
-        Err(DecompressError::OutputTooSmall { .. }) if capacity == limit - start => Err(Fault::LimitExceeded),
-        Err(_) => Err(Fault::Bad("damaged block")),
+        Err(DecompressError::OutputTooSmall { .. }) if capacity == limit - start => Err(CodecFault::LimitExceeded),
+        Err(_) => Err(CodecFault::Bad("damaged block")),
     }
 }
 
-fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], Fault> {
-    let (front, after) = rest.split_at_checked(bytes).ok_or(Fault::Bad("cut short"))?;
+fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> Result<&'a [u8], CodecFault> {
+    let (front, after) = rest.split_at_checked(bytes).ok_or(CodecFault::Bad("cut short"))?;
     *rest = after;
     Ok(front)
 }
 
-fn array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], Fault> {
-    let (front, after) = rest.split_first_chunk::<N>().ok_or(Fault::Bad("cut short"))?;
+fn array<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], CodecFault> {
+    let (front, after) = rest.split_first_chunk::<N>().ok_or(CodecFault::Bad("cut short"))?;
     *rest = after;
     Ok(*front)
 }
 
 /// Independent blocks of 64 KiB without checksums: Java's reader refuses linked ones.
-pub(super) fn compress(payload: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(super) fn compress(payload: &[u8]) -> Result<Vec<u8>, CodecFault> {
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
-    let failed = Fault::Bad("lz4 failed to compress");
+    let failed = CodecFault::Bad("lz4 failed to compress");
     encoder.write_all(payload).map_err(|_| failed)?;
     encoder.finish().map_err(|_| failed)
 }

@@ -48,8 +48,8 @@ fn ratio_limit_applies_only_to_large_output() {
     for codec in [Codec::Gzip, Codec::Lz4] {
         let packed = |bytes| Bytes::from(compress(Compression::of(codec), &vec![0; bytes]).unwrap());
         let cap = DecompressCap { bytes_max: usize::MAX, ratio_max: 10 };
-        assert!(decompress(codec, &packed(DecompressCap::RATIO_FREE_BYTES), cap).is_ok());
-        assert!(decompress(codec, &packed(2 * DecompressCap::RATIO_FREE_BYTES), cap).is_err());
+        assert!(decompress(codec, &packed(DecompressCap::RATIO_EXEMPT_BYTES), cap).is_ok());
+        assert!(decompress(codec, &packed(2 * DecompressCap::RATIO_EXEMPT_BYTES), cap).is_err());
     }
 }
 
@@ -156,7 +156,7 @@ fn zstd_in_rust_agrees_with_libzstd() {
             zstd_rust::stream(&two, &mut sink).unwrap();
             zstd_c::stream(&two, &mut sink).unwrap();
             assert_eq!(streamed, sample.repeat(4));
-            assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(Fault::LimitExceeded));
+            assert!(bytes == 0 || zstd_rust::decompress(&two, bytes - 1) == Err(CodecFault::LimitExceeded));
         }
     }
     let packed = zstd_c::compress(&b"truncate me, please; ".repeat(50), None).unwrap();

@@ -10,18 +10,18 @@ use ruzstd::{
     encoding::{CompressionLevel, compress_to_vec},
 };
 
-use super::{Fault, Sink, drain};
+use super::{CodecFault, Sink, copy_to_sink};
 
-const BAD: Fault = Fault::Bad("not zstd, cut short or damaged");
+const INVALID_STREAM: CodecFault = CodecFault::Bad("not zstd, cut short or damaged");
 
-pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Fault> {
+pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, CodecFault> {
     let mut out = Vec::new();
     loop {
-        let frame = StreamingDecoder::new(&mut input).map_err(|_| BAD)?;
+        let frame = StreamingDecoder::new(&mut input).map_err(|_| INVALID_STREAM)?;
         let one_more = ((limit_bytes - out.len()) as u64).saturating_add(1);
-        frame.take(one_more).read_to_end(&mut out).map_err(|_| BAD)?;
+        frame.take(one_more).read_to_end(&mut out).map_err(|_| INVALID_STREAM)?;
         if out.len() > limit_bytes {
-            return Err(Fault::LimitExceeded);
+            return Err(CodecFault::LimitExceeded);
         }
         if input.is_empty() {
             return Ok(out);
@@ -29,15 +29,15 @@ pub(super) fn decompress(mut input: &[u8], limit_bytes: usize) -> Result<Vec<u8>
     }
 }
 
-pub(super) fn stream(mut input: &[u8], sink: Sink<'_>) -> Result<(), Fault> {
+pub(super) fn stream(mut input: &[u8], sink: Sink<'_>) -> Result<(), CodecFault> {
     loop {
-        drain(StreamingDecoder::new(&mut input).map_err(|_| BAD)?, BAD, sink)?;
+        copy_to_sink(StreamingDecoder::new(&mut input).map_err(|_| INVALID_STREAM)?, INVALID_STREAM, sink)?;
         if input.is_empty() {
             return Ok(());
         }
     }
 }
 
-pub(super) fn compress(payload: &[u8], _level: Option<i32>) -> Result<Vec<u8>, Fault> {
+pub(super) fn compress(payload: &[u8], _level: Option<i32>) -> Result<Vec<u8>, CodecFault> {
     Ok(compress_to_vec(payload, CompressionLevel::Fastest))
 }

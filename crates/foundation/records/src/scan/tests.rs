@@ -6,7 +6,7 @@ use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, FrameEncoder, FrameInfo};
 
 use super::*;
-use crate::{BatchBuilder, Codec, Compression, Limits, builder::close, single, validate, walk};
+use crate::{BatchBuilder, Codec, Compression, Limits, builder::assemble_batch, single, validate, walk};
 
 fn validated_batch(bytes: &Bytes) -> ValidBatch {
     validate(single(bytes).unwrap(), &Limits::client(usize::MAX)).unwrap()
@@ -21,7 +21,7 @@ fn sample_batch(codec: Codec, value_bytes: usize) -> ValidBatch {
 }
 
 fn scan_payload(batch: &ValidBatch, payload: &[u8]) -> Result<RecordsInfo, BatchError> {
-    scan(&validated_batch(&close(*batch.header(), payload).unwrap()), &mut (1 << 20))
+    scan(&validated_batch(&assemble_batch(*batch.header(), payload).unwrap()), &mut (1 << 20))
 }
 
 #[test]
@@ -30,7 +30,7 @@ fn agrees_with_walk_for_every_changed_byte_and_cut() {
     let check = |payload: &[u8]| {
         let expected = walk(batch.header(), &Bytes::copy_from_slice(payload)).ok();
         for chunk_bytes in [1, 7, 90] {
-            let mut parser = Parser::new(batch.header(), usize::MAX);
+            let mut parser = StreamingRecordParser::new(batch.header(), usize::MAX);
             let fed = payload.chunks(chunk_bytes).try_for_each(|chunk| parser.feed(chunk));
             assert_eq!(fed.and_then(|()| parser.finish()).ok(), expected, "{chunk_bytes}: {payload:?}");
         }

@@ -18,7 +18,7 @@ fn batch_with(change: impl FnOnce(&mut BatchHeader)) -> Bytes {
     let bytes = batch();
     let mut header = BatchHeader::parse(bytes.first_chunk().unwrap()).unwrap();
     change(&mut header);
-    crate::builder::close(header, &bytes[HEAD_BYTES..]).unwrap()
+    crate::builder::assemble_batch(header, &bytes[HEAD_BYTES..]).unwrap()
 }
 
 fn check(bytes: Bytes, limits: &Limits) -> Result<ValidBatch, BatchError> {

@@ -1,7 +1,7 @@
 //! Tests of record validation, with valid records and records that have a single fault.
 
 use super::*;
-use crate::{BatchBuilder, Compression, ErrorClass, HEAD_BYTES, Limits, builder::close, single, validate};
+use crate::{BatchBuilder, Compression, ErrorClass, HEAD_BYTES, Limits, builder::assemble_batch, single, validate};
 
 fn builder() -> BatchBuilder {
     BatchBuilder::new(Compression::default())
@@ -19,7 +19,7 @@ fn validate_payload(payload: &[u8], record_count: i32) -> Result<RecordsInfo, Ba
     let bytes = builder.build().unwrap();
     let mut header = BatchHeader::parse(bytes.first_chunk().unwrap()).unwrap();
     (header.record_count, header.last_offset_delta) = (record_count, record_count - 1);
-    info(close(header, payload).unwrap())
+    info(assemble_batch(header, payload).unwrap())
 }
 
 #[track_caller]

@@ -25,7 +25,7 @@ fn any_principal_allows_and_any_denial_wins() {
             let deny = format!("deny {denied} All Topic:t*");
             assert_eq!(decide(&[&allow, &deny]), Verdict::Denied, "{allowed}, {denied}");
             let both = acls(&[&allow, &deny]);
-            let applicable = both.applicable(subject, Operation::Read, ResourceType::Topic, "t");
+            let applicable = both.applicable_acls(subject, Operation::Read, ResourceType::Topic, "t");
             assert_eq!(applicable, [&acl(&deny), &acl(&allow)]);
         }
     }

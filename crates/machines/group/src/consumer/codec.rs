@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, PartitionId, TopicId, use_format_level};
+use klamm_model::{FormatLevel, PartitionId, TopicId, record_format_level_use};
 
 use super::{
     Assignor, ClassicMember, ConsumerChange, GroupHeader, MemberChange, MemberProfile, MemberProgress,
@@ -30,7 +30,7 @@ fn assignor(input: &mut PayloadReader) -> Decoded<Assignor> {
 }
 
 pub(crate) fn put_header(out: &mut PayloadWriter, header: &GroupHeader) {
-    use_format_level(FormatLevel::CONSUMER_GROUPS);
+    record_format_level_use(FormatLevel::CONSUMER_GROUPS);
     out.i32(header.epoch);
     out.i32(header.assignment_epoch);
     out.i64(header.assigned_ms);

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, Offset, PartitionId, TopicId, use_format_level};
+use klamm_model::{FormatLevel, Offset, PartitionId, TopicId, record_format_level_use};
 
 use super::{
     DeadLetterCause, ShareChange, ShareMember, Window,
@@ -130,7 +130,7 @@ pub(crate) fn member(input: &mut PayloadReader) -> Decoded<Arc<ShareMember>> {
 }
 
 pub(crate) fn put_change(out: &mut PayloadWriter, change: &ShareChange) {
-    use_format_level(FormatLevel::SHARE_GROUPS);
+    record_format_level_use(FormatLevel::SHARE_GROUPS);
     out.i32(change.epoch);
     put_list(out, &change.members, |out, (id, member)| {
         put_text(out, id.as_str());

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, PartitionId, use_format_level};
+use klamm_model::{FormatLevel, PartitionId, record_format_level_use};
 
 use super::{
     AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, Delivery, DeliveryRules,
@@ -64,7 +64,7 @@ fn partition(input: &mut PayloadReader) -> Decoded<PartitionDelivery> {
 impl Delivery {
     /// Encodes the request as the body of a peer call.
     pub fn to_bytes(&self) -> Bytes {
-        use_format_level(FormatLevel::SHARE_GROUPS);
+        record_format_level_use(FormatLevel::SHARE_GROUPS);
         let mut out = PayloadWriter::default();
         put_text(&mut out, self.group.as_str());
         put_text(&mut out, self.member.as_str());

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use klamm_model::combines_early;
+use klamm_model::early_segment_combining_enabled;
 use klamm_store::SegmentInfo;
 
 /// A multipart segment is at most the shard's live data divided by this, which bounds the space that retention frees late.
@@ -56,7 +56,7 @@ impl SegmentSize {
 
 /// Returns the maximum size of a multipart segment in a shard whose segments have `live_bytes` of live data.
 pub(super) fn bytes_max(file_bytes: u64, live_bytes: u64) -> u64 {
-    if combines_early() {
+    if early_segment_combining_enabled() {
         return u64::MAX;
     }
     (live_bytes / LIVE_BYTES_DIVISOR).min(file_bytes.saturating_mul(INPUT_SEGMENTS_MAX))
@@ -72,7 +72,7 @@ pub(super) fn choose(
     for (index, size) in segments.enumerate() {
         let size = size.filter(|size| size.fits(INPUT_SEGMENTS_MIN, bytes_max));
         match size {
-            _ if sum.segments >= 2 && combines_early() => return Some(start..index),
+            _ if sum.segments >= 2 && early_segment_combining_enabled() => return Some(start..index),
             Some(size) if sum.plus(size).fits(1, bytes_max) => sum = sum.plus(size),
             _ if sum.segments >= INPUT_SEGMENTS_MIN => return Some(start..index),
             _ => (start, sum) = (index + 1, SegmentSize::default()),

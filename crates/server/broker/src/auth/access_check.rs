@@ -78,7 +78,7 @@ impl Broker {
         let image = self.local_shards.image.load();
         let subject = principal.subject(&image, &host);
         let has_no_acls = image.acls().decide(subject, operation, kind, name) == Verdict::NoAcls;
-        let rules = image.acls().applicable(subject, operation, kind, name);
+        let rules = image.acls().applicable_acls(subject, operation, kind, name);
         let reason = match (allowed, rules.first().map(|acl| acl.permission)) {
             _ if allowed != may(principal) => Reason::Unknown,
             (true, Some(Permission::Allow)) => Reason::AllowRule,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use klamm_cluster::{Cluster, Effect};
 use klamm_machine::PayloadReader;
-use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, repeats_calls};
+use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, duplicate_calls_enabled};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Raw, Refusal, UnknownKind, Unreachable, serve};
 
 use super::calls::{self, ForwardedRequest, Kind};
@@ -168,7 +168,7 @@ impl Broker {
     ) -> BoxFuture<'_, Result<Bytes, Refusal>> {
         Box::pin(async move {
             let Some(kind) = Kind::from_number(kind) else { return Err(Refusal::new(UnknownKind(kind))) };
-            if repeats_calls() && matches!(kind, Kind::ApplyEffect | Kind::EndTransaction) {
+            if duplicate_calls_enabled() && matches!(kind, Kind::ApplyEffect | Kind::EndTransaction) {
                 let (broker, body) = (Arc::clone(self), body.clone());
                 let delay = Duration::from_millis(self.env.entropy.u64() % INJECTED_DUPLICATE_DELAY_MAX_MS);
                 tokio::spawn(async move {

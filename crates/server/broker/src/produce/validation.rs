@@ -14,7 +14,7 @@ use klamm_protocol::ErrorCode;
 use klamm_records::{
     BatchError, BatchHeader, Codec, Compression, DecompressCap, HEAD_BYTES, Limits, NO_TIMESTAMP,
     PatchedHead, RecordIter, RecordsInfo, TimestampType, ValidBatch, recompress, single, validate, walk,
-    walk_with,
+    walk_records_with,
 };
 
 use crate::{
@@ -112,7 +112,7 @@ impl LogValidator<'_> {
     ) -> Result<ValidBatch, BatchRejection> {
         let mut schemas = self.registry.map(|view| BatchSchemaCheck::new(view, self.topic, self.log));
         let info = match &mut schemas {
-            Some(schemas) => walk_with(batch.header(), plain, |record| schemas.add(record))?,
+            Some(schemas) => walk_records_with(batch.header(), plain, |record| schemas.add(record))?,
             None => walk(batch.header(), plain)?,
         };
         self.check_record_sizes(&batch, &info)?;

@@ -1,7 +1,7 @@
 //! `/api/v1/roles`: roles and their members. `/api/v1/acls` changes their rules, with the principal `Role:NAME`.
 
 use axum::{Json, http::StatusCode};
-use klamm_access_api::{Access, Role};
+use klamm_access_api::{AccessClient, Role};
 use klamm_security::{AclFilter, ROLE_PREFIX};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -31,8 +31,8 @@ pub(super) struct RoleDetails {
     acls: Vec<Rule>,
 }
 
-fn access(caller: &Caller) -> Access {
-    Access::of(&caller.client())
+fn access(caller: &Caller) -> AccessClient {
+    AccessClient::of(&caller.client())
 }
 
 /// List the roles

@@ -14,13 +14,13 @@ fn wanted(indexes: &[i32]) -> BTreeSet<PartitionId> {
 }
 
 /// Returns a session after its first fetch of partitions 0 and 1, and its inbox.
-fn open() -> (Session, ShareResults) {
+fn open() -> (ShareSession, ShareResults) {
     let session =
-        Session { epoch: 1, version: 2, partitions: wanted(&[0, 1]), ..Session::new(1, "workers", "me") };
+        ShareSession { epoch: 1, version: 2, partitions: wanted(&[0, 1]), ..ShareSession::new(1, "workers", "me") };
     (session, ShareResults { topic_names: [(TOPIC, "jobs".to_owned())].into(), ..ShareResults::default() })
 }
 
-fn record(session: &Session, partition: i32, offset: i64) -> ShareRecord {
+fn record(session: &ShareSession, partition: i32, offset: i64) -> ShareRecord {
     ShareRecord {
         of: TopicPartition::new("jobs", partition),
         record: Record { offset, ..Record::default() },

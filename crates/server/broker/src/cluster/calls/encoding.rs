@@ -3,9 +3,9 @@
 use klamm_cluster::{Effect, SecurityChange};
 use klamm_group::{Delivered, Delivery};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{FormatLevel, Offset, PartitionId, ShardId, Slot, use_format_level};
+use klamm_model::{FormatLevel, Offset, PartitionId, ShardId, Slot, record_format_level_use};
 use klamm_partition::{Move, MoveState, TransactionEnd};
-use klamm_peer::Wire;
+use klamm_peer::WireEncoding;
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{Principal, ResponseAction};
 
-impl Wire<Kind> for ForwardedRequest {
+impl WireEncoding<Kind> for ForwardedRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.bytes(self.principal.to_text().as_bytes());
         out.bytes(self.listener.as_bytes());
@@ -35,7 +35,7 @@ impl Wire<Kind> for ForwardedRequest {
     }
 }
 
-impl Wire<Kind> for ResponseAction {
+impl WireEncoding<Kind> for ResponseAction {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Frame(segments) => {
@@ -59,7 +59,7 @@ impl Wire<Kind> for ResponseAction {
     }
 }
 
-impl Wire<Kind> for Effect {
+impl WireEncoding<Kind> for Effect {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.bytes(&self.to_bytes());
     }
@@ -69,7 +69,7 @@ impl Wire<Kind> for Effect {
     }
 }
 
-impl Wire<Kind> for Move {
+impl WireEncoding<Kind> for Move {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.encode(out);
     }
@@ -79,7 +79,7 @@ impl Wire<Kind> for Move {
     }
 }
 
-impl Wire<Kind> for Option<MoveState> {
+impl WireEncoding<Kind> for Option<MoveState> {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u8(self.is_some().into());
         if let Some(standing) = self {
@@ -95,7 +95,7 @@ impl Wire<Kind> for Option<MoveState> {
     }
 }
 
-impl Wire<Kind> for MoveBatchesRequest {
+impl WireEncoding<Kind> for MoveBatchesRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         out.raw(&self.id.to_bytes());
@@ -110,7 +110,7 @@ impl Wire<Kind> for MoveBatchesRequest {
     }
 }
 
-impl Wire<Kind> for MoveCopyCursor {
+impl WireEncoding<Kind> for MoveCopyCursor {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.id.to_bytes());
         out.u64(self.number);
@@ -123,7 +123,7 @@ impl Wire<Kind> for MoveCopyCursor {
 }
 
 /// The response to `PullBatches`. None is encoded as an empty body.
-impl Wire<Kind> for Option<(Offset, usize)> {
+impl WireEncoding<Kind> for Option<(Offset, usize)> {
     fn write_to(&self, out: &mut PayloadWriter) {
         if let Some((next, bytes)) = *self {
             out.i64(next);
@@ -139,7 +139,7 @@ impl Wire<Kind> for Option<(Offset, usize)> {
     }
 }
 
-impl Wire<Kind> for ForkPoint {
+impl WireEncoding<Kind> for ForkPoint {
     fn write_to(&self, out: &mut PayloadWriter) {
         let (kind, value) = match *self {
             Self::Now => (0, 0),
@@ -160,7 +160,7 @@ impl Wire<Kind> for ForkPoint {
     }
 }
 
-impl Wire<Kind> for JoinTransactionRequest {
+impl WireEncoding<Kind> for JoinTransactionRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.i64(self.producer.id);
         out.i32(self.producer.epoch.into());
@@ -177,7 +177,7 @@ impl Wire<Kind> for JoinTransactionRequest {
 }
 
 /// The response to `JoinTransaction`: an error code, then the transaction's number, which is zero after an error.
-impl Wire<Kind> for Result<u64, ErrorCode> {
+impl WireEncoding<Kind> for Result<u64, ErrorCode> {
     fn write_to(&self, out: &mut PayloadWriter) {
         let (code, number) = match *self {
             Ok(number) => (ErrorCode::NONE, number),
@@ -195,7 +195,7 @@ impl Wire<Kind> for Result<u64, ErrorCode> {
     }
 }
 
-impl Wire<Kind> for EndTransactionRequest {
+impl WireEncoding<Kind> for EndTransactionRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.u32(self.shard.0);
         self.ending.encode(out);
@@ -217,9 +217,9 @@ impl Wire<Kind> for EndTransactionRequest {
     }
 }
 
-impl Wire<Kind> for StartReadReplicaRequest {
+impl WireEncoding<Kind> for StartReadReplicaRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
-        use_format_level(FormatLevel::FOLLOWER_FETCH);
+        record_format_level_use(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.0.0);
     }
 
@@ -228,9 +228,9 @@ impl Wire<Kind> for StartReadReplicaRequest {
     }
 }
 
-impl Wire<Kind> for ReplicaPollRequest {
+impl WireEncoding<Kind> for ReplicaPollRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
-        use_format_level(FormatLevel::FOLLOWER_FETCH);
+        record_format_level_use(FormatLevel::FOLLOWER_FETCH);
         out.u32(self.shard.0);
         out.i32(self.follower);
         out.u64(self.next.0);
@@ -243,9 +243,9 @@ impl Wire<Kind> for ReplicaPollRequest {
     }
 }
 
-impl Wire<Kind> for DurableSlot {
+impl WireEncoding<Kind> for DurableSlot {
     fn write_to(&self, out: &mut PayloadWriter) {
-        use_format_level(FormatLevel::FOLLOWER_FETCH);
+        record_format_level_use(FormatLevel::FOLLOWER_FETCH);
         out.u64(self.0.0);
     }
 
@@ -254,7 +254,7 @@ impl Wire<Kind> for DurableSlot {
     }
 }
 
-impl Wire<Kind> for Delivery {
+impl WireEncoding<Kind> for Delivery {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.shared(&self.to_bytes());
     }
@@ -264,7 +264,7 @@ impl Wire<Kind> for Delivery {
     }
 }
 
-impl Wire<Kind> for Vec<Delivered> {
+impl WireEncoding<Kind> for Vec<Delivered> {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.shared(&Delivered::to_bytes(self));
     }
@@ -274,7 +274,7 @@ impl Wire<Kind> for Vec<Delivered> {
     }
 }
 
-impl Wire<Kind> for klamm_registry::Command {
+impl WireEncoding<Kind> for klamm_registry::Command {
     fn write_to(&self, out: &mut PayloadWriter) {
         self.encode(out);
     }
@@ -284,7 +284,7 @@ impl Wire<Kind> for klamm_registry::Command {
     }
 }
 
-impl Wire<Kind> for RegistryDecision {
+impl WireEncoding<Kind> for RegistryDecision {
     fn write_to(&self, out: &mut PayloadWriter) {
         match self {
             Self::Applied { outcome, revision } => {
@@ -308,7 +308,7 @@ impl Wire<Kind> for RegistryDecision {
     }
 }
 
-impl Wire<Kind> for SecurityChange {
+impl WireEncoding<Kind> for SecurityChange {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.raw(&self.to_bytes());
     }

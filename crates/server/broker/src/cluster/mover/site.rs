@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
-use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, use_format_level};
+use klamm_model::{BrokerId, FormatLevel, Offset, PartitionId, ShardId, record_format_level_use};
 use klamm_partition::{Command, Move, MoveState, MoveStep, Reply};
 use klamm_peer::{PeerError, Refusal, Repeated};
 use klamm_records::{Limits, ValidBatch, batches, validate};
@@ -86,7 +86,7 @@ impl MoveShard {
         let Some((peers, owner)) = self.direct_copy_peer(&image) else {
             return Ok(self.read(id, None, 1).await?.offset_range());
         };
-        use_format_level(FormatLevel::SCALE_OUT);
+        record_format_level_use(FormatLevel::SCALE_OUT);
         let response = peers.call(GetOffsetRange, &image, *owner, &(self.shard, id), CALL_TIMEOUT).await;
         response.map(|(first, end)| first..=end).map_err(call_error)
     }
@@ -118,7 +118,7 @@ impl MoveShard {
         let Some((peers, owner)) = self.direct_copy_peer(&image).filter(|_| source.remote.is_some()) else {
             return self.import(source, cursor).await.map(Some);
         };
-        use_format_level(FormatLevel::SCALE_OUT);
+        record_format_level_use(FormatLevel::SCALE_OUT);
         let request = (self.shard, source.shard, cursor);
         peers.call(PullBatches, &image, *owner, &request, 2 * CALL_TIMEOUT).await.map_err(call_error)
     }
