@@ -35,7 +35,7 @@ use std::sync::Arc;
 use klamm_client::Client;
 use klamm_registry_client::RegistryClient;
 use klamm_sql::{
-    Access, Caller, Database, FileAccess, Host, OpenStore, OverClient, Settings, json_rows, quoted,
+    Access, Caller, Database, FileAccess, Host, OpenStore, ClientHost, Settings, json_rows, quoted,
 };
 pub use klamm_sql::{Answer, ColumnSchema, Error, ErrorKind, Limits, Session, Statement, TableSchema, arrow};
 use serde_json::Value;
@@ -80,7 +80,7 @@ pub struct Rows {
 
 /// The `Host` of a [`DatabaseEngine`] that a program opened.
 struct EmbeddedHost {
-    brokers: OverClient,
+    brokers: ClientHost,
     registry: Option<RegistryClient>,
 }
 
@@ -131,7 +131,7 @@ impl DatabaseEngine {
             Settings { store: Some(store), open: store_opener(), files: FileAccess::All, runs_views, limits };
         Ok(Self(Arc::new(Database::open(
             Env::os(),
-            EmbeddedHost { brokers: OverClient(client), registry },
+            EmbeddedHost { brokers: ClientHost(client), registry },
             settings,
         )?)))
     }

@@ -20,7 +20,7 @@ use datafusion::{
     common::ScalarValue,
     error::DataFusionError,
 };
-use klamm_sql::{InexactNumber, exact_numbers};
+use klamm_sql::{InexactNumber, parse_exact_numbers};
 use pgwire::{api::Type, error::PgWireResult, messages::extendedquery::Bind};
 
 use crate::{
@@ -138,7 +138,7 @@ fn from_binary(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Resu
         }
         Type::FLOAT4 => parse_fixed_width::<Float32Type, 4>(cells, |bytes| Some(f32::from_be_bytes(bytes)))?,
         Type::FLOAT8 => parse_fixed_width::<Float64Type, 8>(cells, |bytes| Some(f64::from_be_bytes(bytes)))?,
-        Type::NUMERIC => return Ok(exact_numbers(&parse_each::<_, Vec<_>>(cells, numeric::decode)?)?),
+        Type::NUMERIC => return Ok(parse_exact_numbers(&parse_each::<_, Vec<_>>(cells, numeric::decode)?)?),
         Type::BYTEA => Arc::new(parse_each::<_, BinaryArray>(cells, Some)?),
         Type::DATE => parse_fixed_width::<Date32Type, 4>(cells, |bytes| {
             Some(i32::from_be_bytes(bytes))
@@ -172,7 +172,7 @@ fn from_text(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Result
     let texts: StringArray = match *pg_type {
         Type::BYTEA => return Ok(Arc::new(parse_each::<_, BinaryArray>(cells, parse_bytea)?)),
         Type::NUMERIC => {
-            return Ok(exact_numbers(&parse_each::<_, Vec<_>>(cells, |cell| utf8(cell.trim_ascii()))?)?);
+            return Ok(parse_exact_numbers(&parse_each::<_, Vec<_>>(cells, |cell| utf8(cell.trim_ascii()))?)?);
         }
         _ if data_type.is_string() => parse_each(cells, utf8)?,
         Type::INTERVAL => parse_each(cells, |cell| {

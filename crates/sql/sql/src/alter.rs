@@ -21,8 +21,8 @@ use futures_util::FutureExt as _;
 
 use crate::{
     Access, ErrorKind,
-    delta::{self, Properties},
-    entry::{Entry, Format, Layout},
+    delta::{self, TableProperties},
+    entry::{Entry, Format, TopicLayout},
     lock::with_lock,
     scope::Scope,
     syntax::{column_defaults, unqualified_table_name},
@@ -50,7 +50,7 @@ impl NewColumns {
                 names.push(field.name().to_lowercase());
                 added.push(Arc::clone(field));
             } else if !if_not_exists {
-                return Err(ErrorKind::Exists.because(format!(
+                return Err(ErrorKind::Exists.with_message(format!(
                     "{} has a column {} already",
                     self.table,
                     field.name()
@@ -83,7 +83,7 @@ impl Scope {
         }
         let defaults = column_defaults(&columns);
         let table = CreateTableBuilder::new(Ident::new("new table").into()).columns(columns).build();
-        let fields = self.plan_columns(table).await?.input.schema().fields().clone();
+        let fields = self.plan_table_without_options(table).await?.input.schema().fields().clone();
         Ok(NewColumns {
             table: unqualified_table_name(&statement.name)?,
             if_exists: statement.if_exists,
@@ -115,13 +115,13 @@ impl Scope {
     }
 
     async fn add_to_table(&self, table: DeltaTable, new: &NewColumns) -> Result<()> {
-        let (old, mut properties) = (table.snapshot()?.snapshot().arrow_schema(), Properties::of(&table)?);
+        let (old, mut properties) = (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
         let added = new.missing_from(old.fields().iter().map(|field| &**field.name()))?;
         if added.is_empty() {
             return Ok(());
         }
         let rows =
-            self.context.read_table(delta::provider(&table, &Arc::new(self.context.state())).await?)?;
+            self.context.read_table(delta::table_provider(&table, &Arc::new(self.context.state())).await?)?;
         let mut fields = old.fields().to_vec();
         let mut values: Vec<_> = fields.iter().map(|field| ident(field.name())).collect();
         let mut has_values = false;
@@ -143,7 +143,7 @@ impl Scope {
             values.push(value);
         }
         let rows = has_values.then(|| rows.select(values)).transpose()?;
-        Box::bind_table(delta::redefine(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
+        Box::bind_table(delta::redefine_table(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
     }
 
     /// Returns true if the default value evaluates to NULL. Evaluating it also rejects a default that does not fit its column, even if the
@@ -160,13 +160,13 @@ impl Scope {
             );
         }
         let fields = new.columns.iter().map(|(field, _)| Arc::clone(field)).collect();
-        let declared = Layout::declared(self, topic, "json", None, &fields).await?.columns;
+        let declared = TopicLayout::declared(self, topic, "json", None, &fields).await?.columns;
         let (shared, name) = (Arc::clone(&self.shared), new.table.clone());
         let change = async move {
             let (store, name) = (shared.store()?, &new.table);
             let Some(Entry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await? else {
                 return Err(
-                    ErrorKind::NotFound.because(format!("another statement has dropped or replaced {name}"))
+                    ErrorKind::NotFound.with_message(format!("another statement has dropped or replaced {name}"))
                 );
             };
             let (is_debezium, width) = (debezium.is_some(), layout.columns.len());

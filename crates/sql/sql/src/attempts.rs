@@ -18,7 +18,7 @@ fn is_text_type_error(error: &DataFusionError) -> bool {
 }
 
 impl Scope {
-    /// Calls `attempt` until its assumptions hold. `attempt` must call [`Guesses::stop_retrying`](crate::guess::Guesses::stop_retrying)
+    /// Calls `attempt` until its assumptions hold. `attempt` must call [`TypeAssumptions::stop_retrying`](crate::guess::TypeAssumptions::stop_retrying)
     /// before it writes rows that cannot be rolled back.
     pub(crate) async fn run_with_retries<'a, T>(
         &'a self,
@@ -26,7 +26,7 @@ impl Scope {
     ) -> Result<T> {
         let (guesses, mut error_with_times) = (&self.progress.guesses, None);
         guesses.reset();
-        guesses.widening().allow_retry();
+        guesses.overflow_retry().allow_retry();
         for number in 1.. {
             self.start_statement();
             guesses.start_attempt(number < ATTEMPTS_MAX);
@@ -69,7 +69,7 @@ impl Scope {
             reasons.push("an inferred column is text if its values have several types".to_owned());
         }
         let message = Error::from(error).message;
-        ErrorKind::Invalid.because(format!(
+        ErrorKind::Invalid.with_message(format!(
             "{}; {}. `try_cast(c AS DOUBLE)` gives NULL for the values that are no numbers",
             message
                 .trim_start_matches("Internal error: ")

@@ -35,12 +35,12 @@ use datafusion::{catalog::TableProvider, common::plan_err, error::Result};
 use klamm_client::{Client, NewTopic, TopicPartition};
 
 use self::pipeline::Pipeline;
-pub(crate) use self::{status::status_columns, supervisor::supervise};
+pub(crate) use self::{status::status_columns, supervisor::supervise_views};
 use crate::{
     Access,
-    entry::{Emit, Source, VIEW_PREFIX, View},
+    entry::{EmitMode, ViewSource, VIEW_RESOURCE_PREFIX, View},
     error::broker_error,
-    gc::{EntryData, StagedData},
+    gc::{EntryData, StagedDataGuard},
     options::Options,
     scope::Scope,
     shared::Shared,
@@ -70,18 +70,18 @@ impl View {
         name: &str,
         query: String,
         options: &Options,
-    ) -> Result<(Self, StagedData)> {
+    ) -> Result<(Self, StagedDataGuard)> {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
         let pipeline = Box::bind_table(Pipeline::plan(scope, &query)).await?;
         let emit = match (options.text("emit").unwrap_or("changes"), &pipeline.grouped) {
-            ("final" | "changes", None) => Emit::Final,
+            ("final" | "changes", None) => EmitMode::Final,
             ("changes", Some(grouped)) if grouped.per_group.joins_tables => {
                 return plan_err!("a view of changes reads tables only before its GROUP BY");
             }
-            ("changes", _) => Emit::Changes,
-            ("final", _) if pipeline.window.is_some() => Emit::Final,
+            ("changes", _) => EmitMode::Changes,
+            ("final", _) if pipeline.window.is_some() => EmitMode::Final,
             ("final", _) => {
                 return plan_err!(
                     "groups without a window are never final; use TUMBLE, HOP or SESSION, or emit = 'changes'"
@@ -118,7 +118,7 @@ impl View {
         }
         let compact = || ("cleanup.policy".to_owned(), "compact".to_owned());
         for topic in view.output_topics() {
-            let configs = (emit == Emit::Changes && *topic == view.topic).then(compact).into_iter().collect();
+            let configs = (emit == EmitMode::Changes && *topic == view.topic).then(compact).into_iter().collect();
             scope
                 .ensure_topic(NewTopic {
                     name: topic.clone(),
@@ -129,7 +129,7 @@ impl View {
                 .await?;
         }
         let staged =
-            StagedData::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
+            StagedDataGuard::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),
@@ -144,14 +144,14 @@ impl View {
     }
 
     fn state_topic(&self) -> String {
-        format!("{VIEW_PREFIX}{}", self.id)
+        format!("{VIEW_RESOURCE_PREFIX}{}", self.id)
     }
 
     fn idle_timeout(&self) -> Duration {
         Duration::from_millis(self.idle_timeout_ms as u64)
     }
 
-    fn sources(&self) -> impl Iterator<Item = &Source> {
+    fn sources(&self) -> impl Iterator<Item = &ViewSource> {
         std::iter::once(&self.source).chain(&self.joined)
     }
 

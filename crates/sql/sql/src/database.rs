@@ -81,7 +81,7 @@ impl Database {
             && shared.store.is_some()
             && let Ok(client) = shared.internal_client()
         {
-            view_threads.handle().spawn(continuous::supervise(Arc::clone(&shared), client));
+            view_threads.handle().spawn(continuous::supervise_views(Arc::clone(&shared), client));
         }
         view_threads.handle().spawn(gc::sweep_periodically(Arc::clone(&shared)));
         Ok(Self { shared, _threads: [threads, view_threads] })

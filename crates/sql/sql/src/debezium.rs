@@ -34,13 +34,13 @@ use parking_lot::Mutex;
 
 use self::{
     connect::ConnectType,
-    event::Parser,
+    event::EventParser,
     scan::Scan,
     shape::{COLUMNS_MAX, Shape},
 };
 use crate::{
     ErrorKind, Progress,
-    entry::{Debezium, Entry, Layout},
+    entry::{DebeziumOptions, Entry, TopicLayout},
     error::broker_error,
     options::Options,
     scope::Scope,
@@ -51,13 +51,13 @@ use crate::{
 /// The number of newest records that are sampled from each partition before a statement is planned.
 const SAMPLE_RECORDS: i64 = 10;
 const SAMPLE_PARTITIONS_MAX: usize = 50;
-const CACHED_SHAPES_MAX: usize = 256;
+const CACHED_TOPICS_MAX: usize = 256;
 
 /// The columns that recent scans found in each topic, oldest entry first.
 #[derive(Default)]
-struct ShapeCache(Mutex<VecDeque<(String, Shape)>>);
+struct ObservedSchemaCache(Mutex<VecDeque<(String, Shape)>>);
 
-impl ShapeCache {
+impl ObservedSchemaCache {
     fn get(&self, topic: &str) -> Shape {
         self.0
             .lock()
@@ -70,7 +70,7 @@ impl ShapeCache {
     fn put(&self, topic: &str, shape: Shape) {
         let mut all = self.0.lock();
         all.retain(|(known, _)| known != topic);
-        if all.len() == CACHED_SHAPES_MAX {
+        if all.len() == CACHED_TOPICS_MAX {
             all.pop_front();
         }
         all.push_back((topic.to_owned(), shape));
@@ -78,7 +78,7 @@ impl ShapeCache {
 }
 
 /// Validates a `CREATE TABLE` with the format `debezium`, and returns its catalog entry.
-pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<Entry> {
+pub(crate) async fn define_debezium_table(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<Entry> {
     if let Some(other) =
         ["schema", "schema_id", "partitions"].iter().find(|name| options.text(name).is_some())
     {
@@ -96,12 +96,12 @@ pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options:
     let topic = options.text("topic").unwrap_or(name).to_owned();
     if !scope.has_topic(&topic).await? {
         return Err(ErrorKind::NotFound
-            .because(format!("there is no topic {topic}; name the connector's with topic = '…'")));
+            .with_message(format!("there is no topic {topic}; name the connector's with topic = '…'")));
     }
     let columns = columns.iter().map(|field| (field.name().clone(), field.data_type().to_string())).collect();
-    let debezium = Debezium { columns, has_base64_decimals };
-    let layout = Layout::declared(scope, &topic, "bytes", None, &Fields::empty()).await?;
-    let table = ChangesTable::open(scope, name, &topic, layout.clone(), &debezium).await?;
+    let debezium = DebeziumOptions { columns, has_base64_decimals };
+    let layout = TopicLayout::declared(scope, &topic, "bytes", None, &Fields::empty()).await?;
+    let table = DebeziumTable::open(scope, name, &topic, layout.clone(), &debezium).await?;
     check_type_sizes(table.schema.fields())?;
     if debezium.columns.is_empty() && table.source.sample(scope).await?.has_inferred() {
         scope.progress.warnings.note(&format!(
@@ -112,40 +112,40 @@ pub(crate) async fn define(scope: &Scope, name: &str, columns: &Fields, options:
 }
 
 /// A table of the current rows in a Debezium topic, opened for one caller. The broker checks the caller's permissions.
-pub(crate) struct ChangesTable {
-    source: Arc<ChangeSource>,
+pub(crate) struct DebeziumTable {
+    source: Arc<DebeziumSource>,
     schema: SchemaRef,
 }
 
 /// The topic of change events, with the settings for reading it.
-struct ChangeSource {
+struct DebeziumSource {
     /// The name of the table.
     name: String,
     topic: TopicTable,
     /// The declared columns. Empty if the columns are inferred from the events.
     declared: Fields,
     has_base64_decimals: Option<bool>,
-    shapes: Arc<ShapeCache>,
+    shapes: Arc<ObservedSchemaCache>,
     progress: Arc<Progress>,
 }
 
-impl fmt::Debug for ChangesTable {
+impl fmt::Debug for DebeziumTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "change events of {}", self.source.topic.name)
     }
 }
 
-impl ChangesTable {
+impl DebeziumTable {
     pub(crate) async fn open(
         scope: &Scope,
         name: &str,
         topic: &str,
-        layout: Layout,
-        debezium: &Debezium,
+        layout: TopicLayout,
+        debezium: &DebeziumOptions,
     ) -> Result<Self> {
         let declared =
             debezium.columns.iter().map(|(name, data_type)| Ok(Field::new(name, data_type.parse()?, true)));
-        let source = Arc::new(ChangeSource {
+        let source = Arc::new(DebeziumSource {
             name: name.to_owned(),
             topic: TopicTable::open_with_fixed_layout(scope, topic, layout).await?,
             declared: declared.collect::<Result<_>>()?,
@@ -159,7 +159,7 @@ impl ChangesTable {
             if shape.fields(false).is_empty() {
                 shape = source.infer_from_all_events(&scope.context.state()).await?;
             }
-            scope.progress.guesses.note_inferred(shape.has_inferred_times());
+            scope.progress.guesses.record_inferred_columns(shape.has_inferred_times());
             fields = source.fields(&shape)?;
         }
         if fields.is_empty() {
@@ -171,12 +171,12 @@ impl ChangesTable {
     }
 }
 
-impl ChangeSource {
-    fn parser(&self, projected: &Fields, shape: Shape) -> Parser {
+impl DebeziumSource {
+    fn parser(&self, projected: &Fields, shape: Shape) -> EventParser {
         let declared = projected.iter().filter_map(|field| self.declared.find(field.name()));
         let types = declared
             .map(|(_, field)| ConnectType::from_declared(field.data_type(), self.has_base64_decimals));
-        Parser::new(projected.clone(), (!self.declared.is_empty()).then(|| types.collect()), shape)
+        EventParser::new(projected.clone(), (!self.declared.is_empty()).then(|| types.collect()), shape)
     }
 
     /// Returns the columns that the previous scan found, merged with those of the newest events.
@@ -260,7 +260,7 @@ impl ChangeSource {
 }
 
 #[async_trait]
-impl TableProvider for ChangesTable {
+impl TableProvider for DebeziumTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
@@ -297,7 +297,7 @@ impl Scope {
     pub(crate) async fn reject_change_event_tables(&self, query: &str) -> Result<()> {
         // Plan the query only to resolve its table names. Any error recurs when the view itself is planned.
         let _ = self.plan_text(query).await;
-        match self.resolved.lock().tables.iter().find(|(_, table)| table.is::<ChangesTable>()) {
+        match self.resolved.lock().tables.iter().find(|(_, table)| table.is::<DebeziumTable>()) {
             Some((name, _)) => plan_err!(
                 "a materialized view can't read {name}, whose rows change; use CREATE VIEW, or copy it with CREATE OR REPLACE TABLE … AS SELECT"
             ),

@@ -10,11 +10,11 @@ use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
     Access, Caller, ErrorKind, debezium,
-    entry::{Entry, Format, Layout, View},
+    entry::{Entry, Format, TopicLayout, View},
     error::broker_error,
-    gc::{self, EntryData, StagedData},
+    gc::{self, EntryData, StagedDataGuard},
     lock::with_lock,
-    plan::{IfExists, NewObject},
+    plan::{IfExists, NewCatalogObject},
     scope::Scope,
     shared::Shared,
     store::is_valid_name,
@@ -26,7 +26,7 @@ use crate::{
 const NAME_LENGTH_MAX: usize = 200;
 
 impl Scope {
-    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, object: NewObject) -> Result<()> {
+    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, object: NewCatalogObject) -> Result<()> {
         let store = self.shared.store()?;
         if !is_valid_name(name) || name.len() > NAME_LENGTH_MAX {
             return plan_err!(
@@ -35,24 +35,24 @@ impl Scope {
         }
         self.check(Access::Create, name)?;
         let old = store.entry(name).await?;
-        if !may_define(name, if_exists, old.as_ref(), self.check(Access::Delete, name))? {
+        if !may_create(name, if_exists, old.as_ref(), self.check(Access::Delete, name))? {
             return Ok(());
         }
         // An entry hides the topic with the same name, so it is allowed only if it refers to that topic.
         self.check(Access::Describe, name)?;
         if self.has_topic(name).await? {
             match &object {
-                NewObject::Topic { options, .. } | NewObject::Materialized { options, .. }
+                NewCatalogObject::Topic { options, .. } | NewCatalogObject::Materialized { options, .. }
                     if options.text("topic").is_none_or(|topic| topic == name) =>
                 {
                     self.check(Access::Alter, name)?;
                 }
-                _ => return name_in_use(name, if_exists, "topic"),
+                _ => return name_conflict_result(name, if_exists, "topic"),
             }
         }
         let (entry, staged) = self.build_entry(name, object).await?;
         let may_delete = self.check(Access::Delete, name);
-        let publish = publish(
+        let write_entry = write_entry(
             Arc::clone(&self.shared),
             self.caller.clone(),
             name.to_owned(),
@@ -61,33 +61,33 @@ impl Scope {
             entry,
             staged,
         );
-        let replaced = with_lock(&self.shared, name, Box::bind_table(publish)).await?;
-        self.discard(replaced).await
+        let replaced = with_lock(&self.shared, name, Box::bind_table(write_entry)).await?;
+        self.delete_unreferenced_data(replaced).await
     }
 
-    async fn build_entry(&self, name: &str, object: NewObject) -> Result<(Entry, Option<StagedData>)> {
+    async fn build_entry(&self, name: &str, object: NewCatalogObject) -> Result<(Entry, Option<StagedDataGuard>)> {
         Ok(match object {
-            NewObject::Entry(entry) => (entry, None),
-            NewObject::Table { plan, defaults } => {
+            NewCatalogObject::Entry(entry) => (entry, None),
+            NewCatalogObject::Table { plan, defaults } => {
                 let (table, staged) = Box::bind_table(table::create(self, name, plan, defaults)).await?;
                 (Entry::Table(table), Some(staged))
             }
-            NewObject::Materialized { query, options } => {
+            NewCatalogObject::Materialized { query, options } => {
                 Box::bind_table(self.reject_change_event_tables(&query)).await?;
                 let (view, staged) = Box::bind_table(View::create(self, name, query, &options)).await?;
                 (Entry::Materialized(Box::new(view)), Some(staged))
             }
-            NewObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
-                (Box::bind_table(debezium::define(self, name, columns.schema().fields(), &options)).await?, None)
+            NewCatalogObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
+                (Box::bind_table(debezium::define_debezium_table(self, name, columns.schema().fields(), &options)).await?, None)
             }
-            NewObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
+            NewCatalogObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
                 return plan_err!("only the format debezium has a decimal_handling_mode");
             }
-            NewObject::Topic { columns, options } => {
+            NewCatalogObject::Topic { columns, options } => {
                 let topic = options.text("topic").unwrap_or(name).to_owned();
                 let format = options.text("format").unwrap_or("json");
                 let mut layout =
-                    Layout::declared(self, &topic, format, options.text("schema"), columns.schema().fields())
+                    TopicLayout::declared(self, &topic, format, options.text("schema"), columns.schema().fields())
                         .await?;
                 layout.schema_id = options.number("schema_id")?.map(i32::cast_unsigned);
                 if layout.schema_id.is_some() && !matches!(layout.format, Format::AvroConfluent(_)) {
@@ -134,14 +134,14 @@ impl Scope {
             let remove_entry =
                 remove_entry(Arc::clone(&self.shared), self.caller.clone(), name.clone(), if_exists);
             let dropped = with_lock(&self.shared, name, remove_entry).await?;
-            self.discard(dropped).await?;
+            self.delete_unreferenced_data(dropped).await?;
         }
         Ok(())
     }
 
     /// Deletes data that the catalog no longer refers to. It also runs a garbage collection sweep, because a process may exit before its
     /// periodic sweep.
-    async fn discard(&self, data: Option<EntryData>) -> Result<()> {
+    async fn delete_unreferenced_data(&self, data: Option<EntryData>) -> Result<()> {
         if let Some(data) = data {
             data.delete(&self.shared).await?;
             gc::sweep(&self.shared).await;
@@ -159,19 +159,19 @@ impl Scope {
 }
 
 /// Returns the outcome of a `CREATE` whose name is already in use: success with `IF NOT EXISTS`, and otherwise an error.
-fn name_in_use(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
+fn name_conflict_result(name: &str, if_exists: IfExists, kind: &str) -> Result<()> {
     match if_exists {
         IfExists::Keep => Ok(()),
-        _ => Err(ErrorKind::Exists.because(format!("there is a {kind} {name} already"))),
+        _ => Err(ErrorKind::Exists.with_message(format!("there is a {kind} {name} already"))),
     }
 }
 
 /// Returns true if a `CREATE` may proceed, given the existing entry `old`, and false if it must succeed without effect.
-fn may_define(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
+fn may_create(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
     match old {
         None => Ok(true),
         Some(old) if if_exists != IfExists::Replace => {
-            name_in_use(name, if_exists, old.kind()).map(|()| false)
+            name_conflict_result(name, if_exists, old.kind()).map(|()| false)
         }
         Some(Entry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
         Some(_) => may_delete.map(|()| true),
@@ -179,18 +179,18 @@ fn may_define(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: 
 }
 
 /// Writes a catalog entry, and returns the data of the entry that it replaced. The caller must hold the lock of the name.
-async fn publish(
+async fn write_entry(
     shared: Arc<Shared>,
     caller: Caller,
     name: String,
     if_exists: IfExists,
     may_delete: Result<()>,
     entry: Entry,
-    staged: Option<StagedData>,
+    staged: Option<StagedDataGuard>,
 ) -> Result<Option<EntryData>> {
     let store = shared.store()?;
     let old = store.entry(&name).await?;
-    if !may_define(&name, if_exists, old.as_ref(), may_delete)? {
+    if !may_create(&name, if_exists, old.as_ref(), may_delete)? {
         return Ok(None);
     }
     let replaced = match &old {
@@ -205,7 +205,7 @@ async fn publish(
     } else if !store.add(&name, &entry).await? {
         // Earlier releases take no lock, so one of them may have added the entry concurrently.
         EntryData::mark_dropped(&shared, &entry).await?;
-        return name_in_use(&name, if_exists, "table").map(|()| None);
+        return name_conflict_result(&name, if_exists, "table").map(|()| None);
     }
     shared.host.audit(&caller, if old.is_some() { "replaced" } else { "created" }, entry.kind(), &name);
     shared.views_changed.notify_one();
@@ -223,7 +223,7 @@ async fn remove_entry(
     let entry = match store.entry(&name).await? {
         Some(entry) => entry,
         None if if_exists => return Ok(None),
-        None => return Err(ErrorKind::NotFound.because(format!("another statement has dropped {name}"))),
+        None => return Err(ErrorKind::NotFound.with_message(format!("another statement has dropped {name}"))),
     };
     let dropped = EntryData::mark_dropped(&shared, &entry).await?;
     store.remove(&name).await?;
@@ -246,6 +246,6 @@ fn expect_materialized_view(name: &str, entry: Option<Entry>) -> Result<Box<View
     match entry {
         Some(Entry::Materialized(view)) => Ok(view),
         _ => Err(ErrorKind::NotFound
-            .because(format!("there is no materialized view {name}; SHOW QUERIES lists them"))),
+            .with_message(format!("there is no materialized view {name}; SHOW QUERIES lists them"))),
     }
 }

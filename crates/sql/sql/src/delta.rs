@@ -33,27 +33,27 @@ use parking_lot::Mutex;
 
 pub(crate) use self::{
     index::table_writer_properties,
-    properties::{Index, Properties},
-    rewrite::redefine,
+    properties::{Index, TableProperties},
+    rewrite::redefine_table,
 };
 use crate::scans::nan::NanSafeTable;
 
 /// The maximum number of retries for a write that conflicts with other processes.
 const WRITE_RETRIES_MAX: u32 = 30;
 /// The number of table versions between compactions, which merge small files and delete those that no version needs.
-const COMPACTION_INTERVAL_VERSIONS: u64 = 50;
+const COMMITS_PER_COMPACTION: u64 = 50;
 /// The target size of merged files. Larger files are not merged.
 const MERGED_FILE_BYTES: NonZeroU64 = NonZeroU64::new(16 << 20).unwrap();
 
 #[derive(Debug)]
-pub(crate) struct Delta {
+pub(crate) struct DeltaTableHandle {
     /// The latest loaded version of the table. Only the log after it has to be read.
     cached: Mutex<DeltaTable>,
     /// Serializes the writers within this process.
     write_lock: tokio::sync::Mutex<()>,
 }
 
-impl Delta {
+impl DeltaTableHandle {
     pub(crate) fn new(table: DeltaTable) -> Self {
         Self { cached: Mutex::new(table), write_lock: tokio::sync::Mutex::default() }
     }
@@ -98,7 +98,7 @@ impl Delta {
             let table = self.load().await?;
             let is_compaction_due = table
                 .version()
-                .is_some_and(|version| (version + 1).is_multiple_of(COMPACTION_INTERVAL_VERSIONS));
+                .is_some_and(|version| (version + 1).is_multiple_of(COMMITS_PER_COMPACTION));
             match write(table).await {
                 Err(error) if is_commit_conflict(&error) && retries < WRITE_RETRIES_MAX => retries += 1,
                 written => {
@@ -117,9 +117,9 @@ impl Delta {
         let _guard = self.write_lock.lock().await;
         let compacted = async {
             let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
-            let properties = Properties::of(&table)?;
+            let properties = TableProperties::of(&table)?;
             if !properties.indexes.is_empty() {
-                return Box::bind_table(rewrite::merge_sorted(&table, &properties, state)).await;
+                return Box::bind_table(rewrite::compact_in_index_order(&table, &properties, state)).await;
             }
             table.optimize().with_target_size(MERGED_FILE_BYTES).with_session_state(state).await?;
             Ok(())
@@ -147,7 +147,7 @@ fn is_commit_conflict(error: &DataFusionError) -> bool {
     )
 }
 
-pub(crate) async fn provider(
+pub(crate) async fn table_provider(
     table: &DeltaTable,
     state: &Arc<SessionState>,
 ) -> Result<Arc<dyn TableProvider>> {
@@ -197,7 +197,7 @@ pub(crate) fn upsert(
 }
 
 /// Casts the rows to the nearest types that Delta supports. A column such as `sum(orders.price)` is renamed to `sum_orders_price`.
-pub(crate) fn storable(rows: DataFrame) -> Result<DataFrame> {
+pub(crate) fn cast_to_delta_types(rows: DataFrame) -> Result<DataFrame> {
     let column = |(table, field): (_, &Arc<Field>)| {
         let words: Vec<_> = field
             .name()
@@ -206,7 +206,7 @@ pub(crate) fn storable(rows: DataFrame) -> Result<DataFrame> {
             .collect();
         let name =
             if field.name().contains('(') { words.join("_").to_lowercase() } else { field.name().clone() };
-        cast(Expr::from((table, field)), storable_type(field.data_type())).alias(name)
+        cast(Expr::from((table, field)), nearest_delta_type(field.data_type())).alias(name)
     };
     let columns: Vec<_> = rows.schema().iter().map(column).collect();
     rows.select(columns)
@@ -214,7 +214,7 @@ pub(crate) fn storable(rows: DataFrame) -> Result<DataFrame> {
 
 /// Returns the type with which a column is stored in a table, or fails if Delta has no suitable type.
 pub(crate) fn stored_type(field: &Field) -> Result<DataType> {
-    let stored = storable_type(field.data_type());
+    let stored = nearest_delta_type(field.data_type());
     let in_delta: Result<DeltaType, _> = (&stored).try_into_kernel();
     match in_delta {
         Ok(_) => Ok(stored),
@@ -226,9 +226,9 @@ pub(crate) fn stored_type(field: &Field) -> Result<DataType> {
     }
 }
 
-fn storable_type(data_type: &DataType) -> DataType {
+fn nearest_delta_type(data_type: &DataType) -> DataType {
     let field = |field: &Arc<Field>| {
-        Arc::new(Field::new(field.name(), storable_type(field.data_type()), field.is_nullable()))
+        Arc::new(Field::new(field.name(), nearest_delta_type(field.data_type()), field.is_nullable()))
     };
     match data_type {
         DataType::Timestamp(_, zone) => {
@@ -237,7 +237,7 @@ fn storable_type(data_type: &DataType) -> DataType {
         DataType::Null | DataType::Utf8View | DataType::LargeUtf8 => DataType::Utf8,
         DataType::UInt8 | DataType::UInt16 | DataType::UInt32 | DataType::UInt64 => DataType::Int64,
         DataType::Decimal256(digits, scale @ 0..=38) => DataType::Decimal128(38.min(*digits), *scale),
-        DataType::Dictionary(_, values) => storable_type(values),
+        DataType::Dictionary(_, values) => nearest_delta_type(values),
         DataType::List(item) | DataType::LargeList(item) | DataType::FixedSizeList(item, _) => {
             DataType::List(field(item))
         }

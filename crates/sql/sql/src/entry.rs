@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::{layout::*, view::*};
 
 /// A materialized view's state topic, consumer group and transactional id are named with this prefix followed by the view's id.
-pub(crate) const VIEW_PREFIX: &str = "__sql-";
+pub(crate) const VIEW_RESOURCE_PREFIX: &str = "__sql-";
 
 /// The catalog's definition of one name. This is a persisted format: new fields need defaults.
 #[derive(Serialize, Deserialize)]
@@ -20,10 +20,10 @@ pub(crate) enum Entry {
     Table(Definition),
     Topic {
         topic: String,
-        layout: Layout,
+        layout: TopicLayout,
         /// If set, the records are Debezium change events, and `layout` has the format `Bytes`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        debezium: Option<Debezium>,
+        debezium: Option<DebeziumOptions>,
     },
     View {
         query: String,
@@ -64,7 +64,7 @@ pub(crate) struct Definition {
 /// Options for decoding Debezium change events.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Debezium {
+pub(crate) struct DebeziumOptions {
     /// The declared columns, as pairs of column name and Arrow type name. Empty if the columns are derived from the events.
     pub(crate) columns: Vec<(String, String)>,
     /// Whether events without a schema encode decimals in base64. `None` if the table's definition does not specify it.

@@ -41,7 +41,7 @@ pub struct Error {
 }
 
 impl ErrorKind {
-    pub(crate) fn because(self, message: impl ToString) -> DataFusionError {
+    pub(crate) fn with_message(self, message: impl ToString) -> DataFusionError {
         DataFusionError::External(Box::new(Error { kind: self, message: message.to_string() }))
     }
 }
@@ -51,7 +51,7 @@ pub(crate) fn broker_error(error: klamm_client::Error) -> DataFusionError {
     use klamm_client::Error::{NoPartition, NoTopic};
     let kind = match (&error, error.code()) {
         (NoTopic { topic, .. }, _) => {
-            return ErrorKind::NotFound.because(format!("there is no topic {topic}"));
+            return ErrorKind::NotFound.with_message(format!("there is no topic {topic}"));
         }
         (NoPartition { .. }, _) => ErrorKind::Invalid,
         (
@@ -65,18 +65,18 @@ pub(crate) fn broker_error(error: klamm_client::Error) -> DataFusionError {
         (_, Some(code)) if !code.is_retriable() => ErrorKind::Invalid,
         _ => ErrorKind::Unavailable,
     };
-    kind.because(error)
+    kind.with_message(error)
 }
 
 /// Classifies a schema registry client's error, and wraps it in a `DataFusionError`.
 pub(crate) fn registry_error(error: RegistryError) -> DataFusionError {
     let kind = match &error {
-        RegistryError::NoRegistry => return ErrorKind::Invalid.because(error),
+        RegistryError::NoRegistry => return ErrorKind::Invalid.with_message(error),
         denied if is_absent_or_denied(denied) => ErrorKind::Denied,
         RegistryError::Unavailable(_) => ErrorKind::Unavailable,
         _ => ErrorKind::Invalid,
     };
-    kind.because(format!("schema registry: {error}"))
+    kind.with_message(format!("schema registry: {error}"))
 }
 
 /// Returns true if there is no schema registry, or if the registry denied the caller access.

@@ -1,4 +1,4 @@
-//! Executes the `Action` that a statement was planned into.
+//! Executes the `PlannedStatement` that a statement was planned into.
 
 use std::sync::Arc;
 
@@ -17,23 +17,23 @@ use datafusion::{
 };
 use futures_util::stream;
 
-use crate::{Access, Caller, lossless, plan::Action, scope::Scope, table::StoredTable, topic::TopicTable};
+use crate::{Access, Caller, lossless, plan::PlannedStatement, scope::Scope, table::StoredTable, topic::TopicTable};
 
 impl Scope {
-    pub(crate) async fn execute(&self, action: Action) -> Result<SendableRecordBatchStream> {
+    pub(crate) async fn execute(&self, action: PlannedStatement) -> Result<SendableRecordBatchStream> {
         match action {
-            Action::Run(plan) => return Box::bind_table(self.run(*plan)).await,
-            Action::Show(show) => return Box::bind_table(show.rows(self)).await.map(single_batch_stream),
-            Action::Create { name, if_exists, object } => {
+            PlannedStatement::Run(plan) => return Box::bind_table(self.run(*plan)).await,
+            PlannedStatement::Show(show) => return Box::bind_table(show.rows(self)).await.map(single_batch_stream),
+            PlannedStatement::Create { name, if_exists, object } => {
                 Box::bind_table(self.create(&name, if_exists, object)).await?
             }
-            Action::Drop { names, if_exists } => Box::bind_table(self.drop_all(&names, if_exists)).await?,
-            Action::AddColumns(new) => Box::bind_table(self.add_columns(new)).await?,
-            Action::CreateIndex(new) => Box::bind_table(self.create_index(&new)).await?,
-            Action::DropIndexes { names, table, if_exists } => {
+            PlannedStatement::Drop { names, if_exists } => Box::bind_table(self.drop_all(&names, if_exists)).await?,
+            PlannedStatement::AddColumns(new) => Box::bind_table(self.add_columns(new)).await?,
+            PlannedStatement::CreateIndex(new) => Box::bind_table(self.create_index(&new)).await?,
+            PlannedStatement::DropIndexes { names, table, if_exists } => {
                 Box::bind_table(self.drop_indexes(&names, table.as_deref(), if_exists)).await?
             }
-            Action::Pause { name, is_paused } => Box::bind_table(self.pause(&name, is_paused)).await?,
+            PlannedStatement::Pause { name, is_paused } => Box::bind_table(self.pause(&name, is_paused)).await?,
         }
         Ok(single_batch_stream(RecordBatch::new_empty(Arc::new(Schema::empty()))))
     }
@@ -44,7 +44,7 @@ impl Scope {
             && source_as_provider(&statement.target)?.is::<StoredTable>()
         {
             if matches!(statement.op, WriteOp::Insert(_)) {
-                lossless::check_table_insert(&mut statement.input, &self.progress.warnings)?;
+                lossless::add_table_insert_checks(&mut statement.input, &self.progress.warnings)?;
             }
             plan = klamm_sql_core::exact::analyze(&self.context.state(), plan)?;
         }
@@ -59,7 +59,7 @@ impl Scope {
             if let Some(topic) =
                 target.downcast_ref::<TopicTable>().filter(|topic| topic.layout.inference.is_some())
             {
-                lossless::check_topic_insert(&mut statement.input, &topic.name, &target.schema())?;
+                lossless::add_topic_insert_checks(&mut statement.input, &topic.name, &target.schema())?;
             }
             // Run on one partition: the order of a topic's records matters, and parallel execution would reorder the rows.
             let mut state = self.context.state();
@@ -68,7 +68,7 @@ impl Scope {
         }
         let explains = matches!(plan, LogicalPlan::Explain(_) | LogicalPlan::Analyze(_));
         let rows = self.context.execute_logical_plan(plan).await?.execute_stream().await?;
-        Ok(if explains { self.with_used_indexes(rows) } else { rows })
+        Ok(if explains { self.explain_used_indexes(rows) } else { rows })
     }
 
     /// Rejects a plan node that DataFusion would execute without regard to Klamm's catalog and limits.

@@ -45,12 +45,12 @@ impl FileStores {
             let reason = format!(
                 "the broker may not use {location}: add its folder to sql.files, or use `klamm sql` without --server"
             );
-            return Err(ErrorKind::Denied.because(reason));
+            return Err(ErrorKind::Denied.with_message(reason));
         }
         let bucket = url.object_store();
         if self.runtime.object_store(&bucket).is_err() {
             let (store, _) =
-                (self.open)(bucket.as_str()).map_err(|reason| ErrorKind::Invalid.because(reason))?;
+                (self.open)(bucket.as_str()).map_err(|reason| ErrorKind::Invalid.with_message(reason))?;
             self.runtime.register_object_store(bucket.as_ref(), Arc::new(CompatStore(store)));
         }
         Ok(url)

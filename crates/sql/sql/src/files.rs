@@ -37,7 +37,7 @@ use crate::{Access, ErrorKind, scope::Scope};
 
 /// The files that a statement wants to read, with the format and options that it specifies.
 #[derive(Default)]
-struct FileRequest {
+struct FileReadRequest {
     locations: Vec<String>,
     /// `None` if the format is to be detected from the files' names or first bytes.
     format: Option<Format>,
@@ -53,9 +53,9 @@ impl Scope {
     /// Opens the table in `FROM 'trips/*.parquet'`. Returns `None`, instead of an error, if there is no such file and the name could also
     /// be a topic name.
     pub(crate) async fn file_table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        let request = FileRequest { locations: vec![name.to_owned()], ..FileRequest::default() };
+        let request = FileReadRequest { locations: vec![name.to_owned()], ..FileReadRequest::default() };
         if Format::of_name(name).is_some() || name.contains(['/', '*']) {
-            return self.requested_table(request).await.map(Some);
+            return self.open_requested_files(request).await.map(Some);
         }
         if !name.contains('.') || self.shared.authorize_file_access(&self.caller, Access::Read, name).is_err() {
             return Ok(None);
@@ -93,15 +93,15 @@ impl Scope {
         ListingTableFactory::new().create(&self.context.state(), &table).await
     }
 
-    async fn requested_table(&self, request: FileRequest) -> Result<Arc<dyn TableProvider>> {
+    async fn open_requested_files(&self, request: FileReadRequest) -> Result<Arc<dyn TableProvider>> {
         let missing = format!("there is no file {}", request.locations.join(", "));
-        Box::bind_table(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.because(missing))
+        Box::bind_table(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.with_message(missing))
     }
 }
 
 /// Converts an external table's definition to a request for Klamm's readers. Returns `None` if it uses a feature that only DataFusion's
 /// readers support.
-fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRequest>> {
+fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileReadRequest>> {
     let (format, fields) = (Format::of_name(&format!(".{}", table.file_type)), table.schema.fields());
     let can_be_declared = format == Some(Format::Text(TextFormat::Json))
         && table.table_partition_cols.is_empty()
@@ -126,5 +126,5 @@ fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRequ
         }
     }
     let declared = (!fields.is_empty()).then(|| fields.clone());
-    Ok(Some(FileRequest { locations: table.locations.clone(), format, options, is_external: true, declared }))
+    Ok(Some(FileReadRequest { locations: table.locations.clone(), format, options, is_external: true, declared }))
 }

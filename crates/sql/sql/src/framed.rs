@@ -51,7 +51,7 @@ impl DecodeContext {
         if !self.shared.host.allows(&self.caller, Access::Read, topic) {
             let who = self.caller.name();
             return Err(
-                ErrorKind::Denied.because(format!("{who} lacks the right Read for the topic {topic}"))
+                ErrorKind::Denied.with_message(format!("{who} lacks the right Read for the topic {topic}"))
             );
         }
         match klamm_env::busy(|| self.shared.threads.block_on(self.registry.schema(&side.subject(topic), id)))

@@ -20,18 +20,18 @@ use klamm_env::find_files;
 
 use crate::{
     ErrorKind,
-    entry::{Entry, VIEW_PREFIX},
+    entry::{Entry, VIEW_RESOURCE_PREFIX},
     error::broker_error,
     shared::Shared,
     store::is_valid_name,
 };
 
-const MARKERS: &str = "_gc";
-const STAGED: &str = "staged";
-const ABANDONED: &str = "abandoned";
-const DROPPED: &str = "dropped";
+const MARKERS_DIRECTORY: &str = "_gc";
+const STAGED_MARKER: &str = "staged";
+const ABANDONED_MARKER: &str = "abandoned";
+const DROPPED_MARKER: &str = "dropped";
 /// For each marker state, the age in milliseconds at which the sweep acts on the marker.
-const GRACE_MS: [(&str, i64); 2] = [(DROPPED, 600_000), (STAGED, 86_400_000)];
+const MARKER_GRACE_MS: [(&str, i64); 2] = [(DROPPED_MARKER, 600_000), (STAGED_MARKER, 86_400_000)];
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The data that a catalog entry owns: a directory, and for a materialized view also a state topic and a consumer group.
@@ -60,13 +60,13 @@ impl EntryData {
     }
 
     fn marker(&self, state: &str) -> Path {
-        format!("{MARKERS}/{state}/{}.{}", self.id, if self.is_view { "view" } else { "table" }).into()
+        format!("{MARKERS_DIRECTORY}/{state}/{}.{}", self.id, if self.is_view { "view" } else { "table" }).into()
     }
 
     /// Writes the `dropped` marker for an entry that the caller is about to remove or replace. Returns `None` if the entry owns no data.
     pub(crate) async fn mark_dropped(shared: &Shared, entry: &Entry) -> Result<Option<Self>> {
         let Some(data) = Self::of(entry) else { return Ok(None) };
-        shared.store()?.touch(&data.marker(DROPPED)).await?;
+        shared.store()?.touch(&data.marker(DROPPED_MARKER)).await?;
         Ok(Some(data))
     }
 
@@ -82,9 +82,9 @@ impl EntryData {
     /// Deletes the data unless the catalog refers to it, and then deletes the marker.
     async fn collect(&self, shared: &Shared, state: &str) -> Result<()> {
         let store = shared.store()?;
-        if state == STAGED {
-            store.touch(&self.marker(ABANDONED)).await?;
-            if !store.exists(&self.marker(STAGED)).await? {
+        if state == STAGED_MARKER {
+            store.touch(&self.marker(ABANDONED_MARKER)).await?;
+            if !store.exists(&self.marker(STAGED_MARKER)).await? {
                 return Ok(());
             }
         }
@@ -107,7 +107,7 @@ async fn remove_interrupted_puts(shared: &Shared, id: &str) -> Result<()> {
 
 /// Fences the producer of the view with this id, and deletes the view's state topic and group, if they exist. The result topic is kept.
 async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
-    let (client, name) = (shared.internal_client()?, format!("{VIEW_PREFIX}{id}"));
+    let (client, name) = (shared.internal_client()?, format!("{VIEW_RESOURCE_PREFIX}{id}"));
     client.abort_transaction(&name).await.map_err(broker_error)?;
     for (_, deleted) in client.delete_topics(std::slice::from_ref(&name)).await.map_err(broker_error)? {
         if let Err(error) = deleted
@@ -123,15 +123,15 @@ async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
 }
 
 /// A guard for data that the catalog does not refer to yet. Dropping it deletes the data, as when the statement fails or is canceled.
-pub(crate) struct StagedData {
+pub(crate) struct StagedDataGuard {
     shared: Arc<Shared>,
     data: Option<EntryData>,
 }
 
-impl StagedData {
+impl StagedDataGuard {
     /// Writes the `staged` marker. Call this before writing any of the data.
     pub(crate) async fn start(shared: &Arc<Shared>, data: EntryData) -> Result<Self> {
-        shared.store()?.touch(&data.marker(STAGED)).await?;
+        shared.store()?.touch(&data.marker(STAGED_MARKER)).await?;
         Ok(Self { shared: Arc::clone(shared), data: Some(data) })
     }
 
@@ -140,10 +140,10 @@ impl StagedData {
     pub(crate) async fn commit(mut self) -> Result<()> {
         if let Some(data) = &self.data {
             let store = self.shared.store()?;
-            store.delete(&data.marker(STAGED)).await?;
-            if store.exists(&data.marker(ABANDONED)).await? {
+            store.delete(&data.marker(STAGED_MARKER)).await?;
+            if store.exists(&data.marker(ABANDONED_MARKER)).await? {
                 let message = "CREATE took more than a day, and its files were deleted; create the table, then INSERT in parts";
-                return Err(ErrorKind::TimedOut.because(message));
+                return Err(ErrorKind::TimedOut.with_message(message));
             }
         }
         self.data = None;
@@ -151,15 +151,15 @@ impl StagedData {
     }
 }
 
-impl Drop for StagedData {
+impl Drop for StagedDataGuard {
     fn drop(&mut self) {
         let Some(data) = self.data.take() else { return };
         let shared = Arc::clone(&self.shared);
         // If a step fails, a marker remains, and the sweep finishes the cleanup.
         self.shared.threads.spawn(async move {
             data.delete(&shared).await?;
-            shared.store()?.touch(&data.marker(DROPPED)).await?;
-            shared.store()?.delete(&data.marker(STAGED)).await
+            shared.store()?.touch(&data.marker(DROPPED_MARKER)).await?;
+            shared.store()?.delete(&data.marker(STAGED_MARKER)).await
         });
     }
 }
@@ -174,8 +174,8 @@ pub(crate) async fn sweep_periodically(shared: Arc<Shared>) {
 /// Acts on all markers whose grace period has passed. A failure is logged, and retried in the next sweep.
 pub(crate) async fn sweep(shared: &Shared) {
     let Some(store) = &shared.store else { return };
-    for (state, grace_ms) in GRACE_MS {
-        let markers = store.list(&format!("{MARKERS}/{state}")).await.unwrap_or_else(|error| {
+    for (state, grace_ms) in MARKER_GRACE_MS {
+        let markers = store.list(&format!("{MARKERS_DIRECTORY}/{state}")).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "can't list the leftovers of SQL tables; retrying later");
             Vec::new()
         });

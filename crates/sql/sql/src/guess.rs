@@ -3,7 +3,7 @@
 //!
 //! Contract: a statement is retried only while no row has reached its caller and nothing has been written. Each retry has more information
 //! than the attempt before it. A scan that finds a misfit (a value that its inferred column can't hold) first widens the cached columns, so
-//! that the next lookup of its table returns wider ones, and then fails with `Guesses::retry_error`.
+//! that the next lookup of its table returns wider ones, and then fails with `TypeAssumptions::retry_error`.
 
 use std::{
     fmt,
@@ -19,7 +19,7 @@ use crate::ErrorKind;
 
 /// The current statement's assumptions about column types, which decide whether the statement is retried.
 #[derive(Default)]
-pub(crate) struct Guesses(Mutex<State>, OverflowRetry);
+pub(crate) struct TypeAssumptions(Mutex<State>, OverflowRetry);
 
 #[derive(Default)]
 struct State {
@@ -40,15 +40,15 @@ struct Attempt {
     passes: Vec<BoxFuture<'static, Result<()>>>,
 }
 
-impl fmt::Debug for Guesses {
+impl fmt::Debug for TypeAssumptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Guesses")
     }
 }
 
-impl Guesses {
+impl TypeAssumptions {
     /// Records that a table's columns are inferred from a sample. `has_times` is true if some strings were inferred as timestamps.
-    pub(crate) fn note_inferred(&self, has_times: bool) {
+    pub(crate) fn record_inferred_columns(&self, has_times: bool) {
         let attempt = &mut self.0.lock().attempt;
         attempt.has_inferred = true;
         attempt.has_inferred_times |= has_times;
@@ -65,7 +65,7 @@ impl Guesses {
     }
 
     /// Returns true if this attempt reads some strings of a table as timestamps.
-    pub(crate) fn reads_times(&self) -> bool {
+    pub(crate) fn reads_text_as_times(&self) -> bool {
         let state = self.0.lock();
         state.attempt.has_inferred_times && !state.keeps_times_as_text
     }
@@ -77,7 +77,7 @@ impl Guesses {
     }
 
     /// Records that the statement needs every field, because it has a `*` or returns entire objects.
-    pub(crate) fn note_takes_all_fields(&self) {
+    pub(crate) fn record_takes_all_fields(&self) {
         self.0.lock().attempt.takes_all_fields = true;
     }
 
@@ -88,12 +88,12 @@ impl Guesses {
     }
 
     /// Returns the state of the assumption that no sum or other result overflows DataFusion's default types.
-    pub(crate) fn widening(&self) -> &OverflowRetry {
+    pub(crate) fn overflow_retry(&self) -> &OverflowRetry {
         &self.1
     }
 
     /// Records that the statement is about to write.
-    pub(crate) fn note_writes(&self) {
+    pub(crate) fn mark_as_writing(&self) {
         self.1.forbid_retry();
         self.0.lock().attempt.writes = true;
     }
@@ -122,7 +122,7 @@ impl Guesses {
         pass: Option<BoxFuture<'static, Result<()>>>,
     ) -> DataFusionError {
         self.request_retry(pass);
-        ErrorKind::Invalid.because(message)
+        ErrorKind::Invalid.with_message(message)
     }
 
     /// Disallows further retries of the statement. Returns false if a retry was already requested, in which case this attempt is invalid.

@@ -70,9 +70,9 @@ pub trait Host: Send + Sync + 'static {
 
 /// A `Host` for a program that is only a client of the brokers. The brokers authorize its access to topics, and its access to its own
 /// tables is not restricted.
-pub struct OverClient(pub Option<Client>);
+pub struct ClientHost(pub Option<Client>);
 
-impl Host for OverClient {
+impl Host for ClientHost {
     fn client(&self, _: &Caller) -> Option<Client> {
         self.0.as_ref().map(Client::apart)
     }

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Access, ErrorKind,
-    delta::{self, Index, Properties},
+    delta::{self, Index, TableProperties},
     entry::Entry,
     scope::Scope,
     syntax::unqualified_table_name,
@@ -87,7 +87,7 @@ impl NewIndex {
             Some(name) if !is_taken(name) => name.clone(),
             Some(_) if self.if_not_exists => return Ok(None),
             Some(name) => {
-                return Err(ErrorKind::Exists.because(format!("{} has an index {name} already", self.table)));
+                return Err(ErrorKind::Exists.with_message(format!("{} has an index {name} already", self.table)));
             }
             None => {
                 let plain = format!("{}_{}_idx", self.table, columns.join("_"));
@@ -159,7 +159,7 @@ impl Scope {
                 [] if if_exists => {}
                 [] => {
                     return Err(ErrorKind::NotFound
-                        .because(format!("there is no index {name}; SHOW INDEXES lists them")));
+                        .with_message(format!("there is no index {name}; SHOW INDEXES lists them")));
                 }
                 [one] => found.push(self.check(Access::Alter, &one.name).map(|()| one)?),
                 [first, second, ..] => {
@@ -189,7 +189,7 @@ impl Scope {
         self.check(Access::Alter, name)?;
         let (state, change) = (&Arc::new(self.context.state()), &change);
         let attempt = |table: DeltaTable| async move {
-            let (schema, old) = (table.snapshot()?.snapshot().arrow_schema(), Properties::of(&table)?);
+            let (schema, old) = (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
             let mut new = old.clone();
             change(&schema, &mut new.indexes)?;
             if new.indexes == old.indexes {
@@ -197,10 +197,10 @@ impl Scope {
             }
             let rows = match new.indexes.is_empty() || new.sort_order() == old.sort_order() {
                 true => None,
-                false => Some(self.context.read_table(delta::provider(&table, state).await?)?),
+                false => Some(self.context.read_table(delta::table_provider(&table, state).await?)?),
             };
-            Box::bind_table(delta::redefine(&table, Arc::clone(&schema), &new, rows)).await?;
-            for unused in new.indexes.iter().filter(|index| new.method(index, &schema).is_none()) {
+            Box::bind_table(delta::redefine_table(&table, Arc::clone(&schema), &new, rows)).await?;
+            for unused in new.indexes.iter().filter(|index| new.describe_index(index, &schema).is_none()) {
                 self.progress.warnings.note(&format!(
                     "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
                     unused.name
@@ -219,7 +219,7 @@ impl Scope {
             let Entry::Table(definition) = entry else { continue };
             let loaded = self.shared.store()?.table(&definition.id).load().await;
             match loaded
-                .and_then(|table| Ok((Properties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
+                .and_then(|table| Ok((TableProperties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
             {
                 Ok((properties, _)) if properties.indexes.is_empty() => {}
                 Ok((properties, schema)) => {
@@ -239,7 +239,7 @@ impl Scope {
         let mut rows = Vec::new();
         for IndexedTable { name, schema, properties, .. } in self.indexed_tables().await? {
             rows.extend(properties.indexes.iter().map(|index| {
-                let (columns, method) = (index.columns.join(", "), properties.method(index, &schema));
+                let (columns, method) = (index.columns.join(", "), properties.describe_index(index, &schema));
                 json!({"table": name, "name": index.name, "columns": columns, "method": method})
             }));
         }
@@ -247,7 +247,7 @@ impl Scope {
     }
 
     /// Appends a row to the output of `EXPLAIN` for each index that the plan's scans use.
-    pub(crate) fn with_used_indexes(&self, plans: SendableRecordBatchStream) -> SendableRecordBatchStream {
+    pub(crate) fn explain_used_indexes(&self, plans: SendableRecordBatchStream) -> SendableRecordBatchStream {
         let found = self.resolved.lock();
         let tables = found.tables.values().filter_map(|table| table.downcast_ref::<StoredTable>());
         let (uses, schema): (Vec<_>, _) =
@@ -264,5 +264,5 @@ struct IndexedTable {
     name: String,
     id: String,
     schema: Arc<Schema>,
-    properties: Properties,
+    properties: TableProperties,
 }

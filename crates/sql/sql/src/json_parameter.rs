@@ -28,7 +28,7 @@ pub fn parameter(value: &Value) -> ScalarValue {
     match value {
         Value::Null => ScalarValue::Null,
         Value::Bool(value) => (*value).into(),
-        Value::Number(value) => number(&value.to_string()).unwrap_or_else(|| value.as_f64().into()),
+        Value::Number(value) => parse_number(&value.to_string()).unwrap_or_else(|| value.as_f64().into()),
         Value::String(text) => text.as_str().into(),
         nested => nested.to_string().into(),
     }
@@ -41,35 +41,35 @@ pub fn parameter(value: &Value) -> ScalarValue {
 pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, ParameterError> {
     let json = value.get();
     match json.as_bytes() {
-        [b'[' | b'{', ..] => Ok(compact(json).into()),
+        [b'[' | b'{', ..] => Ok(strip_whitespace(json).into()),
         [b'-' | b'0'..=b'9', ..] => {
-            number(json).ok_or_else(|| ParameterError::NumberOutOfRange { excerpt: excerpt(json.as_bytes()) })
+            parse_number(json).ok_or_else(|| ParameterError::NumberOutOfRange { excerpt: excerpt(json.as_bytes()) })
         }
         _ => serde_json::from_str(json).map(|value| parameter(&value)).map_err(ParameterError::Json),
     }
 }
 
-fn number(text: &str) -> Option<ScalarValue> {
-    let number = Number::parse(text)?;
+fn parse_number(text: &str) -> Option<ScalarValue> {
+    let parse_number = Number::parse(text)?;
     let decimal = || {
-        let scale = i8::try_from(number.scale()).ok()?;
-        let (value, _) = number.scaled(scale)?;
+        let scale = i8::try_from(parse_number.scale()).ok()?;
+        let (value, _) = parse_number.scaled(scale)?;
         // Use the smallest precision that fits, so that arithmetic on the parameter has digits to spare.
-        let precision = u8::try_from(number.whole_digits() + number.scale()).ok()?;
-        Some(match decimal_type(number.whole_digits(), number.scale())? {
+        let precision = u8::try_from(parse_number.whole_digits() + parse_number.scale()).ok()?;
+        Some(match decimal_type(parse_number.whole_digits(), parse_number.scale())? {
             DataType::Decimal128(..) => ScalarValue::Decimal128(value.to_i128(), precision, scale),
             _ => ScalarValue::Decimal256(Some(value), precision, scale),
         })
     };
-    let double = || number.to_exact_f64().map(Into::into);
-    match number.is_integer_literal() {
-        true => number.to_i64().map(Into::into).or_else(decimal).or_else(double),
+    let double = || parse_number.to_exact_f64().map(Into::into);
+    match parse_number.is_integer_literal() {
+        true => parse_number.to_i64().map(Into::into).or_else(decimal).or_else(double),
         false => double().or_else(decimal),
     }
 }
 
 /// Removes the whitespace between JSON tokens.
-fn compact(json: &str) -> String {
+fn strip_whitespace(json: &str) -> String {
     let (mut is_in_string, mut is_escaped) = (false, false);
     let is_kept = |character: &char| {
         is_in_string ^= *character == '"' && !is_escaped;

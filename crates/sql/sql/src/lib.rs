@@ -68,13 +68,13 @@ pub use datafusion::arrow;
 pub use dialect::{Dialect, Relation};
 pub use error::{Error, ErrorKind};
 pub use file_access::FileAccess;
-pub use host::{Access, Caller, Host, OverClient};
+pub use host::{Access, Caller, Host, ClientHost};
 pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
     ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat, unsupported_columns_as_text,
     json::values as json_rows, quoted, terminal,
 };
-pub use parameters::{InexactNumber, exact_numbers};
+pub use parameters::{InexactNumber, parse_exact_numbers};
 pub use progress::Progress;
 pub use scope::CATALOG;
 pub use session::{Answer, Description, Session};

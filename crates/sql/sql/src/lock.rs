@@ -15,29 +15,29 @@ use tokio::time::{sleep, timeout};
 
 use crate::{ErrorKind, shared::Shared};
 
-const LOCKS: &str = "_locks";
+const LOCKS_DIRECTORY: &str = "_locks";
 /// The lifetime of a ticket, which is how long a killed process can block changes to a name.
 const LEASE_SECONDS: i64 = 60;
 /// The timeout for a change under the lock. It is well below the lease, so that a holder gives up before its ticket expires.
-const HOLD_MAX: Duration = Duration::from_secs(40);
+const LOCK_HOLD_TIMEOUT: Duration = Duration::from_secs(40);
 /// The backoff between attempts to acquire the lock. A contender waits for a random time below the current delay.
 const CONTENTION_BACKOFF: Backoff = Backoff::exponential(Duration::from_millis(20), Duration::from_secs(1));
 
 /// A claim on the lock of one name, stored as an empty object. Dropping the ticket deletes that object in the background.
-struct Ticket {
+struct LockLease {
     shared: Arc<Shared>,
     path: Option<Path>,
 }
 
-impl Ticket {
+impl LockLease {
     /// Tries once to acquire the lock. Returns `None` if another statement holds it or is contending for it.
     async fn try_acquire(shared: &Arc<Shared>, name: &str) -> Result<Option<Self>> {
-        let (store, prefix) = (shared.store()?, format!("{LOCKS}/{name}@"));
+        let (store, prefix) = (shared.store()?, format!("{LOCKS_DIRECTORY}/{name}@"));
         let path = Path::from(format!("{prefix}{:016x}", shared.env.entropy.u64()));
         let ticket = Self { shared: Arc::clone(shared), path: Some(path.clone()) };
         store.touch(&path).await?;
         let (own, others): (Vec<ObjectMeta>, Vec<ObjectMeta>) =
-            store.list(LOCKS).await?.into_iter().partition(|object| object.location == path);
+            store.list(LOCKS_DIRECTORY).await?.into_iter().partition(|object| object.location == path);
         let mut is_free = !own.is_empty();
         for other in others {
             if own.iter().any(|own| (own.last_modified - other.last_modified).num_seconds() > LEASE_SECONDS) {
@@ -55,20 +55,20 @@ impl Ticket {
 
     async fn release(mut self) {
         if let Some(path) = self.path.take() {
-            delete_ticket(Arc::clone(&self.shared), path).await;
+            delete_lease(Arc::clone(&self.shared), path).await;
         }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for LockLease {
     fn drop(&mut self) {
         if let Some(path) = self.path.take() {
-            self.shared.threads.spawn(delete_ticket(Arc::clone(&self.shared), path));
+            self.shared.threads.spawn(delete_lease(Arc::clone(&self.shared), path));
         }
     }
 }
 
-async fn delete_ticket(shared: Arc<Shared>, path: Path) {
+async fn delete_lease(shared: Arc<Shared>, path: Path) {
     if let Some(store) = &shared.store
         && let Err(error) = store.delete(&path).await
     {
@@ -83,11 +83,11 @@ pub(crate) async fn with_lock<T: Send + 'static>(
     name: &str,
     change: impl Future<Output = Result<T>> + Send + 'static,
 ) -> Result<T> {
-    let failed = |error: tokio::task::JoinError| ErrorKind::Internal.because(error);
+    let failed = |error: tokio::task::JoinError| ErrorKind::Internal.with_message(error);
     let mut failures = 0;
     let ticket = loop {
         let (owner, name) = (Arc::clone(shared), name.to_owned());
-        let attempt = shared.threads.spawn(async move { Ticket::try_acquire(&owner, &name).await });
+        let attempt = shared.threads.spawn(async move { LockLease::try_acquire(&owner, &name).await });
         if let Some(ticket) = attempt.await.map_err(failed)?? {
             break ticket;
         }
@@ -96,12 +96,12 @@ pub(crate) async fn with_lock<T: Send + 'static>(
         sleep(Duration::from_millis(shared.env.entropy.u64() % delay_ms_max)).await;
     };
     let changing = shared.threads.spawn(async move {
-        let changed = timeout(HOLD_MAX, change).await;
+        let changed = timeout(LOCK_HOLD_TIMEOUT, change).await;
         ticket.release().await;
         changed
     });
     changing.await.map_err(failed)?.map_err(|_| {
         ErrorKind::Unavailable
-            .because(format!("the store timed out; SHOW TABLES tells whether {name} has changed"))
+            .with_message(format!("the store timed out; SHOW TABLES tells whether {name} has changed"))
     })?
 }

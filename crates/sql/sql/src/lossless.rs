@@ -20,8 +20,8 @@ use klamm_sql_core::Warnings;
 
 use crate::delta::stored_type;
 
-/// Adds checks to `rows` that fail or warn wherever [`crate::delta::storable`] would change a value.
-pub(crate) fn check_new_table(rows: DataFrame, warnings: &Arc<Warnings>) -> Result<DataFrame> {
+/// Adds checks to `rows` that fail or warn wherever [`crate::delta::cast_to_delta_types`] would change a value.
+pub(crate) fn add_new_table_checks(rows: DataFrame, warnings: &Arc<Warnings>) -> Result<DataFrame> {
     let column = |(table, field): (_, &Arc<Field>)| {
         let (name, to, warnings) = (field.name().clone(), stored_type(field)?, Arc::clone(warnings));
         let check = move |values: &ArrayRef, to: &DataType| {
@@ -42,7 +42,7 @@ pub(crate) fn check_new_table(rows: DataFrame, warnings: &Arc<Warnings>) -> Resu
 }
 
 /// Adds checks to the input of an `INSERT` into a table, which warn if a column of the query loses nanoseconds.
-pub(crate) fn check_table_insert(rows: &mut Arc<LogicalPlan>, warnings: &Arc<Warnings>) -> Result<()> {
+pub(crate) fn add_table_insert_checks(rows: &mut Arc<LogicalPlan>, warnings: &Arc<Warnings>) -> Result<()> {
     let LogicalPlan::Projection(projection) = Arc::make_mut(rows) else { return Ok(()) };
     for expr in &mut projection.expr {
         if let Expr::Alias(alias) = expr
@@ -73,7 +73,7 @@ fn count_truncated_times(values: &ArrayRef, to: &DataType, column: &str, warning
 
 /// Adds checks to the input of an `INSERT` into a topic with inferred `columns`. They fail if a cast that the planner added would change a
 /// number.
-pub(crate) fn check_topic_insert(rows: &mut Arc<LogicalPlan>, topic: &str, columns: &Schema) -> Result<()> {
+pub(crate) fn add_topic_insert_checks(rows: &mut Arc<LogicalPlan>, topic: &str, columns: &Schema) -> Result<()> {
     let LogicalPlan::Projection(projection) = Arc::make_mut(rows) else { return Ok(()) };
     let names =
         |schema: &Schema| schema.fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
@@ -94,7 +94,7 @@ pub(crate) fn check_topic_insert(rows: &mut Arc<LogicalPlan>, topic: &str, colum
         }
         add_cast_check(&mut alias.expr, projection.input.schema(), topic, field)?;
     }
-    check_topic_insert(&mut projection.input, topic, columns)
+    add_topic_insert_checks(&mut projection.input, topic, columns)
 }
 
 fn add_cast_check(value: &mut Expr, input: &DFSchema, topic: &str, column: &Field) -> Result<()> {
@@ -127,7 +127,7 @@ fn with_check(
     to: &DataType,
     check: impl Fn(&ArrayRef, &DataType) -> Result<()> + Send + Sync + 'static,
 ) -> Expr {
-    if from == to || !(from.is_nested() || may_change(from)) {
+    if from == to || !(from.is_nested() || cast_may_lose_precision(from)) {
         return value;
     }
     let to = to.clone();
@@ -139,7 +139,7 @@ fn with_check(
         .call(vec![value])
 }
 
-fn may_change(from: &DataType) -> bool {
+fn cast_may_lose_precision(from: &DataType) -> bool {
     from.is_numeric() || matches!(from, DataType::Timestamp(TimeUnit::Nanosecond, _))
 }
 
@@ -169,7 +169,7 @@ fn check_leaves(
             let inner = values.as_struct().column_by_name(field.name());
             inner.map_or(Ok(()), |inner| check_leaves(inner, field.data_type(), check))
         }),
-        (from, to) if may_change(from) && !to.is_nested() && !to.is_string() => check(values, to),
+        (from, to) if cast_may_lose_precision(from) && !to.is_nested() && !to.is_string() => check(values, to),
         _ => Ok(()),
     }
 }

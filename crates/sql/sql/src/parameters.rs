@@ -27,10 +27,10 @@ use klamm_sql_core::{
 
 use crate::{
     Description,
-    plan::{Action, is_query},
+    plan::{PlannedStatement, is_query},
 };
 
-impl Action {
+impl PlannedStatement {
     /// Binds `values` to the parameters `$1`, `$2`, … of the statement.
     pub(crate) fn bind(self, mut values: Vec<ScalarValue>) -> Result<Self> {
         match self {
@@ -41,11 +41,11 @@ impl Action {
                     if let Some(Some(list @ DataType::List(_))) = types.get(&format!("${number}"))
                         && let Some(Some(text)) = value.try_as_str()
                     {
-                        *value = list_of_json(number, text, list)?;
+                        *value = parse_list_parameter(number, text, list)?;
                     }
                 }
-                check_assignments(&plan, &values)?;
-                let mut plan = with_values(*plan, values)?;
+                reject_truncating_assignments(&plan, &values)?;
+                let mut plan = substitute_parameters(*plan, values)?;
                 // Bound values keep their own types, so cast the inserted rows to the target's column types.
                 if let LogicalPlan::Dml(DmlStatement { op: WriteOp::Insert(_), target, input, .. }) =
                     &mut plan
@@ -84,7 +84,7 @@ impl Action {
         // Bind a typed NULL to each parameter, because the types of result columns may depend on the parameters' types.
         let nulls =
             parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
-        let plan = with_values(plan, nulls.collect::<Result<Vec<_>>>()?)?;
+        let plan = substitute_parameters(plan, nulls.collect::<Result<Vec<_>>>()?)?;
         let plan = klamm_sql_core::exact::analyze(state, plan)?;
         Ok(Description { parameters, columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())) })
     }
@@ -149,17 +149,17 @@ fn operand_type_hints<'a>(expr: &'a Expr, schema: &DFSchema) -> Vec<(&'a Expr, O
 }
 
 /// Returns the bound value if `expr` is a parameter.
-fn value_of<'a>(expr: &Expr, values: &'a [ScalarValue]) -> Option<&'a ScalarValue> {
+fn bound_value<'a>(expr: &Expr, values: &'a [ScalarValue]) -> Option<&'a ScalarValue> {
     let Expr::Placeholder(parameter) = expr else { return None };
     values.get(parameter.id.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)?)
 }
 
 /// Substitutes the values for the parameters. It first casts the operands of `ANY` and `ALL` to a common type, which DataFusion fails to do
 /// for decimals.
-fn with_values(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPlan> {
+fn substitute_parameters(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPlan> {
     let compared = |mut expr: Expr, schema: &DFSchema| {
         let type_of = |expr: &Expr| {
-            value_of(expr, &values).map(ScalarValue::data_type).or_else(|| expr.get_type(schema).ok())
+            bound_value(expr, &values).map(ScalarValue::data_type).or_else(|| expr.get_type(schema).ok())
         };
         if let Expr::ScalarFunction(call) = &mut expr
             && let ("array_has" | EQUALS_ANY, [list, item]) = (call.func.name(), &call.args[..])
@@ -186,7 +186,7 @@ fn with_values(plan: LogicalPlan, values: Vec<ScalarValue>) -> Result<LogicalPla
 }
 
 /// Parses a list parameter from a JSON array, which is the form in which HTTP clients send it.
-fn list_of_json(number: usize, text: &str, list: &DataType) -> Result<ScalarValue> {
+fn parse_list_parameter(number: usize, text: &str, list: &DataType) -> Result<ScalarValue> {
     let (name, Ok(items @ serde_json::Value::Array(_))) = (format!("${number}"), serde_json::from_str(text))
     else {
         return plan_err!("the parameter ${number} has to be a list, and is {}", excerpt(text.as_bytes()));
@@ -196,7 +196,7 @@ fn list_of_json(number: usize, text: &str, list: &DataType) -> Result<ScalarValu
 }
 
 /// Rejects a fractional parameter that is assigned to an integer column, because the cast would truncate it.
-fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
+fn reject_truncating_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
     let LogicalPlan::Dml(statement) = plan else { return Ok(()) };
     let mut assigned = statement.input.expressions();
     if let [rows @ LogicalPlan::Values(_)] = statement.input.inputs()[..] {
@@ -204,7 +204,7 @@ fn check_assignments(plan: &LogicalPlan, values: &[ScalarValue]) -> Result<()> {
     }
     for expr in assigned.into_iter().map(Expr::unalias) {
         let parameter = if let Expr::Cast(cast) = &expr { &*cast.expr } else { &expr };
-        if let Some(value) = value_of(parameter, values)
+        if let Some(value) = bound_value(parameter, values)
             && expr.get_type(&DFSchema::empty())?.is_integer()
             && (value.data_type().is_floating() || value.data_type().is_decimal())
             && let Some(Some(text)) = value.cast_to(&DataType::Utf8)?.try_as_str()
@@ -229,7 +229,7 @@ pub struct InexactNumber {
 ///
 /// # Errors
 /// If a string is not a number, or no type holds all the numbers.
-pub fn exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, InexactNumber> {
+pub fn parse_exact_numbers(texts: &[Option<impl AsRef<str>>]) -> Result<ArrayRef, InexactNumber> {
     let texts = || texts.iter().map(|text| text.as_ref().map(AsRef::as_ref));
     let decimals = || {
         let numbers = texts().map(|text| text.map_or(Some(None), |text| Number::parse(text).map(Some)));

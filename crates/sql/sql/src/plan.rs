@@ -1,4 +1,4 @@
-//! Turns the text of a statement into an `Action`. Planning has no side effects on tables, topics or the catalog.
+//! Turns the text of a statement into an `PlannedStatement`. Planning has no side effects on tables, topics or the catalog.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,14 +30,14 @@ use crate::{
 };
 
 /// A planned statement that is ready to execute.
-pub(crate) enum Action {
+pub(crate) enum PlannedStatement {
     /// A query, or a statement that writes rows.
     Run(Box<LogicalPlan>),
     Show(Show),
     Create {
         name: String,
         if_exists: IfExists,
-        object: NewObject,
+        object: NewCatalogObject,
     },
     Drop {
         names: Vec<String>,
@@ -64,7 +64,7 @@ pub(crate) enum IfExists {
 }
 
 /// The object that a `CREATE` statement defines.
-pub(crate) enum NewObject {
+pub(crate) enum NewCatalogObject {
     Table {
         plan: CreateMemoryTable,
         defaults: BTreeMap<String, String>,
@@ -82,12 +82,12 @@ pub(crate) enum NewObject {
 }
 
 impl Scope {
-    pub(crate) async fn plan(&self, statement: &Statement) -> Result<Action> {
+    pub(crate) async fn plan(&self, statement: &Statement) -> Result<PlannedStatement> {
         match statement.words()[..] {
-            ["show", what] if let Some(show) = Show::named(what) => return Ok(Action::Show(show)),
+            ["show", what] if let Some(show) = Show::named(what) => return Ok(PlannedStatement::Show(show)),
             [verb @ ("pause" | "resume"), name]
             | [verb @ ("pause" | "resume"), "materialized", "view", name] => {
-                return Ok(Action::Pause { name: name.to_owned(), is_paused: verb == "pause" });
+                return Ok(PlannedStatement::Pause { name: name.to_owned(), is_paused: verb == "pause" });
             }
             _ => {}
         }
@@ -104,18 +104,18 @@ impl Scope {
                     &table.name,
                     table.or_replace,
                     table.if_not_exists,
-                    NewObject::Entry(entry),
+                    NewCatalogObject::Entry(entry),
                 );
             }
             Parsed::Statement(ansi) => match &**ansi {
                 Ansi::CreateTable(table) => return Box::bind_table(self.plan_table(table)).await,
                 Ansi::CreateView(view) => return Box::bind_table(self.plan_view(view)).await,
                 Ansi::AlterTable(table) => {
-                    return Box::bind_table(self.plan_alter(table)).await.map(Action::AddColumns);
+                    return Box::bind_table(self.plan_alter(table)).await.map(PlannedStatement::AddColumns);
                 }
-                Ansi::CreateIndex(index) => return NewIndex::of(index).map(Action::CreateIndex),
+                Ansi::CreateIndex(index) => return NewIndex::of(index).map(PlannedStatement::CreateIndex),
                 Ansi::Drop { object_type: ObjectType::Index, names, table, if_exists, .. } => {
-                    return Ok(Action::DropIndexes {
+                    return Ok(PlannedStatement::DropIndexes {
                         names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
                         table: table.as_ref().map(unqualified_table_name).transpose()?,
                         if_exists: *if_exists,
@@ -127,7 +127,7 @@ impl Scope {
                     if_exists,
                     ..
                 } => {
-                    return Ok(Action::Drop {
+                    return Ok(PlannedStatement::Drop {
                         names: names.iter().map(unqualified_table_name).collect::<Result<_>>()?,
                         if_exists: *if_exists,
                     });
@@ -136,10 +136,10 @@ impl Scope {
             },
             _ => {}
         }
-        Ok(Action::Run(Box::new(self.plan_parsed(parsed, WindowAssigner::Query).await?.0)))
+        Ok(PlannedStatement::Run(Box::new(self.plan_parsed(parsed, WindowAssigner::Query).await?.0)))
     }
 
-    async fn plan_table(&self, table: &ast::CreateTable) -> Result<Action> {
+    async fn plan_table(&self, table: &ast::CreateTable) -> Result<PlannedStatement> {
         let mut plain = table.clone();
         let options = Options::take(
             &mut plain.table_options,
@@ -147,11 +147,11 @@ impl Scope {
         )?;
         // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
-        let (plan, defaults) = (self.plan_columns(plain).await?, column_defaults(&table.columns));
+        let (plan, defaults) = (self.plan_table_without_options(plain).await?, column_defaults(&table.columns));
         let object = if options.is_empty() {
-            NewObject::Table { plan, defaults }
+            NewCatalogObject::Table { plan, defaults }
         } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
-            NewObject::Topic { columns: plan.input, options }
+            NewCatalogObject::Topic { columns: plan.input, options }
         } else {
             return plan_err!("a table over a topic has no AS SELECT, no defaults and no primary key");
         };
@@ -159,7 +159,7 @@ impl Scope {
     }
 
     /// Plans a `CREATE TABLE` without options.
-    pub(crate) async fn plan_columns(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
+    pub(crate) async fn plan_table_without_options(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
         let parsed = Parsed::Statement(Box::new(Ansi::CreateTable(table)));
         match Box::bind_table(self.plan_parsed(parsed, WindowAssigner::Query)).await?.0 {
             LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) => Ok(plan),
@@ -167,7 +167,7 @@ impl Scope {
         }
     }
 
-    async fn plan_view(&self, view: &ast::CreateView) -> Result<Action> {
+    async fn plan_view(&self, view: &ast::CreateView) -> Result<PlannedStatement> {
         let (query, options) =
             (view.query.to_string(), Options::take(&mut view.options.clone(), continuous::VIEW_OPTIONS)?);
         if !view.columns.is_empty() || view.temporary || !view.materialized && !options.is_empty() {
@@ -176,19 +176,19 @@ impl Scope {
             );
         }
         let object = match view.materialized {
-            true => NewObject::Materialized { query, options },
+            true => NewCatalogObject::Materialized { query, options },
             false => {
                 if !is_query(&self.plan_text(&query).await?) {
                     return plan_err!("a view needs a SELECT");
                 }
-                NewObject::Entry(Entry::View { query })
+                NewCatalogObject::Entry(Entry::View { query })
             }
         };
         create_action(&view.name, view.or_replace, view.if_not_exists, object)
     }
 
     /// Plans an `INSERT` of JSON objects. A column that appears in none of the objects gets its default.
-    pub(crate) async fn plan_insert(&self, name: &str, rows: &[Value]) -> Result<Action> {
+    pub(crate) async fn plan_json_insert(&self, name: &str, rows: &[Value]) -> Result<PlannedStatement> {
         let Some(table) = self.resolve_insert_target(name).await? else {
             return Err(self.table_not_found_error(name).await);
         };
@@ -198,11 +198,11 @@ impl Scope {
         };
         let fields = table.downcast_ref::<TopicTable>().map_or(schema.fields().clone(), TopicTable::fields);
         let fields: Vec<_> = fields.iter().filter(|field| is_given(field.name())).cloned().collect();
-        self.plan_batches(name, vec![json::rows(&Arc::new(Schema::new(fields)), rows)?]).await
+        self.plan_batch_insert(name, vec![json::rows(&Arc::new(Schema::new(fields)), rows)?]).await
     }
 
     /// Plans an `INSERT` of record batches, whose columns are matched to the table's by name.
-    pub(crate) async fn plan_batches(&self, name: &str, rows: Vec<RecordBatch>) -> Result<Action> {
+    pub(crate) async fn plan_batch_insert(&self, name: &str, rows: Vec<RecordBatch>) -> Result<PlannedStatement> {
         let Some(schema) = rows.first().map(RecordBatch::schema) else {
             return plan_err!("there is no batch");
         };
@@ -210,7 +210,7 @@ impl Scope {
         self.bind_table("new rows", Arc::new(MemTable::try_new(schema, vec![rows])?));
         let insert =
             format!("INSERT INTO {} ({}) SELECT * FROM \"new rows\"", quoted(name), columns.join(", "));
-        Ok(Action::Run(Box::new(self.plan_text(&insert).await?)))
+        Ok(PlannedStatement::Run(Box::new(self.plan_text(&insert).await?)))
     }
 }
 
@@ -218,15 +218,15 @@ fn create_action(
     name: &ObjectName,
     or_replace: bool,
     if_not_exists: bool,
-    object: NewObject,
-) -> Result<Action> {
+    object: NewCatalogObject,
+) -> Result<PlannedStatement> {
     let if_exists = match (or_replace, if_not_exists) {
         (false, false) => IfExists::Fail,
         (false, true) => IfExists::Keep,
         (true, false) => IfExists::Replace,
         (true, true) => return plan_err!("OR REPLACE and IF NOT EXISTS exclude each other"),
     };
-    Ok(Action::Create { name: unqualified_table_name(name)?, if_exists, object })
+    Ok(PlannedStatement::Create { name: unqualified_table_name(name)?, if_exists, object })
 }
 
 pub(crate) fn is_query(plan: &LogicalPlan) -> bool {
@@ -236,7 +236,7 @@ pub(crate) fn is_query(plan: &LogicalPlan) -> bool {
     )
 }
 
-impl Action {
+impl PlannedStatement {
     /// Returns true if the action changes anything. That includes `EXPLAIN ANALYZE` of a write, which is a query but executes its
     /// statement.
     pub(crate) fn writes(&self) -> bool {

@@ -77,13 +77,13 @@ impl Scope {
     }
 
     /// Records how the plan uses inferred columns. Fails if the statement has to be planned again with timestamps as text.
-    fn check_guesses(&self, state: &SessionState, plan: &LogicalPlan) -> Result<()> {
+    fn check_type_assumptions(&self, state: &SessionState, plan: &LogicalPlan) -> Result<()> {
         let guesses = &self.progress.guesses;
         if usage::uses_whole_structs_or_lists(plan)? {
-            guesses.note_takes_all_fields();
+            guesses.record_takes_all_fields();
         }
         // An analyzer error is ignored here, because it occurs again when the statement runs.
-        if guesses.reads_times()
+        if guesses.reads_text_as_times()
             && let Ok(analysed) = exact::analyze(state, plan.clone())
             && usage::uses_timestamps_as_text(&analysed)?
         {
@@ -109,7 +109,7 @@ impl Scope {
             windows::expand_windows(&mut expanded, assigner)?;
             for name in state.resolve_table_references(&expanded)? {
                 match name.schema() {
-                    Some("information_schema" | "pg_catalog") => self.resolve_all().await?,
+                    Some("information_schema" | "pg_catalog") => self.resolve_all_tables().await?,
                     _ if self.find(unqualified_name(&name)?).await?.is_none() => {
                         missing.push(name.table().to_owned())
                     }
@@ -124,8 +124,8 @@ impl Scope {
         {
             self.resolve_insert_target(&normalized_name(name)).await?;
         }
-        if has_star(&mut parsed) {
-            self.progress.guesses.note_takes_all_fields();
+        if has_wildcard(&mut parsed) {
+            self.progress.guesses.record_takes_all_fields();
         }
         natural::rewrite_literals(&mut parsed, |name| {
             let table = self.resolved_table(name)?;
@@ -140,7 +140,7 @@ impl Scope {
         match Box::bind_table(names::plan(&state, parsed)).await {
             Ok(plan) => {
                 check_plan_size(&plan)?;
-                self.check_guesses(&state, &plan).map(|()| (plan, windows))
+                self.check_type_assumptions(&state, &plan).map(|()| (plan, windows))
             }
             // Report a missing name only if planning failed on it: it may also be a table function, or the object that the statement
             // creates.
@@ -189,7 +189,7 @@ impl VisitorMut for WildcardFinder {
     }
 }
 
-fn has_star(statement: &mut Parsed) -> bool {
+fn has_wildcard(statement: &mut Parsed) -> bool {
     matches!(statement, Parsed::CopyTo(CopyToStatement { source: CopyToSource::Relation(_), .. }))
         || visit(statement, &mut WildcardFinder).is_break()
 }

@@ -7,7 +7,7 @@ use std::sync::{
 
 use klamm_sql_core::Warnings;
 
-use crate::guess::Guesses;
+use crate::guess::TypeAssumptions;
 
 /// How far a statement has read its topics.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub struct Progress {
     pub(crate) read: AtomicI64,
     pub(crate) total: AtomicI64,
     pub(crate) warnings: Arc<Warnings>,
-    pub(crate) guesses: Guesses,
+    pub(crate) guesses: TypeAssumptions,
 }
 
 impl Progress {

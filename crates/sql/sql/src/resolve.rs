@@ -8,15 +8,15 @@ use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable
 use futures_util::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    Access, debezium::ChangesTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable,
+    Access, debezium::DebeziumTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable,
 };
 
 /// The maximum nesting depth of views that are built on other views.
-const DEPTH_MAX: usize = 16;
+const VIEW_DEPTH_MAX: usize = 16;
 
 impl Scope {
     /// Resolves every table, for a statement that queries the catalog itself. Tables that can't be read are skipped.
-    pub(crate) async fn resolve_all(&self) -> Result<()> {
+    pub(crate) async fn resolve_all_tables(&self) -> Result<()> {
         for name in self.names().await? {
             let _ = self.find(&name).await;
         }
@@ -29,9 +29,9 @@ impl Scope {
             if let Some(known) = self.resolved_table(name) {
                 return Ok(Some(known));
             }
-            if self.resolved.lock().depth == DEPTH_MAX {
+            if self.resolved.lock().depth == VIEW_DEPTH_MAX {
                 return plan_err!(
-                    "the view {name} is built on itself, or on more than {DEPTH_MAX} other views"
+                    "the view {name} is built on itself, or on more than {VIEW_DEPTH_MAX} other views"
                 );
             }
             self.resolved.lock().depth += 1;
@@ -53,7 +53,7 @@ impl Scope {
         Ok(Some(match entry {
             Some(Entry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
             Some(Entry::Topic { topic, layout, debezium: Some(debezium) }) => {
-                Arc::new(Box::bind_table(ChangesTable::open(self, name, &topic, layout, &debezium)).await?)
+                Arc::new(Box::bind_table(DebeziumTable::open(self, name, &topic, layout, &debezium)).await?)
             }
             Some(Entry::Topic { topic, layout, .. }) => {
                 Arc::new(TopicTable::declared(self, name, &topic, layout).await?)

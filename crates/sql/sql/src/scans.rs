@@ -26,22 +26,22 @@ use klamm_sql_core::Warnings;
 /// Adds this module's physical optimizer rules to a session.
 pub(crate) fn configure(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
     let rules = &mut builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new).rules;
-    rules.insert(0, Arc::new(ScanRule::Statistics));
-    rules.push(Arc::new(ScanRule::Readers(Arc::clone(warnings))));
+    rules.insert(0, Arc::new(ScanCorrectionRule::Statistics));
+    rules.push(Arc::new(ScanCorrectionRule::Readers(Arc::clone(warnings))));
     builder
 }
 
 #[derive(Debug)]
-enum ScanRule {
+enum ScanCorrectionRule {
     /// Removes the minimum and maximum of float columns from Parquet statistics. It runs before any rule that relies on statistics.
     Statistics,
     /// Adjusts the predicates and readers of the scans. It runs last, when the scans have their final predicates and projections.
     Readers(Arc<Warnings>),
 }
 
-impl ScanRule {
+impl ScanCorrectionRule {
     /// Returns the corrected scan, or `None` if the scan needs no change.
-    fn corrected(&self, scan: &FileScanConfig, options: &ConfigOptions) -> Result<Option<FileScanConfig>> {
+    fn corrected_scan(&self, scan: &FileScanConfig, options: &ConfigOptions) -> Result<Option<FileScanConfig>> {
         Ok(match (self, scan.file_source.downcast_ref::<ParquetSource>()) {
             (Self::Statistics, Some(_)) => nan::without_float_bounds(scan),
             (Self::Statistics, None) => None,
@@ -56,7 +56,7 @@ impl ScanRule {
     }
 }
 
-impl PhysicalOptimizerRule for ScanRule {
+impl PhysicalOptimizerRule for ScanCorrectionRule {
     fn optimize(
         &self,
         plan: Arc<dyn ExecutionPlan>,
@@ -65,7 +65,7 @@ impl PhysicalOptimizerRule for ScanRule {
         let corrected = plan.transform_up(|node| {
             let scan =
                 node.downcast_ref::<DataSourceExec>().and_then(|node| node.data_source().downcast_ref());
-            Ok(match scan.map(|scan| self.corrected(scan, options)).transpose()?.flatten() {
+            Ok(match scan.map(|scan| self.corrected_scan(scan, options)).transpose()?.flatten() {
                 Some(scan) => Transformed::yes(DataSourceExec::from_data_source(scan) as _),
                 None => Transformed::no(node),
             })

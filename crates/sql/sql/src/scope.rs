@@ -63,7 +63,7 @@ impl Scope {
         let state = SessionStateBuilder::new_with_default_features()
             .with_config(config)
             .with_runtime_env(Arc::clone(runtime));
-        let state = klamm_sql_core::exact::configure(state, &progress.warnings, progress.guesses.widening());
+        let state = klamm_sql_core::exact::configure(state, &progress.warnings, progress.guesses.overflow_retry());
         let state = crate::scans::configure(state, &progress.warnings);
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
@@ -122,7 +122,7 @@ impl Scope {
         match self.is_allowed(access, name) {
             true => Ok(()),
             false => Err(ErrorKind::Denied
-                .because(format!("{principal} lacks the right {access:?} for the topic or table {name}"))),
+                .with_message(format!("{principal} lacks the right {access:?} for the topic or table {name}"))),
         }
     }
 
@@ -189,7 +189,7 @@ impl Scope {
             && let Err(error) = client.refresh(Some(&[]), false).await
         {
             return ErrorKind::NotFound
-                .because(format!("there is no table {name}, and topics can't be looked up: {error}"));
+                .with_message(format!("there is no table {name}, and topics can't be looked up: {error}"));
         }
         let known = self.names().await.unwrap_or_default().into_iter().filter(|_| is_valid_name(name));
         let nearest = known.map(|known| (strsim::osa_distance(&known.to_lowercase(), name), known)).min();
@@ -197,7 +197,7 @@ impl Scope {
         let hint = hint.map_or("SHOW TABLES lists them".to_owned(), |(_, nearest)| {
             format!("did you mean \"{nearest}\"?")
         });
-        ErrorKind::NotFound.because(format!("there is no table or topic {name}; {hint}"))
+        ErrorKind::NotFound.with_message(format!("there is no table or topic {name}; {hint}"))
     }
 }
 

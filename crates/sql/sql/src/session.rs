@@ -72,9 +72,9 @@ impl<T: Default + 'static> StatementTask<T> {
         Ok(match self.0.join_next().await {
             Some(Ok(outcome)) => outcome,
             Some(Err(error)) if error.is_panic() => {
-                Err(ErrorKind::Internal.because(format!("internal error in the statement: {error}")))
+                Err(ErrorKind::Internal.with_message(format!("internal error in the statement: {error}")))
             }
-            Some(Err(_)) => Err(ErrorKind::Unavailable.because("the database has stopped")),
+            Some(Err(_)) => Err(ErrorKind::Unavailable.with_message("the database has stopped")),
             None => Ok(T::default()),
         }?)
     }
@@ -210,7 +210,7 @@ impl Session {
         .boxed();
         let timed_out = move |_| {
             ErrorKind::TimedOut
-                .because(format!("the statement was stopped at its time limit of {time_max:?}"))
+                .with_message(format!("the statement was stopped at its time limit of {time_max:?}"))
         };
         let mut task = JoinSet::new();
         task.spawn_on(
@@ -264,7 +264,7 @@ impl Answer {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        Ok(self.threads.spawn(async { work() }).await.map_err(|error| ErrorKind::Internal.because(error))?)
+        Ok(self.threads.spawn(async { work() }).await.map_err(|error| ErrorKind::Internal.with_message(error))?)
     }
 
     /// Reads all remaining rows into memory.

@@ -94,7 +94,7 @@ impl Shared {
             let principal = caller.name();
             let message =
                 format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}");
-            return Err(ErrorKind::Denied.because(message));
+            return Err(ErrorKind::Denied.with_message(message));
         }
         self.files.admit(location)
     }

@@ -30,12 +30,12 @@ impl Scope {
             Request::Statement(statement, parameters) => {
                 self.plan(statement).await?.bind(parameters.clone())?
             }
-            Request::Batches(table, rows) => self.plan_batches(table, rows.clone()).await?,
-            Request::Insert(table, rows) => self.plan_insert(table, rows).await?,
+            Request::Batches(table, rows) => self.plan_batch_insert(table, rows.clone()).await?,
+            Request::Insert(table, rows) => self.plan_json_insert(table, rows).await?,
         };
         let guesses = &self.progress.guesses;
         if action.writes() {
-            guesses.note_writes();
+            guesses.mark_as_writing();
             // A write to a topic or a file is lazy: it happens only when the returned stream is polled.
             return Ok((action.is_query(), self.execute(action).await?));
         }

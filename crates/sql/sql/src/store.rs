@@ -33,7 +33,7 @@ use url::Url;
 
 pub(crate) use self::bridge::CompatStore;
 pub use self::files::StoreFiles;
-use crate::{ErrorKind, delta::Delta, entry::Entry};
+use crate::{ErrorKind, delta::DeltaTableHandle, entry::Entry};
 
 /// Opens the bucket that a URL such as `s3://bucket/prefix` names, and returns it with the prefix. The error is shown to the user.
 pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), OpenError>
@@ -63,7 +63,7 @@ pub(crate) struct Store {
     /// The path or URL at which other programs can find the store. `None` if the store is in memory.
     root_location: Option<String>,
     is_folder: bool,
-    tables: Mutex<BTreeMap<String, Arc<Delta>>>,
+    tables: Mutex<BTreeMap<String, Arc<DeltaTableHandle>>>,
 }
 
 impl Store {
@@ -79,14 +79,14 @@ impl Store {
             Some(folder) => {
                 let folder = resolve_parent_components(&std::path::absolute(folder)?);
                 let prefix =
-                    Path::from_absolute_path(&folder).map_err(|error| ErrorKind::Invalid.because(error))?;
+                    Path::from_absolute_path(&folder).map_err(|error| ErrorKind::Invalid.with_message(error))?;
                 (
                     (Arc::new(LocalFileSystem::new().with_fsync(true)), prefix),
                     Some(folder.display().to_string()),
                 )
             }
             None => (
-                open(url).map_err(|why| ErrorKind::Invalid.because(why))?,
+                open(url).map_err(|why| ErrorKind::Invalid.with_message(why))?,
                 url.split('?').next().map(str::to_owned),
             ),
         };
@@ -123,7 +123,7 @@ impl Store {
                 true => format!("{} was written by a newer Klamm: {error}; use a newer release", catalog_entry_path(name)),
                 false => format!("{} is damaged, or a newer Klamm wrote it: {error}", catalog_entry_path(name)),
             };
-            ErrorKind::Internal.because(message)
+            ErrorKind::Internal.with_message(message)
         };
         serde_json::from_slice(&bytes).map_err(unreadable)
     }
@@ -163,11 +163,11 @@ impl Store {
     }
 
     /// Returns the shared handle of the Delta table with this id. The table need not exist yet.
-    pub(crate) fn table(&self, id: &str) -> Arc<Delta> {
+    pub(crate) fn table(&self, id: &str) -> Arc<DeltaTableHandle> {
         let new = || {
             let url = Url::parse(&format!("{STORE_ROOT_URL}{id}/")).expect("a URL takes any path");
             let table_store = Arc::new(PrefixStore::new(Arc::clone(&self.objects), id));
-            Arc::new(Delta::new(DeltaTable::new(default_logstore(
+            Arc::new(DeltaTableHandle::new(DeltaTable::new(default_logstore(
                 table_store,
                 Arc::clone(&self.objects),
                 &url,
@@ -184,7 +184,7 @@ impl Store {
             // Enable the cleanup of empty directories only for this deletion. Elsewhere it would race with puts.
             Some(folder) if self.is_folder => {
                 let files = object_store::local::LocalFileSystem::new_with_prefix(folder);
-                let files = files.map_err(|error| ErrorKind::Unavailable.because(error))?;
+                let files = files.map_err(|error| ErrorKind::Unavailable.with_message(error))?;
                 CompatStore(Arc::new(files.with_automatic_cleanup(true))).delete_stream(all)
             }
             _ => self.objects.delete_stream(all),

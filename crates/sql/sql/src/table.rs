@@ -23,9 +23,9 @@ use parking_lot::Mutex;
 pub(crate) use self::write::collect_in_memory;
 use crate::{
     Access, Error,
-    delta::{self, Delta, Properties},
+    delta::{self, DeltaTableHandle, TableProperties},
     entry::Definition,
-    gc::{EntryData, StagedData},
+    gc::{EntryData, StagedDataGuard},
     lossless,
     scope::Scope,
 };
@@ -39,7 +39,7 @@ pub(crate) async fn create(
     name: &str,
     plan: CreateMemoryTable,
     defaults: BTreeMap<String, String>,
-) -> Result<(Definition, StagedData)> {
+) -> Result<(Definition, StagedDataGuard)> {
     let (state, is_declared) =
         (Arc::new(scope.context.state()), matches!(*plan.input, LogicalPlan::EmptyRelation(_)));
     // The column types of a query are final only after the analyzer has run.
@@ -52,9 +52,9 @@ pub(crate) async fn create(
     if is_declared {
         rows.schema().fields().iter().try_for_each(|field| delta::stored_type(field).map(drop))?;
     } else {
-        rows = lossless::check_new_table(rows, &scope.progress.warnings)?;
+        rows = lossless::add_new_table_checks(rows, &scope.progress.warnings)?;
     }
-    let rows = delta::storable(rows)?;
+    let rows = delta::cast_to_delta_types(rows)?;
     let fields = rows.schema().fields();
     let primary_key: Vec<_> = match &plan.constraints[..] {
         _ if fields.is_empty() => return plan_err!("a table needs a column"),
@@ -71,12 +71,12 @@ pub(crate) async fn create(
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
     let id = scope.shared.new_table_id(name);
     let table = scope.shared.store()?.table(&id);
-    let staged = StagedData::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
+    let staged = StagedDataGuard::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::fail_on_conflict()).await?;
         write::check_key_is_unique(
-            scope.context.read_table(delta::provider(&written, &state).await?)?,
+            scope.context.read_table(delta::table_provider(&written, &state).await?)?,
             &primary_key,
         )
         .await?;
@@ -90,10 +90,10 @@ pub(crate) struct StoredTable {
     name: String,
     primary_key: Vec<String>,
     defaults: BTreeMap<String, Expr>,
-    delta: Arc<Delta>,
+    delta: Arc<DeltaTableHandle>,
     version: Arc<dyn TableProvider>,
     may_read: Result<(), Error>,
-    properties: Properties,
+    properties: TableProperties,
     /// A line of `EXPLAIN` output for each index that a planned scan uses.
     used_indexes: Mutex<BTreeSet<String>>,
 }
@@ -108,7 +108,7 @@ impl StoredTable {
     pub(crate) async fn open(scope: &Scope, name: &str, definition: Definition) -> Result<Self> {
         let (state, delta) = (Arc::new(scope.context.state()), scope.shared.store()?.table(&definition.id));
         let table = delta.load().await?;
-        let (version, properties) = (delta::provider(&table, &state).await?, Properties::of(&table)?);
+        let (version, properties) = (delta::table_provider(&table, &state).await?, TableProperties::of(&table)?);
         let defaults = definition.defaults.iter().chain(&properties.defaults);
         let default = |(column, sql): (&String, &String)| Ok((column.clone(), scope.default_value(sql)?));
         Ok(Self {
@@ -161,9 +161,9 @@ impl TableProvider for StoredTable {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.may_read.as_ref().map_err(|error| error.kind.because(error))?;
+        self.may_read.as_ref().map_err(|error| error.kind.with_message(error))?;
         for index in &self.properties.indexes {
-            if let Some(method) = self.properties.method_for_filters(index, &self.schema(), filters) {
+            if let Some(method) = self.properties.describe_index_use(index, &self.schema(), filters) {
                 let line =
                     format!("{} on {} ({}): {method}", index.name, self.name, index.columns.join(", "));
                 self.used_indexes.lock().insert(line);

@@ -21,7 +21,7 @@ impl ThreadPool {
         }
         let runtime = builder
             .build()
-            .map_err(|error| ErrorKind::Unavailable.because(format!("can't start threads: {error}")))?;
+            .map_err(|error| ErrorKind::Unavailable.with_message(format!("can't start threads: {error}")))?;
         Ok(Self(Some(runtime)))
     }
 

@@ -53,7 +53,7 @@ pub(crate) use self::{
 };
 use crate::{
     Access,
-    entry::{Format, Layout},
+    entry::{Format, TopicLayout},
     error::broker_error,
     progress::Progress,
     scope::Scope,
@@ -71,7 +71,7 @@ const INFERENCE_CHECK_RECORDS_MAX: i64 = 20_000_000;
 /// A topic, opened as a table for one caller. The broker checks the caller's permissions.
 pub(crate) struct TopicTable {
     pub(crate) name: String,
-    pub(crate) layout: Layout,
+    pub(crate) layout: TopicLayout,
     /// Widens the inferred columns when a scan finds misfits. `None` if the columns are declared, or a view has pinned them.
     learner: Option<LayoutLearner>,
     client: Client,
@@ -92,15 +92,15 @@ impl TopicTable {
     /// Opens a topic that has no catalog entry.
     pub(crate) async fn open_undeclared(scope: &Scope, topic: &str) -> Result<Self> {
         let learner = LayoutLearner::new(scope, topic, topic).await?;
-        let layout = Layout::of_topic(scope, topic, learner.known()).await?;
+        let layout = TopicLayout::of_topic(scope, topic, learner.known()).await?;
         Self::with_learner(scope, topic, layout, learner).await
     }
 
     /// Opens a topic table that has a catalog entry. If it was created without columns, they continue to be inferred, or to follow the
     /// registry.
-    pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: Layout) -> Result<Self> {
+    pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: TopicLayout) -> Result<Self> {
         if layout.has_reader_schemas() && scope.is_allowed(Access::Read, topic) {
-            let now = Box::bind_table(Layout::of_registry(scope, topic)).await?;
+            let now = Box::bind_table(TopicLayout::of_registry(scope, topic)).await?;
             return Self::open_with_fixed_layout(scope, topic, now.unwrap_or(layout)).await;
         }
         // Use the stored columns if the caller may not read the topic, because the cached ones would reveal field names from its records.
@@ -116,10 +116,10 @@ impl TopicTable {
         Self::with_learner(scope, topic, layout, learner).await
     }
 
-    async fn with_learner(scope: &Scope, topic: &str, layout: Layout, learner: LayoutLearner) -> Result<Self> {
+    async fn with_learner(scope: &Scope, topic: &str, layout: TopicLayout, learner: LayoutLearner) -> Result<Self> {
         let Some(inference) = &layout.inference else { return Self::open_with_fixed_layout(scope, topic, layout).await };
         let (guesses, mut inference) = (&scope.progress.guesses, Inference::clone(inference));
-        guesses.note_inferred(inference.has_times());
+        guesses.record_inferred_columns(inference.has_times());
         // Give the learner the layout before its timestamps become text, so that the cached layout keeps them for other statements.
         let learner = learner.with_initial_layout(layout.clone());
         if guesses.keeps_times_as_text() {
@@ -133,7 +133,7 @@ impl TopicTable {
 
     /// Opens a topic with exactly the columns of `layout`, which are never widened. Code that decodes with them has to handle misfits
     /// itself.
-    pub(crate) async fn open_with_fixed_layout(scope: &Scope, name: &str, layout: Layout) -> Result<Self> {
+    pub(crate) async fn open_with_fixed_layout(scope: &Scope, name: &str, layout: TopicLayout) -> Result<Self> {
         let layout = layout.with_schema_id(scope, name).await?;
         let schema = schema_of(&layout)?;
         let (client, progress) = (scope.client()?.clone(), Arc::clone(&scope.progress));
@@ -252,7 +252,7 @@ impl TopicTable {
     }
 }
 
-fn schema_of(layout: &Layout) -> Result<SchemaRef> {
+fn schema_of(layout: &TopicLayout) -> Result<SchemaRef> {
     let fields: Fields = layout.fields()?.iter().cloned().chain(hidden_fields().map(Arc::new)).collect();
     Ok(Arc::new(Schema::new(fields)))
 }

@@ -52,7 +52,7 @@ impl Backlog {
             return Ok(Some(i64::MAX));
         }
         if let Some(found) = self.look_ahead_task.try_join_next() {
-            self.minima = Some(found.map_err(|panic| ErrorKind::Internal.because(panic))??);
+            self.minima = Some(found.map_err(|panic| ErrorKind::Internal.with_message(panic))??);
         }
         let least = |minima: &BTreeMap<i32, EventTimeSuffixMinima>| {
             let per_partition =
@@ -113,7 +113,7 @@ impl Backlog {
     /// Waits for the look-ahead task, if one is running.
     pub(super) async fn wait(&mut self) -> Result<()> {
         if let Some(found) = self.look_ahead_task.join_next().await {
-            self.minima = Some(found.map_err(|panic| ErrorKind::Internal.because(panic))??);
+            self.minima = Some(found.map_err(|panic| ErrorKind::Internal.with_message(panic))??);
         }
         Ok(())
     }

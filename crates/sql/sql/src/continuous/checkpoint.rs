@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `g`, group id | an open group: the end of its window, whether its result was emitted, and the states of its aggregates |
 //! | `j`, side, time, number | a buffered join row: whether it has matched, the length of its key, the key, and its columns |
-//! | `l`, table name | the widened [`Layout`] of a topic, as JSON |
+//! | `l`, table name | the widened [`TopicLayout`] of a topic, as JSON |
 //! | `r`, sequence number | results that may not be in the view's table yet, as Arrow IPC |
 //! | `p` | the [`ViewProgress`] as JSON; the last record of each transaction |
 //! | `e` | the error that stopped the view; written outside of transactions |
@@ -23,11 +23,11 @@ use klamm_client::{At, Client, Compression, Fetcher, Isolation, Record, TopicPar
 use serde::{Deserialize, Serialize};
 
 use super::{
-    grouping::{Group, GroupId, Groups},
+    grouping::{GroupState, GroupId, Groups},
     join::{BufferedRow, JoinBuffers, RowId},
     watermark::Watermark,
 };
-use crate::{ErrorKind, entry::Layout, error::broker_error};
+use crate::{ErrorKind, entry::TopicLayout, error::broker_error};
 
 /// The maximum size of a record in the state topic, which limits the state of one group.
 pub(super) const RECORD_BYTES_MAX: usize = 64 << 20;
@@ -86,7 +86,7 @@ pub(super) struct Checkpoint {
     pub(super) groups: Groups,
     pub(super) buffers: JoinBuffers,
     /// The layouts that were widened, keyed by the table name of their topic in the query.
-    pub(super) layouts: BTreeMap<String, Layout>,
+    pub(super) layouts: BTreeMap<String, TopicLayout>,
     pub(super) results: BTreeMap<i64, RecordBatch>,
 }
 
@@ -94,7 +94,7 @@ pub(super) fn progress_record(position: &ViewProgress) -> Record {
     Record::new(serde_json::to_vec(position).expect("it has numbers and texts")).key("p")
 }
 
-pub(super) fn group_record(group_id: &GroupId, group: Option<&Group>) -> Record {
+pub(super) fn group_record(group_id: &GroupId, group: Option<&GroupState>) -> Record {
     let value = group.map(|group| {
         [&group.end_ms.to_be_bytes()[..], &[group.is_emitted.into()], &group.state].concat().into()
     });
@@ -111,7 +111,7 @@ pub(super) fn row_record(id: RowId, row: Option<&BufferedRow>) -> Record {
         .key([&[b'j', id.side][..], &id.time_ms.to_be_bytes(), &id.number.to_be_bytes()].concat())
 }
 
-pub(super) fn layout_record(table: &str, layout: &Layout) -> Record {
+pub(super) fn layout_record(table: &str, layout: &TopicLayout) -> Record {
     Record::new(serde_json::to_vec(layout).expect("it has numbers and texts")).key(format!("l{table}"))
 }
 
@@ -146,7 +146,7 @@ impl Checkpoint {
         .await?;
         if checkpoint.len() != checkpoint.position.state_rows {
             return Err(ErrorKind::Internal
-                .because(format!("{topic} has lost records; drop the view and create it again")));
+                .with_message(format!("{topic} has lost records; drop the view and create it again")));
         }
         Ok(checkpoint)
     }
@@ -167,7 +167,7 @@ impl Checkpoint {
             ((b'g', group_id), Some(mut value)) => {
                 let (end_ms, is_emitted) = (value.try_get_i64().ok()?, value.try_get_u8().ok()? != 0);
                 self.groups
-                    .insert(GroupId(group_id.into()), Group { end_ms, is_emitted, state: Arc::from(value) });
+                    .insert(GroupId(group_id.into()), GroupState { end_ms, is_emitted, state: Arc::from(value) });
             }
             ((b'j', mut id), value) => {
                 let (side, time_ms, number) =
@@ -249,7 +249,7 @@ async fn read_range(
 }
 
 fn invalid_record_error(topic: &str, record: &Record) -> DataFusionError {
-    ErrorKind::Internal.because(format!(
+    ErrorKind::Internal.with_message(format!(
         "record {} of {topic} is not of this view; drop the view and create it again",
         record.offset
     ))

@@ -16,10 +16,10 @@ use klamm_client::Record;
 use klamm_sql_core::{unsupported_columns_as_text, windows::START};
 
 use super::{
-    Emit,
+    EmitMode,
     checkpoint::group_record,
     folding::{GroupByRole, GroupChanges, window_starts},
-    grouping::{Group, GroupId, Groups},
+    grouping::{GroupState, GroupId, Groups},
     pipeline::GroupByPlan,
     results,
     tombstones::take_source_positions,
@@ -92,14 +92,14 @@ impl StepOutput {
     pub(super) async fn add_changed_groups(
         &mut self,
         grouped: &GroupByPlan,
-        emit: Emit,
+        emit: EmitMode,
         groups: &mut Groups,
         folded: GroupChanges,
     ) -> Result<()> {
         let GroupChanges { changed: mut touched, merged } = folded;
         let changed_count = touched.len();
         touched.extend(merged);
-        if emit == Emit::Changes && !touched.is_empty() {
+        if emit == EmitMode::Changes && !touched.is_empty() {
             let (results, mut emitted) = (grouped.results(&touched).await?, Vec::new());
             for (number, ((_, group), (record, row))) in touched.iter_mut().zip(results.groups).enumerate() {
                 let row = row.filter(|_| number < changed_count);
@@ -125,8 +125,8 @@ impl StepOutput {
     pub(super) async fn add_closed_groups(
         &mut self,
         grouped: &GroupByPlan,
-        emit: Emit,
-        closed: Vec<(GroupId, Group)>,
+        emit: EmitMode,
+        closed: Vec<(GroupId, GroupState)>,
     ) -> Result<()> {
         if closed.is_empty() {
             return Ok(());
@@ -135,8 +135,8 @@ impl StepOutput {
         let GroupResults { rows, mut groups } = grouped.results(&closed).await?;
         groups.retain(|(_, row)| row.is_some());
         match emit {
-            Emit::Changes => self.rows.push(results::change_rows(&rows, &groups, false)?),
-            Emit::Final => {
+            EmitMode::Changes => self.rows.push(results::change_rows(&rows, &groups, false)?),
+            EmitMode::Final => {
                 self.records.extend(groups.into_iter().map(|(record, _)| record));
                 self.rows.push(rows);
             }
@@ -146,7 +146,7 @@ impl StepOutput {
 }
 
 impl GroupByPlan {
-    async fn results(&self, groups: &[(GroupId, Group)]) -> Result<GroupResults> {
+    async fn results(&self, groups: &[(GroupId, GroupState)]) -> Result<GroupResults> {
         let (keys, roles) = (self.aggregator.keys(groups)?, &self.aggregator.roles);
         let window =
             roles.iter().any(|role| *role != GroupByRole::Key).then(|| (START, window_starts(groups)));

@@ -25,7 +25,7 @@ use klamm_sql_core::windows::WindowShape;
 
 use super::{
     drift,
-    grouping::{Group, GroupId, Groups},
+    grouping::{GroupState, GroupId, Groups},
 };
 
 /// The number of rows that are passed to the accumulators at a time. This bounds memory, since hopping windows duplicate rows.
@@ -52,9 +52,9 @@ pub(super) struct Aggregator {
 /// The groups that a batch of rows has changed.
 #[derive(Default)]
 pub(super) struct GroupChanges {
-    pub(super) changed: Vec<(GroupId, Group)>,
+    pub(super) changed: Vec<(GroupId, GroupState)>,
     /// Sessions that were merged into a session with a different start, and must be removed.
-    pub(super) merged: Vec<(GroupId, Group)>,
+    pub(super) merged: Vec<(GroupId, GroupState)>,
 }
 
 impl Aggregator {
@@ -110,7 +110,7 @@ impl Aggregator {
         &self,
         old: &Self,
         groups: &Groups,
-    ) -> Result<Option<Vec<(GroupId, Group)>>> {
+    ) -> Result<Option<Vec<(GroupId, GroupState)>>> {
         if self.states.types == old.states.types {
             return Ok(Some(Vec::new()));
         }
@@ -123,7 +123,7 @@ impl Aggregator {
         }
         let states = self.states.encode(columns, groups.len())?;
         let converted = groups.iter().zip(&states).map(|((group_id, group), state)| {
-            (group_id.clone(), Group { state: state.data().into(), ..*group })
+            (group_id.clone(), GroupState { state: state.data().into(), ..*group })
         });
         Ok(Some(converted.collect()))
     }
@@ -188,7 +188,7 @@ impl Aggregator {
             .collect::<Result<Vec<_>>>()?;
         let states = self.states.encode(states.concat(), count)?;
         let changed = assignment.groups.into_iter().zip(&states).map(|((group_id, end_ms), state)| {
-            (group_id, Group { end_ms, is_emitted: false, state: state.data().into() })
+            (group_id, GroupState { end_ms, is_emitted: false, state: state.data().into() })
         });
         let mut folded = GroupChanges { changed: changed.collect(), merged: Vec::new() };
         for (number, group_id, previous) in assignment.existing {
@@ -201,7 +201,7 @@ impl Aggregator {
     }
 
     /// Returns one column for each `GROUP BY` expression, with a row for each group.
-    pub(super) fn keys(&self, groups: &[(GroupId, Group)]) -> Result<Vec<ArrayRef>> {
+    pub(super) fn keys(&self, groups: &[(GroupId, GroupState)]) -> Result<Vec<ArrayRef>> {
         let mut keys = self.keys.decode(groups.iter().map(|(group_id, _)| group_id.parts().0))?.into_iter();
         let column = |role: &GroupByRole| match role {
             GroupByRole::Key => keys.next().expect("each key was encoded"),
@@ -212,7 +212,7 @@ impl Aggregator {
     }
 
     /// Returns one column for each aggregate, with a row for each group.
-    pub(super) fn values(&self, groups: &[(GroupId, Group)]) -> Result<Vec<ArrayRef>> {
+    pub(super) fn values(&self, groups: &[(GroupId, GroupState)]) -> Result<Vec<ArrayRef>> {
         let accumulators =
             self.restore_accumulators(groups.iter().map(|(_, group)| group).enumerate(), groups.len())?;
         accumulators.into_iter().map(|mut accumulator| accumulator.evaluate(EmitTo::All)).collect()
@@ -221,7 +221,7 @@ impl Aggregator {
     /// Creates accumulators for `count` groups, and loads the stored states of `existing` into them.
     fn restore_accumulators<'a>(
         &self,
-        existing: impl Iterator<Item = (usize, &'a Group)>,
+        existing: impl Iterator<Item = (usize, &'a GroupState)>,
         count: usize,
     ) -> Result<Vec<Box<dyn GroupsAccumulator>>> {
         let (numbers, states): (Vec<_>, Vec<_>) =
@@ -259,7 +259,7 @@ pub(super) fn normalize_zero(key: &ArrayRef) -> ArrayRef {
     }
 }
 
-pub(super) fn window_starts(groups: &[(GroupId, Group)]) -> ArrayRef {
+pub(super) fn window_starts(groups: &[(GroupId, GroupState)]) -> ArrayRef {
     timestamp_array(groups.iter().map(|(group_id, _)| group_id.parts().1))
 }
 

@@ -31,7 +31,7 @@ impl GroupId {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Group {
+pub(super) struct GroupState {
     /// The end of the group's window, or `i64::MAX` if the view has no window.
     pub(super) end_ms: i64,
     /// True if the group's last change was emitted as a row, so that retracting it requires a tombstone.
@@ -42,7 +42,7 @@ pub(super) struct Group {
 
 #[derive(Default)]
 pub(super) struct Groups {
-    open: BTreeMap<GroupId, Group>,
+    open: BTreeMap<GroupId, GroupState>,
     bytes: usize,
     /// A lower bound on the window ends of all open groups.
     first_end_ms: i64,
@@ -50,17 +50,17 @@ pub(super) struct Groups {
 
 /// The assignment of a batch of rows to groups. Groups are numbered in order of first occurrence in `existing`, and then in `rows`.
 #[derive(Default)]
-pub(super) struct Assignment {
+pub(super) struct GroupAssignment {
     /// The id and window end of each group, indexed by group number.
     pub(super) groups: Vec<(GroupId, i64)>,
     /// The groups that were already open, each with the number of the group that continues it. Two sessions share a number if a row merges
     /// them.
-    pub(super) existing: Vec<(usize, GroupId, Group)>,
+    pub(super) existing: Vec<(usize, GroupId, GroupState)>,
     /// Pairs of row index and group number. With hopping windows, a row occurs several times.
     pub(super) rows: Vec<(u32, usize)>,
 }
 
-impl Assignment {
+impl GroupAssignment {
     fn renumbered(mut self) -> Self {
         let (mut numbers, mut groups) =
             (vec![None; self.groups.len()], Vec::with_capacity(self.groups.len()));
@@ -93,25 +93,25 @@ impl Groups {
         self.bytes
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&GroupId, &Group)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&GroupId, &GroupState)> {
         self.open.iter()
     }
 
-    pub(super) fn insert(&mut self, group_id: GroupId, group: Group) {
+    pub(super) fn insert(&mut self, group_id: GroupId, group: GroupState) {
         let fixed = group_id.0.len() + GROUP_OVERHEAD_BYTES;
         self.bytes += fixed + group.state.len();
         self.first_end_ms = self.first_end_ms.min(group.end_ms);
         self.bytes -= self.open.insert(group_id, group).map_or(0, |old| fixed + old.state.len());
     }
 
-    pub(super) fn remove(&mut self, group_id: &GroupId) -> Option<Group> {
+    pub(super) fn remove(&mut self, group_id: &GroupId) -> Option<GroupState> {
         self.open
             .remove(group_id)
             .inspect(|old| self.bytes -= group_id.0.len() + GROUP_OVERHEAD_BYTES + old.state.len())
     }
 
     /// Removes and returns the groups whose windows are complete, ordered by window end.
-    pub(super) fn close(&mut self, watermark_ms: i64) -> Vec<(GroupId, Group)> {
+    pub(super) fn close(&mut self, watermark_ms: i64) -> Vec<(GroupId, GroupState)> {
         if watermark_ms < self.first_end_ms {
             return Vec::new();
         }
@@ -131,10 +131,10 @@ impl Groups {
         shape: Option<WindowShape>,
         rows: &[(&[u8], i64)],
         watermark_ms: i64,
-    ) -> Assignment {
+    ) -> GroupAssignment {
         match shape {
-            None => self.assign_fixed(rows, |_| [(0, i64::MAX)]),
-            Some(WindowShape::Fixed { slide_ms, size_ms }) => self.assign_fixed(rows, |time_ms| {
+            None => self.assign_fixed_windows(rows, |_| [(0, i64::MAX)]),
+            Some(WindowShape::Fixed { slide_ms, size_ms }) => self.assign_fixed_windows(rows, |time_ms| {
                 let starts = (0..).map(move |hop| time_ms - time_ms % slide_ms - hop * slide_ms);
                 starts
                     .map(move |start| (start, start + size_ms))
@@ -145,12 +145,12 @@ impl Groups {
         .renumbered()
     }
 
-    fn assign_fixed<W: IntoIterator<Item = (i64, i64)>>(
+    fn assign_fixed_windows<W: IntoIterator<Item = (i64, i64)>>(
         &self,
         rows: &[(&[u8], i64)],
         windows: impl Fn(i64) -> W,
-    ) -> Assignment {
-        let (mut assignment, mut numbers) = (Assignment::default(), HashMap::new());
+    ) -> GroupAssignment {
+        let (mut assignment, mut numbers) = (GroupAssignment::default(), HashMap::new());
         for (row, &(key, time_ms)) in (0..).zip(rows) {
             for (start_ms, end_ms) in windows(time_ms) {
                 let number = *numbers.entry((key, start_ms)).or_insert_with(|| {
@@ -167,12 +167,12 @@ impl Groups {
         assignment
     }
 
-    fn assign_sessions(&self, rows: &[(&[u8], i64)], gap_ms: i64) -> Assignment {
+    fn assign_sessions(&self, rows: &[(&[u8], i64)], gap_ms: i64) -> GroupAssignment {
         enum Part<'a> {
             Row(u32),
-            Open(&'a GroupId, &'a Group),
+            Open(&'a GroupId, &'a GroupState),
         }
-        let mut assignment = Assignment::default();
+        let mut assignment = GroupAssignment::default();
         let mut sorted: Vec<_> =
             rows.iter().zip(0..).map(|(&(key, time_ms), row)| (key, time_ms, row)).collect();
         sorted.sort_unstable();
@@ -222,7 +222,7 @@ mod tests {
         for &(start_ms, end_ms) in open {
             groups.insert(
                 GroupId::new(b"k", start_ms),
-                Group { end_ms, is_emitted: false, state: Arc::default() },
+                GroupState { end_ms, is_emitted: false, state: Arc::default() },
             );
         }
         let rows: Vec<_> = times.iter().map(|time| (&b"k"[..], *time)).collect();

@@ -30,29 +30,29 @@ use klamm_sql_core::functions::to_event_times;
 pub(super) use self::buffers::{BufferedRow, JoinBuffers, RowId};
 use super::{
     folding::{RowCodec, normalize_zero},
-    lineage::{in_topic_columns, joins_topics},
-    stage::Stage,
+    lineage::{rewrite_to_topic_columns, joins_topics},
+    stage::PipelineStage,
 };
 
 /// The number of candidate pairs that are checked against the join condition at a time.
 const CHUNK_PAIRS: usize = 8192;
 
-pub(super) const TIME_BOUND_REQUIRED: &str = "a materialized view joins two topics only within a time bound, such as \
+pub(super) const TIME_BOUND_REQUIRED_MESSAGE: &str = "a materialized view joins two topics only within a time bound, such as \
     FROM a JOIN b ON a.k = b.k AND b._timestamp BETWEEN a._timestamp - INTERVAL '1 minute' AND a._timestamp + INTERVAL '5 minutes'; \
     write event_time(a.t) for a time that is a number or a text";
 
-pub(super) struct Join {
-    pub(super) sides: [Side; 2],
+pub(super) struct IntervalJoin {
+    pub(super) sides: [JoinSide; 2],
     keys: RowCodec,
     /// The schema of joined rows, which has only the used columns of both sides.
     schema: SchemaRef,
     condition: Arc<dyn PhysicalExpr>,
 }
 
-pub(super) struct Side {
+pub(super) struct JoinSide {
     /// Converts the side's records to rows that hold the event time, the join keys and the used columns, in that order.
-    pub(super) stage: Stage,
-    /// The side's event time, as an expression over the columns of its topic (see [`in_topic_columns`]).
+    pub(super) stage: PipelineStage,
+    /// The side's event time, as an expression over the columns of its topic (see [`rewrite_to_topic_columns`]).
     pub(super) time: Expr,
     /// The maximum time by which a matching row of the other side may be later than a row of this side.
     pub(super) match_delay_ms_max: i64,
@@ -61,14 +61,14 @@ pub(super) struct Side {
     columns: RowCodec,
 }
 
-impl Join {
+impl IntervalJoin {
     /// Plans the join. Also returns the stage for the part of `plan` above the join. `topics` are the schemas of the two topics.
     pub(super) async fn plan(
         state: &Arc<SessionState>,
         plan: LogicalPlan,
-        join: &logical_expr::Join,
+        join: &logical_expr::IntervalJoin,
         topics: [SchemaRef; 2],
-    ) -> Result<(Self, Stage)> {
+    ) -> Result<(Self, PipelineStage)> {
         let are_preserved = match join.join_type {
             JoinType::Inner => [false, false],
             JoinType::Left => [true, false],
@@ -83,7 +83,7 @@ impl Join {
         let equal = join.on.iter().map(|(left, right)| left.clone().eq(right.clone()));
         let condition = conjunction(equal.chain(join.filter.clone())).unwrap_or(lit(true));
         let bound = bound::time_bound(join, &condition)
-            .ok_or_else(|| plan_datafusion_err!("{TIME_BOUND_REQUIRED}"))?;
+            .ok_or_else(|| plan_datafusion_err!("{TIME_BOUND_REQUIRED_MESSAGE}"))?;
         let keys = bound::keys(join, &condition);
 
         let fields = join.schema.fields().iter().enumerate();
@@ -101,7 +101,7 @@ impl Join {
             };
             Ok(plan.transform_down(replace)?.data)
         };
-        let above = Stage::new(state, Arc::new(all_columns.clone()), build_plan).await?;
+        let above = PipelineStage::new(state, Arc::new(all_columns.clone()), build_plan).await?;
         let mut used = BTreeSet::from_iter(above.columns_read.iter().copied());
         for column in condition.column_refs() {
             used.insert(join.schema.index_of_column(column)?);
@@ -112,15 +112,15 @@ impl Join {
 
         let mut sides = Vec::new();
         for (side, (input, used)) in [(&join.left, left), (&join.right, right)].into_iter().enumerate() {
-            let Some(time) = in_topic_columns(&bound.times[side], &LogicalPlan::Join(join.clone())) else {
+            let Some(time) = rewrite_to_topic_columns(&bound.times[side], &LogicalPlan::IntervalJoin(join.clone())) else {
                 return plan_err!("the time {} must come from a topic", bound.times[side].human_display());
             };
             let columns = used.iter().map(|index| Expr::from(join.schema.qualified_field(*index)));
             let exprs = [&bound.times].into_iter().chain(&keys).map(|pair| pair[side].clone()).chain(columns);
             let exprs = exprs.enumerate().map(|(index, expr)| expr.alias(column_name(index)));
             let rows = LogicalPlanBuilder::from(Arc::clone(input)).project(exprs)?.build()?;
-            sides.push(Side {
-                stage: Stage::over_topic(state, Arc::clone(&topics[side]), rows).await?,
+            sides.push(JoinSide {
+                stage: PipelineStage::over_topic(state, Arc::clone(&topics[side]), rows).await?,
                 time,
                 match_delay_ms_max: bound.match_delay_ms_max[side],
                 is_preserved: are_preserved[side],
@@ -194,7 +194,7 @@ impl Join {
         let (side, other) = (&self.sides[usize::from(side_index)], &self.sides[usize::from(1 - side_index)]);
         let (keys, columns) = rows.columns()[1..].split_at(self.keys.types.len());
         let nulls =
-            keys.iter().fold(None, |all, key| NullBuffer::union(all.as_ref(), key.logical_nulls().as_ref()));
+            keys.iter().fold(None, |all, key| NullBuffer::merge_schemas(all.as_ref(), key.logical_nulls().as_ref()));
         let keys = self.keys.encode(keys.iter().map(normalize_zero).collect(), rows.num_rows())?;
         let columns = side.columns.encode(columns.to_vec(), rows.num_rows())?;
         let mut pairs = Vec::new();
@@ -247,7 +247,7 @@ impl Join {
     }
 }
 
-impl Side {
+impl JoinSide {
     fn nulls(&self, count: usize) -> Vec<ArrayRef> {
         self.columns.types.iter().map(|data_type| new_null_array(data_type, count)).collect()
     }

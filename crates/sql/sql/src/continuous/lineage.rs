@@ -42,7 +42,7 @@ pub(super) fn joins_topics(plan: &LogicalPlan) -> bool {
 
 /// Rewrites an expression over the plan's output in terms of the topic's columns. Returns `None` if it depends on more than the record.
 /// Above a join of two topics, each column is qualified with the number of its side.
-pub(super) fn in_topic_columns(expr: &Expr, plan: &LogicalPlan) -> Option<Expr> {
+pub(super) fn rewrite_to_topic_columns(expr: &Expr, plan: &LogicalPlan) -> Option<Expr> {
     replace_columns(expr.clone().unalias(), |column| {
         column_origin(plan, plan.schema().maybe_index_of_column(&column)?)
     })
@@ -62,7 +62,7 @@ pub(super) fn replace_columns(expr: Expr, replace: impl Fn(Column) -> Option<Exp
 fn column_origin(plan: &LogicalPlan, index: usize) -> Option<Expr> {
     match plan {
         LogicalPlan::TableScan(scan) if is_topic(scan) => Some(ident(plan.schema().field(index).name())),
-        LogicalPlan::Projection(projection) => in_topic_columns(&projection.expr[index], &projection.input),
+        LogicalPlan::Projection(projection) => rewrite_to_topic_columns(&projection.expr[index], &projection.input),
         LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => column_origin(plan.inputs()[0], index),
         LogicalPlan::Unnest(unnest) => {
             let below = unnest.dependency_indices[index];

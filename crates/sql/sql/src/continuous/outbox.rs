@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Result};
 
-use super::{Emit, View, checkpoint::results_record, drift, emit::StepOutput, results};
-use crate::{ErrorKind, delta::Delta, scope::Scope};
+use super::{EmitMode, View, checkpoint::results_record, drift, emit::StepOutput, results};
+use crate::{ErrorKind, delta::DeltaTableHandle, scope::Scope};
 
 /// The minimum time between two writes to the table. After a slow write, the interval is four times its duration.
 const WRITE_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -16,10 +16,10 @@ const PENDING_BYTES_MAX: usize = 64 << 20;
 /// The approximate size of one record of results in the state topic.
 const RESULTS_RECORD_BYTES: usize = 1 << 20;
 
-pub(super) struct Outbox {
+pub(super) struct ResultOutbox {
     scope: Arc<Scope>,
-    table: Arc<Delta>,
-    emit: Emit,
+    table: Arc<DeltaTableHandle>,
+    emit: EmitMode,
     pending: BTreeMap<i64, RecordBatch>,
     /// The table write in progress. It returns the sequence numbers of the written results, and the earliest time for the next write.
     write_task: JoinSet<Result<(Vec<i64>, Duration)>>,
@@ -28,7 +28,7 @@ pub(super) struct Outbox {
     is_vacuumed: bool,
 }
 
-impl Outbox {
+impl ResultOutbox {
     /// Creates the outbox, and first writes the results that the previous runner left pending. Thus a view whose next step always fails
     /// still shows everything that it has committed.
     pub(super) async fn open(
@@ -57,7 +57,7 @@ impl Outbox {
         if let Some(written) =
             if self.is_full() { self.write_task.join_next().await } else { self.write_task.try_join_next() }
         {
-            let (numbers, next_write) = written.map_err(|panic| ErrorKind::Internal.because(panic))??;
+            let (numbers, next_write) = written.map_err(|panic| ErrorKind::Internal.with_message(panic))??;
             (self.next_write, self.is_vacuumed) = (next_write, false);
             for number in numbers {
                 self.pending.remove(&number);

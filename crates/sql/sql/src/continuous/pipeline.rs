@@ -29,15 +29,15 @@ use super::{
     drift,
     event_time::{EventTimeExtractor, strip_event_time},
     folding::{Aggregator, GroupByRole},
-    join::{Join, TIME_BOUND_REQUIRED},
-    lineage::{append_topic_columns, has_topic, in_topic_columns, is_topic, joins_topics, scans},
-    stage::Stage,
+    join::{IntervalJoin, TIME_BOUND_REQUIRED_MESSAGE},
+    lineage::{append_topic_columns, has_topic, rewrite_to_topic_columns, is_topic, joins_topics, scans},
+    stage::PipelineStage,
     tombstones,
 };
 use crate::{
     Statement,
-    delta::storable,
-    entry::Source,
+    delta::cast_to_delta_types,
+    entry::ViewSource,
     lossless,
     scope::Scope,
     topic::{Decoder, TopicTable},
@@ -48,14 +48,14 @@ const GROUP_NUMBER_COLUMN: &str = "__number";
 
 pub(super) struct Pipeline {
     /// The source topic, or the two sides of a join.
-    pub(super) inputs: Vec<Input>,
-    pub(super) join: Option<Join>,
+    pub(super) inputs: Vec<PipelineInput>,
+    pub(super) join: Option<IntervalJoin>,
     pub(super) window: Option<WindowShape>,
     /// The maximum time by which joined rows may lag behind the watermark. Windows close this much later.
     pub(super) window_lag_ms: i64,
     /// The stage that processes each record. If `tombstones` is set, its rows end with their source partition and offset.
-    pub(super) per_record: Stage,
-    pub(super) tombstones: Option<Stage>,
+    pub(super) per_record: PipelineStage,
+    pub(super) tombstones: Option<PipelineStage>,
     pub(super) grouped: Option<GroupByPlan>,
     /// The schema of the view's results.
     pub(super) schema: SchemaRef,
@@ -67,8 +67,8 @@ pub(super) struct Pipeline {
     pub(super) operations: Vec<String>,
 }
 
-pub(super) struct Input {
-    pub(super) source: Source,
+pub(super) struct PipelineInput {
+    pub(super) source: ViewSource,
     pub(super) decoder: Decoder,
     /// The event time of the input's records. `None` if the view has neither a window nor a join.
     pub(super) time: Option<Arc<EventTimeExtractor>>,
@@ -80,7 +80,7 @@ pub(super) struct GroupByPlan {
     pub(super) names: Vec<String>,
     /// The input schema of `per_group`: the keys, the aggregates and the group number. The stage's output also ends with the group number.
     pub(super) schema: SchemaRef,
-    pub(super) per_group: Stage,
+    pub(super) per_group: PipelineStage,
 }
 
 impl Pipeline {
@@ -99,10 +99,10 @@ impl Pipeline {
         let operations = drift::describe_operations(&coerced)?;
         let truncation_warnings = Arc::default();
         let (state, plan) =
-            storable(lossless::check_new_table(DataFrame::new(state, plan), &truncation_warnings)?)?
+            cast_to_delta_types(lossless::add_new_table_checks(DataFrame::new(state, plan), &truncation_warnings)?)?
                 .into_parts();
         let state = Arc::new(state);
-        check_functions(&plan)?;
+        reject_stable_functions(&plan)?;
 
         let scans: Vec<_> = scans(&plan)?.into_iter().filter(is_topic).collect();
         if !(1..=2).contains(&scans.len()) {
@@ -123,13 +123,13 @@ impl Pipeline {
                 Some(window.shape)
             }
             _ => {
-                check_per_record(&plan, false)?;
+                check_stateless_nodes(&plan, false)?;
                 return plan_err!(
                     "a materialized view has at most one window, right over its topic, and groups by {START} and {END}"
                 );
             }
         };
-        let join = check_per_record(aggregate.map_or(&plan, |aggregate| &aggregate.input), window.is_some())?;
+        let join = check_stateless_nodes(aggregate.map_or(&plan, |aggregate| &aggregate.input), window.is_some())?;
         let (rows, grouped, window_time) = match aggregate {
             Some(aggregate) => {
                 let (input, grouped) = GroupByPlan::plan(&state, aggregate, &above, window).await?;
@@ -141,7 +141,7 @@ impl Pipeline {
         let (join, per_record, tombstones) = match (join, &topics[..]) {
             (Some(join), [left, right]) => {
                 let (join, above) =
-                    Box::bind_table(Join::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
+                    Box::bind_table(IntervalJoin::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
                 (Some(join), above, None)
             }
             (None, [topic]) => {
@@ -154,9 +154,9 @@ impl Pipeline {
                 } else {
                     rows
                 };
-                (None, Stage::over_topic(&state, topic.schema(), rows).await?, tombstones)
+                (None, PipelineStage::over_topic(&state, topic.schema(), rows).await?, tombstones)
             }
-            _ => return plan_err!("{TIME_BOUND_REQUIRED}"),
+            _ => return plan_err!("{TIME_BOUND_REQUIRED_MESSAGE}"),
         };
         let window_lag_ms = match (&join, window.zip(window_time.as_ref())) {
             (Some(join), Some((shape, time))) => window_lag_ms(join, shape, time)?,
@@ -176,8 +176,8 @@ impl Pipeline {
             let reads = Vec::from_iter(reads);
             topic.verify(Some(&reads), 1).await?;
             let table = scan.table_name.table().to_owned();
-            inputs.push(Input {
-                source: Source { table, topic: topic.name.clone(), layout: topic.layout.clone() },
+            inputs.push(PipelineInput {
+                source: ViewSource { table, topic: topic.name.clone(), layout: topic.layout.clone() },
                 decoder: topic.decoder(Some(&reads))?,
                 time: time.map(Arc::new),
             });
@@ -208,13 +208,13 @@ impl Pipeline {
     /// Returns an identifier of the state encoding, which differs if a stored state cannot be read.
     pub(super) fn encoding(&self) -> String {
         let groups = self.grouped.iter().map(|grouped| grouped.aggregator.encoding());
-        Vec::from_iter(groups.chain(self.join.iter().map(Join::encoding))).join("; ")
+        Vec::from_iter(groups.chain(self.join.iter().map(IntervalJoin::encoding))).join("; ")
     }
 }
 
 /// Returns how long windows over a join must stay open after the watermark. A row can produce joined output until the watermark has passed
 /// its last possible match.
-fn window_lag_ms(join: &Join, shape: WindowShape, time: &Expr) -> Result<i64> {
+fn window_lag_ms(join: &IntervalJoin, shape: WindowShape, time: &Expr) -> Result<i64> {
     match join.sides.iter().position(|side| strip_event_time(&side.time) == strip_event_time(time)) {
         Some(side) if matches!(shape, WindowShape::Fixed { .. }) && !join.sides[1 - side].is_preserved => {
             Ok(join.sides[side].match_delay_ms_max.max(0))
@@ -231,7 +231,7 @@ impl GroupByPlan {
         let Some(at) = self.aggregator.roles.iter().position(|role| *role != GroupByRole::Key) else {
             return Ok(None);
         };
-        match in_topic_columns(&aggregate.group_expr[at], &aggregate.input) {
+        match rewrite_to_topic_columns(&aggregate.group_expr[at], &aggregate.input) {
             None => plan_err!("the time of a window must come from the topic's records"),
             time => Ok(time),
         }
@@ -255,7 +255,7 @@ impl GroupByPlan {
         };
         let roles = aggregate.group_expr.iter().map(role).collect::<Result<Vec<_>>>()?;
         if shape.is_some() {
-            aggregate.group_expr.iter().chain(&aggregate.aggr_expr).try_for_each(check_window_unused)?;
+            aggregate.group_expr.iter().chain(&aggregate.aggr_expr).try_for_each(reject_window_column_use)?;
             if roles.iter().all(|role| *role == GroupByRole::Key) {
                 return plan_err!("a materialized view with a window groups by {START} and {END}");
             }
@@ -310,7 +310,7 @@ impl GroupByPlan {
                 })?
                 .build()
         };
-        let per_group = Stage::new(state, Arc::clone(&schema), build_plan).await?;
+        let per_group = PipelineStage::new(state, Arc::clone(&schema), build_plan).await?;
         let names = aggregate
             .schema
             .fields()
@@ -339,17 +339,17 @@ fn split_at_aggregate(mut plan: &LogicalPlan) -> (Vec<&LogicalPlan>, Option<&Agg
 
 /// Checks that every node between `plan` and its topics processes each record independently. Returns the join of two topics, if there is
 /// one.
-fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logical_expr::Join>> {
+fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logical_expr::IntervalJoin>> {
     use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right};
     if has_window {
-        plan.expressions().iter().try_for_each(check_window_unused)?;
+        plan.expressions().iter().try_for_each(reject_window_column_use)?;
     }
     let inputs = plan.inputs();
     let side = inputs.iter().position(|input| has_topic(input));
     let unsupported = match (plan, side) {
         (LogicalPlan::TableScan(scan), _) if is_topic(scan) => return Ok(None),
-        (LogicalPlan::Join(join), _) if joins_topics(plan) => {
-            inputs.iter().try_for_each(|input| check_per_record(input, has_window).map(drop))?;
+        (LogicalPlan::IntervalJoin(join), _) if joins_topics(plan) => {
+            inputs.iter().try_for_each(|input| check_stateless_nodes(input, has_window).map(drop))?;
             return Ok(Some(join));
         }
         (_, None) => "its topic in a subquery",
@@ -360,11 +360,11 @@ fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logi
             | LogicalPlan::Unnest(_),
             _,
         ) => {
-            return check_per_record(inputs[0], has_window);
+            return check_stateless_nodes(inputs[0], has_window);
         }
-        (LogicalPlan::Join(join), Some(side)) => match (join.join_type, side) {
+        (LogicalPlan::IntervalJoin(join), Some(side)) => match (join.join_type, side) {
             (Inner, _) | (Left | LeftSemi | LeftAnti, 0) | (Right, 1) => {
-                return check_per_record(inputs[side], has_window);
+                return check_stateless_nodes(inputs[side], has_window);
             }
             _ => "a join that keeps the table's rows",
         },
@@ -377,7 +377,7 @@ fn check_per_record(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logi
 
 /// Rejects an expression that computes with the window columns. Below the `GROUP BY` they still hold the event time, so they may only be
 /// passed through.
-fn check_window_unused(expr: &Expr) -> Result<()> {
+fn reject_window_column_use(expr: &Expr) -> Result<()> {
     match !matches!(expr, Expr::Column(_))
         && expr.column_refs().iter().any(|column| [START, END].contains(&&*column.name))
     {
@@ -390,7 +390,7 @@ fn check_window_unused(expr: &Expr) -> Result<()> {
 }
 
 /// Rejects stable functions such as `now()`, whose value would be frozen at the time when the view was started.
-fn check_functions(plan: &LogicalPlan) -> Result<TreeNodeRecursion> {
+fn reject_stable_functions(plan: &LogicalPlan) -> Result<TreeNodeRecursion> {
     let check = |expr: &Expr| match expr {
         Expr::ScalarFunction(call) if call.func.signature().volatility == Volatility::Stable => {
             plan_err!("a materialized view has no {}(); use _timestamp and a window", call.name())

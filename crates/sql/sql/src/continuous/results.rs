@@ -28,9 +28,9 @@ use deltalake_core::{
 use futures_util::FutureExt as _;
 use klamm_client::Record;
 
-use super::{Emit, View, drift::EXACT_INTEGER_MAX};
+use super::{EmitMode, View, drift::EXACT_INTEGER_MAX};
 use crate::{
-    delta::{Delta, append, fail_on_conflict, provider, source_column, target_column, upsert},
+    delta::{DeltaTableHandle, append, fail_on_conflict, table_provider, source_column, target_column, upsert},
     scope::Scope,
     topic::to_text_array,
 };
@@ -38,39 +38,39 @@ use crate::{
 /// The column with the record key, by which rows are replaced in the table of a view with `emit = 'change_rows'`.
 const KEY_COLUMN: &str = "__key";
 /// The column that is true while a row may still change. The table is partitioned by it, so complete windows are never rewritten.
-const OPEN_COLUMN: &str = "__open";
+const IS_OPEN_COLUMN: &str = "__open";
 /// The column that marks a row for deletion. It exists only in pending results, not in the table.
 const DELETED_COLUMN: &str = "__gone";
 const DELTA_APP_ID: &str = "klamm";
 /// How long replaced data files are retained for queries that may still be reading them.
 pub(super) const HISTORY_RETENTION: Duration = Duration::from_mins(10);
 
-pub(super) async fn create(table: &Delta, results: &Schema, emit: Emit) -> Result<()> {
+pub(super) async fn create(table: &DeltaTableHandle, results: &Schema, emit: EmitMode) -> Result<()> {
     let mut fields: Vec<_> = results
         .fields()
         .iter()
         .map(|field| Field::new(field.name(), field.data_type().clone(), true))
         .collect();
-    if emit == Emit::Changes {
+    if emit == EmitMode::Changes {
         fields.extend([
             Field::new(KEY_COLUMN, DataType::Utf8, true),
-            Field::new(OPEN_COLUMN, DataType::Boolean, true),
+            Field::new(IS_OPEN_COLUMN, DataType::Boolean, true),
         ]);
     }
     table
-        .create(&Schema::new(fields), (emit == Emit::Changes).then_some(OPEN_COLUMN), HISTORY_RETENTION)
+        .create(&Schema::new(fields), (emit == EmitMode::Changes).then_some(IS_OPEN_COLUMN), HISTORY_RETENTION)
         .await
 }
 
 pub(super) async fn read(scope: &Scope, view: &View) -> Result<Arc<dyn TableProvider>> {
     let table = scope.shared.store()?.table(&view.id).load().await?;
-    let table = provider(&table, &Arc::new(scope.context.state())).await?;
+    let table = table_provider(&table, &Arc::new(scope.context.state())).await?;
     let rows = scope.context.read_table(view.with_warnings(scope, table))?;
-    Ok(rows.drop_columns(&[KEY_COLUMN, OPEN_COLUMN])?.into_view())
+    Ok(rows.drop_columns(&[KEY_COLUMN, IS_OPEN_COLUMN])?.into_view())
 }
 
 /// Returns true if every integer in this column of the table can be represented exactly as a double.
-pub(super) async fn fits_in_doubles(scope: &Scope, table: &Delta, column: &str) -> Result<bool> {
+pub(super) async fn fits_in_doubles(scope: &Scope, table: &DeltaTableHandle, column: &str) -> Result<bool> {
     let table = table.load().await?;
     let is_large = ident(column).gt(lit(EXACT_INTEGER_MAX)).or(ident(column).lt(lit(-EXACT_INTEGER_MAX)));
     Ok(!is_integer_column(&table, column)?
@@ -86,7 +86,7 @@ fn is_integer_column(table: &DeltaTable, column: &str) -> Result<bool> {
 }
 
 async fn all_rows(scope: &Scope, table: &DeltaTable) -> Result<DataFrame> {
-    scope.context.read_table(provider(table, &Arc::new(scope.context.state())).await?)
+    scope.context.read_table(table_provider(table, &Arc::new(scope.context.state())).await?)
 }
 
 /// Rewrites the table's integer columns as doubles where `results` has doubles, and returns the updated table.
@@ -132,7 +132,7 @@ pub(super) fn change_rows(
         columns.push((field.name(), take(column, &row_indexes, None)?));
     }
     columns.push((KEY_COLUMN, to_text_array(groups.iter().map(|(record, _)| record.key.as_deref()))));
-    columns.push((OPEN_COLUMN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
+    columns.push((IS_OPEN_COLUMN, Arc::new(BooleanArray::from(vec![are_open; groups.len()]))));
     columns.push((
         DELETED_COLUMN,
         Arc::new(groups.iter().map(|(_, row)| Some(row.is_none())).collect::<BooleanArray>()),
@@ -145,17 +145,17 @@ pub(super) fn change_rows(
 /// Writes the results that are not in the table yet.
 pub(super) async fn write(
     scope: &Scope,
-    table: &Arc<Delta>,
-    emit: Emit,
+    table: &Arc<DeltaTableHandle>,
+    emit: EmitMode,
     results: &BTreeMap<i64, RecordBatch>,
 ) -> Result<()> {
-    table.write(&Arc::new(scope.context.state()), |table| write_to(scope, table, emit, results).boxed()).await
+    table.write(&Arc::new(scope.context.state()), |table| try_write_results(scope, table, emit, results).boxed()).await
 }
 
-async fn write_to(
+async fn try_write_results(
     scope: &Scope,
     table: DeltaTable,
-    emit: Emit,
+    emit: EmitMode,
     results: &BTreeMap<i64, RecordBatch>,
 ) -> Result<()> {
     let written = table.snapshot()?.transaction_version(&*table.log_store(), DELTA_APP_ID).await?;
@@ -164,11 +164,11 @@ async fn write_to(
     let commit = fail_on_conflict().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
     let rows = concat_widened(&batches)?;
     let table = Box::bind_table(widen_table(scope, table, rows.schema_ref())).await?;
-    if emit == Emit::Final {
+    if emit == EmitMode::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }
     let matches_row =
-        target_column(OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
+        target_column(IS_OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
     Ok(upsert(
         table,
         scope.context.read_batch(last_of_each_key(&rows)?)?,

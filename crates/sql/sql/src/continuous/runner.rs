@@ -21,13 +21,13 @@ use super::{
     backlog::Backlog,
     checkpoint::{Checkpoint, progress_record, row_record},
     emit::StepOutput,
-    outbox::Outbox,
+    outbox::ResultOutbox,
     pipeline::Pipeline,
     view_name,
 };
 use crate::{
     ErrorKind,
-    entry::{Entry, Layout},
+    entry::{Entry, TopicLayout},
     error::broker_error,
     scope::Scope,
     shared::Shared,
@@ -48,14 +48,14 @@ pub(super) async fn runnable_view(shared: &Shared, id: &str) -> Result<Option<Vi
     })
 }
 
-pub(super) struct Runner {
+pub(super) struct ViewRunner {
     scope: Arc<Scope>,
     view: View,
     pipeline: Pipeline,
     checkpoint: Checkpoint,
     producer: (Producer, FirstDeliveryError),
     memory: MemoryReservation,
-    outbox: Outbox,
+    outbox: ResultOutbox,
     backlog: Backlog,
     next_refresh: Duration,
     /// The offsets and the watermark of the last commit. It starts as `None`, so the first step always commits, which clears an earlier
@@ -63,7 +63,7 @@ pub(super) struct Runner {
     committed: Option<(BTreeMap<i32, i64>, Option<i64>)>,
 }
 
-impl Runner {
+impl ViewRunner {
     /// Runs a view until an error occurs. Returns immediately if the view is paused or unknown.
     pub(super) async fn run(shared: Arc<Shared>, id: String) -> Result<()> {
         let Some(view) = runnable_view(&shared, &id).await? else { return Ok(()) };
@@ -78,10 +78,10 @@ impl Runner {
         let mut checkpoint = Checkpoint::restore(&shared.internal_client()?, &view.state_topic()).await?;
         let scope = Scope::new(&shared, &view.owner, &shared.view_runtime, None, Arc::default())?;
         shared.view_metrics.set(&id, checkpoint.position.metrics(&id));
-        let pipeline = plan_for_state(&scope, &view, &mut checkpoint).await?;
+        let pipeline = plan_for_checkpoint(&scope, &view, &mut checkpoint).await?;
         let memory =
             MemoryConsumer::new(format!("the state of {id}")).register(&shared.view_runtime.memory_pool);
-        let outbox = Outbox::open(Arc::clone(&scope), &view, std::mem::take(&mut checkpoint.results)).await?;
+        let outbox = ResultOutbox::open(Arc::clone(&scope), &view, std::mem::take(&mut checkpoint.results)).await?;
         let (backlog, next_refresh) = Default::default();
         let mut runner = Self {
             scope,
@@ -100,13 +100,13 @@ impl Runner {
         loop {
             runner.next_refresh = runner.now() + REFRESH_INTERVAL;
             while runner.now() < runner.next_refresh {
-                runner.align_partitions(&mut fetcher).await?;
+                runner.pause_partitions_ahead(&mut fetcher).await?;
                 let records = runner.fetch(&mut fetcher).await?;
-                runner.check_sources()?;
+                runner.check_sources_not_recreated()?;
                 Box::bind_table(runner.step(records)).await?;
             }
             if runner.pipeline.joins_tables() {
-                runner.pipeline = plan_for_state(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
+                runner.pipeline = plan_for_checkpoint(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
             }
             fetcher = runner.new_fetcher().await?;
         }
@@ -128,7 +128,7 @@ impl Runner {
         self.commit(output, stop.is_some()).await?;
         self.scope.shared.view_metrics.set(&self.view.id, self.checkpoint.position.metrics(&self.view.id));
         if let Some(message) = stop {
-            return Err(ErrorKind::Invalid.because(message));
+            return Err(ErrorKind::Invalid.with_message(message));
         }
         self.outbox.write();
         Ok(())
@@ -216,7 +216,7 @@ impl Runner {
 }
 
 /// Plans the view's query against the current tables. `layouts` holds the widened columns of its topics.
-async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) -> Result<Pipeline> {
+async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
     scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
@@ -229,7 +229,7 @@ async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, Layout>) ->
 }
 
 /// Like `plan`, but fails if the plan is incompatible with the stored state.
-async fn plan_for_state(scope: &Scope, view: &View, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
+async fn plan_for_checkpoint(scope: &Scope, view: &View, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
     let pipeline = plan(scope, view, &checkpoint.layouts).await?;
     let (topics, encoding) = (pipeline.inputs.iter().map(|input| &input.source.topic), pipeline.encoding());
     if topics.ne(view.sources().map(|source| &source.topic))

@@ -23,30 +23,30 @@ use parking_lot::Mutex;
 use super::lineage::{is_topic, scans};
 use crate::table::collect_in_memory;
 
-pub(super) struct Stage {
+pub(super) struct PipelineStage {
     state: Arc<SessionState>,
     plan: LogicalPlan,
-    feed: Arc<StepTable>,
+    feed: Arc<StepInputTable>,
     table_memory: MemoryReservation,
     /// The indexes of the input columns that the plan reads.
     pub(super) columns_read: Vec<usize>,
     pub(super) joins_tables: bool,
 }
 
-impl Stage {
+impl PipelineStage {
     /// Creates a stage. `plan` builds the query on top of the table source that it receives, whose schema is `input`.
     pub(super) async fn new(
         state: &Arc<SessionState>,
         input: SchemaRef,
         plan: impl FnOnce(Arc<dyn TableSource>) -> Result<LogicalPlan>,
     ) -> Result<Self> {
-        let feed = Arc::new(StepTable { schema: input, rows: Mutex::default() });
+        let feed = Arc::new(StepInputTable { schema: input, rows: Mutex::default() });
         let plan = state.optimize(&plan(provider_as_source(feed.clone()))?)?;
         let mut table_memory = MemoryConsumer::new("the tables and rows of a materialized view")
             .register(&state.runtime_env().memory_pool);
         let (mut columns_read, mut loaded) = (Vec::new(), Vec::new());
         for scan in scans(&plan)? {
-            if source_as_provider(&scan.source)?.is::<StepTable>() {
+            if source_as_provider(&scan.source)?.is::<StepInputTable>() {
                 columns_read = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
             } else {
                 let rows = DataFrame::new(SessionState::clone(state), LogicalPlan::TableScan(scan.clone()));
@@ -118,13 +118,13 @@ fn replace_scans(plan: LogicalPlan, change: impl Fn(&mut TableScan)) -> Result<L
 
 /// A table that contains the rows of the current step.
 #[derive(Debug)]
-struct StepTable {
+struct StepInputTable {
     schema: SchemaRef,
     rows: Mutex<Vec<RecordBatch>>,
 }
 
 #[async_trait]
-impl TableProvider for StepTable {
+impl TableProvider for StepInputTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }

@@ -18,8 +18,8 @@ use datafusion::{
 };
 
 use super::{
-    lineage::{has_topic, in_topic_columns},
-    stage::Stage,
+    lineage::{has_topic, rewrite_to_topic_columns},
+    stage::PipelineStage,
 };
 use crate::topic::hidden;
 
@@ -33,8 +33,8 @@ pub(super) async fn plan(
     state: &Arc<SessionState>,
     plan: &LogicalPlan,
     topic: SchemaRef,
-) -> Result<Option<Stage>> {
-    let key = in_topic_columns(&ident(hidden::KEY), plan).filter(uses_only_hidden_columns);
+) -> Result<Option<PipelineStage>> {
+    let key = rewrite_to_topic_columns(&ident(hidden::KEY), plan).filter(uses_only_hidden_columns);
     let Some(key) = key.filter(|key| key.column_refs().iter().all(|column| column.name != hidden::VALUE))
     else {
         return Ok(None);
@@ -44,7 +44,7 @@ pub(super) async fn plan(
         if let LogicalPlan::Filter(filter) = plan {
             let all = split_conjunction(&filter.predicate).into_iter();
             conditions.extend(
-                all.filter_map(|one| in_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns),
+                all.filter_map(|one| rewrite_to_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns),
             );
         }
         node = plan.inputs().into_iter().find(|input| has_topic(input));
@@ -55,7 +55,7 @@ pub(super) async fn plan(
         let position = SOURCE_POSITION_COLUMNS.map(|(column, name)| ident(column).alias(name));
         passed.project([key.alias(hidden::KEY)].into_iter().chain(position))?.build()
     };
-    Ok(Some(Stage::new(state, topic, build_plan).await?))
+    Ok(Some(PipelineStage::new(state, topic, build_plan).await?))
 }
 
 /// Removes the trailing [`SOURCE_POSITION_COLUMNS`] from the rows, and returns each row's partition and offset.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 const FETCH_GAP_MAX: Duration = Duration::from_secs(3);
 
 /// The tolerated clock skew. An event time at most this far ahead of the wall clock counts as the current time.
-const SKEW_MS_MAX: i64 = 2000;
+const CLOCK_SKEW_MS_MAX: i64 = 2000;
 /// The maximum number of future event times that are retained for each partition.
 const FUTURE_TIMES_MAX: usize = 32;
 
@@ -51,7 +51,7 @@ impl Watermark {
     ) {
         let mut newest_ms = None;
         for ms in times_ms {
-            if ms <= wall_ms + SKEW_MS_MAX {
+            if ms <= wall_ms + CLOCK_SKEW_MS_MAX {
                 newest_ms = newest_ms.max(Some(ms));
             } else {
                 insert_future_time(self.future_ms.entry(partition).or_default(), ms);
@@ -59,7 +59,7 @@ impl Watermark {
         }
         if let Some(ms) = newest_ms {
             self.quiet.remove(&partition);
-            raise_newest(&mut self.newest_ms, partition, ms.min(wall_ms));
+            raise_newest_event_time(&mut self.newest_ms, partition, ms.min(wall_ms));
             if ms > wall_ms {
                 insert_future_time(self.future_ms.entry(partition).or_default(), ms);
             }
@@ -67,10 +67,10 @@ impl Watermark {
     }
 
     /// Applies the future event times that the wall clock has now reached.
-    pub(super) fn catch_up(&mut self, wall_ms: i64) {
+    pub(super) fn apply_due_future_times(&mut self, wall_ms: i64) {
         self.future_ms.retain(|partition, times| {
             if let Some(ms) = times.drain(..times.partition_point(|ms| *ms <= wall_ms)).next_back() {
-                raise_newest(&mut self.newest_ms, *partition, ms);
+                raise_newest_event_time(&mut self.newest_ms, *partition, ms);
             }
             !times.is_empty()
         });
@@ -116,7 +116,7 @@ impl Watermark {
     }
 }
 
-fn raise_newest(newest_ms: &mut BTreeMap<i32, i64>, partition: i32, ms: i64) {
+fn raise_newest_event_time(newest_ms: &mut BTreeMap<i32, i64>, partition: i32, ms: i64) {
     newest_ms.entry(partition).and_modify(|newest| *newest = ms.max(*newest)).or_insert(ms);
 }
 
@@ -156,7 +156,7 @@ fn future_times_count_once_wall_clock_reaches_them() {
     watermark.observe_times(0, [100, 4_000_000_000].into_iter().chain(50_000..60_000), 1000);
     assert_eq!(watermark.future_ms[&0].len(), FUTURE_TIMES_MAX);
     let reached = [49_999, 50_000, 1_000_000].map(|wall_ms| {
-        watermark.catch_up(wall_ms);
+        watermark.apply_due_future_times(wall_ms);
         watermark.candidate_ms(0..1, 0, Duration::MAX)
     });
     assert_eq!(reached, [Some(100), Some(50_000), Some(59_999)]);

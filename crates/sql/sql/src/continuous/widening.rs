@@ -4,10 +4,10 @@
 //! aggregate states, integers may become doubles if doubles represent them exactly. No other type there may change.
 
 use super::{drift::can_convert, pipeline::Pipeline};
-use crate::{entry::Layout, topic::hidden};
+use crate::{entry::TopicLayout, topic::hidden};
 
 /// Returns `layout` with its column types widened to hold `value` too. New fields are not added.
-pub(super) fn widen_layout(layout: &Layout, value: Option<&[u8]>) -> Layout {
+pub(super) fn widen_layout(layout: &TopicLayout, value: Option<&[u8]>) -> TopicLayout {
     let mut wider = layout.widened(value.into_iter());
     let widened_column =
         |old: &(String, String)| wider.columns.iter().find(|new| new.0 == old.0).unwrap_or(old).clone();

@@ -23,7 +23,7 @@ const DECIMAL_BYTES_MAX: usize = 1024;
 /// The maximum scale of a decimal, as in PostgreSQL.
 const SCALE_MAX: u32 = 16_383;
 /// The values with which PostgreSQL's driver represents infinite timestamps.
-const INFINITIES: [(i64, &str); 2] =
+const INFINITE_TIMESTAMPS: [(i64, &str); 2] =
     [(9_223_372_036_825_200_000, "infinity"), (-9_223_372_036_832_400_000, "-infinity")];
 
 /// The encoding of a column's values in change events.
@@ -138,19 +138,19 @@ impl ConnectType {
     }
 
     /// Converts a value to plain JSON, and increases `digits` to cover any decimals in it.
-    pub(super) fn to_plain_json(&self, json: &str, digits: &mut Digits) -> Result<String, UncertainValue> {
+    pub(super) fn to_plain_json(&self, json: &str, digits: &mut Digits) -> Result<String, ValueError> {
         if let Some((scale, unscaled)) = variable_decimal(json).filter(|_| !matches!(self, Self::Struct(_))) {
             return Self::Decimal(scale).to_plain_json(unscaled, digits);
         }
         let (ticks, is_text) = (json.parse::<i64>().ok(), json.starts_with('"'));
         Ok(match (self, ticks) {
             (Self::Bytes, _) if is_text => {
-                Value::from(to_text(&base64(json).ok_or(UncertainValue::NotBase64)?)).to_string()
+                Value::from(to_text(&decode_base64(json).ok_or(ValueError::NotBase64)?)).to_string()
             }
             (Self::Decimal(scale), _) => {
                 let plain = match is_text {
-                    true => format_decimal(&base64(json).ok_or(UncertainValue::NotBase64)?, *scale)
-                        .ok_or(UncertainValue::UnreadableDecimal)?,
+                    true => format_decimal(&decode_base64(json).ok_or(ValueError::NotBase64)?, *scale)
+                        .ok_or(ValueError::UnreadableDecimal)?,
                     false => json.to_owned(),
                 };
                 if let Some(number) = Number::parse(&plain) {
@@ -164,13 +164,13 @@ impl ConnectType {
                     i32::try_from(days)
                         .ok()
                         .and_then(date32_to_datetime)
-                        .ok_or(UncertainValue::DateOutOfRange)?
+                        .ok_or(ValueError::DateOutOfRange)?
                         .date()
                 )
             }
             (Self::Time(unit), Some(ticks)) => format_time(ticks, *unit),
             (Self::Timestamp(_), Some(ticks))
-                if let Some((_, name)) = INFINITIES.iter().find(|(at, _)| *at == ticks) =>
+                if let Some((_, name)) = INFINITE_TIMESTAMPS.iter().find(|(at, _)| *at == ticks) =>
             {
                 format!("\"{name}\"")
             }
@@ -180,7 +180,7 @@ impl ConnectType {
                     TimeUnit::Microsecond => timestamp_us_to_datetime(ticks),
                     _ => timestamp_ms_to_datetime(ticks),
                 };
-                format!("\"{:?}\"", time.ok_or(UncertainValue::DateOutOfRange)?)
+                format!("\"{:?}\"", time.ok_or(ValueError::DateOutOfRange)?)
             }
             (Self::List(item), _) if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(json) => {
                 let items = items.iter().map(|one| item.to_plain_json(one.get(), digits));
@@ -192,13 +192,13 @@ impl ConnectType {
                 let given = given.map(|(name, field, value)| {
                     Ok(format!("{}:{}", Value::from(&**name), field.to_plain_json(value.get(), digits)?))
                 });
-                format!("{{{}}}", given.collect::<Result<Vec<_>, UncertainValue>>()?.join(","))
+                format!("{{{}}}", given.collect::<Result<Vec<_>, ValueError>>()?.join(","))
             }
-            (Self::AmbiguousNumber, _) if base64(json).is_some() => {
-                return Err(UncertainValue::AmbiguousDecimal);
+            (Self::AmbiguousNumber, _) if decode_base64(json).is_some() => {
+                return Err(ValueError::AmbiguousDecimal);
             }
             (Self::AmbiguousTime, Some(_)) => {
-                return Err(UncertainValue::UnknownTimeUnit);
+                return Err(ValueError::UnknownTimeUnit);
             }
             _ => json.to_owned(),
         })
@@ -207,7 +207,7 @@ impl ConnectType {
 
 /// The reason why a value cannot be interpreted with certainty. The message continues a sentence that quotes the value.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum UncertainValue {
+pub(super) enum ValueError {
     #[error("is not valid base64")]
     NotBase64,
     #[error("is not a readable decimal")]
@@ -244,11 +244,11 @@ pub(super) fn find_field<'a>(object: &RawObject<'a>, name: &str) -> Option<&'a R
 pub(super) fn variable_decimal(json: &str) -> Option<(i32, &str)> {
     let object: RawObject<'_> = json.starts_with('{').then(|| serde_json::from_str(json).ok())??;
     let (scale, value) = (object.get("scale")?.get().parse().ok()?, object.get("value").copied()?.get());
-    (object.len() == 2 && base64(value).is_some()).then_some((scale, value))
+    (object.len() == 2 && decode_base64(value).is_some()).then_some((scale, value))
 }
 
 /// Decodes a JSON string as base64.
-pub(super) fn base64(json: &str) -> Option<Vec<u8>> {
+pub(super) fn decode_base64(json: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(json.starts_with('"').then(|| serde_json::from_str::<String>(json).ok())??).ok()
 }
 

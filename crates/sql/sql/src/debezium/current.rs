@@ -5,7 +5,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::replace};
 
-use super::event::{Cell, Change, Event, Row, SourcePosition};
+use super::event::{Cell, RowChange, ChangeEvent, Row, SourcePosition};
 
 /// The location of an event in its topic, and its position in the source database.
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ struct KeyVersion {
 
 impl KeyVersion {
     /// Fills in the values that this version's event marked as unchanged, from the `earlier` version.
-    fn inherit_unchanged(mut self, earlier: Option<Self>) -> Self {
+    fn inherit_unchanged_values(mut self, earlier: Option<Self>) -> Self {
         let earlier = earlier.and_then(|earlier| earlier.row).unwrap_or_default();
         for (cell, earlier) in self.row.iter_mut().flatten().zip(earlier) {
             if matches!(cell, Cell::Unchanged) && !matches!(earlier, Cell::Absent) {
@@ -45,7 +45,7 @@ impl KeyVersion {
 }
 
 #[derive(Default)]
-pub(super) struct CurrentRows {
+pub(super) struct CurrentRowsBuilder {
     /// The latest truncation in each partition.
     truncations: BTreeMap<i32, EventOrigin>,
     key: Vec<u8>,
@@ -57,9 +57,9 @@ pub(super) struct CurrentRows {
     pub(super) ties: Vec<EventOrigin>,
 }
 
-impl CurrentRows {
+impl CurrentRowsBuilder {
     /// Applies the next event in sort order. A truncation has the empty key, so it precedes all other events.
-    pub(super) fn push(&mut self, key: &[u8], partition: i32, offset: i64, event: Event) {
+    pub(super) fn push(&mut self, key: &[u8], partition: i32, offset: i64, event: ChangeEvent) {
         if key != self.key {
             self.finish();
             key.clone_into(&mut self.key);
@@ -67,20 +67,20 @@ impl CurrentRows {
         let mut origin = EventOrigin { partition, offset, position: event.position };
         let earlier = self.versions.pop_if(|version| version.origin.partition == partition);
         let row = match event.change {
-            Change::Truncate => {
+            RowChange::Truncate => {
                 self.truncations.insert(partition, origin);
                 return;
             }
-            Change::Insert(row) | Change::Update(row) => Some(row),
-            Change::Delete => None,
-            Change::Tombstone => {
+            RowChange::Insert(row) | RowChange::Update(row) => Some(row),
+            RowChange::Delete => None,
+            RowChange::Tombstone => {
                 // A tombstone has no source position of its own, so it takes that of the delete before it.
                 let delete = earlier.as_ref().filter(|earlier| earlier.row.is_none());
                 origin.position = delete.map_or(origin.position, |delete| delete.origin.position);
                 None
             }
         };
-        self.versions.push(KeyVersion { origin, row }.inherit_unchanged(earlier));
+        self.versions.push(KeyVersion { origin, row }.inherit_unchanged_values(earlier));
     }
 
     /// Finishes the current key, and adds its final row to `rows` unless it was deleted or truncated.
@@ -91,7 +91,7 @@ impl CurrentRows {
             let order = other.origin.compare(&last.origin);
             is_tied |= order.is_eq();
             let earlier = if order.is_gt() { replace(&mut last, other) } else { other };
-            last = last.inherit_unchanged(Some(earlier));
+            last = last.inherit_unchanged_values(Some(earlier));
         }
         let orders = || self.truncations.values().map(|truncation| truncation.compare(&last.origin));
         if orders().any(Ordering::is_gt) {

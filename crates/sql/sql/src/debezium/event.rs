@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    connect::{self, ConnectType, RawObject, UncertainValue, find_field, variable_decimal},
+    connect::{self, ConnectType, RawObject, ValueError, find_field, variable_decimal},
     shape::{SchemaColumn, Shape},
     unseen::UnseenFields,
 };
@@ -17,20 +17,20 @@ use super::{
 const CACHED_SCHEMAS_MAX: usize = 16;
 
 /// The placeholder that PostgreSQL's connector sends for a large value that an update did not change: as text, in base64 and as a UUID.
-const PLACEHOLDERS: [&str; 3] = [
+const UNCHANGED_VALUE_PLACEHOLDERS: [&str; 3] = [
     "__debezium_unavailable_value",
     "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==",
     "b68a35a7-17ad-35b3-af2a-ae46edb4545a",
 ];
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Event {
-    pub(super) change: Change,
+pub(super) struct ChangeEvent {
+    pub(super) change: RowChange,
     pub(super) position: SourcePosition,
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) enum Change {
+pub(super) enum RowChange {
     /// A create (`c`) or a snapshot read (`r`).
     Insert(Row),
     Update(Row),
@@ -100,7 +100,7 @@ pub(super) enum EventError {
 }
 
 /// Parses change events, and infers their columns.
-pub(super) struct Parser {
+pub(super) struct EventParser {
     wanted: Fields,
     /// The types of the projected columns, if they are declared. In that case no types are inferred.
     declared: Option<Vec<ConnectType>>,
@@ -111,19 +111,19 @@ pub(super) struct Parser {
     pub(super) unseen: UnseenFields,
 }
 
-impl Parser {
+impl EventParser {
     pub(super) fn new(wanted: Fields, declared: Option<Vec<ConnectType>>, shape: Shape) -> Self {
         let unseen = if declared.is_some() { UnseenFields::new(&wanted) } else { UnseenFields::default() };
         Self { wanted, declared, schemas: Vec::new(), shape, unseen }
     }
 
     /// Parses a record's value as a change event.
-    pub(super) fn event(&mut self, value: Option<&[u8]>, record_ns: i64) -> Result<Event, EventError> {
+    pub(super) fn event(&mut self, value: Option<&[u8]>, record_ns: i64) -> Result<ChangeEvent, EventError> {
         let text = value.map_or(Ok("null"), str::from_utf8).map_err(|_| EventError::NotJson)?;
         let (schema, envelope) = split_schema_and_payload(text).ok_or(EventError::NotObject)?;
         let Some(envelope) = envelope else {
-            return Ok(Event {
-                change: Change::Tombstone,
+            return Ok(ChangeEvent {
+                change: RowChange::Tombstone,
                 position: SourcePosition::from_envelope(&RawObject::new(), record_ns),
             });
         };
@@ -133,14 +133,14 @@ impl Parser {
             after.map(|after| self.parse_row(&after, schema)).ok_or(EventError::AfterNotObject)
         };
         let change = match envelope.get("op").map(|op| op.get().trim_matches('"')) {
-            Some("c" | "r") => Change::Insert(row()?),
-            Some("u") => Change::Update(row()?),
-            Some("d") => Change::Delete,
-            Some("t") => Change::Truncate,
+            Some("c" | "r") => RowChange::Insert(row()?),
+            Some("u") => RowChange::Update(row()?),
+            Some("d") => RowChange::Delete,
+            Some("t") => RowChange::Truncate,
             Some(_) => return Err(EventError::UnknownOp),
             None => return Err(EventError::MissingOp),
         };
-        Ok(Event { change, position: SourcePosition::from_envelope(&envelope, record_ns) })
+        Ok(ChangeEvent { change, position: SourcePosition::from_envelope(&envelope, record_ns) })
     }
 
     /// Parses a schema unless it is cached, and returns its index in `schemas`.
@@ -198,9 +198,9 @@ impl Parser {
     }
 }
 
-fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, UncertainValue>) -> Cell {
+fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, ValueError>) -> Cell {
     let json = value.get();
-    if is_placeholder(json) {
+    if is_unchanged_placeholder(json) {
         return Cell::Unchanged;
     }
     plain(json).map_or_else(
@@ -211,8 +211,8 @@ fn cell(value: &RawValue, plain: impl FnOnce(&str) -> Result<String, UncertainVa
 
 /// Returns true if a value is the placeholder for an unchanged value. In an array, the placeholder is the only element or is spelled as
 /// bytes; in a map, it is the only entry.
-fn is_placeholder(json: &str) -> bool {
-    let [text, ..] = PLACEHOLDERS;
+fn is_unchanged_placeholder(json: &str) -> bool {
+    let [text, ..] = UNCHANGED_VALUE_PLACEHOLDERS;
     let inner = json
         .trim_matches(|character: char| "[]{}\"\\".contains(character) || character.is_ascii_whitespace());
     let is_entry = || inner.split(':').map(|part| part.trim_matches(['"', '\\', ' '])).eq([text, text]);
@@ -222,7 +222,7 @@ fn is_placeholder(json: &str) -> bool {
             .map(|byte| byte.trim().parse().ok())
             .eq(text.bytes().map(|byte| Some(f64::from(byte))))
     };
-    PLACEHOLDERS.contains(&inner)
+    UNCHANGED_VALUE_PLACEHOLDERS.contains(&inner)
         || inner.starts_with(text) && is_entry()
         || json.starts_with('[') && is_bytes()
 }

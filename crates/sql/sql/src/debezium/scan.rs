@@ -23,9 +23,9 @@ use klamm_sql_core::{ValueFaultKind, json::ObjectDecoder};
 use parking_lot::Mutex;
 
 use super::{
-    ChangeSource,
-    current::{CurrentRows, EventOrigin},
-    event::{self, Cell, Change, Parser, Row},
+    DebeziumSource,
+    current::{CurrentRowsBuilder, EventOrigin},
+    event::{self, Cell, RowChange, EventParser, Row},
     shape::Shape,
 };
 use crate::{ErrorKind, streamed::BatchStreamFactory, topic::hidden};
@@ -36,7 +36,7 @@ pub(super) const TOPIC_COLUMNS: [&str; 5] =
 
 /// One scan of a Debezium table.
 pub(super) struct Scan {
-    pub(super) source: Arc<ChangeSource>,
+    pub(super) source: Arc<DebeziumSource>,
     /// All columns that the statement was planned with.
     pub(super) assumed: SchemaRef,
     pub(super) wanted: SchemaRef,
@@ -66,12 +66,12 @@ impl Scan {
         let sorted =
             SortExec::new(LexOrdering::new([0, 1, 2].map(by)).expect("it has columns"), events.plan()?);
         let rows = BatchStreamFactory::new(Arc::clone(&self.wanted), move |context| {
-            let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRows::default())));
+            let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRowsBuilder::default())));
             Ok(try_unfold(state, async |(scan, state)| {
                 let Some((mut events, mut current)) = state else { return Ok(None) };
                 let next = events.try_next().await?;
                 match &next {
-                    Some(events) => fold(events, &mut current)?,
+                    Some(events) => apply_events(events, &mut current)?,
                     None => current.finish(),
                 }
                 let rows = scan.take_rows(&mut current)?;
@@ -96,9 +96,9 @@ impl Scan {
         })
     }
 
-    fn finish_parsing(&self, parser: Parser) -> Result<()> {
+    fn finish_parsing(&self, parser: EventParser) -> Result<()> {
         let (shape, unseen) = (parser.shape, parser.unseen);
-        let ChangeSource { name, progress, .. } = &*self.source;
+        let DebeziumSource { name, progress, .. } = &*self.source;
         self.source.check_assumed_columns(&shape, self.assumed.fields())?;
         let remarks = self.wanted.fields().iter().flat_map(|field| shape.remarks(field.name(), name));
         remarks.chain(unseen.remarks("", name)).for_each(|remark| progress.warnings.note(&remark));
@@ -106,7 +106,7 @@ impl Scan {
         Ok(())
     }
 
-    fn parse(&self, records: &RecordBatch, parser: &mut Parser) -> Result<RecordBatch> {
+    fn parse(&self, records: &RecordBatch, parser: &mut EventParser) -> Result<RecordBatch> {
         let (mut keys, mut events) = (BinaryBuilder::new(), BinaryBuilder::new());
         let (mut partitions, mut offsets) = (Int32Builder::new(), Int64Builder::new());
         let (given_keys, values) = (records["key"].as_binary::<i32>(), records["value"].as_binary::<i32>());
@@ -128,14 +128,14 @@ impl Scan {
                 }
             };
             let key = match (&event.change, event::canonical_key(key)) {
-                (Change::Truncate, _) => Vec::new(),
+                (RowChange::Truncate, _) => Vec::new(),
                 (_, Some(key)) => key,
                 // The source table has no primary key, so give each insert a unique key. No JSON key starts with this byte.
-                (Change::Insert(_), None) => {
+                (RowChange::Insert(_), None) => {
                     [&[0xff][..], &partition.to_be_bytes(), &offset.to_be_bytes()].concat()
                 }
-                (Change::Tombstone, None) => continue,
-                (Change::Update(_) | Change::Delete, None) => {
+                (RowChange::Tombstone, None) => continue,
+                (RowChange::Update(_) | RowChange::Delete, None) => {
                     self.warn("updates and deletes that have no key and were not applied (set the connector's message.key.columns)", place);
                     continue;
                 }
@@ -155,7 +155,7 @@ impl Scan {
     }
 
     /// Takes the finished rows from `current`, and decodes them into a batch.
-    fn take_rows(&self, current: &mut CurrentRows) -> Result<RecordBatch> {
+    fn take_rows(&self, current: &mut CurrentRowsBuilder) -> Result<RecordBatch> {
         for tie in take(&mut current.ties) {
             let problem = "rows that may be outdated, since an event in another partition has the same time";
             self.warn(problem, || self.location(tie.partition, tie.offset));
@@ -222,13 +222,13 @@ impl Scan {
     }
 }
 
-fn fold(events: &RecordBatch, current: &mut CurrentRows) -> Result<()> {
+fn apply_events(events: &RecordBatch, current: &mut CurrentRowsBuilder) -> Result<()> {
     let (keys, texts) = (events["key"].as_binary::<i32>(), events["event"].as_binary::<i32>());
     let (partitions, offsets) =
         (events["partition"].as_primitive::<Int32Type>(), events["offset"].as_primitive::<Int64Type>());
     for row in 0..events.num_rows() {
         let event =
-            serde_json::from_slice(texts.value(row)).map_err(|error| ErrorKind::Internal.because(error))?;
+            serde_json::from_slice(texts.value(row)).map_err(|error| ErrorKind::Internal.with_message(error))?;
         current.push(keys.value(row), partitions.value(row), offsets.value(row), event);
     }
     Ok(())

@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use datafusion::arrow::datatypes::{DataType, Field, Fields};
 use klamm_sql_core::{infer::Inference, number::decimal_type};
 
-use super::connect::{ConnectType, Digits, UncertainValue, base64};
+use super::connect::{ConnectType, Digits, ValueError, decode_base64};
 
 /// The maximum number of columns in a table, as in PostgreSQL.
 pub(super) const COLUMNS_MAX: usize = 1600;
 /// The maximum number of distinct types that are tracked for a column. A column with more becomes text.
-const TYPES_MAX: usize = 16;
+const TYPES_PER_COLUMN_MAX: usize = 16;
 
 /// A column as an event's schema describes it.
 pub(super) struct SchemaColumn {
@@ -70,7 +70,7 @@ impl Shape {
         name: &str,
         kind: Option<&ConnectType>,
         json: &str,
-    ) -> Result<String, UncertainValue> {
+    ) -> Result<String, ValueError> {
         let Some(column) = self.column(name).filter(|_| json != "null") else { return Ok(json.to_owned()) };
         column.has_long_integer = column.has_long_integer || has_long_integer(json);
         if let Some(kind) = kind {
@@ -78,7 +78,7 @@ impl Shape {
             return kind.to_plain_json(json, &mut column.digits);
         }
         column.inference.get_or_insert_default().observe_json(format!("{{\"v\":{json}}}").as_bytes());
-        column.has_other_text = column.has_other_text || base64(json).is_none();
+        column.has_other_text = column.has_other_text || decode_base64(json).is_none();
         column.has_padding |= json.ends_with("=\"");
         Ok(json.to_owned())
     }
@@ -134,7 +134,7 @@ impl Shape {
 impl ObservedColumn {
     fn add(&mut self, kind: &ConnectType) {
         if !self.kinds.contains(kind) {
-            self.kinds.insert(if self.kinds.len() < TYPES_MAX {
+            self.kinds.insert(if self.kinds.len() < TYPES_PER_COLUMN_MAX {
                 kind.clone()
             } else {
                 ConnectType::Plain(DataType::Utf8)

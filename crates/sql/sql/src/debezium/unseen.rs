@@ -8,7 +8,7 @@ use klamm_sql_core::excerpt;
 use super::connect::{RawObject, find_field};
 
 /// The maximum number of an event's actual field names that a warning lists.
-const NAMES_MAX: usize = 20;
+const EXAMPLE_NAMES_MAX: usize = 20;
 
 /// Tracks the declared fields of one object that no event has contained so far.
 #[derive(Default)]
@@ -30,8 +30,8 @@ impl UnseenFields {
 
     pub(super) fn observe(&mut self, object: &RawObject<'_>) {
         self.example_names.get_or_insert_with(|| {
-            let names = object.keys().take(NAMES_MAX).map(|name| excerpt(name.as_bytes()));
-            let more = (object.len() > NAMES_MAX).then(|| "…".to_owned());
+            let names = object.keys().take(EXAMPLE_NAMES_MAX).map(|name| excerpt(name.as_bytes()));
+            let more = (object.len() > EXAMPLE_NAMES_MAX).then(|| "…".to_owned());
             names.chain(more).collect::<Vec<_>>().join(", ")
         });
         self.fields.retain_mut(|(name, is_seen, inner)| {

@@ -13,7 +13,7 @@ use datafusion::{
 };
 use deltalake_core::DeltaTable;
 
-use super::{Index, Properties};
+use super::{Index, TableProperties};
 use crate::streamed::BatchStreamFactory;
 
 /// The maximum number of rows in a row group of an indexed table. This many distinct values fill a Bloom filter of 128 KiB.
@@ -34,20 +34,20 @@ fn has_bloom_filter(schema: &Schema, column: &str) -> bool {
     })
 }
 
-impl Properties {
+impl TableProperties {
     /// Returns the columns by which rows are sorted, which are those of the newest index.
     pub(crate) fn sort_order(&self) -> &[String] {
         self.indexes.last().map_or(&[], |index| &index.columns)
     }
 
     /// Returns a human-readable description of how an index is implemented, or `None` if it speeds up no condition.
-    pub(crate) fn method(&self, index: &Index, schema: &Schema) -> Option<&'static str> {
+    pub(crate) fn describe_index(&self, index: &Index, schema: &Schema) -> Option<&'static str> {
         let has_filter = index.columns.iter().any(|column| has_bloom_filter(schema, column));
         describe_method(index.columns.first() == self.sort_order().first(), has_filter)
     }
 
     /// Describes the parts of an index that let a scan with these filters skip rows. Returns `None` if the index does not help.
-    pub(crate) fn method_for_filters(
+    pub(crate) fn describe_index_use(
         &self,
         index: &Index,
         schema: &Schema,
@@ -108,7 +108,7 @@ impl Properties {
 
 /// Returns the Parquet writer properties for new files of a table.
 pub(crate) fn table_writer_properties(table: &DeltaTable) -> Result<WriterProperties> {
-    Ok(Properties::of(table)?.writer_properties(&table.snapshot()?.snapshot().arrow_schema()))
+    Ok(TableProperties::of(table)?.writer_properties(&table.snapshot()?.snapshot().arrow_schema()))
 }
 
 fn describe_method(is_sorted: bool, has_filter: bool) -> Option<&'static str> {

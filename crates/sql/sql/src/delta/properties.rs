@@ -13,12 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::ErrorKind;
 
-const KEY: &str = "klamm.properties";
+const PROPERTY_KEY: &str = "klamm.properties";
 
 /// The JSON value of the table property `klamm.properties`. New fields need defaults.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Properties {
+pub(crate) struct TableProperties {
     /// The table's indexes, oldest first.
     pub(crate) indexes: Vec<Index>,
     /// The SQL text of each `DEFAULT`, by column name. It covers only columns that `ALTER TABLE` added; the catalog has the other defaults.
@@ -31,20 +31,20 @@ pub(crate) struct Index {
     pub(crate) columns: Vec<String>,
 }
 
-impl Properties {
+impl TableProperties {
     pub(crate) fn of(table: &DeltaTable) -> Result<Self> {
-        let Some(text) = table.snapshot()?.metadata().configuration().get(KEY) else {
+        let Some(text) = table.snapshot()?.metadata().configuration().get(PROPERTY_KEY) else {
             return Ok(Self::default());
         };
         serde_json::from_str(text).map_err(|error| {
-            ErrorKind::Internal.because(format!("the table property {KEY} is damaged: {error}"))
+            ErrorKind::Internal.with_message(format!("the table property {PROPERTY_KEY} is damaged: {error}"))
         })
     }
 
     /// Returns `metadata` with these properties stored in its configuration.
     pub(super) fn store_in(&self, metadata: Metadata) -> Result<Metadata> {
         let text = serde_json::to_string(self).expect("all keys are texts");
-        Ok(metadata.add_config_key(KEY.to_owned(), text).map_err(DeltaTableError::from)?)
+        Ok(metadata.add_config_key(PROPERTY_KEY.to_owned(), text).map_err(DeltaTableError::from)?)
     }
 }
 
@@ -52,5 +52,5 @@ impl Properties {
 #[test]
 fn properties_json_round_trips() {
     let text = r#"{"indexes":[{"name":"i","columns":["a"]}],"defaults":{"b":"1"}}"#;
-    assert_eq!(serde_json::to_string(&serde_json::from_str::<Properties>(text).unwrap()).unwrap(), text);
+    assert_eq!(serde_json::to_string(&serde_json::from_str::<TableProperties>(text).unwrap()).unwrap(), text);
 }

@@ -24,16 +24,16 @@ use deltalake_core::{
 use futures_util::TryStreamExt as _;
 use serde_json::json;
 
-use super::{MERGED_FILE_BYTES, Properties, fail_on_conflict};
+use super::{MERGED_FILE_BYTES, TableProperties, fail_on_conflict};
 
 /// The target size of a rewritten file. An index lookup opens one such file.
-const FILE_BYTES: NonZeroU64 = NonZeroU64::new(2 * MERGED_FILE_BYTES.get()).unwrap();
+const TARGET_FILE_BYTES: NonZeroU64 = NonZeroU64::new(2 * MERGED_FILE_BYTES.get()).unwrap();
 
 /// Sets a table's columns and properties in one commit. If `rows` is given, it replaces all rows of the table.
-pub(crate) async fn redefine(
+pub(crate) async fn redefine_table(
     table: &DeltaTable,
     schema: SchemaRef,
-    properties: &Properties,
+    properties: &TableProperties,
     rows: Option<DataFrame>,
 ) -> Result<()> {
     let snapshot = table.snapshot()?;
@@ -66,9 +66,9 @@ pub(crate) async fn redefine(
 }
 
 /// Merges the small files of an indexed table, and sorts the merged rows in the order that its indexes need.
-pub(super) async fn merge_sorted(
+pub(super) async fn compact_in_index_order(
     table: &DeltaTable,
-    properties: &Properties,
+    properties: &TableProperties,
     state: Arc<SessionState>,
 ) -> Result<()> {
     let snapshot = table.snapshot()?;
@@ -87,7 +87,7 @@ pub(super) async fn merge_sorted(
 async fn write(
     table: &DeltaTable,
     schema: SchemaRef,
-    properties: &Properties,
+    properties: &TableProperties,
     rows: DataFrame,
 ) -> Result<Vec<Add>> {
     let snapshot = table.snapshot()?;
@@ -96,7 +96,7 @@ async fn write(
         Arc::clone(&schema),
         snapshot.metadata().partition_columns().to_vec(),
         Some(properties.writer_properties(&schema)),
-        Some(FILE_BYTES),
+        Some(TARGET_FILE_BYTES),
         None,
         statistics.num_indexed_cols,
         statistics.stats_columns,
@@ -122,7 +122,7 @@ fn replacement_actions(old: &[LogicalFileView], new: Vec<Add>, data_change: bool
 }
 
 fn optimize_operation() -> DeltaOperation {
-    DeltaOperation::Optimize { predicate: None, target_size: FILE_BYTES.get().cast_signed() }
+    DeltaOperation::Optimize { predicate: None, target_size: TARGET_FILE_BYTES.get().cast_signed() }
 }
 
 async fn commit(table: &DeltaTable, actions: Vec<Action>, operation: DeltaOperation) -> Result<()> {
@@ -133,9 +133,9 @@ async fn commit(table: &DeltaTable, actions: Vec<Action>, operation: DeltaOperat
 
 /// Returns the protocol upgraded with the feature for timestamps without a time zone, or `None` if the table already has that feature.
 fn with_local_timestamps(protocol: &Protocol) -> Result<Option<Protocol>> {
-    const FEATURE: &str = "timestampNtz";
+    const TIMESTAMP_NTZ_FEATURE: &str = "timestampNtz";
     let old = serde_json::to_value(protocol).map_err(DeltaTableError::from)?;
-    if old["readerFeatures"].as_array().is_some_and(|features| features.contains(&FEATURE.into())) {
+    if old["readerFeatures"].as_array().is_some_and(|features| features.contains(&TIMESTAMP_NTZ_FEATURE.into())) {
         return Ok(None);
     }
     if old["minReaderVersion"] != 1 || old["minWriterVersion"] != 2 {
@@ -147,8 +147,8 @@ fn with_local_timestamps(protocol: &Protocol) -> Result<Option<Protocol>> {
     let new = json!({
         "minReaderVersion": 3,
         "minWriterVersion": 7,
-        "readerFeatures": [FEATURE],
-        "writerFeatures": ["appendOnly", "invariants", FEATURE],
+        "readerFeatures": [TIMESTAMP_NTZ_FEATURE],
+        "writerFeatures": ["appendOnly", "invariants", TIMESTAMP_NTZ_FEATURE],
     });
     Ok(Some(serde_json::from_value(new).map_err(DeltaTableError::from)?))
 }

@@ -38,7 +38,7 @@ pub(crate) struct ReaderSchema {
 
 /// A topic's value format and columns, as stored in the catalog.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Layout {
+pub(crate) struct TopicLayout {
     pub(crate) format: Format,
     /// Pairs of column name and Arrow type name. Empty for the formats Avro, text and bytes, which determine their own columns.
     pub(crate) columns: Vec<(String, String)>,
@@ -56,7 +56,7 @@ pub(crate) struct Layout {
     pub(crate) earlier_widths: Vec<usize>,
 }
 
-impl Layout {
+impl TopicLayout {
     /// Returns true if the columns were derived from a schema registry.
     pub(crate) fn has_reader_schemas(&self) -> bool {
         matches!(&self.format, Format::Registry(readers) if !readers.is_empty())

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Layout;
+use super::TopicLayout;
 use crate::Caller;
 
 /// The catalog entry of a materialized view.
@@ -16,12 +16,12 @@ pub(crate) struct View {
     #[serde(default)]
     pub(crate) has_double_floats: bool,
     pub(crate) owner: Caller,
-    pub(crate) source: Source,
+    pub(crate) source: ViewSource,
     /// The right-hand topic, if the view joins two topics.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) joined: Option<Source>,
+    pub(crate) joined: Option<ViewSource>,
     pub(crate) topic: String,
-    pub(crate) emit: Emit,
+    pub(crate) emit: EmitMode,
     pub(crate) watermark_delay_ms: i64,
     pub(crate) idle_timeout_ms: i64,
     pub(crate) commit_interval_ms: i64,
@@ -31,17 +31,17 @@ pub(crate) struct View {
 /// An input topic of a view, with the columns that it had when the view was created. Columns that were widened later are in the view's
 /// state.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Source {
+pub(crate) struct ViewSource {
     /// The name by which the query refers to the topic.
     pub(crate) table: String,
     pub(crate) topic: String,
-    pub(crate) layout: Layout,
+    pub(crate) layout: TopicLayout,
 }
 
 /// When a materialized view emits a result row.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Emit {
+pub(crate) enum EmitMode {
     /// Emits each result once, when it can no longer change.
     Final,
     /// Emits a result whenever it changes.

@@ -24,7 +24,7 @@ use super::{
     file::File,
 };
 
-const MARKER_BYTES: usize = 16;
+const SYNC_MARKER_BYTES: usize = 16;
 const HEADER_BYTES_MAX: usize = 16 << 20;
 const BLOCK_BYTES_MAX: usize = 256 << 20;
 /// Consecutive blocks are combined until they reach this size, and are then decoded as one piece.
@@ -119,8 +119,8 @@ impl ContainerReader {
                     format!("a block is damaged, or has more than {} MiB", BLOCK_BYTES_MAX >> 20),
                 ));
             };
-            end = at + bytes + MARKER_BYTES;
-            if !self.fill(end).await? || !self.header.ends_with(&self.unread[end - MARKER_BYTES..end]) {
+            end = at + bytes + SYNC_MARKER_BYTES;
+            if !self.fill(end).await? || !self.header.ends_with(&self.unread[end - SYNC_MARKER_BYTES..end]) {
                 return Err(invalid_avro_error(&self.name, "a block is damaged or cut off"));
             }
         }

@@ -16,7 +16,7 @@ use datafusion::{
 };
 use klamm_sql_core::{normalized_name, visit};
 
-use super::{FileRequest, format::Format};
+use super::{FileReadRequest, format::Format};
 use crate::scope::Scope;
 
 impl Scope {
@@ -26,16 +26,16 @@ impl Scope {
         if let ControlFlow::Break(error) = visit(statement, &mut calls) {
             return Err(error);
         }
-        for (name, request) in calls.0 {
+        for (name, parse_read_call) in calls.0 {
             if self.resolved_table(&name).is_none() {
-                self.bind_table(&name, self.requested_table(request).await?);
+                self.bind_table(&name, self.open_requested_files(parse_read_call).await?);
             }
         }
         Ok(())
     }
 }
 
-struct ReadCallVisitor(Vec<(String, FileRequest)>);
+struct ReadCallVisitor(Vec<(String, FileReadRequest)>);
 
 impl VisitorMut for ReadCallVisitor {
     type Break = DataFusionError;
@@ -50,15 +50,15 @@ impl VisitorMut for ReadCallVisitor {
         let texts: Vec<_> = arguments.args.iter().map(ToString::to_string).collect();
         let call = format!("{function}({})", texts.join(", "));
         *name = Ident::with_quote('"', &call).into();
-        match request(&function, format, &arguments.args) {
-            Ok(request) => self.0.push((call, request)),
+        match parse_read_call(&function, format, &arguments.args) {
+            Ok(parse_read_call) => self.0.push((call, parse_read_call)),
             Err(error) => return ControlFlow::Break(error),
         }
         ControlFlow::Continue(())
     }
 }
 
-fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) -> Result<FileRequest> {
+fn parse_read_call(function: &str, format: Option<Format>, arguments: &[FunctionArg]) -> Result<FileReadRequest> {
     use FunctionArgExpr::Expr as Value;
     let usage = || plan_err!("expected {function}('file', name => value, …), with constants");
     let locations = match arguments.first() {
@@ -67,7 +67,7 @@ fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) ->
         _ => None,
     };
     let Some(locations) = locations else { return usage() };
-    let mut request = FileRequest { locations, format, ..FileRequest::default() };
+    let mut parse_read_call = FileReadRequest { locations, format, ..FileReadRequest::default() };
     for argument in &arguments[1..] {
         let (name, value) = match argument {
             FunctionArg::Named { name, arg: Value(value), .. }
@@ -83,9 +83,9 @@ fn request(function: &str, format: Option<Format>, arguments: &[FunctionArg]) ->
         if !matches!(format, Some(Format::Text(_))) {
             return plan_err!("{function} has no options");
         }
-        request.options.set(&normalized_name(name), &value)?;
+        parse_read_call.options.set(&normalized_name(name), &value)?;
     }
-    Ok(request)
+    Ok(parse_read_call)
 }
 
 fn constant_text(expr: &Expr) -> Option<String> {

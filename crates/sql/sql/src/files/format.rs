@@ -7,7 +7,7 @@ use klamm_sql_core::{
     text_files::{TextFormat, describe_unsupported_format},
 };
 
-use super::{FileRequest, chunks::chunks, file::File};
+use super::{FileReadRequest, chunks::chunks, file::File};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
@@ -28,7 +28,7 @@ impl Format {
     /// Determines the format, and removes from `files` those with another extension that a directory or glob also matched. `files` must not
     /// be empty.
     pub(super) async fn choose(
-        request: &FileRequest,
+        request: &FileReadRequest,
         files: &mut Vec<File>,
         warnings: &Warnings,
     ) -> Result<Self> {

@@ -13,7 +13,7 @@ use klamm_sql_core::{Warnings, cells::CsvColumnBuilder, infer::Inference};
 
 use super::file::File;
 
-const NULL: &str = "__HIVE_DEFAULT_PARTITION__";
+const NULL_PARTITION_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// Returns the partition columns, with one row for each file. A column in `file_fields` hides a partition column of the same name.
 pub(super) fn partitions(
@@ -22,9 +22,9 @@ pub(super) fn partitions(
     is_text: bool,
     warnings: &Warnings,
 ) -> Result<RecordBatch> {
-    let pairs: Vec<Vec<_>> = files.iter().map(|file| pairs(&file.relative_path).collect()).collect();
+    let partition_key_values: Vec<Vec<_>> = files.iter().map(|file| partition_key_values(&file.relative_path).collect()).collect();
     let mut names = Vec::new();
-    for (name, _) in pairs.iter().flatten() {
+    for (name, _) in partition_key_values.iter().flatten() {
         if !names.contains(&name) {
             names.push(name);
         }
@@ -37,9 +37,9 @@ pub(super) fn partitions(
             ));
             continue;
         }
-        let values = pairs.iter().map(|pairs| Some(&*pairs.iter().rfind(|(key, _)| key == name)?.1));
+        let values = partition_key_values.iter().map(|partition_key_values| Some(&*partition_key_values.iter().rfind(|(key, _)| key == name)?.1));
         let values: Vec<_> =
-            values.map(|value| value.filter(|value| !value.is_empty() && *value != NULL)).collect();
+            values.map(|value| value.filter(|value| !value.is_empty() && *value != NULL_PARTITION_VALUE)).collect();
         let mut inference = Inference::default();
         values.iter().flatten().for_each(|value| inference.observe_cell(value));
         let field = Field::new(name, if is_text { DataType::Utf8 } else { inference.data_type() }, true);
@@ -52,10 +52,10 @@ pub(super) fn partitions(
     Ok(RecordBatch::try_new_with_options(Schema::new(fields).into(), columns, &rows)?)
 }
 
-fn pairs(path: &str) -> impl Iterator<Item = (String, String)> {
+fn partition_key_values(path: &str) -> impl Iterator<Item = (String, String)> {
     let folders = path.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
-    let pairs = folders.filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty());
-    pairs.map(|(name, value)| (percent_decode(name), percent_decode(value)))
+    let partition_key_values = folders.filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty());
+    partition_key_values.map(|(name, value)| (percent_decode(name), percent_decode(value)))
 }
 
 /// Decodes percent escapes such as `%2F`. Returns the text unchanged if the result is not valid UTF-8.

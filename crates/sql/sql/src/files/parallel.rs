@@ -20,7 +20,7 @@ pub(super) fn run_in_parallel<T: Send + 'static>(
     cores: usize,
 ) -> BoxStream<'static, Result<T>> {
     let results = jobs.map(|job| SpawnedTask::spawn(async move { job?() })).buffered(2 * cores);
-    results.map(|joined| joined.map_err(|panic| ErrorKind::Internal.because(panic))?).boxed()
+    results.map(|joined| joined.map_err(|panic| ErrorKind::Internal.with_message(panic))?).boxed()
 }
 
 /// Runs one request per file with bounded concurrency, and returns the results in order.

@@ -37,7 +37,7 @@ use futures_util::{
 use klamm_sql_core::Warnings;
 
 use super::{
-    FileRequest, avro,
+    FileReadRequest, avro,
     file::File,
     format::Format,
     hive,
@@ -45,7 +45,7 @@ use super::{
     parallel::{join_requests, run_in_parallel},
     parquet,
     text::TextReader,
-    union::union,
+    union::merge_schemas,
 };
 use crate::scope::Scope;
 
@@ -77,7 +77,7 @@ enum Reader {
 
 impl FileTable {
     /// Lists the requested files and determines their columns. Returns `None` if there are no files.
-    pub(super) async fn open(scope: &Scope, request: FileRequest) -> Result<Option<Arc<dyn TableProvider>>> {
+    pub(super) async fn open(scope: &Scope, request: FileReadRequest) -> Result<Option<Arc<dyn TableProvider>>> {
         let (mut files, warnings) = (Vec::new(), Arc::clone(&scope.progress.warnings));
         for location in &request.locations {
             let found = list(scope, location, !request.is_external).await?;
@@ -102,13 +102,13 @@ impl FileTable {
                 let schemas =
                     join_requests(files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect())
                         .await?;
-                let columns = union(&files, &schemas)?;
+                let columns = merge_schemas(&files, &schemas)?;
                 (Reader::Parquet(schemas), columns)
             }
             Format::Avro => {
                 let schemas =
                     join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
-                (Reader::Avro, union(&files, &schemas)?)
+                (Reader::Avro, merge_schemas(&files, &schemas)?)
             }
             Format::Text(format) => {
                 let text = TextReader::open(scope, &files, format, request.options, request.declared.clone())

@@ -1,6 +1,6 @@
 //! Reads CSV and JSON files, whose columns are inferred from the first records of each file.
 //!
-//! Contract: see [`Guesses`](crate::guess::Guesses). A value that does not fit its column widens the column and fails the attempt. The
+//! Contract: see [`TypeAssumptions`](crate::guess::TypeAssumptions). A value that does not fit its column widens the column and fails the attempt. The
 //! widened columns are cached until one of the files changes.
 
 use std::{
@@ -58,7 +58,7 @@ pub(super) struct TextReader {
 
 /// One scan over a list of CSV or JSON files.
 #[derive(Debug, Clone)]
-pub(super) struct Scan {
+pub(super) struct TextFileScan {
     text: Arc<TextReader>,
     decoder: Arc<Decoder>,
     files: Arc<[File]>,
@@ -85,11 +85,11 @@ impl TextReader {
         let initial_columns = match cached {
             _ if declared.is_some() => InferredColumns::new(format, Arc::clone(&options)),
             Some(columns) => columns,
-            None => sample(files, format, &options).await?,
+            None => infer_columns_from_sample(files, format, &options).await?,
         };
         let (guesses, mut columns) = (&scope.progress.guesses, initial_columns.clone());
         if declared.is_none() {
-            guesses.note_inferred(columns.has_times());
+            guesses.record_inferred_columns(columns.has_times());
         }
         if guesses.keeps_times_as_text() {
             columns.keep_times_as_text();
@@ -117,13 +117,13 @@ impl TextReader {
         files: Arc<[File]>,
         wanted: Fields,
         cores: usize,
-    ) -> Result<Scan> {
+    ) -> Result<TextFileScan> {
         let decoder = match &self.declared {
             Some(all) => Decoder::declared(self.columns.clone(), all.clone(), wanted),
             None => Decoder::new(self.columns.clone(), wanted),
         };
         decoder.type_warnings(table).iter().for_each(|remark| self.progress.warnings.note(remark));
-        let scan = Scan { text: Arc::clone(self), decoder: Arc::new(decoder), files, cores };
+        let scan = TextFileScan { text: Arc::clone(self), decoder: Arc::new(decoder), files, cores };
         if self.progress.guesses.writes()
             && let Some(message) = scan.clone().widen_from_all_files().await?
         {
@@ -158,12 +158,12 @@ impl TextReader {
     }
 }
 
-impl Scan {
+impl TextFileScan {
     /// Streams the rows in order, each batch with the index of its file. A mismatch schedules an inference pass over all files only if
     /// `is_full_scan`.
     pub(super) fn rows(self, is_full_scan: bool) -> BoxStream<'static, Result<(usize, RecordBatch)>> {
         let mut wants_pass = is_full_scan;
-        let decoded = self.decoded(Arc::clone(&self.text.progress.warnings));
+        let decoded = self.decoded_pieces(Arc::clone(&self.text.progress.warnings));
         decoded
             .map(move |decoded| {
                 let (file, piece, rows) = decoded?;
@@ -179,7 +179,7 @@ impl Scan {
             let pass = std::mem::take(wants_pass)
                 .then(|| self.clone().widen_from_all_files().map(|all| all.map(drop)).boxed());
             match (guesses.writes(), rows.misfits.is_empty()) {
-                (true, false) => return Err(ErrorKind::Invalid.because(message)),
+                (true, false) => return Err(ErrorKind::Invalid.with_message(message)),
                 (false, false) => return Err(guesses.retry_error(message, pass)),
                 (true, true) => {}
                 (false, true) => guesses.request_retry(pass),
@@ -205,14 +205,14 @@ impl Scan {
 
     /// Reads all files to widen the columns, and returns the error message for the first mismatch.
     async fn widen_from_all_files(self) -> Result<Option<String>> {
-        let (mut decoded, mut first) = (self.decoded(Arc::default()), None);
+        let (mut decoded, mut first) = (self.decoded_pieces(Arc::default()), None);
         while let Some((_, piece, rows)) = decoded.try_next().await? {
             first = first.or(self.text.widen_columns(&piece, &rows));
         }
         Ok(first)
     }
 
-    fn decoded(&self, warnings: Arc<Warnings>) -> BoxStream<'static, Result<(usize, FilePiece, DecodedRows)>> {
+    fn decoded_pieces(&self, warnings: Arc<Warnings>) -> BoxStream<'static, Result<(usize, FilePiece, DecodedRows)>> {
         let Self { text, decoder, files, cores } = self.clone();
         let jobs = stream::iter(0..files.len()).flat_map(move |file| {
             let (decoder, warnings) = (Arc::clone(&decoder), Arc::clone(&warnings));
@@ -225,7 +225,7 @@ impl Scan {
     }
 }
 
-async fn sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
+async fn infer_columns_from_sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
     let records_per_file =
         options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };

@@ -14,7 +14,7 @@ use klamm_sql_core::number::decimal_type;
 use super::file::File;
 
 /// Returns the merged columns, and warnings as pairs of column name and text.
-pub(super) fn union(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
+pub(super) fn merge_schemas(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
     if schemas.iter().all(|schema| *schema == schemas[0]) {
         return Ok((schemas[0].clone(), Vec::new()));
     }
@@ -32,13 +32,13 @@ pub(super) fn union(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(
                 known.data_type()
             );
             let mut is_exact = true;
-            let Some(wider) = wider(known.data_type(), file_type, &mut is_exact) else {
+            let Some(common_supertype) = common_supertype(known.data_type(), file_type, &mut is_exact) else {
                 return plan_err!("{conflict}; read these files separately");
             };
             if !is_exact && !warnings.iter().any(|(column, _)| column == name) {
-                warnings.push((name.clone(), format!("{conflict}; it is read as {wider}")));
+                warnings.push((name.clone(), format!("{conflict}; it is read as {common_supertype}")));
             }
-            known.set_data_type(wider);
+            known.set_data_type(common_supertype);
         }
     }
     for name in merged.iter().map(Field::name) {
@@ -53,14 +53,14 @@ pub(super) fn union(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(
 }
 
 /// Returns a type that holds the values of both types, if there is one. Clears `is_exact` if values may be rounded or become text.
-fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
+fn common_supertype(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
     use DataType::{Date32, Dictionary, LargeList, List, Null, Struct, Timestamp};
     Some(match (a, b) {
         _ if a == b => a.clone(),
         (Null, other) | (other, Null) => other.clone(),
-        (Dictionary(_, values), other) | (other, Dictionary(_, values)) => wider(values, other, is_exact)?,
+        (Dictionary(_, values), other) | (other, Dictionary(_, values)) => common_supertype(values, other, is_exact)?,
         (List(a) | LargeList(a), List(b) | LargeList(b)) => {
-            DataType::new_list(wider(a.data_type(), b.data_type(), is_exact)?, true)
+            DataType::new_list(common_supertype(a.data_type(), b.data_type(), is_exact)?, true)
         }
         (Struct(a), Struct(b)) => {
             let mut fields = Vec::new();
@@ -68,7 +68,7 @@ fn wider(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<DataType> {
                 let other = b.find(field.name()).map_or(&Null, |(_, other)| other.data_type());
                 fields.push(Arc::new(Field::new(
                     field.name(),
-                    wider(field.data_type(), other, is_exact)?,
+                    common_supertype(field.data_type(), other, is_exact)?,
                     true,
                 )));
             }

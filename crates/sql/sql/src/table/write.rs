@@ -27,7 +27,7 @@ use super::StoredTable;
 use crate::{
     Access, ErrorKind,
     delta::{
-        Properties, append, fail_on_conflict, provider, source_column, table_writer_properties,
+        TableProperties, append, fail_on_conflict, table_provider, source_column, table_writer_properties,
         target_column, upsert,
     },
     scans::nan::hide_floats_from_pruning,
@@ -79,7 +79,7 @@ impl StoredTable {
 
 impl WriteContext<'_> {
     async fn rows(&self, table: &DeltaTable) -> Result<DataFrame> {
-        self.scope.context.read_table(provider(table, &self.state).await?)
+        self.scope.context.read_table(table_provider(table, &self.state).await?)
     }
 
     /// Extends `rows` with the default value of each column that was added to the table after the statement was planned.
@@ -88,7 +88,7 @@ impl WriteContext<'_> {
         if schema.fields().len() <= planned {
             return Ok(rows);
         }
-        let defaults = Properties::of(table)?.defaults;
+        let defaults = TableProperties::of(table)?.defaults;
         let mut values: Vec<_> = rows.schema().fields().iter().map(|field| ident(field.name())).collect();
         for field in &schema.fields()[planned..] {
             let default = defaults.get(field.name());
@@ -126,7 +126,7 @@ impl WriteContext<'_> {
         }
         let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
         let (rows, writer) =
-            (Box::bind_table(Properties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
+            (Box::bind_table(TableProperties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
         let table = append(table, rows, fail_on_conflict())
             .with_writer_properties(writer)
             .with_save_mode(mode)
@@ -207,7 +207,7 @@ async fn reject_duplicates(duplicates: DataFrame, key: &[String]) -> Result<()> 
     let Some(row) = first.iter().find(|rows| rows.num_rows() > 0) else { return Ok(()) };
     let values =
         row.columns().iter().map(|column| array_value_to_string(column, 0)).collect::<Result<Vec<_>, _>>()?;
-    Err(ErrorKind::DuplicateKey.because(format!(
+    Err(ErrorKind::DuplicateKey.with_message(format!(
         "two rows would have the primary key ({}) = ({}); nothing was changed",
         key.join(", "),
         values.join(", ")

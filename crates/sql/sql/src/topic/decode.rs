@@ -25,13 +25,13 @@ use super::{
     hidden,
     registry::{ResolvedBatch, Resolver},
 };
-use crate::entry::{Format, Layout};
+use crate::entry::{Format, TopicLayout};
 
 /// Decodes a topic's records into the projected columns.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     schema: SchemaRef,
-    layout: Layout,
+    layout: TopicLayout,
     /// All columns that come from record values, whether projected or not.
     all: Fields,
     /// The subset of `all` that is decoded.
@@ -52,7 +52,7 @@ pub(crate) struct DecodedRecords {
 }
 
 impl Decoder {
-    pub(super) fn new(schema: SchemaRef, layout: Layout, all: Fields) -> Self {
+    pub(super) fn new(schema: SchemaRef, layout: TopicLayout, all: Fields) -> Self {
         let has = |name: &str| schema.column_with_name(name).is_some();
         // Decode every column if `_decode_error` is projected, so that a record's error does not depend on which other columns the query
         // selects.
@@ -83,7 +83,7 @@ impl Decoder {
         &self.schema
     }
 
-    pub(crate) fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &TopicLayout {
         &self.layout
     }
 

@@ -23,9 +23,9 @@ use klamm_sql_core::{
     text_files::TopicCsvDialect,
 };
 
-use crate::entry::{Format, Layout};
+use crate::entry::{Format, TopicLayout};
 
-impl Layout {
+impl TopicLayout {
     /// Encodes rows like [`Format::encode`], but writes CSV in this layout's dialect.
     pub(super) fn encode(&self, rows: &RecordBatch) -> Result<Vec<Record>> {
         match &self.format {

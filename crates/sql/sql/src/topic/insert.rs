@@ -32,7 +32,7 @@ use super::{
     registry::{Encoder, framed},
 };
 use crate::{
-    entry::{Format, Layout},
+    entry::{Format, TopicLayout},
     error::broker_error,
 };
 
@@ -41,7 +41,7 @@ pub(super) struct TopicSink {
     /// The client for encoding values with a schema id. `None` if the topic does not use a schema registry.
     pub(super) registry: Option<RegistryClient>,
     pub(super) topic: String,
-    pub(super) layout: Layout,
+    pub(super) layout: TopicLayout,
     pub(super) schema: SchemaRef,
 }
 

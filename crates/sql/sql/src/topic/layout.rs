@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     Access, Error, ErrorKind, Statement,
-    entry::{Format, Layout},
+    entry::{Format, TopicLayout},
     error::broker_error,
     scope::Scope,
     size::check_type_sizes,
@@ -31,7 +31,7 @@ const SAMPLE_RECORDS: usize = 1000;
 /// The maximum number of inferred columns. Every column takes memory for every record, even an empty one.
 pub(super) const COLUMNS_MAX: usize = 256;
 
-impl Layout {
+impl TopicLayout {
     fn new(format: Format, fields: &Fields) -> Self {
         let shown = fields.iter().filter(|field| !hidden::ALL.contains(&&**field.name()));
         // A type name may not parse back if a nested field name has special characters. Such a column becomes JSON text, which holds any
@@ -170,7 +170,7 @@ impl Layout {
                 .map_err(Error::from)
             {
                 Err(error) if error.kind == ErrorKind::Denied => Vec::new(),
-                sample => sample.map_err(|error| error.kind.because(error))?,
+                sample => sample.map_err(|error| error.kind.with_message(error))?,
             };
             layout.dialect = TopicCsvDialect::sniff(&values(&sample), Some(columns.len()));
         }

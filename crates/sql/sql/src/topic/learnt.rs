@@ -14,7 +14,7 @@ use klamm_client::TopicPartition;
 use parking_lot::Mutex;
 
 use super::sample::start_offsets;
-use crate::{entry::Layout, scope::Scope};
+use crate::{entry::TopicLayout, scope::Scope};
 
 const CACHED_TABLES_MAX: usize = 256;
 
@@ -24,7 +24,7 @@ struct LayoutCache(Mutex<VecDeque<CachedLayout>>);
 
 struct CachedLayout {
     key: LayoutCacheKey,
-    layout: Layout,
+    layout: TopicLayout,
     /// For each column, a description of the last value that widened it, including that record's partition and offset.
     contradictions: BTreeMap<String, String>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct LayoutLearner {
     cache: Arc<LayoutCache>,
     key: LayoutCacheKey,
     /// The layout from which widening starts if the cache has no entry for the table.
-    initial_layout: Option<Layout>,
+    initial_layout: Option<TopicLayout>,
 }
 
 impl LayoutLearner {
@@ -57,7 +57,7 @@ impl LayoutLearner {
         })
     }
 
-    pub(super) fn known(&self) -> Option<Layout> {
+    pub(super) fn known(&self) -> Option<TopicLayout> {
         self.cache.0.lock().iter().find(|table| table.key == self.key).map(|table| table.layout.clone())
     }
 
@@ -66,7 +66,7 @@ impl LayoutLearner {
         self.cache.0.lock().iter().find(|table| table.key == self.key)?.contradictions.get(column).cloned()
     }
 
-    pub(super) fn with_initial_layout(self, layout: Layout) -> Self {
+    pub(super) fn with_initial_layout(self, layout: TopicLayout) -> Self {
         Self { initial_layout: Some(layout), ..self }
     }
 

@@ -27,7 +27,7 @@ impl Scan {
         if let Some(message) = self.widen_columns(fetched, &decoded) {
             let pass = (!self.is_pass_requested.swap(true, Relaxed)).then(|| self.inference_pass());
             match (progress.guesses.writes(), decoded.misfits.is_empty()) {
-                (true, false) => return Err(ErrorKind::Invalid.because(message)),
+                (true, false) => return Err(ErrorKind::Invalid.with_message(message)),
                 (false, false) => return Err(progress.guesses.retry_error(message, pass)),
                 (true, true) => {}
                 (false, true) => progress.guesses.request_retry(pass),
@@ -83,7 +83,7 @@ impl Scan {
             });
         }
         while let Some(read) = readers.join_next().await {
-            first = first.or(read.map_err(|panic| ErrorKind::Internal.because(panic))??);
+            first = first.or(read.map_err(|panic| ErrorKind::Internal.with_message(panic))??);
         }
         Ok(first)
     }

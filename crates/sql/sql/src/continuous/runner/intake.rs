@@ -15,7 +15,7 @@ use datafusion::{
 use klamm_client::{Record, TopicPartition};
 use klamm_sql_core::quoted;
 
-use super::{Records, Runner, plan};
+use super::{Records, ViewRunner, plan};
 use crate::{
     Error,
     continuous::{
@@ -41,7 +41,7 @@ pub(super) struct StepInput {
     pub(super) stop_reason: Option<String>,
 }
 
-impl Runner {
+impl ViewRunner {
     pub(super) async fn decode_step_input(
         &mut self,
         mut records: Records,
@@ -64,7 +64,7 @@ impl Runner {
             let record = &records[fault.row];
             let reason = match widened_for.contains(&(input, topic_partition.partition, record.offset)) {
                 true => Some("no type holds it".to_owned()),
-                false => Box::bind_table(self.widen(input, record, output)).await?,
+                false => Box::bind_table(self.widen_pipeline(input, record, output)).await?,
             };
             widened_for.push((input, topic_partition.partition, record.offset));
             if let Some(reason) = reason {
@@ -92,7 +92,7 @@ impl Runner {
     }
 
     /// Switches to a pipeline with columns that are wide enough for the record. Returns the reason if that is not possible.
-    async fn widen(
+    async fn widen_pipeline(
         &mut self,
         input: usize,
         record: &Record,
@@ -200,7 +200,7 @@ impl Runner {
                     .record_undecoded(1, format!("{}: {error}", record_location(topic_partition, record)));
             }
             if view.dead_letter_topic.is_some() {
-                output.dead_letters.push(dead_letter(
+                output.dead_letters.push(dead_letter_record(
                     topic_partition,
                     record,
                     reason.unwrap_or("undecoded"),
@@ -226,7 +226,7 @@ async fn decode(
     Ok(decoded)
 }
 
-fn dead_letter(
+fn dead_letter_record(
     topic_partition: &TopicPartition,
     record: &Record,
     reason: &'static str,

@@ -8,14 +8,14 @@ use datafusion::{common::plan_err, error::Result};
 use klamm_client::{At, Fetcher, Isolation, Record, TopicPartition};
 use tokio::time::timeout;
 
-use super::{Records, Runner};
+use super::{Records, ViewRunner};
 use crate::{continuous::backlog::Backlog, error::broker_error};
 
 /// A step ends early once it has this much input. A record is counted once for each of its windows.
-const STEP_BYTES: usize = 16 << 20;
+const STEP_INPUT_BYTES_MAX: usize = 16 << 20;
 const FETCH_BYTES: usize = 4 << 20;
 
-impl Runner {
+impl ViewRunner {
     pub(super) fn offsets(&self) -> BTreeMap<TopicPartition, i64> {
         self.checkpoint
             .position
@@ -44,7 +44,7 @@ impl Runner {
             }
         }
         let mut fetcher = Fetcher::new(client.apart(), Isolation::ReadCommitted, self.offsets());
-        self.check_sources()?;
+        self.check_sources_not_recreated()?;
         fetcher.limit(FETCH_BYTES);
         Ok(fetcher)
     }
@@ -62,7 +62,7 @@ impl Runner {
     }
 
     /// Fails if a source topic was deleted and created again, because the stored offsets are meaningless in the new topic.
-    pub(super) fn check_sources(&mut self) -> Result<()> {
+    pub(super) fn check_sources_not_recreated(&mut self) -> Result<()> {
         let (metadata, position) = (self.scope.client()?.known(), &mut self.checkpoint.position);
         for (source, id) in self.view.sources().zip([&mut position.source_id, &mut position.joined_id]) {
             let topic = &source.topic;
@@ -79,7 +79,7 @@ impl Runner {
 
     /// Applies backpressure while the state is large: waits for the look-ahead, and pauses the partitions that are ahead in event time.
     /// Otherwise a backlog would open all its windows at once.
-    pub(super) async fn align_partitions(&mut self, fetcher: &mut Fetcher) -> Result<()> {
+    pub(super) async fn pause_partitions_ahead(&mut self, fetcher: &mut Fetcher) -> Result<()> {
         fetcher.resume(self.offsets().keys());
         if self.checkpoint.bytes() > self.scope.shared.limits.memory_bytes / 4 {
             self.look_ahead()?;
@@ -98,7 +98,7 @@ impl Runner {
     /// Fetches the records that arrive within one commit interval, up to the size limit of a step.
     pub(super) async fn fetch(&mut self, fetcher: &mut Fetcher) -> Result<Records> {
         let deadline = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
-        let bytes_max = STEP_BYTES / self.pipeline.window.map_or(1, |shape| shape.windows_per_row() as usize);
+        let bytes_max = STEP_INPUT_BYTES_MAX / self.pipeline.window.map_or(1, |shape| shape.windows_per_row() as usize);
         let (mut records, mut bytes, mut remaining) = (Records::new(), 0, Duration::MAX);
         while bytes < bytes_max
             && !remaining.is_zero()
@@ -123,7 +123,7 @@ impl Runner {
     pub(super) async fn advance_watermark(&mut self) -> Result<()> {
         let Self { view, checkpoint, scope, backlog, .. } = self;
         let (watermark, offsets) = (&mut checkpoint.position.watermark, &checkpoint.position.offsets);
-        watermark.catch_up(scope.shared.env.clock.wall_ms());
+        watermark.apply_due_future_times(scope.shared.env.clock.wall_ms());
         let candidate =
             watermark.candidate_ms(offsets.keys().copied(), view.watermark_delay_ms, view.idle_timeout());
         let next = candidate.min(backlog.watermark_limit_ms(offsets)?);

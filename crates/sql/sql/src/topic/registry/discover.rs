@@ -93,7 +93,7 @@ pub(in crate::topic) async fn discover(
         }
     }
     let shapes = distinct.iter().map(|reader| reader.schema.shape(reader.record_type().message()));
-    let shapes = shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.because(error))?;
+    let shapes = shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.with_message(error))?;
     let readers = distinct
         .into_iter()
         .map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
@@ -150,7 +150,7 @@ pub(crate) async fn has_schemas(shared: &Shared, topic: &str) -> Result<bool> {
     let client = shared.internal_client()?;
     let sample = match sample(&client, topic, PLAIN_JSON_PROBE_RECORDS).await.map_err(Error::from) {
         Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => Vec::new(),
-        sample => sample.map_err(|error| error.kind.because(error))?,
+        sample => sample.map_err(|error| error.kind.with_message(error))?,
     };
     Ok(discover(&shared.registry(&Caller::PROGRAM, &client), topic, &sample, &Warnings::default())
         .await?

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{Format, Layout},
+    entry::{Format, TopicLayout},
     error::{is_absent_or_denied, registry_error},
 };
 
@@ -93,7 +93,7 @@ impl Resolver {
     pub(in crate::topic) fn new(
         registry: RegistryClient,
         topic: &str,
-        layout: &Layout,
+        layout: &TopicLayout,
         (all_columns, projected_columns): (Fields, Fields),
         takes_all_fields: bool,
     ) -> Self {
@@ -139,7 +139,7 @@ impl Resolver {
             });
             bytes += value.as_ref().map_or(0, Bytes::len);
             if bytes > CONVERTED_BATCH_BYTES_MAX {
-                return Err(ErrorKind::OutOfMemory.because(format!(
+                return Err(ErrorKind::OutOfMemory.with_message(format!(
                     "by {self:?}, one batch of records has more than {CONVERTED_BATCH_BYTES_MAX} bytes"
                 )));
             }

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{Format, Layout},
+    entry::{Format, TopicLayout},
     error::registry_error,
 };
 
@@ -63,7 +63,7 @@ impl Encoder {
     pub(in crate::topic) async fn new(
         registry: &RegistryClient,
         topic: &str,
-        layout: &Layout,
+        layout: &TopicLayout,
     ) -> Result<Self> {
         let subject = Side::Value.subject(topic);
         let Some(version) = registry.latest(&subject).await.map_err(registry_error)? else {
@@ -76,7 +76,7 @@ impl Encoder {
         let mut names = readers.iter().filter_map(|reader| reader.name.clone());
         let message =
             names.find(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok());
-        let shape = schema.shape(message.as_deref()).map_err(|error| ErrorKind::Invalid.because(error))?;
+        let shape = schema.shape(message.as_deref()).map_err(|error| ErrorKind::Invalid.with_message(error))?;
         let may_be_object = matches!(shape, Shape::Record(_) | Shape::Map(_) | Shape::Json);
         let is_single_column = fields_of(&shape).is_none() && !(readers.is_empty() && may_be_object);
         Ok(Self { subject, version, message, shape, is_single_column, omitted_fields: HashSet::new() })
