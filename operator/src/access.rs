@@ -20,7 +20,7 @@ use crate::rest::{RestClient, RestError, encode, list};
 /// A custom resource that manages a principal: KlammUser or KlammRole.
 pub trait PrincipalResource: ManagedResource {
     /// `user` or `role`, for messages.
-    const NOUN: &str;
+    const KIND_LABEL: &str;
     /// For the event that reports a principal's removal: the event's reason, and a word for the data removed besides ACLs and quotas.
     const REMOVAL_EVENT: (&str, &str);
 
@@ -139,7 +139,7 @@ impl ObservedPrincipals {
 }
 
 /// Executes one step through the REST API. Only [`Step::SetPassword`] needs `password`.
-pub async fn execute(
+pub async fn execute_step(
     rest: &RestClient,
     principal: Principal<'_>,
     step: &Step,

@@ -10,7 +10,7 @@ use http::Method;
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{
-    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, execute, plan,
+    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, execute_step, plan,
 };
 use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError};
@@ -19,7 +19,7 @@ use crate::rest::{RestClient, RestError};
 const FORMAT_LEVEL_MIN: i32 = 3;
 
 impl PrincipalResource for KlammRole {
-    const NOUN: &str = "role";
+    const KIND_LABEL: &str = "role";
     const REMOVAL_EVENT: (&str, &str) = ("RoleDeleted", "members");
 
     fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String> {
@@ -80,7 +80,7 @@ async fn apply(
     let role = Principal::Role(name);
     let desired = PrincipalSettings::from_spec(role, &spec.acls, spec.quotas.as_ref(), &spec.members);
     for step in plan(&desired, &access.settings_of(role), PasswordAction::Keep) {
-        execute(rest, role, &step, None).await?;
+        execute_step(rest, role, &step, None).await?;
         let (reason, note) = step.describe();
         reporter.record_change(reason, &note, resource.is_ready()).await;
     }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
 use crate::access::{
-    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, Step, execute, plan,
+    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, Step, execute_step, plan,
 };
 use crate::cluster::connection::ADMIN_USER;
 use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
@@ -20,7 +20,7 @@ use crate::rest::{Login, RestClient, RestError};
 const SCRAM_MECHANISM_COUNT: usize = 2;
 
 impl PrincipalResource for KlammUser {
-    const NOUN: &str = "user";
+    const KIND_LABEL: &str = "user";
     const REMOVAL_EVENT: (&str, &str) = ("UserDeleted", "password");
 
     fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String> {
@@ -62,7 +62,7 @@ impl PrincipalResource for KlammUser {
             PasswordAction::Keep
         };
         for step in plan(&PrincipalSettings::default(), &access.settings_of(user), password_action) {
-            execute(rest, user, &step, None).await?;
+            execute_step(rest, user, &step, None).await?;
         }
         Ok(())
     }
@@ -108,7 +108,7 @@ async fn apply(
     let user = Principal::User(name);
     let desired = PrincipalSettings::from_spec(user, &resource.spec.acls, resource.spec.quotas.as_ref(), &[]);
     for step in plan(&desired, &access.settings_of(user), password_action) {
-        execute(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
+        execute_step(rest, user, &step, stored.as_ref().map(|stored| stored.password.as_str())).await?;
         let (reason, note) = step.describe();
         let is_drift = resource.is_ready() && (step != Step::SetPassword || is_same_secret);
         reporter.record_change(reason, &note, is_drift).await;

@@ -182,7 +182,7 @@ impl ReconcilePass<'_> {
         if self.cluster.as_ref().is_some_and(|cluster| !cluster.spec.authentication) {
             let message = format!(
                 "the cluster does not ask clients who they are; {}s need a KlammCluster with spec.authentication",
-                K::NOUN
+                K::KIND_LABEL
             );
             return Err(NotReadyReason::new("AuthenticationDisabled", message));
         }
@@ -213,7 +213,7 @@ impl ReconcilePass<'_> {
                     self.record_cluster_event(EventType::Normal, reason, &note).await;
                 }
                 Err(problem) => {
-                    tracing::warn!("can't remove the {} {name} yet: {}", K::NOUN, problem.message)
+                    tracing::warn!("can't remove the {} {name} yet: {}", K::KIND_LABEL, problem.message)
                 }
             }
             self.handle_problem(result.err()).await;

@@ -81,7 +81,7 @@ pub async fn run(
     for (&id, one) in &found {
         let advertised: Result<Vec<_>, _> =
             spec.listeners.iter().map(|listener| address(listener, Some(id))).collect();
-        desired.extend(advertised.iter().map(|advertised| (id, workload.broker(id, advertised))));
+        desired.extend(advertised.iter().map(|advertised| (id, workload.stateful_set_for(id, advertised))));
         let revision = desired.get(&id).map(|desired| desired.revision.as_str());
         brokers.insert(
             id,
@@ -178,7 +178,7 @@ async fn reconcile_services(
     brokers: &[BrokerId],
 ) -> Result<BTreeMap<String, Service>, PassError> {
     let mut applied = BTreeMap::new();
-    for service in services::desired(objects.names, spec, brokers) {
+    for service in services::desired_services(objects.names, spec, brokers) {
         let service: Service = objects.apply(&service).await?;
         applied.insert(service.name_any(), service);
     }

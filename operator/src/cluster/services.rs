@@ -9,7 +9,7 @@ use super::names::{ClusterNames, HTTP_PORT, KAFKA_PORT, PEER_PORT};
 use super::spec::{BrokerId, ClusterSpec, Listener, ServiceType};
 
 /// Returns the manifests of all Services for a cluster with the given brokers.
-pub fn desired(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
+pub fn desired_services(names: &ClusterNames, spec: &ClusterSpec, brokers: &[BrokerId]) -> Vec<Value> {
     let service = |name: &str, broker, mut spec: Value| {
         spec["selector"] = json!(names.selector_labels(broker));
         json!({ "apiVersion": "v1", "kind": "Service", "metadata": names.metadata(name, broker), "spec": spec })

@@ -65,7 +65,7 @@ impl StepExecutor<'_> {
 
     async fn create_claim(&self, id: BrokerId, membership: Membership) -> kube::Result<()> {
         let storage = self.spec.storage.as_ref().expect("only brokers with disks get claims");
-        let claim = claims::desired(self.objects.names, storage, id, membership);
+        let claim = claims::desired_volume_claim(self.objects.names, storage, id, membership);
         let claim: PersistentVolumeClaim = serde_json::from_value(claim).expect("it is a claim");
         self.objects.api().create(&PostParams::default(), &claim).await.map(drop)
     }

@@ -41,7 +41,7 @@ pub fn short_sha256(bytes: &[u8]) -> String {
 
 impl StatefulSetBuilder<'_> {
     /// Builds the StatefulSet of one broker. `advertised` holds the broker's `HOST:PORT` for each of `spec.listeners`.
-    pub fn broker(&self, id: BrokerId, advertised: &[String]) -> DesiredStatefulSet {
+    pub fn stateful_set_for(&self, id: BrokerId, advertised: &[String]) -> DesiredStatefulSet {
         let mut template = self.pod_template(id, advertised);
         drop_nulls(&mut template);
         template.sort_all_objects();
@@ -240,7 +240,7 @@ mod tests {
         let spec = serde_json::from_value(spec).unwrap();
         let workload =
             StatefulSetBuilder { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };
-        workload.broker(3, &[]).revision
+        workload.stateful_set_for(3, &[]).revision
     }
 
     #[test]

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry};
+use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use tokio_postgres::types::Type;
 
 use crate::{server::Server, session::Arguments};
@@ -156,7 +156,7 @@ impl Driver for PostgresDriver {
     }
 
     fn gets_ahead(&self) -> usize {
-        GETS_AHEAD
+        READ_AHEAD_ENTRIES
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {

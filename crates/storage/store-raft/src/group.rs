@@ -39,7 +39,7 @@ use crate::{
     staged_snapshot::StagedSnapshot,
     timing::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS},
     types::Types,
-    values::Usage,
+    values::DiskUsage,
 };
 
 type Raft = openraft::Raft<Types, Machine>;
@@ -383,7 +383,7 @@ impl Group {
 
     /// Calls `visit` with the disk usage of the staged values, the current values, and the values in the saved snapshot. The flag is true
     /// only for the current values.
-    pub(crate) fn visit_disk_usage(&self, mut visit: impl FnMut(&Usage, bool)) {
+    pub(crate) fn visit_disk_usage(&self, mut visit: impl FnMut(&DiskUsage, bool)) {
         self.staged.with_usage(|usage| visit(usage, false));
         let saved = self.machine.log.index.lock().saved_snapshot.clone();
         visit(self.machine.applied.lock().state.values.usage(), true);

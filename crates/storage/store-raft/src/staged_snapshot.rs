@@ -8,7 +8,7 @@ use std::{
 use klamm_model::Slot;
 use parking_lot::Mutex;
 
-use crate::{command::ValueName, pieces::StoredValue, state::State, values::Usage};
+use crate::{command::ValueName, pieces::StoredValue, state::State, values::DiskUsage};
 
 /// The values that a replica has copied for a snapshot that it has not installed yet.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl StagedSnapshot {
     }
 
     /// Calls `inspect` with the disk usage of the staged values.
-    pub(crate) fn with_usage<T>(&self, inspect: impl FnOnce(&Usage) -> T) -> T {
+    pub(crate) fn with_usage<T>(&self, inspect: impl FnOnce(&DiskUsage) -> T) -> T {
         inspect(self.state.lock().values.usage())
     }
 

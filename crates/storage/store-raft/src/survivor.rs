@@ -71,13 +71,13 @@ pub struct Survivor {
 pub struct RecoveryWrites {
     /// The payloads of the entries to append to the shared log.
     pub records: Vec<Value>,
-    /// The new contents of the file [`Survivor::IDENTITY`].
+    /// The new contents of the file [`Survivor::IDENTITY_FILE`].
     pub identity: Bytes,
 }
 
 impl Survivor {
     /// The name of the file in the replicas' directory that identifies the disk and its cluster.
-    pub const IDENTITY: &'static str = cluster::IDENTITY_FILE;
+    pub const IDENTITY_FILE: &'static str = cluster::IDENTITY_FILE;
 
     /// Reads the replicas in a directory.
     ///

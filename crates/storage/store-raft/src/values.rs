@@ -55,7 +55,7 @@ impl<K: Ord + Copy> LiveBytes<K> {
 
 /// The disk space that a set of values uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Usage {
+pub(crate) struct DiskUsage {
     /// The live bytes in each slot of the shared log.
     pub(crate) log: LiveBytes<Slot>,
     /// The live bytes in each kept file, by its first slot.
@@ -64,7 +64,7 @@ pub(crate) struct Usage {
     pub(crate) files: LiveBytes<u64>,
 }
 
-impl Usage {
+impl DiskUsage {
     fn add(&mut self, stored: &StoredValue) {
         for piece in stored.referenced_pieces() {
             match piece.location {
@@ -94,11 +94,11 @@ impl Usage {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Values {
     map: BTreeMap<ValueName, StoredValue>,
-    usage: Usage,
+    usage: DiskUsage,
 }
 
 impl Values {
-    pub(crate) fn usage(&self) -> &Usage {
+    pub(crate) fn usage(&self) -> &DiskUsage {
         &self.usage
     }
 

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten};
-use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry, with_deadline};
+use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry, with_deadline};
 use redis::{Cmd, FromRedisValue, cmd};
 
 use crate::server::{Server, TrafficKind};
@@ -51,7 +51,7 @@ impl RedisDriver {
         Ok(wrote)
     }
 
-    fn hash(&self, name: Name) -> &str {
+    fn hash_key_for(&self, name: Name) -> &str {
         match name {
             Name::Entry(_) => &self.entries,
             Name::Head(_) => &self.heads,
@@ -61,7 +61,7 @@ impl RedisDriver {
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<Small, Failure> {
         let field_command = |command| {
             let mut request = cmd(command);
-            request.arg(self.hash(name)).arg(field(name));
+            request.arg(self.hash_key_for(name)).arg(field(name));
             request
         };
         // Get the size first. It also determines the deadline for fetching the value.
@@ -88,7 +88,7 @@ impl RedisDriver {
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
         let fields: Vec<String> = names.iter().map(|name| field(*name)).collect();
-        self.query(0, cmd("HDEL").arg(self.hash(names[0])).arg(&fields)).await
+        self.query(0, cmd("HDEL").arg(self.hash_key_for(names[0])).arg(&fields)).await
     }
 }
 
@@ -113,14 +113,14 @@ impl Driver for RedisDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
         let value = flatten(value);
         let mut put = cmd("HSETNX");
-        put.arg(self.hash(name)).arg(field(name)).arg(&value[..]);
+        put.arg(self.hash_key_for(name)).arg(field(name)).arg(&value[..]);
         let is_new = self.write(value.len() as u64, &put).await?;
         if is_new { Ok(()) } else { Err(PutError::Exists) }
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         let mut confirm = cmd("EVAL");
-        confirm.arg(CONFIRM_DURABLE_SCRIPT).arg(1).arg(self.hash(name)).arg(field(name)).arg(prefix);
+        confirm.arg(CONFIRM_DURABLE_SCRIPT).arg(1).arg(self.hash_key_for(name)).arg(field(name)).arg(prefix);
         Ok(retry(|| self.write(prefix.len() as u64, &confirm)).await?)
     }
 
@@ -140,7 +140,7 @@ impl Driver for RedisDriver {
     }
 
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
-        for same_hash in names.chunk_by(|one, other| self.hash(*one) == self.hash(*other)) {
+        for same_hash in names.chunk_by(|one, other| self.hash_key_for(*one) == self.hash_key_for(*other)) {
             for batch in same_hash.chunks(DELETE_BATCH_MAX) {
                 retry(|| self.delete_once(batch)).await?;
             }
@@ -149,7 +149,7 @@ impl Driver for RedisDriver {
     }
 
     fn gets_ahead(&self) -> usize {
-        GETS_AHEAD
+        READ_AHEAD_ENTRIES
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {

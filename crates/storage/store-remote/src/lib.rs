@@ -14,7 +14,7 @@ pub use lines::{RoundRobinPool, SharedConnection};
 /// The base deadline of a call. The transfer time for the call's bytes is added to it.
 pub const DEADLINE: Duration = Duration::from_secs(10);
 /// The number of journal entries that are fetched concurrently. Each get is small, so its cost is mostly the round trip.
-pub const GETS_AHEAD: usize = 16;
+pub const READ_AHEAD_ENTRIES: usize = 16;
 /// The base deadline of an append with all its retries, excluding transfer time. When it expires, the shard's owner is notified and
 /// restarts with a scan.
 const BASE_APPEND_TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,7 +16,7 @@ use klamm_store_remote::{Failure, retry};
 use crate::{
     keys::{PART_BYTES, prefix_range},
     parts,
-    server::Server,
+    server::ClusterClient,
 };
 
 /// The age at which an unfinished blob counts as abandoned. No put takes this long.
@@ -26,7 +26,7 @@ const CONCURRENT_DELETES: usize = 16;
 /// The blob store under one key prefix.
 #[derive(Clone)]
 pub(crate) struct TikvBlobs {
-    pub(crate) server: Arc<Server>,
+    pub(crate) server: Arc<ClusterClient>,
     pub(crate) clock: Arc<dyn Clock>,
 }
 

@@ -12,13 +12,13 @@ use klamm_model::ShardId;
 use klamm_store::{
     Driver, DriverError, Key, Listing, Name, PutError, Small, Value, Written, flatten, value_bytes,
 };
-use klamm_store_remote::{Failure, GETS_AHEAD, append_max, backoff, retry};
+use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use twox_hash::XxHash3_128;
 
 use crate::{
     keys::{self, JournalKeys, prefix_range},
     parts,
-    server::Server,
+    server::ClusterClient,
 };
 
 /// The size of the largest entry that is stored inline under its key. Larger entries are split into parts.
@@ -30,7 +30,7 @@ const TAG_IN_PARTS: u8 = 1;
 
 /// The journal driver of one shard.
 pub(crate) struct TikvDriver {
-    server: Arc<Server>,
+    server: Arc<ClusterClient>,
     keys: JournalKeys,
 }
 
@@ -53,7 +53,7 @@ fn decode_stored(stored: Vec<u8>) -> Option<StoredEntry> {
 }
 
 impl TikvDriver {
-    pub(crate) fn new(server: Arc<Server>, shard: ShardId) -> Self {
+    pub(crate) fn new(server: Arc<ClusterClient>, shard: ShardId) -> Self {
         let keys = JournalKeys::new(&server.prefix, shard);
         Self { server, keys }
     }
@@ -147,7 +147,7 @@ impl Driver for TikvDriver {
         if listing == Listing::Heads {
             let folder = self.keys.heads();
             let heads = self.server.keys(prefix_range(&folder)).await?;
-            return Ok(heads.iter().filter_map(|head| keys::head(head, &folder).map(Name::Head)).collect());
+            return Ok(heads.iter().filter_map(|head| keys::parse_head_key(head, &folder).map(Name::Head)).collect());
         }
         let folder = self.keys.entries();
         let mut range = prefix_range(&folder);
@@ -166,7 +166,7 @@ impl Driver for TikvDriver {
     }
 
     fn gets_ahead(&self) -> usize {
-        GETS_AHEAD
+        READ_AHEAD_ENTRIES
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {

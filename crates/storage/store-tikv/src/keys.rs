@@ -78,7 +78,7 @@ pub(crate) fn parse_entry_key(key: &str, folder: &str) -> Option<Key> {
 }
 
 /// Parses the slot from a key in the `heads` folder.
-pub(crate) fn head(key: &str, folder: &str) -> Option<Slot> {
+pub(crate) fn parse_head_key(key: &str, folder: &str) -> Option<Slot> {
     u64::from_str_radix(key.strip_prefix(folder)?.strip_prefix('/')?, 16).ok().map(Slot)
 }
 
@@ -97,7 +97,7 @@ mod tests {
         let part = part_key(&keys.parts_prefix(key, 5), 1);
         assert!(part.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
         assert_eq!(parse_entry_key(&part, &keys.parts()), Some(key));
-        assert_eq!(head(&keys.key_for(Name::Head(Slot(7))), &keys.heads()), Some(Slot(7)));
-        assert_eq!((parse_entry_key("klamm/x", &keys.entries()), head("klamm/x", &keys.heads())), (None, None));
+        assert_eq!(parse_head_key(&keys.key_for(Name::Head(Slot(7))), &keys.heads()), Some(Slot(7)));
+        assert_eq!((parse_entry_key("klamm/x", &keys.entries()), parse_head_key("klamm/x", &keys.heads())), (None, None));
     }
 }

@@ -24,12 +24,12 @@ use klamm_env::OsClock;
 use klamm_model::ShardId;
 use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
-use crate::{address::ConnectionSettings, blobs::TikvBlobs, driver::TikvDriver, server::Server};
+use crate::{address::ConnectionSettings, blobs::TikvBlobs, driver::TikvDriver, server::ClusterClient};
 
 /// Creates the backend for a URL such as `tikv://pd1:2379,pd2:2379/prefix`, which lists the PD addresses. For TLS, append
 /// `?ca=FILE&cert=FILE&key=FILE`. The backend connects on its first use.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    let server = Arc::new(Server::new(ConnectionSettings::parse(url)?));
+    let server = Arc::new(ClusterClient::new(ConnectionSettings::parse(url)?));
     Ok(Arc::new(TikvBackend(TikvBlobs { server, clock: Arc::new(OsClock::new()) })))
 }
 

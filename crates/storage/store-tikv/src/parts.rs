@@ -9,7 +9,7 @@ use klamm_store_remote::{Failure, retry};
 
 use crate::{
     keys::{PART_BYTES, part_key},
-    server::Server,
+    server::ClusterClient,
 };
 
 /// The number of parts of one value that are transferred concurrently.
@@ -19,7 +19,7 @@ fn part_count(bytes: u64) -> u64 {
     bytes.div_ceil(PART_BYTES)
 }
 
-pub(crate) async fn put(server: &Server, prefix: &str, value: &Bytes) -> Result<(), Failure> {
+pub(crate) async fn put(server: &ClusterClient, prefix: &str, value: &Bytes) -> Result<(), Failure> {
     let puts = (0..part_count(value.len() as u64)).map(|number| {
         let start = (number * PART_BYTES) as usize;
         let bytes = value.slice(start..value.len().min(start + PART_BYTES as usize));
@@ -30,7 +30,7 @@ pub(crate) async fn put(server: &Server, prefix: &str, value: &Bytes) -> Result<
 
 /// Reads a byte range of a value whose total size is `bytes`. Returns `None` if a part is missing.
 pub(crate) async fn get(
-    server: &Server,
+    server: &ClusterClient,
     prefix: &str,
     bytes: u64,
     range: Range<u64>,
@@ -57,6 +57,6 @@ pub(crate) async fn get(
 }
 
 /// Deletes all parts of a value whose total size is `bytes`.
-pub(crate) async fn delete(server: &Server, prefix: &str, bytes: u64) -> Result<(), Failure> {
+pub(crate) async fn delete(server: &ClusterClient, prefix: &str, bytes: u64) -> Result<(), Failure> {
     server.delete((0..part_count(bytes)).map(|number| part_key(prefix, number)).collect()).await
 }

@@ -22,7 +22,7 @@ const DELETE_BATCH_KEYS: usize = 256;
 const CONCURRENT_DELETES: usize = 16;
 
 /// A client of a TiKV cluster, with deadlines and error classification.
-pub(crate) struct Server {
+pub(crate) struct ClusterClient {
     pds: Vec<String>,
     pub(crate) prefix: String,
     display_url: String,
@@ -31,7 +31,7 @@ pub(crate) struct Server {
     clients: RoundRobinPool<RawClient>,
 }
 
-impl Server {
+impl ClusterClient {
     pub(crate) fn new(ConnectionSettings { pds, prefix, tls }: ConnectionSettings) -> Self {
         let display_url = format!("tikv://{}/{prefix}", pds.join(","));
         Self { pds, prefix, display_url, tls, clients: RoundRobinPool::new(1) }

@@ -137,7 +137,7 @@ impl BackupRun<'_> {
     async fn catch_up_tables(&self) -> Result<()> {
         for table in tables::tables_in_catalog(&tables::read_catalog_entries(self.cluster).await?) {
             let listed = tables::files(self.cluster, &table).await?;
-            files::copy(self, &table.folder, &listed).await?;
+            files::copy_table_files(self, &table.folder, &listed).await?;
         }
         Ok(())
     }
@@ -166,10 +166,10 @@ impl BackupRun<'_> {
         }
         let mut table_files = Vec::new();
         for (folder, listed) in &listings {
-            table_files.extend(files::copy(self, folder, listed).await?);
+            table_files.extend(files::copy_table_files(self, folder, listed).await?);
         }
 
-        let registry = registry::copy(self).await?;
+        let registry = registry::copy_schema_registry(self).await?;
 
         let logs = copies.values().zip(cut.ends.values());
         let logs = logs.map(|(copy, offsets)| PartitionBackup {

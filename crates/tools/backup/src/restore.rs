@@ -161,7 +161,7 @@ impl RestoreRun<'_> {
         let logs = manifest.logs.iter().map(|partition| {
             let topic =
                 names.get(partition.offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
-            log::import(
+            log::import_partition(
                 self,
                 partition,
                 TargetTopic { restore: &manifest.id, topic, id: &partition.offsets.partition.topic_id },
@@ -195,11 +195,11 @@ impl RestoreRun<'_> {
 
     async fn import_groups(&self, groups: &[Group]) -> Result<()> {
         let request = CommitGroups { backup: self.manifest.id.clone(), groups: groups.to_vec() };
-        self.cluster.retry(async || self.commit(&request).await).await
+        self.cluster.retry(async || self.commit_group_offsets(&request).await).await
     }
 
     /// Sends the groups' offsets to all brokers. Each broker commits those of the groups that it coordinates.
-    async fn commit(&self, request: &CommitGroups) -> Result<()> {
+    async fn commit_group_offsets(&self, request: &CommitGroups) -> Result<()> {
         let brokers = self.cluster.status().await?.brokers;
         let replies = self.cluster.call_each(&brokers, request).await?;
         let done: BTreeSet<String> = replies.into_iter().flat_map(|reply| reply.groups).collect();

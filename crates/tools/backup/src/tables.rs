@@ -27,7 +27,7 @@ async fn list_files(cluster: &ClusterClient, folder: &str) -> Result<Vec<File>> 
 }
 
 /// Reads a chunk of `file` starting at `position`, as large as one call can carry.
-pub(crate) async fn read(cluster: &ClusterClient, file: &File, position: u64) -> Result<Bytes> {
+pub(crate) async fn read_file_chunk(cluster: &ClusterClient, file: &File, position: u64) -> Result<Bytes> {
     let bytes = (file.bytes - position).min(PAYLOAD_BYTES_MAX as u64);
     if bytes == 0 {
         return Ok(Bytes::new());
@@ -53,7 +53,7 @@ async fn read_catalog_entry(cluster: &ClusterClient, file: &File) -> Result<SqlC
     if file.bytes > PAYLOAD_BYTES_MAX as u64 {
         return Err(Error::Malformed(format!("{} is too large for an entry of SQL's catalog", file.path)));
     }
-    Ok(SqlCatalogEntry { path: file.path.clone(), json: read(cluster, file, 0).await?.to_vec() })
+    Ok(SqlCatalogEntry { path: file.path.clone(), json: read_file_chunk(cluster, file, 0).await?.to_vec() })
 }
 
 /// Returns the Delta tables that the catalog entries refer to.
@@ -75,7 +75,7 @@ fn parse_log_file_name<'a>(folder: &str, file: &'a File) -> Option<(Option<u64>,
 }
 
 /// Returns a table's newest version.
-pub(crate) async fn version(cluster: &ClusterClient, folder: &str) -> Result<u64> {
+pub(crate) async fn newest_version(cluster: &ClusterClient, folder: &str) -> Result<u64> {
     let files = list_files(cluster, &format!("{folder}/{DELTA_LOG_FOLDER}")).await?;
     let commits = files
         .iter()
@@ -90,7 +90,7 @@ pub(crate) async fn files(cluster: &ClusterClient, table: &DeltaTable) -> Result
     let folder = &table.folder;
     let version = match table.version {
         Some(version) => version,
-        None => version(cluster, folder).await?,
+        None => newest_version(cluster, folder).await?,
     };
     files_at_version(list_files(cluster, folder).await?, folder, version).ok_or_else(|| {
         Error::Changed(format!("the log of the SQL table in {folder} lacks version {version}"))

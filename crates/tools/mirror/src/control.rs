@@ -87,7 +87,7 @@ impl MirrorController {
 
     /// Runs the periodic sync rounds and polls the brokers, until the task is dropped.
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(self.run_sync_rounds(), self.watch());
+        tokio::join!(self.run_sync_rounds(), self.run_status_polling());
     }
 
     /// Locks `sync_state` for an API call, cancelling any periodic round that holds the lock.
@@ -205,7 +205,7 @@ impl MirrorController {
         let metadata = source
             .refresh(Some(&[]), false)
             .await
-            .map_err(|error| FailureKind::Source.because(source::describe(&error)))?;
+            .map_err(|error| FailureKind::Source.because(source::describe_error(&error)))?;
         stored.cluster_id = metadata.cluster_id.clone().unwrap_or_default();
         if image.id().is_some_and(|id| Uuid(id).to_string() == stored.cluster_id) {
             return Err(conflict(
@@ -280,7 +280,7 @@ impl MirrorController {
         let (mirror, _) = StoredMirror::find(&image, &self.name)?;
         let all = || mirror.topics.iter().filter(|(_, topic)| image.topic(topic.id).is_some());
         for pattern in patterns {
-            crate::patterns::check(pattern).map_err(|reason| FailureKind::Invalid.because(reason))?;
+            crate::patterns::validate_pattern(pattern).map_err(|reason| FailureKind::Invalid.because(reason))?;
             if !all().any(|(name, _)| crate::patterns::matches(pattern, name)) {
                 return Err(FailureKind::NotFound
                     .because(format!("no topic of mirror {} matches {pattern}", self.name)));

@@ -19,7 +19,7 @@ use tokio::{
 
 use self::{
     progress::{Progress, Throttle},
-    worker::{Assignment, FetchWorker},
+    worker::{WorkerAssignment, FetchWorker},
 };
 use crate::{fetch::PartitionRequest, source, stored::StoredMirror, task::ScopedTask};
 
@@ -73,17 +73,17 @@ impl Copier {
     }
 
     async fn run(self: Arc<Self>) {
-        let mut workers = BTreeMap::<i32, (watch::Sender<Assignment>, ScopedTask)>::new();
+        let mut workers = BTreeMap::<i32, (watch::Sender<WorkerAssignment>, ScopedTask)>::new();
         let (mut changes, mut assigned, mut is_stale) = (self.host.changes(), LedPartitions::new(), false);
         loop {
             let led = self.led_partitions();
             self.progress.set_partitions(led.keys().copied());
             if is_stale || led != assigned {
-                let (assignments, is_complete) = self.assign(&led).await;
+                let (assignments, is_complete) = self.group_by_source_leader(&led).await;
                 workers.retain(|leader, _| assignments.contains_key(leader));
                 for (leader, assignment) in assignments {
                     let (sender, _) = workers.entry(leader).or_insert_with(|| {
-                        let (sender, receiver) = watch::channel(Assignment::default());
+                        let (sender, receiver) = watch::channel(WorkerAssignment::default());
                         (sender, ScopedTask::spawn(FetchWorker::new(Arc::clone(&self), leader).run(receiver)))
                     });
                     sender.send_replace(assignment);
@@ -114,7 +114,7 @@ impl Copier {
     }
 
     /// Groups the partitions by their leader at the source. Also returns whether every partition has a leader; if not, the caller retries.
-    async fn assign(&self, led: &LedPartitions) -> (BTreeMap<i32, Assignment>, bool) {
+    async fn group_by_source_leader(&self, led: &LedPartitions) -> (BTreeMap<i32, WorkerAssignment>, bool) {
         let mut names: Vec<String> = led.values().map(|(name, _)| name.clone()).collect();
         names.dedup();
         let refreshed = match names.is_empty() {
@@ -122,7 +122,7 @@ impl Copier {
             false => self.source.refresh(Some(&names), false).await,
         };
         let metadata = self.source.known();
-        let (mut assignments, mut is_complete) = (BTreeMap::<i32, Assignment>::new(), refreshed.is_ok());
+        let (mut assignments, mut is_complete) = (BTreeMap::<i32, WorkerAssignment>::new(), refreshed.is_ok());
         if !metadata.brokers.is_empty()
             && let Err(reason) = source::check_cluster_id(&metadata, &self.cluster_id)
         {
@@ -142,7 +142,7 @@ impl Copier {
                 }
                 Err(reason) => {
                     is_complete = false;
-                    let error = refreshed.as_ref().err().map_or_else(|| reason.to_string(), source::describe);
+                    let error = refreshed.as_ref().err().map_or_else(|| reason.to_string(), source::describe_error);
                     self.progress.update(*id, |progress| progress.error = Some(error));
                 }
             }

@@ -2,13 +2,13 @@
 
 use klamm_broker::mirror::ChangeError;
 
-use crate::source::{self, InvalidSource, WrongCluster};
+use crate::source::{self, ClusterIdMismatch, InvalidSource};
 
 /// Why a round, or one of its steps, failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SyncError {
     /// A request to the source failed.
-    #[error("{}", source::describe(.0))]
+    #[error("{}", source::describe_error(.0))]
     Source(klamm_client::Error),
     /// A request to this cluster failed.
     #[error(transparent)]
@@ -19,7 +19,7 @@ pub(crate) enum SyncError {
     #[error(transparent)]
     InvalidSource(#[from] InvalidSource),
     #[error(transparent)]
-    WrongCluster(#[from] WrongCluster),
+    WrongCluster(#[from] ClusterIdMismatch),
     #[error("the source does not respond")]
     TimedOut,
     #[error("the mirror is stopped")]

@@ -34,7 +34,7 @@ pub(crate) struct InvalidPattern {
 }
 
 /// Rejects a pattern that no topic name can match, such as a regular expression.
-pub(crate) fn check(pattern: &str) -> Result<(), InvalidPattern> {
+pub(crate) fn validate_pattern(pattern: &str) -> Result<(), InvalidPattern> {
     let is_plain = pattern.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-*".contains(&byte));
     match is_plain && (1..=255).contains(&pattern.len()) {
         true => Ok(()),
@@ -53,5 +53,5 @@ fn a_star_matches_any_characters() {
     for (pattern, name) in [("a", "ab"), ("a.b", "a-b"), ("a*a", "a"), ("*b", "ba"), ("a*b*c", "acb")] {
         assert!(!matches(pattern, name), "{pattern} {name}");
     }
-    assert!(check("orders-*").is_ok() && check("^orders|users$").is_err() && check("").is_err());
+    assert!(validate_pattern("orders-*").is_ok() && validate_pattern("^orders|users$").is_err() && validate_pattern("").is_err());
 }

@@ -36,7 +36,7 @@ pub(crate) enum InvalidSource {
 #[error(
     "the source is cluster {found}, and this mirror copies {expected}: it was created anew, or the address is another's"
 )]
-pub(crate) struct WrongCluster {
+pub(crate) struct ClusterIdMismatch {
     found: String,
     expected: String,
 }
@@ -91,7 +91,7 @@ fn tls_connector(tls: &Tls) -> Result<Connector, InvalidSource> {
 }
 
 /// Formats an error of the source's client, without the advice that applies only to the command line.
-pub(crate) fn describe(error: &Error) -> String {
+pub(crate) fn describe_error(error: &Error) -> String {
     match error {
         Error::Connect { address, why, told_by: None } => {
             format!("the source can't be reached at {address}: {why}")
@@ -99,7 +99,7 @@ pub(crate) fn describe(error: &Error) -> String {
         Error::Connect { address, why, .. } => {
             format!("the source can't be reached at {address}, which it advertises: {why}")
         }
-        Error::TimedOut { last: Some(last), .. } => describe(last),
+        Error::TimedOut { last: Some(last), .. } => describe_error(last),
         Error::Refused { code: ErrorCode::ILLEGAL_SASL_STATE, .. } => {
             "the source's listener asks for no login; leave out the user, or name a listener with SASL"
                 .to_owned()
@@ -110,10 +110,10 @@ pub(crate) fn describe(error: &Error) -> String {
 }
 
 /// Fails if the source's cluster id differs from the one that the mirror started with.
-pub(crate) fn check_cluster_id(metadata: &Metadata, expected: &str) -> Result<(), WrongCluster> {
+pub(crate) fn check_cluster_id(metadata: &Metadata, expected: &str) -> Result<(), ClusterIdMismatch> {
     match metadata.cluster_id.as_deref().unwrap_or_default() {
         id if id == expected => Ok(()),
-        id => Err(WrongCluster { found: id.to_owned(), expected: expected.to_owned() }),
+        id => Err(ClusterIdMismatch { found: id.to_owned(), expected: expected.to_owned() }),
     }
 }
 

@@ -45,7 +45,7 @@ impl StoredMirror {
             .topics
             .iter()
             .chain(&settings.exclude_topics)
-            .try_for_each(|pattern| patterns::check(pattern))?;
+            .try_for_each(|pattern| patterns::validate_pattern(pattern))?;
         if settings.throttle.is_some_and(|rate| rate < 1024) {
             return Err(InvalidSettings::ThrottleTooLow);
         }

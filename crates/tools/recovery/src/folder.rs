@@ -34,7 +34,7 @@ impl RepairKind {
     }
 
     /// Returns the name of the marker file that exists while the repair is replacing files.
-    pub(crate) fn marker(self) -> String {
+    pub(crate) fn marker_file_name(self) -> String {
         format!("{}.unfinished", self.name())
     }
 }
@@ -44,7 +44,7 @@ impl RepairKind {
 pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
     let commands =
         [(RepairKind::Salvage, "klamm storage salvage"), (RepairKind::Recover, "klamm cluster recover")];
-    commands.into_iter().find(|(kind, _)| names.contains(&kind.marker())).map(|(_, command)| command)
+    commands.into_iter().find(|(kind, _)| names.contains(&kind.marker_file_name())).map(|(_, command)| command)
 }
 
 /// Returns the name of a shard's subdirectory.

@@ -31,7 +31,7 @@ pub(crate) fn reconcile(
                     .to_owned(),
             );
         }
-        metadata::catch_up(shards, class, owner, report);
+        metadata::repair_lost_metadata(shards, class, owner, report);
     }
     for (shard, state) in &shards.partitions {
         if let Some(window) = state.loss {
@@ -42,7 +42,7 @@ pub(crate) fn reconcile(
     }
     let ends = placement::reconcile_partitions(shards, env, owner, report);
     transactions::end_open_transactions(shards, owner, report);
-    members::remove(shards, owner, report);
-    offsets::rewind(shards, &ends, owner, report);
-    share_groups::rewind(shards, &ends, owner, report);
+    members::remove_group_members(shards, owner, report);
+    offsets::rewind_committed_offsets(shards, &ends, owner, report);
+    share_groups::truncate_share_groups(shards, &ends, owner, report);
 }

@@ -40,7 +40,7 @@ const RAFT_STORAGE_CLASSES: [StorageClass; 2] = [StorageClass::Replicated, Stora
 #[klamm_env::boxed]
 pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Option<Repair>, RecoveryError> {
     let folder = DataDirectory::open(env, data).await?;
-    if folder.has(&RepairKind::Recover.marker()) {
+    if folder.has(&RepairKind::Recover.marker_file_name()) {
         return Repair::resume(env, RepairKind::Recover, vec![folder]).await.map(Some);
     }
     if !folder.has(REPLICAS_DIRECTORY) {
@@ -81,7 +81,7 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
     exchange.move_aside.extend(is_taken.then(|| file.clone()));
     exchange.install.push((file, FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries))));
     exchange.replace_startup_file(
-        (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY)),
+        (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY_FILE)),
         true,
         forced.identity.to_vec(),
     );
@@ -94,10 +94,10 @@ async fn read_shards(
     data: &Path,
 ) -> Result<(RecoveredShards, BTreeMap<ShardId, Tail>), RecoveryError> {
     let (metadata, tail) =
-        replica::read::<Cluster>(survivor, data, ShardId::CLUSTER, &mut CommittedTransactions::new()).await?;
+        replica::replay_local_replica::<Cluster>(survivor, data, ShardId::CLUSTER, &mut CommittedTransactions::new()).await?;
     let cluster = metadata.machine.clone();
     if cluster.id().is_none() {
-        let brokers = report::list(survivor.placement(ShardId::CLUSTER));
+        let brokers = report::join_with_commas(survivor.placement(ShardId::CLUSTER));
         return Err(RecoveryError::survivor(
             data,
             format!("it has no replica of the metadata, which brokers {brokers} should have"),
@@ -105,7 +105,7 @@ async fn read_shards(
     }
     let (mut shards, mut tails) = (RecoveredShards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
     for id in cluster.group_shards() {
-        let (state, tail) = replica::read(survivor, data, id, &mut shards.commits).await?;
+        let (state, tail) = replica::replay_local_replica(survivor, data, id, &mut shards.commits).await?;
         shards.add_groups(id, state);
         tails.insert(id, tail);
     }
@@ -124,7 +124,7 @@ async fn read_shards(
         }
     }
     for id in ids {
-        let (state, tail) = replica::read(survivor, data, id, &mut shards.commits).await?;
+        let (state, tail) = replica::replay_local_replica(survivor, data, id, &mut shards.commits).await?;
         shards.partitions.insert(id, state);
         tails.insert(id, tail);
     }
@@ -139,7 +139,7 @@ fn initial_report(survivor: &Survivor, shards: &RecoveredShards) -> Report {
     report.found.push(format!(
         "this is the disk of broker {}; the other brokers are {}",
         survivor.broker(),
-        report::list(peers)
+        report::join_with_commas(peers)
     ));
     report
         .at_risk
@@ -147,7 +147,7 @@ fn initial_report(survivor: &Survivor, shards: &RecoveredShards) -> Report {
     for shard in
         shards.groups.keys().chain(shards.partitions.keys()).filter(|shard| !present.contains(*shard))
     {
-        let brokers = report::list(survivor.placement(*shard));
+        let brokers = report::join_with_commas(survivor.placement(*shard));
         report
             .found
             .push(format!("shard {shard}: this disk has no replica; brokers {brokers} should have one"));

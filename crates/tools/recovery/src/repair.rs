@@ -17,7 +17,7 @@ use crate::{
     RecoveryError, Report,
     folder::{DataDirectory, RepairKind, list},
     report,
-    segment::Segment,
+    segment::SalvagedSegment,
 };
 
 const REPORT_FILE: &str = "report.txt";
@@ -29,7 +29,7 @@ pub(crate) type FileLocation = (usize, String);
 pub(crate) enum FileContents {
     Bytes(Vec<u8>),
     /// A segment that is encoded only when it is written, so that one segment at a time is in memory.
-    Segment(Box<Segment>),
+    Segment(Box<SalvagedSegment>),
 }
 
 /// The old files that a repair moves aside, and the new files that it installs.
@@ -52,14 +52,14 @@ impl FileReplacementPlan {
 }
 
 /// The renames of a repair, as stored in its marker file.
-struct Steps {
+struct PlannedRenames {
     /// The name of the directory that the old files are moved to.
     backup_directory: String,
     move_aside: Vec<FileLocation>,
     install: Vec<FileLocation>,
 }
 
-impl Steps {
+impl PlannedRenames {
     fn encode(&self) -> String {
         let move_aside = self.move_aside.iter().map(|(folder, path)| format!("keep {folder} {path}\n"));
         let install = self.install.iter().map(|(folder, path)| format!("install {folder} {path}\n"));
@@ -91,7 +91,7 @@ pub struct Repair {
     /// The data directories. The first one gets the marker and the report.
     folders: Vec<DataDirectory>,
     marker: PathBuf,
-    steps: Steps,
+    steps: PlannedRenames,
     /// The contents of the new files; None if an earlier run has written them and the marker.
     contents: Option<Vec<FileContents>>,
     report: Report,
@@ -107,11 +107,11 @@ impl Repair {
     ) -> Result<Self, RecoveryError> {
         let backup_directory = unused_backup_name(&*env.disk, kind, &folders).await?;
         let paths = folders.iter().map(|folder| folder.path.join(&backup_directory).display().to_string());
-        report.changes.push(format!("the damaged and the replaced files move to {}", report::list(paths)));
+        report.changes.push(format!("the damaged and the replaced files move to {}", report::join_with_commas(paths)));
         let (install, contents): (Vec<_>, Vec<_>) = exchange.install.into_iter().unzip();
         let (marker, steps) = (
-            folders[0].path.join(kind.marker()),
-            Steps { backup_directory, move_aside: exchange.move_aside, install },
+            folders[0].path.join(kind.marker_file_name()),
+            PlannedRenames { backup_directory, move_aside: exchange.move_aside, install },
         );
         Ok(Self { disk: Arc::clone(&env.disk), folders, marker, steps, contents: Some(contents), report })
     }
@@ -122,9 +122,9 @@ impl Repair {
         kind: RepairKind,
         folders: Vec<DataDirectory>,
     ) -> Result<Self, RecoveryError> {
-        let marker = folders[0].path.join(kind.marker());
+        let marker = folders[0].path.join(kind.marker_file_name());
         let bytes = env.disk.read(&marker).await.map_err(RecoveryError::io("read", &marker))?;
-        let steps = Steps::decode(&String::from_utf8_lossy(&bytes), folders.len());
+        let steps = PlannedRenames::decode(&String::from_utf8_lossy(&bytes), folders.len());
         let steps = steps.ok_or_else(|| RecoveryError::Steps(marker.clone()))?;
         let earlier = folders[0].path.join(&steps.backup_directory).join(REPORT_FILE);
         let report = Report {

@@ -59,11 +59,11 @@ impl fmt::Display for LossPeriod {
 }
 
 /// Formats a range as its first and last offset, both inclusive, as clients show offsets.
-pub(crate) fn offsets(range: &Range<Offset>) -> String {
+pub(crate) fn format_offset_range(range: &Range<Offset>) -> String {
     format!("offsets {} to {}", range.start, range.end - 1)
 }
 
 /// Joins the items with commas.
-pub(crate) fn list<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
+pub(crate) fn join_with_commas<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
 }

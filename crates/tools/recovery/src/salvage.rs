@@ -22,7 +22,7 @@ use klamm_machine::{DecideContext, Machine as _, ReplayContext};
 use klamm_model::{Epoch, FormatLevel, PartitionId, ShardId, Slot, StorageClass};
 use klamm_partition::Partitions;
 
-use self::{gaps::Gap, shard::ShardFiles};
+use self::{gaps::LostOffsetRange, shard::ShardFiles};
 use crate::{
     RecoveryError, Repair, Report,
     folder::{DataDirectory, FORMAT_FILE, REPLICAS_DIRECTORY, RepairKind, format_file_contents},
@@ -59,7 +59,7 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
     if let Some(folder) = folders.iter().find(|folder| folder.has(REPLICAS_DIRECTORY)) {
         return Err(RecoveryError::Replicated(folder.path.clone()));
     }
-    if folders[0].has(&RepairKind::Salvage.marker()) {
+    if folders[0].has(&RepairKind::Salvage.marker_file_name()) {
         return Repair::resume(env, RepairKind::Salvage, folders).await.map(Some);
     }
     // Reject directories that are given in the wrong order, because intact metadata would be treated as lost.
@@ -106,7 +106,7 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
 struct SurveyedShards {
     shards: RecoveredShards,
     files: BTreeMap<ShardId, ShardFiles>,
-    gaps: Vec<(ShardId, Gap)>,
+    gaps: Vec<(ShardId, LostOffsetRange)>,
 }
 
 /// Applies a command directly to the metadata. No journal record is needed, because this state goes into a new snapshot.
@@ -276,7 +276,7 @@ impl SurveyedShards {
                 lost.push(format!(
                     "{}: {}{caveat}",
                     partition_name(cluster, gap.partition),
-                    report::offsets(&gap.offsets)
+                    report::format_offset_range(&gap.offsets)
                 ));
             }
         }
@@ -306,7 +306,7 @@ impl SurveyedShards {
         if !rewritten.is_empty() {
             report.changes.push(format!(
                 "these shards get a new snapshot and a new journal: {}",
-                report::list(rewritten)
+                report::join_with_commas(rewritten)
             ));
         }
         exchange

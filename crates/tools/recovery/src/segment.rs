@@ -12,7 +12,7 @@ use klamm_store_file::offline::{ListedFile, RawFile, encode_segment};
 use crate::RecoveryError;
 
 /// One file of a journal, with the batches that a salvage keeps from it or adds to it.
-pub(crate) struct Segment {
+pub(crate) struct SalvagedSegment {
     pub(crate) shard: ShardId,
     /// The existing file. None for the extra segment after the last file, which can only take filler batches.
     pub(crate) listed: Option<ListedFile>,
@@ -25,7 +25,7 @@ pub(crate) struct Segment {
     pub(crate) fillers: BTreeMap<(PartitionId, Offset), Bytes>,
 }
 
-impl Segment {
+impl SalvagedSegment {
     /// Returns true if the salvage replaces the file.
     pub(crate) fn is_rewritten(&self) -> bool {
         self.batches.is_some() || !self.fillers.is_empty()

@@ -53,10 +53,10 @@ pub(super) async fn dispatch(
         Kind::RequestLeadership => {
             serve(RequestLeadership, input, |disk| transfer_if_caught_up(group, disk)).await
         }
-        Kind::SetNode => serve(SetNode, input, |(disk, info)| set_node(group, disk, info)).await,
-        Kind::Get => serve(Get, input, |range| get(node, group, range)).await,
-        Kind::List => serve(List, input, |(start, end)| list(group, start, end)).await,
-        Kind::Members => serve(Members, input, |()| members(group)).await,
+        Kind::SetNode => serve(SetNode, input, |(disk, info)| update_member_info(group, disk, info)).await,
+        Kind::Get => serve(Get, input, |range| linearizable_get(node, group, range)).await,
+        Kind::List => serve(List, input, |(start, end)| list_values(group, start, end)).await,
+        Kind::Members => serve(Members, input, |()| list_member_disks(group)).await,
         Kind::AwaitReplicas => {
             serve(AwaitReplicas, input, |(index, count)| group.handle_await_replicas(index, count)).await
         }
@@ -140,7 +140,7 @@ async fn transfer_if_caught_up(group: &Group, to: u64) -> HandlerResult<()> {
     Ok(())
 }
 
-async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<DoneOrRedirect<String>> {
+async fn update_member_info(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<DoneOrRedirect<String>> {
     if !group.is_leader() {
         return Ok(DoneOrRedirect::Redirect(group.raft.current_leader().await));
     }
@@ -155,7 +155,7 @@ async fn set_node(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResul
     }
 }
 
-async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
+async fn linearizable_get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
     let end = start.saturating_add(bytes.min(VALUE_TRANSFER_PART_BYTES));
@@ -166,12 +166,12 @@ async fn get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerRe
     Ok(DoneOrRedirect::Done(group.read_or_repair(&node, &name, range).await?))
 }
 
-async fn list(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<DoneOrRedirect<Manifest>> {
+async fn list_values(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<DoneOrRedirect<Manifest>> {
     group.ensure_linearizable().await?;
     Ok(DoneOrRedirect::Done(group.list(start..end)))
 }
 
-async fn members(group: &Group) -> HandlerResult<DoneOrRedirect<Vec<u64>>> {
+async fn list_member_disks(group: &Group) -> HandlerResult<DoneOrRedirect<Vec<u64>>> {
     if !group.is_leader() {
         return Ok(DoneOrRedirect::Redirect(group.raft.current_leader().await));
     }

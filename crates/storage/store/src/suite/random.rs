@@ -275,7 +275,7 @@ impl<H: Harness> Broker<H> {
         }
     }
 
-    fn start(&mut self, oracle: &Oracle, rng: &mut Rng, id: usize) {
+    fn start_random_tasks(&mut self, oracle: &Oracle, rng: &mut Rng, id: usize) {
         let journal = Arc::clone(&self.journal);
         if self.scan.is_none() && rng.percent(15) {
             // A scan uses its own carrier, like an observer in another process.
@@ -337,7 +337,7 @@ async fn run<H: Harness>(seed: u64) -> EventCounts {
                 brokers[id].crash();
             }
             roll if roll < crashes + 8 => brokers[id].reapply_random_put(&mut oracle, &mut rng).await,
-            roll if roll < crashes + 8 + starts => brokers[id].start(&oracle, &mut rng, id),
+            roll if roll < crashes + 8 + starts => brokers[id].start_random_tasks(&oracle, &mut rng, id),
             _ => brokers[id].release_random_call(&mut oracle, &mut rng).await,
         }
         brokers[id].wait_until_blocked().await;

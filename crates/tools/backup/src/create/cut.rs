@@ -81,7 +81,7 @@ async fn hold_and_read(
 /// while commits are held back.
 async fn pin_materialized_view(cluster: &ClusterClient, mut table: DeltaTable) -> Result<DeltaTable> {
     if table.is_view {
-        table.version = Some(tables::version(cluster, &table.folder).await?);
+        table.version = Some(tables::newest_version(cluster, &table.folder).await?);
     }
     Ok(table)
 }

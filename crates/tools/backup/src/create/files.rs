@@ -15,7 +15,7 @@ use crate::{
 /// The chunks that are already in the archive, by the hash of their file's identity and their byte position in the file.
 type StoredChunks = BTreeMap<(u64, i64), Part>;
 
-pub(super) async fn copy(run: &BackupRun<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
+pub(super) async fn copy_table_files(run: &BackupRun<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
     let folder = table_folder(&run.cluster_id, table);
     let parts = run.archive.list_parts(&folder).await?;
     let stored: StoredChunks = parts.into_iter().map(|part| ((part.parent, part.from), part)).collect();
@@ -37,7 +37,7 @@ async fn copy_file(
         let part = match stored.get(&(identity, from)) {
             Some(part) => *part,
             None => {
-                let body = tables::read(run.cluster, file, from.cast_unsigned()).await?;
+                let body = tables::read_file_chunk(run.cluster, file, from.cast_unsigned()).await?;
                 let part = Part { from, end: from + body.len() as i64, parent: identity, ..Part::default() };
                 let (part, contents) = part.seal(body, Vec::new(), run.archive.key());
                 run.archive.put_part(folder, &part, contents).await?;

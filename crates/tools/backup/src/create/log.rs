@@ -104,7 +104,7 @@ impl PartitionCopyState {
         topic: &str,
         offsets: &LogBounds,
     ) -> Result<()> {
-        self.trim(offsets);
+        self.drop_stale_parts(offsets);
         if !self.has_searched_archive && self.parts.is_empty() && offsets.start < offsets.stable {
             (self.parts, self.origin) = (find_reusable_chain(run, topic, offsets).await?, None);
             self.has_searched_archive = true;
@@ -127,7 +127,7 @@ impl PartitionCopyState {
         topic: &str,
         offsets: &LogBounds,
     ) -> Result<Option<String>> {
-        self.trim(offsets);
+        self.drop_stale_parts(offsets);
         let outcome = self.extend(run, topic, offsets, offsets.end).await?;
         let covered = match (self.parts.first(), self.parts.last()) {
             (Some(first), Some(last)) => first.from.max(offsets.start)..last.end,
@@ -143,7 +143,7 @@ impl PartitionCopyState {
     }
 
     /// Drops the parts that are provisional, or no longer within the log's offsets.
-    fn trim(&mut self, offsets: &LogBounds) {
+    fn drop_stale_parts(&mut self, offsets: &LogBounds) {
         let kept =
             self.parts.iter().take_while(|part| !part.is_provisional && part.end <= offsets.end).count();
         self.parts.truncate(kept);

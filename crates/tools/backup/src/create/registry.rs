@@ -17,7 +17,7 @@ use crate::{
 
 /// Copies the schema registry into the archive. Returns None if the registry was never used, and [`Error::Changed`] if it changes between
 /// two calls.
-pub(super) async fn copy(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> {
+pub(super) async fn copy_schema_registry(run: &BackupRun<'_>) -> Result<Option<RegistryBackup>> {
     if !run.cluster.call_controller(&Probe {}, Bytes::new()).await?.0.knows_registry {
         return Ok(None);
     }

@@ -90,7 +90,7 @@ pub async fn restore_topics(
     }
     let summary = manifest.summary();
     progress.start_phase("restoring", Some(summary.bytes));
-    Box::pin(import(
+    Box::pin(import_topics(
         &RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress },
         topic_options,
     ))
@@ -237,7 +237,7 @@ async fn import_topics(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions
     cluster.retry(async || cluster.refresh().await).await?;
     let logs = manifest.logs.iter().map(|partition| {
         let (request, id) = &created[&partition.offsets.partition.topic_id];
-        log::import(run, partition, TargetTopic { restore: &request.restore, topic: &request.topic.name, id })
+        log::import_partition(run, partition, TargetTopic { restore: &request.restore, topic: &request.topic.name, id })
     });
     concurrently(logs).await?;
     let ids = created.into_values().map(|(_, id)| id).collect();

@@ -34,8 +34,8 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The backoff before the request to seal the remaining partitions is retried.
 const SEAL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 
-type Offsets = BTreeMap<TopicPartition, Offset>;
-type Topics = Vec<(String, MirroredTopic)>;
+type OffsetsByPartition = BTreeMap<TopicPartition, Offset>;
+type MirroredTopics = Vec<(String, MirroredTopic)>;
 
 /// Why a promotion can't be checked or finished.
 #[derive(Debug, thiserror::Error)]
@@ -59,8 +59,8 @@ pub(super) enum PromoteError {
 
 /// Lists the partitions of `left` that `right` lacks, or whose two offsets satisfy `differs`. Returns None if there are none.
 fn differing_partitions(
-    left: &Offsets,
-    right: &Offsets,
+    left: &OffsetsByPartition,
+    right: &OffsetsByPartition,
     differs: impl Fn(Offset, Offset) -> bool,
 ) -> Option<String> {
     let found = left.iter().filter(|(topic_partition, left_offset)| {
@@ -70,7 +70,7 @@ fn differing_partitions(
     (!found.is_empty()).then(|| summarize_names(&found))
 }
 
-fn flatten(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = (TopicPartition, Offset)> {
+fn flatten_end_offsets(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = (TopicPartition, Offset)> {
     let of_topic = |(topic, ends): (String, BTreeMap<i32, Offset>)| {
         ends.into_iter().map(move |(index, end)| (TopicPartition::new(&topic, index), end))
     };
@@ -129,7 +129,7 @@ impl MirrorController {
     }
 
     /// Returns the topics that match `patterns` and are not promoted yet.
-    fn unpromoted_topics(&self, patterns: &[String]) -> Result<Topics, Failure> {
+    fn unpromoted_topics(&self, patterns: &[String]) -> Result<MirroredTopics, Failure> {
         Ok(self
             .matching_topics(patterns)?
             .into_iter()
@@ -137,7 +137,7 @@ impl MirrorController {
             .collect())
     }
 
-    fn partitions(&self, topics: &Topics) -> Vec<TopicPartition> {
+    fn partitions(&self, topics: &MirroredTopics) -> Vec<TopicPartition> {
         let image = self.host.image();
         let count =
             |topic: &MirroredTopic| image.topic(topic.id).map_or(0, |topic| topic.partitions.len() as i32);
@@ -240,7 +240,7 @@ impl MirrorController {
     ) {
         let reported =
             self.peers.call_all(&PeerCall::SourceEnds { mirror: self.name.clone() }, POLL_TIMEOUT).await;
-        for (topic_partition, end) in flatten(reported) {
+        for (topic_partition, end) in flatten_end_offsets(reported) {
             sync_state
                 .ends
                 .entry(topic_partition)
@@ -317,11 +317,11 @@ impl MirrorController {
 
     /// Seals all partitions of `topics`, and returns the offset at which the copied records end in each. Retries for long enough to cover a
     /// failover.
-    async fn seal(&self, topics: &Topics) -> Result<Offsets, PromoteError> {
-        let (partitions, mut sealed) = (self.partitions(topics), Offsets::new());
+    async fn seal(&self, topics: &MirroredTopics) -> Result<OffsetsByPartition, PromoteError> {
+        let (partitions, mut sealed) = (self.partitions(topics), OffsetsByPartition::new());
         let deadline = self.env.clock.monotonic() + 2 * SEAL_TIMEOUT;
         loop {
-            for (topic_partition, end) in flatten(
+            for (topic_partition, end) in flatten_end_offsets(
                 self.peers.call_all(&PeerCall::Seal { mirror: self.name.clone() }, SEAL_TIMEOUT).await,
             ) {
                 sealed.entry(topic_partition).or_insert(end);

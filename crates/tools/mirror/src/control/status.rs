@@ -122,16 +122,16 @@ fn topics(image: &Cluster, mirror: &Mirror, reports: &ReportsByBroker) -> Vec<To
     mirror.topics.iter().filter_map(status).collect()
 }
 
-fn lag(topics: &[TopicStatus]) -> Option<u64> {
+fn total_lag(topics: &[TopicStatus]) -> Option<u64> {
     topics.iter().filter(|topic| topic.state == TopicState::Mirroring).map(|topic| topic.lag).sum()
 }
 
 impl MirrorController {
-    async fn poll(&self, share: Option<u64>) -> ReportsByBroker {
+    async fn poll_brokers(&self, share: Option<u64>) -> ReportsByBroker {
         self.peers.call_all(&PeerCall::Poll { mirror: self.name.clone(), share }, POLL_TIMEOUT).await
     }
 
-    pub(super) async fn watch(&self) {
+    pub(super) async fn run_status_polling(&self) {
         let mut active_brokers = None;
         loop {
             sleep(POLL_INTERVAL).await;
@@ -143,7 +143,7 @@ impl MirrorController {
                 continue;
             };
             let reports = self
-                .poll(
+                .poll_brokers(
                     stored
                         .settings
                         .throttle
@@ -156,7 +156,7 @@ impl MirrorController {
             active_brokers = Some(if lagging > 0 { lagging } else { reports.len().max(1) } as u64);
             let (counts, lag) = (
                 reports.iter().map(|(id, report)| (*id, report.copied_bytes)),
-                lag(&topics(&image, mirror, &reports)),
+                total_lag(&topics(&image, mirror, &reports)),
             );
             self.observed.lock().meter.add(self.env.clock.monotonic(), counts, lag);
             self.mark_failed_topics(mirror, &reports).await;
@@ -186,7 +186,7 @@ impl MirrorController {
 
     /// Returns a message for each topic with a partition that is stalled, or has not been checked against the source's log yet.
     pub(super) async fn stalled_or_unchecked_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
-        let (reports, image) = (self.poll(None).await, self.host.image());
+        let (reports, image) = (self.poll_brokers(None).await, self.host.image());
         let problem = |(name, topic): &(String, MirroredTopic)| {
             let all = || reports_of(&reports, name, topic).map(|(_, report)| report);
             if let Some(reason) = all().find_map(|report| report.failure.as_ref().or(report.error.as_ref())) {
@@ -203,14 +203,14 @@ impl MirrorController {
         // Read the sync time before the topics, so that the topics include all that the round at that time created.
         let synced_at_ms = self.observed.lock().synced_at_ms;
         let is_running = StoredMirror::find(&self.host.image(), &self.name)?.1.state == MirrorState::Running;
-        let reports = if is_running { self.poll(None).await } else { ReportsByBroker::new() };
+        let reports = if is_running { self.poll_brokers(None).await } else { ReportsByBroker::new() };
         let image = self.host.image();
         let (mirror, StoredMirror { state, cluster_id, security_protocol, settings }) =
             StoredMirror::find(&image, &self.name)?;
         let topics = topics(&image, mirror, &reports);
         let is_promoting = topics.iter().any(|topic| topic.state == TopicState::Promoting);
         let (lag, observed) = (
-            lag(&topics).filter(|_| !is_running || !topics.is_empty() || synced_at_ms.is_some()),
+            total_lag(&topics).filter(|_| !is_running || !topics.is_empty() || synced_at_ms.is_some()),
             self.observed.lock(),
         );
         let lost = reports.values().flat_map(|report| &report.topics).filter(|(_, topic)| topic.has_lost);

@@ -35,7 +35,7 @@ enum VerifyError {
     #[error("the cluster at {address} no longer has this topic")]
     TopicDeleted { address: String },
     /// A request to the source failed.
-    #[error("{}", source::describe(.0))]
+    #[error("{}", source::describe_error(.0))]
     Source(Error),
     /// A request to this cluster failed.
     #[error("here: {0}")]
@@ -147,7 +147,7 @@ impl Verifier {
             (side.next, side.log_start, side.stable) = (from, from, until);
         }
         loop {
-            try_join(source.fill(), here.fill()).await?;
+            try_join(source.fetch_until_ready(), here.fetch_until_ready()).await?;
             if source.batches.is_empty() && here.batches.is_empty() {
                 break;
             }
@@ -271,12 +271,12 @@ impl<'a> LogReader<'a> {
         !self.batches.is_empty() || self.next >= self.stable
     }
 
-    async fn fill(&mut self) -> Result<(), VerifyError> {
+    async fn fetch_until_ready(&mut self) -> Result<(), VerifyError> {
         let clock = &self.client.env().clock;
         let deadline = clock.monotonic() + self.client.timeout();
         while !self.has_batch_or_finished() {
             let before = self.next;
-            let last_error = match Box::pin(self.read()).await {
+            let last_error = match Box::pin(self.fetch_once()).await {
                 Ok(()) if self.next > before => continue,
                 Ok(()) => Error::Other(format!("the fetch returns no records at offset {before}")),
                 Err(error) => error,
@@ -290,7 +290,7 @@ impl<'a> LogReader<'a> {
         Ok(())
     }
 
-    async fn read(&mut self) -> Result<(), Error> {
+    async fn fetch_once(&mut self) -> Result<(), Error> {
         let (topic_partition, metadata) = (self.topic_partition, self.client.known());
         let refused =
             |code| Error::Refused { what: format!("fetching at offset {}", self.next), code, message: None };

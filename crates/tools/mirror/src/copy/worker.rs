@@ -34,7 +34,7 @@ const CURSOR_OPEN_CONCURRENCY: usize = 16;
 
 /// The partitions that a worker copies, and its fetch size.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Assignment {
+pub(super) struct WorkerAssignment {
     pub(super) partitions: BTreeMap<PartitionId, PartitionRequest>,
     /// The maximum size of a fetch response.
     pub(super) bytes_max: usize,
@@ -68,7 +68,7 @@ impl FetchWorker {
         Self { copier, source, leader, partition_states: BTreeMap::new(), bytes_max: 0, last_served: None }
     }
 
-    pub(super) async fn run(mut self, mut assignments: watch::Receiver<Assignment>) {
+    pub(super) async fn run(mut self, mut assignments: watch::Receiver<WorkerAssignment>) {
         let mut pending = PendingWrites::default();
         assignments.mark_changed();
         loop {
@@ -99,7 +99,7 @@ impl FetchWorker {
         self.source.env().clock.monotonic()
     }
 
-    fn assign(&mut self, Assignment { partitions, bytes_max }: Assignment) {
+    fn assign(&mut self, WorkerAssignment { partitions, bytes_max }: WorkerAssignment) {
         let slot = |(id, request): (PartitionId, PartitionRequest)| {
             let is_same = |old: &PartitionState| {
                 (old.request.topic_id, old.request.leader_epoch) == (request.topic_id, request.leader_epoch)
@@ -283,7 +283,7 @@ impl FetchWorker {
     }
 
     fn handle_source_error(&mut self, error: &Error) {
-        let reason = source::describe(error);
+        let reason = source::describe_error(error);
         for id in self.partition_states.keys().copied().collect::<Vec<_>>() {
             self.retry(id, Some(reason.clone()));
         }

@@ -74,7 +74,7 @@ pub(super) fn configs_for_target(entries: &[ConfigEntry], defaults: &Configs) ->
 
 /// Returns the changes that turn `current` into `desired`. Keys that start with `klamm.` may have been set locally, so they are never
 /// deleted.
-pub(super) fn changes(desired: &Configs, current: &Configs) -> Vec<(String, ConfigChange)> {
+pub(super) fn diff_configs(desired: &Configs, current: &Configs) -> Vec<(String, ConfigChange)> {
     let set = desired.iter().filter(|(name, value)| current.get(*name) != Some(value));
     let set = set.map(|(name, value)| (name.clone(), ConfigChange::Set(value.clone())));
     let removed = current.keys().filter(|name| !desired.contains_key(*name) && !name.starts_with("klamm."));
@@ -115,6 +115,6 @@ mod tests {
 
         let current = configs(&[("retention.ms", "-1"), ("flush.ms", "1"), (STORAGE_CLASS, "disk")]);
         let set = ("segment.bytes".to_owned(), ConfigChange::Set("2000000".to_owned()));
-        assert_eq!(changes(&desired, &current), [set, ("flush.ms".to_owned(), ConfigChange::Delete)]);
+        assert_eq!(diff_configs(&desired, &current), [set, ("flush.ms".to_owned(), ConfigChange::Delete)]);
     }
 }

@@ -108,7 +108,7 @@ impl SyncRound<'_> {
         written: Option<&BTreeMap<TopicPartition, Offset>>,
     ) -> Result<GroupSyncResult, SyncError> {
         let (id, is_share) = (group.id.as_str(), group.group_type() == Some(GroupType::Share));
-        let fetched = read(self.source, id, is_share, self.purpose == RoundPurpose::BeforePromotion).await;
+        let fetched = read_group_offsets(self.source, id, is_share, self.purpose == RoundPurpose::BeforePromotion).await;
         if fetched.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) {
             return Ok(GroupSyncResult { is_denied: true, ..GroupSyncResult::default() });
         }
@@ -130,7 +130,7 @@ impl SyncRound<'_> {
         }
         synced.is_active = self.purpose == RoundPurpose::BeforePromotion
             && self.is_active(group).await.map_err(SyncError::Source)?;
-        let here = read(self.target, id, is_share, false).await.map_err(SyncError::Target)?;
+        let here = read_group_offsets(self.target, id, is_share, false).await.map_err(SyncError::Target)?;
         let mut changed = Offsets::new();
         for (topic_partition, committed) in source_offsets {
             let (here, written) =
@@ -150,7 +150,7 @@ impl SyncRound<'_> {
             changed.iter().map(|(topic_partition, (offset, _))| (topic_partition.clone(), *offset)).collect();
         let committed = match is_share {
             true => self.target.set_share_offsets(id, &offsets).await,
-            false => committed::write(self.target, id, &changed).await,
+            false => committed::commit_offsets(self.target, id, &changed).await,
         };
         match committed {
             Ok(()) => synced.written.extend(offsets),
@@ -175,13 +175,13 @@ impl SyncRound<'_> {
     }
 }
 
-async fn read(client: &Client, group: &str, is_share: bool, is_stable: bool) -> Result<Offsets, Error> {
+async fn read_group_offsets(client: &Client, group: &str, is_share: bool, is_stable: bool) -> Result<Offsets, Error> {
     let offsets = match is_share {
         true => client
             .share_offsets(group)
             .await
             .map(|all| all.into_iter().map(|one| (one.of, (one.start, String::new()))).collect()),
-        false => committed::read(client, group, is_stable).await,
+        false => committed::fetch_offsets(client, group, is_stable).await,
     };
     match offsets {
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(Offsets::new()),

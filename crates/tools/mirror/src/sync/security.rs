@@ -58,9 +58,9 @@ fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut RoundO
         Ok(found) => return Some(found),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
         Err(error @ (Error::Refused { .. } | Error::NotServed { .. })) if !error.is_retriable() => {
-            outcome.plan.warnings.push(format!("{subject} are not copied: {}", source::describe(&error)));
+            outcome.plan.warnings.push(format!("{subject} are not copied: {}", source::describe_error(&error)));
         }
-        Err(error) => outcome.errors.push(source::describe(&error)),
+        Err(error) => outcome.errors.push(source::describe_error(&error)),
     }
     None
 }

@@ -63,7 +63,7 @@ impl SyncRound<'_> {
         let selected = self.topics_to_mirror(&image, metadata, outcome);
         let (mut skipped_configs, mut copied) = (BTreeMap::<String, Vec<&str>>::new(), Vec::new());
         for chunk in selected.chunks(TOPICS_PER_DESCRIBE) {
-            let described = match self.describe(chunk).await {
+            let described = match self.describe_source_configs(chunk).await {
                 Ok(described) => described,
                 Err(error) => {
                     outcome.errors.push(error.to_string());
@@ -154,7 +154,7 @@ impl SyncRound<'_> {
         public().filter(is_wanted).filter(|topic| !topic.partitions.is_empty()).collect()
     }
 
-    async fn describe(
+    async fn describe_source_configs(
         &self,
         topics: &[&Topic],
     ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, DescribeConfigsError>>, SyncError> {
@@ -231,7 +231,7 @@ impl SyncRound<'_> {
         if self.is_dry_run() {
             return Ok(());
         }
-        let changes = configs::changes(configs, &here.configs);
+        let changes = configs::diff_configs(configs, &here.configs);
         if !changes.is_empty() {
             self.host.configure_topic(here.id, changes).await.map_err(TopicSyncError::Change)?;
         }

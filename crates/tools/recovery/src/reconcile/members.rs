@@ -6,7 +6,7 @@ use klamm_group::GroupRecord;
 
 use crate::{Report, chain::RepairOwner, shards::RecoveredShards};
 
-pub(super) fn remove(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn remove_group_members(shards: &mut RecoveredShards, owner: &RepairOwner, report: &mut Report) {
     for state in shards.groups.values_mut().filter(|state| state.loss.is_some()) {
         let groups = state.machine.groups.clone();
         let mut removals = Vec::new();

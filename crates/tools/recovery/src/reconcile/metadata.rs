@@ -22,7 +22,7 @@ const MEMORY_OFFSETS_TO_SKIP: Offset = 1000 * OFFSETS_PER_RESERVATION;
 const RECREATED_TOPIC_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-pub(super) fn catch_up(shards: &mut RecoveredShards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn repair_lost_metadata(shards: &mut RecoveredShards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
     for shard in shards.partitions.keys() {
         if shards.metadata.machine.class_of(*shard).is_none() {
             shards.metadata.apply_repair_record(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);

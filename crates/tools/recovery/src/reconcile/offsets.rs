@@ -5,10 +5,10 @@ use klamm_broker::GroupOrTransaction;
 use klamm_group::{CommittedOffset, GroupRecord};
 use klamm_model::PartitionId;
 
-use super::placement::TruncatedLogEnds;
+use super::placement::PossiblyTruncatedEnds;
 use crate::{Report, chain::RepairOwner, report, shards::RecoveredShards};
 
-pub(super) fn rewind(shards: &mut RecoveredShards, ends: &TruncatedLogEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn rewind_committed_offsets(shards: &mut RecoveredShards, ends: &PossiblyTruncatedEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for (shard, state) in &mut shards.groups {
         let groups = state.machine.groups.clone();
@@ -28,7 +28,7 @@ pub(super) fn rewind(shards: &mut RecoveredShards, ends: &TruncatedLogEnds, owne
                 let end = topic.and_then(|topic| ends.get(&PartitionId { topic: topic.id, index })).copied();
                 let Some(end) = end.filter(|end| *end < committed.offset) else { continue };
                 let (lost, group) =
-                    (report::offsets(&(end..committed.offset)), group.as_str().escape_debug());
+                    (report::format_offset_range(&(end..committed.offset)), group.as_str().escape_debug());
                 report.lost.push(format!("{name}-{index}: {lost}, which group {group} has read"));
                 report.changes.push(format!("group {group} goes back to offset {end} of {name}-{index}"));
                 offsets.push((

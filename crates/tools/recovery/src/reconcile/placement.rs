@@ -15,17 +15,17 @@ use crate::{
 };
 
 /// The log end offsets of the partitions that may have lost their last records.
-pub(super) type TruncatedLogEnds = BTreeMap<PartitionId, Offset>;
+pub(super) type PossiblyTruncatedEnds = BTreeMap<PartitionId, Offset>;
 
 pub(super) fn reconcile_partitions(
     shards: &mut RecoveredShards,
     env: &Env,
     owner: &RepairOwner,
     report: &mut Report,
-) -> TruncatedLogEnds {
+) -> PossiblyTruncatedEnds {
     cancel_moves(shards, owner, report);
     finish_forks(shards, owner);
-    let (cluster, mut ends) = (shards.metadata.machine.clone(), TruncatedLogEnds::new());
+    let (cluster, mut ends) = (shards.metadata.machine.clone(), PossiblyTruncatedEnds::new());
     for topic in cluster.topics() {
         for (index, placement) in (0..).zip(&topic.partitions) {
             let (id, home) = (PartitionId { topic: topic.id, index }, placement.shard);

@@ -6,7 +6,7 @@ use klamm_cluster::Cluster;
 use klamm_group::{GroupId, GroupRecord, ShareChange, ShareGroup};
 use klamm_model::{PartitionId, TopicId};
 
-use super::placement::TruncatedLogEnds;
+use super::placement::PossiblyTruncatedEnds;
 use crate::{
     Report,
     chain::RepairOwner,
@@ -14,7 +14,7 @@ use crate::{
     shards::{RecoveredShards, partition_name},
 };
 
-pub(super) fn rewind(shards: &mut RecoveredShards, ends: &TruncatedLogEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn truncate_share_groups(shards: &mut RecoveredShards, ends: &PossiblyTruncatedEnds, owner: &RepairOwner, report: &mut Report) {
     let cluster = &shards.metadata.machine;
     for state in shards.groups.values_mut() {
         let groups = state.machine.groups.clone();
@@ -38,7 +38,7 @@ fn truncations(
     id: &GroupId,
     group: &ShareGroup,
     cluster: &Cluster,
-    ends: &TruncatedLogEnds,
+    ends: &PossiblyTruncatedEnds,
     report: &mut Report,
 ) -> Vec<ShareChange> {
     let (name, mut changes) = (id.as_str().escape_debug().to_string(), Vec::new());
@@ -47,7 +47,7 @@ fn truncations(
             let partition = PartitionId { topic, index };
             let Some(&end) = ends.get(&partition) else { continue };
             let Some(change) = group.change_for_truncation(partition, end) else { continue };
-            let lost = report::offsets(&(end..group.first_new_offset(partition).unwrap_or(end)));
+            let lost = report::format_offset_range(&(end..group.first_new_offset(partition).unwrap_or(end)));
             let label = partition_name(cluster, partition);
             report.lost.push(format!("{label}: {lost}, which share group {name} has taken"));
             report

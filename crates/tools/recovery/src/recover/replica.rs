@@ -12,14 +12,14 @@ use crate::{
     RecoveryError,
     folder::shard_directory_name,
     replay::{CommittedTransactions, LenientReplay},
-    shards::{ShardState, records},
+    shards::{ShardState, decode_records},
 };
 
 /// The number of bytes of a journal that are read at a time.
 const JOURNAL_READ_BYTES: usize = 4 << 20;
 
 /// Returns a shard's state from this disk's replica, and the tail of its journal. The state may lack entries that only other disks had.
-pub(super) async fn read<M: LenientReplay>(
+pub(super) async fn replay_local_replica<M: LenientReplay>(
     survivor: &Survivor,
     data: &Path,
     shard: ShardId,
@@ -52,7 +52,7 @@ pub(super) async fn read<M: LenientReplay>(
         slot = last.header.key.slot.next();
         for Entry { header, payload } in entries {
             let context = state.observe_entry(&header);
-            for (_, record) in records::<M::Record>(&header, &flatten(payload)).map_err(unreadable)? {
+            for (_, record) in decode_records::<M::Record>(&header, &flatten(payload)).map_err(unreadable)? {
                 state.machine.replay_leniently(&record, context, &mut state.trace, commits);
             }
         }

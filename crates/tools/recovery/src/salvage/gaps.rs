@@ -13,10 +13,10 @@ use klamm_model::{Offset, PartitionId};
 use klamm_partition::{MovePhase, Partition, Partitions, layers};
 use klamm_records::{BatchBuilder, Compression, EndTxnMarker, PatchedHead};
 
-use crate::segment::Segment;
+use crate::segment::SalvagedSegment;
 
 /// A range of lost offsets within a partition's log.
-pub(super) struct Gap {
+pub(super) struct LostOffsetRange {
     pub(super) partition: PartitionId,
     pub(super) offsets: Range<Offset>,
     /// True if the offsets are certainly lost. Otherwise retention or compaction may already have removed them.
@@ -68,7 +68,7 @@ impl OffsetCoverage {
 
     /// Finds the gaps of all partitions, and adds their filler batches to `files`. If `has_log_starts` is false, the state may not reflect
     /// what retention and compaction removed.
-    pub(super) fn fill(&self, machine: &Partitions, has_log_starts: bool, files: &mut [Segment]) -> Vec<Gap> {
+    pub(super) fn fill_gaps(&self, machine: &Partitions, has_log_starts: bool, files: &mut [SalvagedSegment]) -> Vec<LostOffsetRange> {
         let mut found = Vec::new();
         for (id, partition) in machine.iter() {
             let all = layers::all(&partition.layers, id);
@@ -93,7 +93,7 @@ impl OffsetCoverage {
                         between.clone().find(|file| files[*file].batches.is_some()).unwrap_or(*between.end());
                     add_filler_batches(&mut files[chosen], layer.stored_id, partition, &offsets);
                     let is_certain = has_log_starts && is_original && offsets.start >= dense_from;
-                    found.push(Gap { partition: id, offsets, is_certain, is_near_damage });
+                    found.push(LostOffsetRange { partition: id, offsets, is_certain, is_near_damage });
                 }
                 from = from.max(to);
             }
@@ -102,11 +102,11 @@ impl OffsetCoverage {
     }
 }
 
-fn add_filler_batches(file: &mut Segment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
+fn add_filler_batches(file: &mut SalvagedSegment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
     for offset in [gap.start, gap.end - 1] {
         file.fillers
             .entry((stored_id, offset))
-            .or_insert_with(|| empty_batch(offset, leader_epoch(partition, offset)));
+            .or_insert_with(|| empty_batch(offset, filler_leader_epoch(partition, offset)));
     }
     // Recreate lost abort markers, because a `read_committed` consumer skips a producer's records until it reads the marker.
     for aborted in partition.transactions.aborted(gap.start, gap.end) {
@@ -114,14 +114,14 @@ fn add_filler_batches(file: &mut Segment, stored_id: PartitionId, partition: &Pa
         if gap.contains(&offset) {
             let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 }.batch(aborted.producer, 0, 0);
             let marker = marker.expect("a transaction has a producer");
-            let (head, rest) = PatchedHead::assign_offset(&marker, offset, leader_epoch(partition, offset));
+            let (head, rest) = PatchedHead::assign_offset(&marker, offset, filler_leader_epoch(partition, offset));
             file.fillers.insert((stored_id, offset), head.join(&rest));
         }
     }
 }
 
 /// Returns a leader epoch for a filler at `offset`: at least that of the previous batch, and at most that of the next.
-fn leader_epoch(partition: &Partition, offset: Offset) -> i32 {
+fn filler_leader_epoch(partition: &Partition, offset: Offset) -> i32 {
     let current = partition.epochs.iter().rfind(|epoch| epoch.start_offset <= offset);
     current.or(partition.epochs.first()).map_or(0, |start| start.epoch.leader_epoch())
 }

@@ -15,7 +15,7 @@ use klamm_store_file::offline::{
 };
 
 use super::{
-    gaps::{OffsetCoverage, Gap},
+    gaps::{OffsetCoverage, LostOffsetRange},
     start::ReplayStart,
     walk::JournalWalk,
 };
@@ -25,7 +25,7 @@ use crate::{
     folder::{DataDirectory, list, shard_directory_name},
     repair::{FileContents, FileReplacementPlan},
     replay::{CommittedTransactions, LenientReplay},
-    segment::Segment,
+    segment::SalvagedSegment,
     shards::ShardState,
 };
 
@@ -40,7 +40,7 @@ pub(super) struct ShardFiles {
     folder: usize,
     path: PathBuf,
     /// The journal's files in order, plus an empty segment at the end that can take filler batches.
-    segments: Vec<Segment>,
+    segments: Vec<SalvagedSegment>,
     coverage: OffsetCoverage,
     /// The files that a rewrite of the shard makes obsolete, relative to its directory: the head, the snapshots, and segments that merged
     /// segments replaced.
@@ -78,7 +78,7 @@ impl ShardFiles {
         let (last, has_loss) = walk.finish(&path)?;
         let JournalWalk { state, mut segments, coverage, found, .. } = walk;
         let (end, batches) = (last.next(), Some(Vec::new()));
-        segments.push(Segment {
+        segments.push(SalvagedSegment {
             shard,
             listed: None,
             slots: last..end,
@@ -119,8 +119,8 @@ impl ShardFiles {
     }
 
     /// Finds the lost offsets within the partitions' logs, and plans filler batches for them.
-    pub(super) fn fill_gaps(&mut self, machine: &Partitions) -> Vec<Gap> {
-        let gaps = self.coverage.fill(machine, self.has_log_starts, &mut self.segments);
+    pub(super) fn fill_gaps(&mut self, machine: &Partitions) -> Vec<LostOffsetRange> {
+        let gaps = self.coverage.fill_gaps(machine, self.has_log_starts, &mut self.segments);
         if self.has_log_starts && gaps.iter().any(|gap| !gap.is_near_damage) {
             self.add_finding("a segment is missing");
         }
@@ -138,7 +138,7 @@ impl ShardFiles {
         let Self { shard, folder, segments, obsolete, end, .. } = self;
         let location = |path: &str| (folder, format!("{}/{path}", shard_directory_name(shard)));
         exchange.move_aside.extend(obsolete.iter().map(|path| location(path)));
-        for segment in segments.into_iter().filter(Segment::is_rewritten) {
+        for segment in segments.into_iter().filter(SalvagedSegment::is_rewritten) {
             exchange
                 .move_aside
                 .extend(segment.listed.as_ref().map(|listed| location(&journal_path(listed.id))));

@@ -20,7 +20,7 @@ use crate::RecoveryError;
 const CHECKPOINT_SEARCH_FILES: usize = 3;
 
 /// The contents of a snapshot's intact chunks.
-pub(super) struct Snapshot {
+pub(super) struct SalvagedSnapshot {
     /// The snapshot covers all slots below this one.
     pub(super) slot: Slot,
     pairs: Vec<SnapshotPair>,
@@ -28,7 +28,7 @@ pub(super) struct Snapshot {
     faults: Vec<String>,
 }
 
-impl Snapshot {
+impl SalvagedSnapshot {
     async fn read(disk: &dyn Disk, folder: &Path, checkpoint: &Checkpoint) -> Result<Self, RecoveryError> {
         let mut snapshot = Self { slot: checkpoint.end_slot(), pairs: Vec::new(), faults: Vec::new() };
         for (number, name) in checkpoint.state_chunk_names().iter().enumerate() {
@@ -75,9 +75,9 @@ impl Snapshot {
 pub(super) struct ReplayStart {
     pub(super) head: Option<Head>,
     /// The newest complete snapshot.
-    pub(super) base: Option<Snapshot>,
+    pub(super) base: Option<SalvagedSnapshot>,
     /// An incomplete snapshot that is newer than `base`.
-    pub(super) overlay: Option<Snapshot>,
+    pub(super) overlay: Option<SalvagedSnapshot>,
     pub(super) found: Vec<String>,
 }
 
@@ -106,7 +106,7 @@ impl ReplayStart {
         }
         let head_slot = start.head.as_ref().map(|head| head.slot);
         for (slot, checkpoint) in &checkpoints {
-            let snapshot = Snapshot::read(disk, folder, checkpoint).await?;
+            let snapshot = SalvagedSnapshot::read(disk, folder, checkpoint).await?;
             if head_slot == Some(*slot) {
                 start.found.extend(snapshot.faults.iter().cloned());
             }
@@ -207,7 +207,7 @@ fn overlay_skips_only_inconsistent_pairs() {
 
     let is_skipped = |key: u8| {
         let pairs = vec![(Bytes::from(vec![key]), Bytes::new())];
-        Snapshot { slot: Slot(1), pairs, faults: Vec::new() }.overlay(&Rejecting).is_ok()
+        SalvagedSnapshot { slot: Slot(1), pairs, faults: Vec::new() }.overlay(&Rejecting).is_ok()
     };
     assert_eq!([0, 1, 2, 3].map(is_skipped), [true, true, false, false]);
 }

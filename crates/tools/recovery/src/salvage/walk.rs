@@ -11,13 +11,13 @@ use klamm_store_file::offline::{ListedFile, RawEntry, RawFile};
 use super::{
     gaps::OffsetCoverage,
     sealed::{BatchRun, SealedFileScan, read_valid_batch},
-    start::{ReplayStart, Snapshot},
+    start::{ReplayStart, SalvagedSnapshot},
 };
 use crate::{
     RecoveryError,
     replay::{CommittedTransactions, LenientReplay},
-    segment::{Segment, index_entry_for},
-    shards::{ShardState, records},
+    segment::{SalvagedSegment, index_entry_for},
+    shards::{ShardState, decode_records},
 };
 
 /// The result of scanning one file: its end slot, its intact batches, and its damage.
@@ -30,13 +30,13 @@ struct FileScan {
 /// The state of a walk through the journal files of one shard.
 pub(super) struct JournalWalk<M> {
     pub(super) state: ShardState<M>,
-    pub(super) segments: Vec<Segment>,
+    pub(super) segments: Vec<SalvagedSegment>,
     pub(super) coverage: OffsetCoverage,
     pub(super) found: Vec<String>,
     head: Option<(Slot, EntryHash)>,
-    overlay: Option<Snapshot>,
+    overlay: Option<SalvagedSnapshot>,
     /// A missing entry at or after this slot is reported as damage.
-    needed_from: Slot,
+    first_required_slot: Slot,
     /// A missing entry at or after this slot means that the shard's state is incomplete.
     replay_from: Slot,
     /// The slot that is expected next. `hash` is the hash of the entry before it, if that is known.
@@ -51,8 +51,8 @@ impl<M: LenientReplay> JournalWalk<M> {
         start: ReplayStart,
         initialize: impl Fn(&mut M),
     ) -> Result<Self, RecoveryError> {
-        let (needed_from, replay_from) = (start.first_required_slot(), start.replay_from());
-        let restored = start.base.map(Snapshot::restore::<M>).transpose();
+        let (first_required_slot, replay_from) = (start.first_required_slot(), start.replay_from());
+        let restored = start.base.map(SalvagedSnapshot::restore::<M>).transpose();
         let restored = restored
             .map_err(|corrupt| RecoveryError::unreadable(folder.join("snapshots").display(), corrupt))?;
         let mut machine = restored.unwrap_or_default();
@@ -64,9 +64,9 @@ impl<M: LenientReplay> JournalWalk<M> {
             found: start.found,
             head: start.head.map(|head| (head.slot, head.hash)),
             overlay: start.overlay,
-            needed_from,
+            first_required_slot,
             replay_from,
-            next: needed_from.min(replay_from),
+            next: first_required_slot.min(replay_from),
             hash: None,
         })
     }
@@ -108,7 +108,7 @@ impl<M: LenientReplay> JournalWalk<M> {
             self.found.push(format!("{}: {}", path.display(), faults.join("; ")));
         }
         let is_intact = faults.is_empty() && raw.listed.sealed_end().is_some();
-        self.segments.push(Segment {
+        self.segments.push(SalvagedSegment {
             shard: *shard,
             listed: Some(raw.listed.clone()),
             slots: id.first..following.unwrap_or(end).min(end).max(id.first.next()),
@@ -129,7 +129,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         }
         self.merge_partial_snapshot(Slot(u64::MAX), folder)?;
         let end = self.segments.last().map_or(Slot(0), |last| last.slots.end);
-        Ok((end.max(self.needed_from).max(self.replay_from), is_truncated))
+        Ok((end.max(self.first_required_slot).max(self.replay_from), is_truncated))
     }
 
     /// Advances to `slot`. Returns the skipped slots that a broker would need.
@@ -140,7 +140,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         if slot > self.replay_from {
             self.state.mark_entries_lost();
         }
-        let missing = self.next.max(self.needed_from)..slot;
+        let missing = self.next.max(self.first_required_slot)..slot;
         (self.next, self.hash) = (slot, None);
         (!missing.is_empty()).then_some(missing)
     }
@@ -173,7 +173,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         faults.extend((!has_header).then(|| "its header is damaged".to_owned()));
         faults.extend((missing > 0).then(|| format!("damaged entries: {missing}")));
         faults.extend(
-            (sealed.is_none() && first < self.needed_from)
+            (sealed.is_none() && first < self.first_required_slot)
                 .then(|| "its trailer is damaged or cut off".to_owned()),
         );
 
@@ -229,7 +229,7 @@ impl<M: LenientReplay> JournalWalk<M> {
         commits: &mut CommittedTransactions,
     ) -> Result<Vec<BatchRun>, RecoveryError> {
         let RawEntry { header, payload, position } = entry;
-        let all = records::<M::Record>(header, payload);
+        let all = decode_records::<M::Record>(header, payload);
         let all = all.map_err(|corrupt| RecoveryError::unreadable(listed.path.display(), corrupt))?;
         self.merge_partial_snapshot(header.key.slot, &listed.path)?;
         let is_covered = header.key.slot < self.replay_from;

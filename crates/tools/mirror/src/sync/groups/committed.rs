@@ -60,7 +60,7 @@ fn check_error_code(code: ErrorCode, what: &str) -> Result<(), Error> {
 }
 
 /// Fetches all committed offsets of a group. With `require_stable`, it fails while an open transaction has pending offsets of the group.
-pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
+pub(super) async fn fetch_offsets(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
     let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_TOPIC_NAMES).await?;
     let mut request = OffsetFetchRequest {
         require_stable: require_stable && version >= FIRST_VERSION_WITH_REQUIRE_STABLE,
@@ -88,7 +88,7 @@ pub(super) async fn read(client: &Client, group: &str, require_stable: bool) -> 
 }
 
 /// Commits offsets as an admin client does, without a generation. A group that has members rejects this.
-pub(super) async fn write(client: &Client, group: &str, offsets: &Offsets) -> Result<(), Error> {
+pub(super) async fn commit_offsets(client: &Client, group: &str, offsets: &Offsets) -> Result<(), Error> {
     let mut by_topic = BTreeMap::<&str, Vec<_>>::new();
     for (topic_partition, (offset, metadata)) in offsets {
         by_topic.entry(&topic_partition.topic).or_default().push(OffsetCommitRequestPartition {
