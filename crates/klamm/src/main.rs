@@ -15,7 +15,7 @@ const DISK_THREADS_MAX: usize = 64;
 
 fn main() -> ExitCode {
     #[cfg(feature = "planted")]
-    if let Err(error) = plant() {
+    if let Err(error) = enable_planted_bug() {
         return error.print();
     }
     let invocation = match cli::parse(std::env::args_os()) {
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
 
 /// Enables the deliberate bug that the variable `PLANTED_BUG` names, to check that the tests detect it.
 #[cfg(feature = "planted")]
-fn plant() -> Result<(), CliError> {
+fn enable_planted_bug() -> Result<(), CliError> {
     let Some(name) = std::env::var_os("PLANTED_BUG") else { return Ok(()) };
     klamm_model::plant(klamm_model::Bug::named(&name.to_string_lossy()).map_err(CliError::failed)?);
     Ok(())

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm acl`.
@@ -31,11 +31,11 @@ Examples:
 
 Operations: all, read, write, create, delete, alter, describe, clusteraction, describeconfigs, alterconfigs, idempotentwrite.
 Resources: topic:NAME, group:NAME, transactionalid:NAME, cluster. NAME may be *.")]
-    Allow(Rule),
+    Allow(RuleArgs),
     /// Deny a user operations on a resource; overrides ACLs that allow them
-    Deny(Rule),
+    Deny(RuleArgs),
     /// Remove the matching allow and deny ACLs
-    Remove(Rule),
+    Remove(RuleArgs),
     /// Check whether a user may do something, and show the ACL that decides; the exit code is 2 if it is denied
     #[command(after_help = "\
 Examples:
@@ -65,7 +65,7 @@ pub(crate) struct CheckArgs {
 
 /// The arguments of `klamm acl allow`, `deny` and `remove`. They describe one ACL for each operation.
 #[derive(Debug, Args)]
-pub(crate) struct Rule {
+pub(crate) struct RuleArgs {
     /// The user, Group:NAME, Role:NAME, or * for everyone
     user: String,
     /// The operations, comma-separated
@@ -77,7 +77,7 @@ pub(crate) struct Rule {
     host: String,
 }
 
-impl Rule {
+impl RuleArgs {
     fn acls(&self, permission: Permission) -> Result<Vec<Acl>, CliError> {
         let invalid_resource = || {
             let expected = "expected topic:NAME, group:NAME, transactionalid:NAME or cluster";
@@ -113,7 +113,7 @@ pub(super) fn principal(user: &str) -> String {
 /// Runs `klamm acl`.
 pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
     let client = remote.client().await?;
-    let add = async |rule: &Rule, permission| {
+    let add = async |rule: &RuleArgs, permission| {
         let acls = rule.acls(permission)?;
         client.add_acls(&acls).await?;
         print(&format!("{} {} {} on {}\n", past_tense(permission), rule.user, rule.operations, rule.resource))
@@ -121,7 +121,7 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
     match command {
         AclCommand::List { user, list } => {
             let filter = AclFilter { principal: user.as_deref().map(principal), ..AclFilter::default() };
-            let mut listing = Listing::new(&["principal", "permission", "operation", "resource", "host"]);
+            let mut listing = OutputTable::new(&["principal", "permission", "operation", "resource", "host"]);
             for acl in client.acls(&filter).await? {
                 let operation = acl.operation.name().to_lowercase();
                 listing.push(vec![
@@ -134,7 +134,7 @@ pub(super) async fn run(command: AclCommand, remote: &ConnectionArgs) -> Result<
             }
             listing.print(&list)
         }
-        AclCommand::Check(args) => check(args, &AccessClient::of(&client)).await,
+        AclCommand::Check(args) => check_access(args, &AccessClient::of(&client)).await,
         AclCommand::Allow(rule) => add(&rule, Permission::Allow).await,
         AclCommand::Deny(rule) => add(&rule, Permission::Deny).await,
         AclCommand::Remove(rule) => {
@@ -157,7 +157,7 @@ fn past_tense(permission: Permission) -> &'static str {
     }
 }
 
-async fn check(args: CheckArgs, access: &AccessClient) -> Result<(), CliError> {
+async fn check_access(args: CheckArgs, access: &AccessClient) -> Result<(), CliError> {
     let CheckArgs { user, operation, resource, groups, host, list } = args;
     let groups =
         groups.iter().map(|group| group.strip_prefix(GROUP_PREFIX).unwrap_or(group).to_owned()).collect();
@@ -182,7 +182,7 @@ fn format_decision(decision: &Decision) -> String {
     };
     let mut text =
         format!("{} from {}: {reason}\n", if decision.allowed { "allowed" } else { "denied" }, decision.host);
-    let mut rules = Listing::new(&["principal", "permission", "operation", "resource", "host"]);
+    let mut rules = OutputTable::new(&["principal", "permission", "operation", "resource", "host"]);
     for rule in &decision.rules {
         let cells = [&rule.principal, &rule.permission, &rule.operation, &rule.resource, &rule.host];
         rules.push(cells.map(|cell| json!(cell)).to_vec());

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::{
     CliError, InvalidValue, ConnectionArgs, datetime,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::{plural, print_stderr},
     text, units,
 };
@@ -275,7 +275,7 @@ pub(super) async fn restore(args: RestoreArgs, remote: &ConnectionArgs) -> Resul
 
 /// Lists the readable backups, and then fails if any backup is unreadable.
 async fn list(archive: &Archive, args: &OutputArgs) -> Result<(), CliError> {
-    let mut listing = Listing::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
+    let mut listing = OutputTable::new(&["id", "cluster", "topics", "groups", "size", "copied"]);
     let (mut summaries, mut errors) = (Vec::new(), Vec::new());
     for (id, summary) in archive.list().await.map_err(CliError::failed)? {
         match summary {

@@ -13,7 +13,7 @@ use serde_json::json;
 use self::served::{ServedShard, served_shards};
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
     say::print_stderr,
 };
 
@@ -115,7 +115,7 @@ pub(super) async fn run(command: ClusterCommand, remote: &ConnectionArgs) -> Res
     let client = remote.client().await?;
     match command {
         ClusterCommand::Status { list } => print_status(&client, &list).await,
-        ClusterCommand::Brokers { list } => brokers(&client, &list).await,
+        ClusterCommand::Brokers { list } => list_brokers(&client, &list).await,
         ClusterCommand::Shards { list } => list_shards(&client, &list).await,
         ClusterCommand::Balance(args) => balance::run(&client, &args).await,
         ClusterCommand::Check(args) => Box::pin(check::run(&client, &args)).await,
@@ -138,7 +138,7 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
     let metadata = client.refresh(Some(&[]), false).await?;
     let partitions: Vec<_> = topics.iter().flat_map(|topic| &topic.partitions).collect();
     let columns = ["cluster", "controller", "brokers", "topics", "partitions", "leaderless", "moving"];
-    let mut listing = Listing::new(&columns);
+    let mut listing = OutputTable::new(&columns);
     listing.push(vec![
         json!(metadata.cluster_id),
         json!(metadata.controller),
@@ -151,11 +151,11 @@ async fn print_status(client: &Client, args: &OutputArgs) -> Result<(), CliError
     listing.print(args)
 }
 
-async fn brokers(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
+async fn list_brokers(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
     let mut topics = client.topics().await?;
     topics.retain(|topic| !topic.internal);
     let metadata = client.refresh(Some(&[]), false).await?;
-    let mut listing = Listing::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
+    let mut listing = OutputTable::new(&["broker", "address", "rack", "controller", "leads", "shards"]);
     for broker in metadata.brokers.values() {
         let leads = topics
             .iter()
@@ -190,7 +190,7 @@ async fn list_shards(client: &Client, args: &OutputArgs) -> Result<(), CliError>
         print_stderr("no broker reports shards: only Klamm brokers with replicated or shared stores do");
     }
     all.sort_by_key(|(id, broker, _)| (*id, *broker));
-    let mut listing = Listing::new(&["shard", "holds", "count", "broker"]);
+    let mut listing = OutputTable::new(&["shard", "holds", "count", "broker"]);
     for (id, broker, ServedShard { contents, count, .. }) in all {
         listing.push(vec![json!(id), json!(contents), json!(count), json!(broker)]);
     }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs, ServeArgs, parse_key_value,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
     say::{plural, print_stderr},
 };
 
@@ -99,7 +99,7 @@ pub(super) async fn run(command: ConfigCommand, remote: &ConnectionArgs) -> Resu
     match command {
         ConfigCommand::Print(args) => {
             let config = load(&args.serve).await?;
-            let mut listing = Listing::new(&["key", "value", "source"]);
+            let mut listing = OutputTable::new(&["key", "value", "source"]);
             for key in KEYS {
                 let source = config.sources.of(key.name).to_string();
                 let value = config.shown(key.name).filter(|value| !value.is_empty());
@@ -111,7 +111,7 @@ pub(super) async fn run(command: ConfigCommand, remote: &ConnectionArgs) -> Resu
             listing.print(&args.list)
         }
         ConfigCommand::Show { whose: resource, list } => {
-            let mut listing = Listing::new(&["key", "value", "set"]);
+            let mut listing = OutputTable::new(&["key", "value", "set"]);
             for config in remote.client().await?.configs(&resource.owner().0).await? {
                 listing.push(vec![json!(config.name), json!(config.value), json!(config.own)]);
             }
@@ -133,7 +133,7 @@ pub(super) async fn run(command: ConfigCommand, remote: &ConnectionArgs) -> Resu
                     .map_err(|error| ConfigError::from_io(file, &error))?;
                 let text = decode(file, &bytes)?;
                 if Format::of(file, &text) == Format::Properties {
-                    translate(&text)?;
+                    print_translated_properties(&text)?;
                     return check_translated_config(ServeArgs { config: properties, ..serve }).await;
                 }
             }
@@ -189,7 +189,7 @@ async fn check_translated_config(mut serve: ServeArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-fn translate(text: &str) -> Result<(), CliError> {
+fn print_translated_properties(text: &str) -> Result<(), CliError> {
     let settings = kafka::translate(text);
     let lines: String = settings.iter().map(|setting| format!("{setting}\n")).collect();
     print(&lines)?;

@@ -84,7 +84,7 @@ pub(crate) struct ConsumeArgs {
     group: Option<String>,
     /// The protocol to join the group by [default: classic]
     #[arg(long, value_enum, value_name = "PROTOCOL", requires = "group", conflicts_with_all = ["partition", "share_group"])]
-    group_protocol: Option<Protocol>,
+    group_protocol: Option<GroupProtocolArg>,
     /// Join the group as a static member, whose partitions wait for the next process with this id
     #[arg(long, value_name = "ID", requires = "group", conflicts_with_all = ["partition", "share_group"])]
     instance_id: Option<String>,
@@ -112,7 +112,7 @@ const NON_SHARE_GROUP_FLAGS: [&str; 4] = ["group", "partition", "filter", "read_
 
 /// The group protocol that `--group-protocol` selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Protocol {
+enum GroupProtocolArg {
     /// A member assigns the partitions
     Classic,
     /// The broker assigns them (KIP-848)

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
 };
 
 /// The subcommands of `klamm context`.
@@ -127,7 +127,7 @@ pub(super) async fn run(command: ContextCommand, remote: &ConnectionArgs) -> Res
     let mut saved = ContextsFile::read(&env).await?;
     let message = match command {
         ContextCommand::List(args) => {
-            let mut listing = Listing::new(&["name", "broker", "user", "tls", "current"]);
+            let mut listing = OutputTable::new(&["name", "broker", "user", "tls", "current"]);
             for (name, context) in &saved.contexts {
                 let user = context.login.as_deref().and_then(|login| login.split(':').next());
                 let tls = context.tls || context.tls_ca.is_some() || context.tls_cert.is_some();

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use self::config::GroupConfigCommand;
 use super::{
     CliError, InvalidValue, ConnectionArgs,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
 };
@@ -96,7 +96,7 @@ pub(super) async fn run(command: GroupCommand, remote: &ConnectionArgs) -> Resul
         GroupCommand::List { group_type, list } => self::list(&client, group_type, &list).await,
         GroupCommand::Describe(args) => describe(&client, &args).await,
         GroupCommand::Lag { one: args, committed } => {
-            let offsets = lag(&client, &args.group, committed).await?;
+            let offsets = lag_table(&client, &args.group, committed).await?;
             match args.list.output {
                 OutputFormat::Json => print_json(&offsets.json()),
                 OutputFormat::Table => print(&format_lag(&args.group, &offsets)),
@@ -119,7 +119,7 @@ async fn list(client: &Client, group_type: Option<GroupType>, args: &OutputArgs)
         Some(group_type) => client.groups_of_type(group_type).await?,
         None => client.groups().await?,
     };
-    let mut listing = Listing::new(&["group", "state", "kind", "protocol"]);
+    let mut listing = OutputTable::new(&["group", "state", "kind", "protocol"]);
     let or_null = |text: &str| if text.is_empty() { Value::Null } else { json!(text) };
     for group in groups {
         listing.push(vec![
@@ -146,7 +146,7 @@ async fn existing_group(client: &Client, group: &str) -> Result<GroupDetails, Cl
 
 async fn describe(client: &Client, args: &GroupArgs) -> Result<(), CliError> {
     let described = existing_group(client, &args.group).await?;
-    let mut members = Listing::new(&["member", "client", "host", "partitions", "instance"]);
+    let mut members = OutputTable::new(&["member", "client", "host", "partitions", "instance"]);
     for member in &described.members {
         let partitions: Vec<_> = member.assigned.iter().map(ToString::to_string).collect();
         members.push(vec![
@@ -157,7 +157,7 @@ async fn describe(client: &Client, args: &GroupArgs) -> Result<(), CliError> {
             json!(member.instance),
         ]);
     }
-    let offsets = lag(client, &args.group, false).await?;
+    let offsets = lag_table(client, &args.group, false).await?;
     let GroupDetails { group_type, state, epoch, assignor, .. } = &described;
     if args.list.output == OutputFormat::Json {
         return print_json(&json!({
@@ -193,16 +193,16 @@ async fn delete_offsets(
     ))
 }
 
-fn format_lag(group: &str, offsets: &Listing) -> String {
+fn format_lag(group: &str, offsets: &OutputTable) -> String {
     if offsets.is_empty() { format!("group {group} has no committed offsets\n") } else { offsets.table() }
 }
 
-async fn lag(client: &Client, group: &str, only_committed: bool) -> Result<Listing, CliError> {
+async fn lag_table(client: &Client, group: &str, only_committed: bool) -> Result<OutputTable, CliError> {
     let offsets = client.group_offsets(group, only_committed).await?;
     if offsets.is_empty() {
         existing_group(client, group).await?;
     }
-    let mut listing = Listing::new(&["topic", "partition", "committed", "end", "lag"]);
+    let mut listing = OutputTable::new(&["topic", "partition", "committed", "end", "lag"]);
     for entry in &offsets {
         listing.push(vec![
             json!(entry.of.topic),

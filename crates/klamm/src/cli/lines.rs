@@ -7,7 +7,7 @@ use klamm_schema::Side;
 
 /// Splits a byte stream at a delimiter. It buffers at most `piece_bytes_max` bytes plus the last chunk that was pushed.
 #[derive(Debug)]
-pub(super) struct Splitter {
+pub(super) struct DelimiterSplitter {
     delimiter: Vec<u8>,
     piece_bytes_max: usize,
     buffer: BytesMut,
@@ -22,7 +22,7 @@ pub(super) struct Splitter {
 #[error("it has more than {0} bytes, which is too large for a record; is the delimiter (-D) right?")]
 pub(super) struct TooLong(usize);
 
-impl Splitter {
+impl DelimiterSplitter {
     pub(super) fn new(delimiter: Vec<u8>, piece_bytes_max: usize) -> Self {
         assert!(!delimiter.is_empty(), "a delimiter has a byte");
         Self { delimiter, piece_bytes_max, buffer: BytesMut::new(), searched: 0, too_long: false }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn splits_at_the_delimiter_and_limits_the_size() {
         let check = |delimiter: &str, input: &[&str], expected: &str| {
-            let mut splitter = Splitter::new(delimiter.as_bytes().to_vec(), 4);
+            let mut splitter = DelimiterSplitter::new(delimiter.as_bytes().to_vec(), 4);
             let show = |piece: Result<Bytes, TooLong>| match piece {
                 Ok(piece) => String::from_utf8_lossy(&piece).into_owned(),
                 Err(TooLong(4)) => "(too long)".to_owned(),

@@ -30,12 +30,12 @@ pub(crate) struct OutputArgs {
 
 /// Rows under named columns.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Listing {
+pub(super) struct OutputTable {
     columns: Vec<&'static str>,
     rows: Vec<Vec<Value>>,
 }
 
-impl Listing {
+impl OutputTable {
     pub(super) fn new(columns: &[&'static str]) -> Self {
         Self { columns: columns.to_vec(), rows: Vec::new() }
     }
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn tables_are_aligned() {
-        let mut listing = Listing::new(&["topic", "n", "replicas"]);
+        let mut listing = OutputTable::new(&["topic", "n", "replicas"]);
         listing.push(vec![json!("a"), json!(10), json!([1, 2])]);
         listing.push(vec![json!("longer"), json!(null), json!([])]);
         assert_eq!(listing.table(), "TOPIC    N  REPLICAS\na       10  1,2\nlonger   -\n");
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn long_cells_and_control_characters_do_not_affect_other_rows() {
-        let mut listing = Listing::new(&["topic", "n"]);
+        let mut listing = OutputTable::new(&["topic", "n"]);
         let long = "x".repeat(249);
         for name in ["a", &long, "new\nline"] {
             listing.push(vec![json!(name), json!(10)]);

@@ -14,7 +14,7 @@ use klamm::Env;
 use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name};
 use serde_json::{Value, json};
 
-use self::{progress::Progress, report::printable};
+use self::{progress::ProgressPoller, report::printable};
 use super::{
     CliError, ConnectionArgs,
     listing::{OutputArgs, OutputFormat, print, print_json},
@@ -126,7 +126,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
             let plan = mirrors.start(name, settings.read(&env).await?, dry_run).await?;
             print_json_or_text(&list, &json!(plan), &report::format_plan(name, &plan, dry_run))?;
             if !dry_run {
-                print_next_step(&list, &format!("{} shows the lag", report::command("status", name)));
+                print_next_step(&list, &format!("{} shows the lag", report::command_hint("status", name)));
             }
             Ok(())
         }
@@ -135,7 +135,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
         }
         MirrorCommand::Verify { topics } => {
             let verification = verify(&env, &mirrors, name, &topics).await?;
-            print_json_or_text(&list, &json!(verification), &report::verification(&verification))?;
+            print_json_or_text(&list, &json!(verification), &report::format_verification(&verification))?;
             match verification.differences.len() {
                 0 => Ok(()),
                 count => Err(CliError::failed(format!(
@@ -145,7 +145,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
             }
         }
         MirrorCommand::Promote { topics, force, wait } => {
-            let mut progress = Progress::new(&env, wait.or(Some(Duration::ZERO)));
+            let mut progress = ProgressPoller::new(&env, wait.or(Some(Duration::ZERO)));
             let promotion = loop {
                 let promotion = mirrors.promote(name, &topics, force).await?;
                 let Some(obstacle) = promotion.obstacles.first() else { break promotion };
@@ -163,7 +163,7 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
         }
         MirrorCommand::Stop => {
             let topics = mirrors.stop(name).await?;
-            print_json_or_text(&list, &json!({ "read_only_topics": topics }), &report::stop(name, &topics))?;
+            print_json_or_text(&list, &json!({ "read_only_topics": topics }), &report::format_stop_result(name, &topics))?;
             if !topics.is_empty() {
                 print_next_step(&list, &report::advice_after_stop(name));
             }
@@ -179,7 +179,7 @@ async fn verify(
     name: &str,
     topics: &[String],
 ) -> Result<Verification, CliError> {
-    let mut progress = Progress::new(env, None);
+    let mut progress = ProgressPoller::new(env, None);
     let mut last = mirrors.verify(name, topics).await?;
     while last.is_running {
         progress.wait_for_next_poll(&report::format_verification_progress(&last)).await;

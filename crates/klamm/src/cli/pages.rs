@@ -1,4 +1,4 @@
-//! `klamm completion` and `klamm write_man_pages`: generate shell completions and man pages from the clap definition of the command line.
+//! `klamm completion` and `klamm man`: generate shell completions and man pages from the clap definition of the command line.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -20,7 +20,7 @@ pub(crate) struct CompletionArgs {
     shell: Shell,
 }
 
-/// The arguments of `klamm write_man_pages`.
+/// The arguments of `klamm man`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
 };
 
 /// The subcommands of `klamm quota`.
@@ -79,7 +79,7 @@ pub(super) async fn run(command: QuotaCommand, remote: &ConnectionArgs) -> Resul
     let client = remote.client().await?;
     match command {
         QuotaCommand::List(args) => {
-            let mut listing = Listing::new(&[
+            let mut listing = OutputTable::new(&[
                 "user",
                 "client",
                 "address",

@@ -40,7 +40,7 @@ impl RegistryArgs {
             .or_else(|| Some(variable(URL_VARIABLE)?.to_string_lossy().into_owned()));
         match url {
             Some(url) => {
-                at_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into())))
+                client_for_url(&url, self.registry_ca.clone().or_else(|| Some(variable(CA_VARIABLE)?.into())))
                     .await
                     .map(Some)
             }
@@ -61,7 +61,7 @@ impl RegistryArgs {
 }
 
 /// Creates a client of the registry at a URL. The certificates in the file `ca` replace the system's trust roots.
-pub(super) async fn at_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryClient, CliError> {
+pub(super) async fn client_for_url(url: &str, ca: Option<PathBuf>) -> Result<RegistryClient, CliError> {
     let env = Env::os();
     let roots = match ca {
         Some(file) => {

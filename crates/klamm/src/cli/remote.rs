@@ -19,7 +19,7 @@ use super::{
 const BOOTSTRAP_VARIABLE: &str = "KLAMM_BOOTSTRAP";
 /// The environment variable with the name of the context.
 const CONTEXT_VARIABLE: &str = "KLAMM_CONTEXT";
-/// The environment variable with the SASL credentials, as `USER_VARIABLE:PASSWORD`.
+/// The environment variable with the SASL credentials, as `USER:PASSWORD`.
 const USER_VARIABLE: &str = "KLAMM_USER";
 /// The environment variable with the path of the CA certificates.
 const TLS_CA_VARIABLE: &str = "KLAMM_TLS_CA";

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CliError, datetime,
-    listing::{OutputArgs, Listing, OutputFormat},
+    listing::{OutputArgs, OutputTable, OutputFormat},
     say::print_stderr,
 };
 
@@ -91,7 +91,7 @@ pub(super) async fn run(client: &Client, args: &ResetArgs) -> Result<(), CliErro
         ResetTarget::Position(at) => client.offsets(&partitions, at, false).await?,
         ResetTarget::Offset(offset) => clamp_offset(client, &partitions, offset).await?,
     };
-    let mut listing = Listing::new(&["topic", "partition", "current", "new"]);
+    let mut listing = OutputTable::new(&["topic", "partition", "current", "new"]);
     for (of, offset) in &new {
         listing.push(vec![json!(of.topic), json!(of.partition), json!(reset.current.get(of)), json!(offset)]);
     }

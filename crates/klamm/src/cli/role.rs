@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{
     CliError, ConnectionArgs,
     acl::principal,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
 };
 
 /// The subcommands of `klamm role`.
@@ -51,7 +51,7 @@ pub(super) async fn run(command: RoleCommand, remote: &ConnectionArgs) -> Result
     let access = AccessClient::of(&remote.client().await?);
     match command {
         RoleCommand::List(args) => {
-            let mut listing = Listing::new(&["role", "acls", "members"]);
+            let mut listing = OutputTable::new(&["role", "acls", "members"]);
             for role in access.roles().await? {
                 listing.push(vec![json!(role.name), json!(role.acl_count), json!(role.members)]);
             }

@@ -96,7 +96,7 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
         SchemaCommand::Register { file, normalize, list } => {
             register(&file, normalize, &list, &registry).await
         }
-        SchemaCommand::Check { file, version, list } => check(&file, version, &list, &registry).await,
+        SchemaCommand::Check { file, version, list } => check_compatibility(&file, version, &list, &registry).await,
         SchemaCommand::Delete { subject, version, permanent } => {
             let target = version.map_or(format!("subject {subject}"), |version| {
                 format!("version {version} of subject {subject}")
@@ -105,8 +105,8 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
             deleted.map_err(|error| registry_failure(&format!("delete {target}"), error))?;
             print(&format!("deleted {target}{}\n", if permanent { " permanently" } else { "" }))
         }
-        SchemaCommand::Config(args) => settings::level(args, api).await,
-        SchemaCommand::Mode(args) => settings::mode(args, api).await,
+        SchemaCommand::Config(args) => settings::run_compatibility(args, api).await,
+        SchemaCommand::Mode(args) => settings::run_mode(args, api).await,
         SchemaCommand::Import(args) => import::run(args, &registry).await,
     }
 }
@@ -140,7 +140,7 @@ async fn register(
     }
 }
 
-async fn check(
+async fn check_compatibility(
     file: &SchemaFile,
     version: Option<i32>,
     list: &OutputArgs,

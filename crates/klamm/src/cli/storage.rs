@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CliError, ServeArgs,
-    listing::{OutputArgs, Listing},
+    listing::{OutputArgs, OutputTable},
     recovery::{self, RepairArgs},
 };
 
@@ -61,7 +61,7 @@ async fn check(args: CheckArgs) -> Result<(), CliError> {
     let config = args.serve.configure(&*env.disk).await?.0;
     let reports = storage::check(&config, &env).await.map_err(CliError::failed)?;
     let mut listing =
-        Listing::new(&["shard", "holds", "entries", "segments", "bytes", "missing", "left over"]);
+        OutputTable::new(&["shard", "holds", "entries", "segments", "bytes", "missing", "left over"]);
     let mut missing = Vec::new();
     for report in reports {
         let found = report.storage;

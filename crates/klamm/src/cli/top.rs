@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{Listing, print},
+    listing::{OutputTable, print},
     signals::Signals,
 };
 
@@ -110,13 +110,13 @@ impl OffsetsSample {
         let total_rate: i64 = topics.values().map(|(rate, _)| rate).sum();
         let mut topics: Vec<_> = topics.into_iter().collect();
         topics.sort_by_key(|(_, (rate, _))| -rate);
-        let mut listing = Listing::new(&["topic", "partitions", "records/s"]);
+        let mut listing = OutputTable::new(&["topic", "partitions", "records/s"]);
         for (name, (rate, partitions)) in topics.iter().take(rows) {
             listing.push(vec![json!(name), json!(partitions), json!(rate)]);
         }
         let mut groups: Vec<_> = self.groups.iter().collect();
         groups.sort_by_key(|(_, (_, lag))| -lag);
-        let mut group_listing = Listing::new(&["group", "lag", "committed/s"]);
+        let mut group_listing = OutputTable::new(&["group", "lag", "committed/s"]);
         for (name, (committed, lag)) in groups.into_iter().take(rows) {
             let before = previous.groups.get(name).map_or(*committed, |(before, _)| *before);
             group_listing.push(vec![json!(name), json!(lag), json!(rate(committed - before))]);

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::{
     CliError, ConnectionArgs, parse_key_value,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::plural,
 };
 
@@ -183,7 +183,7 @@ async fn create(client: &Client, args: CreateArgs) -> Result<(), CliError> {
 }
 
 async fn list(client: &Client, all: bool, args: &OutputArgs) -> Result<(), CliError> {
-    let mut listing = Listing::new(&["topic", "partitions", "replicas"]);
+    let mut listing = OutputTable::new(&["topic", "partitions", "replicas"]);
     for topic in client.topics().await?.iter().filter(|topic| all || !is_internal(topic)) {
         let replicas = topic.partitions.first().map(|partition| partition.replicas.len());
         listing.push(vec![json!(topic.name), json!(topic.partitions.len()), json!(replicas)]);
@@ -240,7 +240,7 @@ async fn describe(client: &Client, args: &DescribeArgs) -> Result<(), CliError> 
     }
 }
 
-async fn partitions_table(client: &Client, topic: &Topic) -> Result<Listing, Error> {
+async fn partitions_table(client: &Client, topic: &Topic) -> Result<OutputTable, Error> {
     let topic_partition = |index| TopicPartition::new(topic.name.clone(), index);
     let led: Vec<_> = topic
         .partitions
@@ -250,7 +250,7 @@ async fn partitions_table(client: &Client, topic: &Topic) -> Result<Listing, Err
         .collect();
     let begins = client.offsets(&led, At::Earliest, false).await?;
     let ends = client.offsets(&led, At::Latest, false).await?;
-    let mut listing = Listing::new(&["partition", "leader", "epoch", "replicas", "isr", "begin", "end"]);
+    let mut listing = OutputTable::new(&["partition", "leader", "epoch", "replicas", "isr", "begin", "end"]);
     for partition in &topic.partitions {
         let leader = (partition.leader >= 0).then_some(partition.leader);
         let (begin, end) =

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
 };
 
 /// The subcommands of `klamm txn`.
@@ -73,7 +73,7 @@ pub(super) async fn run(command: TxnCommand, remote: &ConnectionArgs) -> Result<
 }
 
 async fn list(client: &Client, args: &OutputArgs) -> Result<(), CliError> {
-    let mut listing = Listing::new(&["id", "producer", "state"]);
+    let mut listing = OutputTable::new(&["id", "producer", "state"]);
     for transaction in client.transactions().await? {
         listing.push(vec![json!(transaction.id), json!(transaction.producer), json!(transaction.state)]);
     }
@@ -87,7 +87,7 @@ fn seconds_since(client: &Client, time_ms: i64) -> i64 {
 async fn list_open_transactions(client: &Client, topic: &str, args: &OutputArgs) -> Result<(), CliError> {
     let open = client.open_transactions(topic).await?;
     let known = if open.is_empty() { Vec::new() } else { client.transactions().await? };
-    let mut listing = Listing::new(&["partition", "offset", "producer", "id", "silent_s"]);
+    let mut listing = OutputTable::new(&["partition", "offset", "producer", "id", "silent_s"]);
     for transaction in open {
         let id =
             known.iter().find(|known| known.producer == transaction.producer).map(|known| known.id.as_str());

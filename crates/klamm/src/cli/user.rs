@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, Listing, print},
+    listing::{OutputArgs, OutputTable, print},
 };
 
 /// The subcommands of `klamm user`.
@@ -41,7 +41,7 @@ pub(super) async fn run(command: UserCommand, remote: &ConnectionArgs) -> Result
     let client = remote.client().await?;
     match command {
         UserCommand::List(args) => {
-            let mut listing = Listing::new(&["user", "mechanisms"]);
+            let mut listing = OutputTable::new(&["user", "mechanisms"]);
             for user in client.users().await? {
                 listing.push(vec![json!(user.name), json!(user.mechanisms.join(","))]);
             }

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use klamm_model::{Epoch, Offset, TopicId, TopicName};
 
 use crate::{
-    ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, Delivery, Generation, GroupError, GroupId,
+    ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, DeliveryRequest, Generation, GroupError, GroupId,
     ShareReply, ShareRequest, Transaction,
 };
 
@@ -72,7 +72,7 @@ pub enum Request {
     /// A request about a share group's members or start offsets.
     Share(Box<ShareRequest>),
     /// A partition leader acquires and acknowledges records of a share group.
-    Deliver(Box<Delivery>),
+    Deliver(Box<DeliveryRequest>),
     /// Commits offsets.
     Commit {
         /// The group.

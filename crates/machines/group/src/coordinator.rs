@@ -43,7 +43,7 @@ pub use event::{
 };
 pub use group::GroupState;
 pub use notice::{Notice, RemovalReason};
-pub use output::{GroupResponse, JoinErrorResponse, Joined, JoinedMember, LeaveResult, Output, SyncResponse};
+pub use output::{GroupResponse, JoinErrorResponse, JoinResponse, JoinedMember, LeaveResult, Output, SyncResponse};
 
 /// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]

@@ -44,19 +44,19 @@ pub use consumer::{
 };
 pub use coordinator::{
     ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
-    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse, Joined, JoinedMember,
+    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse, JoinResponse, JoinedMember,
     Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, SyncResponse, CommandId, RequestToken,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use share::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterCause, DeadLetterRange, Delivered, Delivery,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest,
     DeliveryRules, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation,
-    ShareReply, ShareRequest, ShareTopic, Window, WindowSummary,
+    ShareReply, ShareRequest, ShareTopic, DeliveryWindow, WindowSummary,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;
 
 /// The protocol type of groups whose subscriptions the broker can decode.
-const CONSUMER: &str = "consumer";
+const CONSUMER_PROTOCOL_TYPE: &str = "consumer";

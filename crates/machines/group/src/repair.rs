@@ -2,7 +2,7 @@
 
 use klamm_model::{Offset, PartitionId, TopicId};
 
-use crate::{ShareChange, ShareGroup, ShareTopic, Window};
+use crate::{ShareChange, ShareGroup, ShareTopic, DeliveryWindow};
 
 impl ShareTopic {
     /// Returns the topic's partition count at the time that the group first subscribed. The group consumes partitions that were added later
@@ -15,7 +15,7 @@ impl ShareTopic {
 impl ShareGroup {
     /// Returns the offset from which no record of a partition has been delivered to the group; None before the group's first fetch.
     pub fn first_new_offset(&self, id: PartitionId) -> Option<Offset> {
-        self.window(id).map(Window::end)
+        self.window(id).map(DeliveryWindow::end)
     }
 
     /// Returns the change that removes all members. Their locks are released when the partitions' leader epochs change.

@@ -1,7 +1,7 @@
 //! Share groups (KIP-932): members consume from the same partitions, and acknowledge records individually.
 //!
-//! The state machine holds all their state: the members, and for each partition a [`Window`] that tracks which member holds which records.
-//! A partition's leader offers records and forwards acknowledgements ([`Delivery`]), but has no authoritative state. So an acquisition is
+//! The state machine holds all their state: the members, and for each partition a [`DeliveryWindow`] that tracks which member holds which records.
+//! A partition's leader offers records and forwards acknowledgements ([`DeliveryRequest`]), but has no authoritative state. So an acquisition is
 //! durable before its records are sent, and an acknowledgement is durable before it is confirmed. Locks expire lazily, when the next
 //! command finds that their time is up.
 //!
@@ -17,9 +17,9 @@ mod window;
 mod wire;
 
 pub use delivery::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, Delivery, DeliveryRules,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
     PartitionDelivery, WindowSummary,
 };
 pub use request::{ShareHeartbeat, ShareOperation, ShareReply, ShareRequest};
 pub use state::{ShareChange, ShareGroup, ShareMember, ShareTopic};
-pub use window::{DeadLetterCause, Window};
+pub use window::{DeadLetterCause, DeliveryWindow};

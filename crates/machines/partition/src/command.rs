@@ -150,7 +150,7 @@ pub enum ProduceError {
 
 /// The reason that the log start offset was not advanced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MoveError {
+pub enum MoveLogStartError {
     /// The shard has no such partition.
     UnknownPartition,
     /// The partition is being moved to another shard.
@@ -165,7 +165,7 @@ pub enum Reply {
     /// The reply to [`Command::Produce`].
     Produced(Result<Produced, ProduceError>),
     /// The reply to [`Command::MoveLogStart`]: the resulting log start offset.
-    Moved(Result<Offset, MoveError>),
+    Moved(Result<Offset, MoveLogStartError>),
     /// The reply to [`Command::Move`]: the partition's state after the step. None if the partition is no longer in this shard, or if the
     /// step is out of order: it is stale, or other steps must come first.
     MoveState(Option<MoveState>),

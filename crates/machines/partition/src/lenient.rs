@@ -54,7 +54,7 @@ impl Partitions {
     }
 
     /// Aborts an open transaction whose marker was lost. The caller stores an abort marker at `offset`.
-    pub fn abort_at(&mut self, id: PartitionId, producer: ProducerId, offset: Offset) {
+    pub fn abort_without_marker(&mut self, id: PartitionId, producer: ProducerId, offset: Offset) {
         if let Some(partition) = self.get_mut(id) {
             partition.transactions.abort_at(producer, offset);
         }

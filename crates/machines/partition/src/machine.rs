@@ -10,7 +10,7 @@ use klamm_model::{Bug, Epoch, Offset, PartitionId, TopicId, planted};
 use klamm_records::PatchedHead;
 
 use crate::{
-    Command, MirrorStep, Move, MoveError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
+    Command, MirrorStep, Move, MoveLogStartError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
     ProduceError, Produced, Reply, StoredBatch, epochs,
     producer::{SequenceOutcome, BatchMetadata, Producer},
     snapshot,
@@ -126,14 +126,14 @@ impl Partitions {
     fn move_log_start(&self, id: PartitionId, to: Option<Offset>) -> Decision<PartitionRecord, Reply> {
         let moved = |result| Reply::Moved(result);
         let Some(partition) = self.get(id) else {
-            return Decision::reply(moved(Err(MoveError::UnknownPartition)));
+            return Decision::reply(moved(Err(MoveLogStartError::UnknownPartition)));
         };
         if partition.phase != MovePhase::Serving {
-            return Decision::reply(moved(Err(MoveError::Moving)));
+            return Decision::reply(moved(Err(MoveLogStartError::Moving)));
         }
         let to = to.unwrap_or(partition.next_offset);
         if to < 0 || to > partition.next_offset {
-            return Decision::reply(moved(Err(MoveError::OutOfRange)));
+            return Decision::reply(moved(Err(MoveLogStartError::OutOfRange)));
         }
         if to <= partition.log_start_offset {
             return Decision::reply(moved(Ok(partition.log_start_offset)));

@@ -6,7 +6,7 @@ use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, ValidBatch, single, validate};
 
 use crate::{
-    Command, EpochStart, MoveError, PartitionRecord, Partitions, Produce, ProduceError, Reply, SequenceError,
+    Command, EpochStart, MoveLogStartError, PartitionRecord, Partitions, Produce, ProduceError, Reply, SequenceError,
 };
 
 mod compaction;
@@ -147,8 +147,8 @@ fn the_log_start_moves_forward_only() {
     };
     assert_eq!(move_to(Some(4)), Ok(4));
     assert_eq!(move_to(Some(2)), Ok(4));
-    assert_eq!(move_to(Some(11)), Err(MoveError::OutOfRange));
-    assert_eq!(move_to(Some(-2)), Err(MoveError::OutOfRange));
+    assert_eq!(move_to(Some(11)), Err(MoveLogStartError::OutOfRange));
+    assert_eq!(move_to(Some(-2)), Err(MoveLogStartError::OutOfRange));
     assert_eq!(move_to(None), Ok(10));
     let partition = harness.machine.get(id).unwrap();
     assert_eq!((partition.log_start_offset, partition.next_offset), (10, 10));

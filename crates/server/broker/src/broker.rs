@@ -10,7 +10,7 @@ use std::{
 use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
 use klamm_env::{Env, LogLimit};
-use klamm_group::{ClassicGroupDescription, Event, GroupResponse, Token};
+use klamm_group::{ClassicGroupDescription, Event, GroupResponse, RequestToken};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::MovePhase;
 use klamm_protocol::{ErrorCode, Uuid};
@@ -276,7 +276,7 @@ impl Broker {
     pub(crate) async fn send_group_event(
         &self,
         group: &str,
-        event: impl FnOnce(Token) -> Event + Send + 'static,
+        event: impl FnOnce(RequestToken) -> Event + Send + 'static,
     ) -> Result<GroupResponse, ErrorCode> {
         self.coordinator_shard(group)?.ask(event).await
     }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use klamm_env::Env;
 use klamm_group::{
     ClassicGroupDescription, ConsumerConfig, Event, GroupConfig, GroupListing, GroupResponse, GroupState,
-    GroupType, Token,
+    GroupType, RequestToken,
 };
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Image, Shard};
@@ -27,7 +27,7 @@ const REQUEST_QUEUE_CAPACITY: usize = 1024;
 
 /// A request to the coordinator task, with the channel for its response.
 enum CoordinatorRequest {
-    Event(Box<dyn FnOnce(Token) -> Event + Send>, oneshot::Sender<GroupResponse>),
+    Event(Box<dyn FnOnce(RequestToken) -> Event + Send>, oneshot::Sender<GroupResponse>),
     Describe(Vec<String>, oneshot::Sender<Vec<Option<ClassicGroupDescription>>>),
     List(Option<Vec<GroupState>>, Option<Vec<GroupType>>, oneshot::Sender<Vec<GroupListing>>),
 }
@@ -78,7 +78,7 @@ impl GroupShard {
     /// Sends an event to the group coordinator and waits for its reply.
     pub(crate) async fn ask(
         &self,
-        event: impl FnOnce(Token) -> Event + Send + 'static,
+        event: impl FnOnce(RequestToken) -> Event + Send + 'static,
     ) -> Result<GroupResponse, ErrorCode> {
         self.send(|reply| CoordinatorRequest::Event(Box::new(event), reply)).await
     }

@@ -221,7 +221,7 @@ fn end_transaction_with_lost_marker(
         partitions.commit_without_marker(id, producer);
     } else {
         gap.end -= 1;
-        partitions.abort_at(id, producer, gap.end);
+        partitions.abort_without_marker(id, producer, gap.end);
         trace.aborted.push((id, producer, open.first_offset));
     }
 }

@@ -6,7 +6,7 @@ use std::{cell::Cell, collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
 use bytes::Bytes;
 use klamm_checker::{Event, Part, Poll, Values};
 use klamm_model::{PartitionId, TopicId};
-use klamm_partition::{Command, MoveError, Produce, ProduceError, Reply};
+use klamm_partition::{Command, MoveLogStartError, Produce, ProduceError, Reply};
 use klamm_records::{Limits, single, validate};
 use klamm_shard::ReadError;
 use parking_lot::Mutex;
@@ -215,7 +215,7 @@ impl Client {
             Some((Reply::Moved(Ok(log_start)), true)) => {
                 self.model.borrow_mut().tell(Event::TrimOk { part, log_start });
             }
-            None | Some((Reply::Moved(Ok(_) | Err(MoveError::OutOfRange)), false)) => {}
+            None | Some((Reply::Moved(Ok(_) | Err(MoveLogStartError::OutOfRange)), false)) => {}
             Some((reply, newest)) => self.refuse(format!("{part:?} to {to} ({newest}): {reply:?}")),
         }
     }

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 
 use super::{
     ScramError,
-    message::{decode_base64, encode_base64, take, text, xor},
+    message::{decode_base64, encode_base64, take_attribute, text, xor},
 };
 use crate::{Credential, Mechanism};
 
@@ -39,7 +39,7 @@ impl Client {
         let text = text(message)?;
         let mut rest = text;
         let (nonce, salt, iterations) =
-            (take(&mut rest, 'r')?, decode_base64(take(&mut rest, 's')?)?, take(&mut rest, 'i')?);
+            (take_attribute(&mut rest, 'r')?, decode_base64(take_attribute(&mut rest, 's')?)?, take_attribute(&mut rest, 'i')?);
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(ScramError("the broker's SCRAM nonce does not match"));
         }

@@ -5,7 +5,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use super::ScramError;
 
 /// Consumes the next attribute, which must be named `letter`, and returns its value.
-pub(super) fn take<'a>(rest: &mut &'a str, letter: char) -> Result<&'a str, ScramError> {
+pub(super) fn take_attribute<'a>(rest: &mut &'a str, letter: char) -> Result<&'a str, ScramError> {
     let (part, after) = rest.split_once(',').unwrap_or((rest, ""));
     *rest = after;
     let value = part.strip_prefix(letter).and_then(|value| value.strip_prefix('='));

@@ -2,7 +2,7 @@
 
 use super::{
     ScramError,
-    message::{decode_base64, encode_base64, take, text, xor},
+    message::{decode_base64, encode_base64, take_attribute, text, xor},
 };
 use crate::{Credential, Mechanism};
 
@@ -52,13 +52,13 @@ impl ClientFirst {
             return Err(ScramError("SCRAM with channel binding is not supported"));
         }
         let mut rest = bare;
-        let user = take(&mut rest, 'n')?;
+        let user = take_attribute(&mut rest, 'n')?;
         if user.is_empty()
             || !authorization_id.is_empty() && authorization_id.strip_prefix("a=") != Some(user)
         {
             return Err(ScramError("the authorization id differs from the user name"));
         }
-        let nonce = take(&mut rest, 'r')?;
+        let nonce = take_attribute(&mut rest, 'r')?;
         if nonce.is_empty() {
             return Err(ScramError("the client's SCRAM nonce is empty"));
         }
@@ -97,7 +97,7 @@ impl AwaitingClientFinal {
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let text = text(message)?;
         let mut rest = text;
-        let (gs2_header, nonce) = (take(&mut rest, 'c')?, take(&mut rest, 'r')?);
+        let (gs2_header, nonce) = (take_attribute(&mut rest, 'c')?, take_attribute(&mut rest, 'r')?);
         if decode_base64(gs2_header)? != self.gs2_header.as_bytes() {
             return Err(ScramError("the client's SCRAM messages contradict each other"));
         }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::{plural, print_stderr},
 };
 
@@ -58,7 +58,7 @@ pub(super) async fn run(client: &Client, args: &CheckArgs) -> Result<(), CliErro
     } else if total.findings.is_empty() {
         print(&format!("{}; all records are intact\n", checked(&total)))?;
     } else {
-        let mut listing = Listing::new(&["topic", "partition", "first", "last", "kind", "cause"]);
+        let mut listing = OutputTable::new(&["topic", "partition", "first", "last", "kind", "cause"]);
         for finding in &total.findings {
             listing.push(vec![
                 json!(finding.topic),

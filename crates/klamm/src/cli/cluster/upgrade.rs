@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::print_stderr,
 };
 
@@ -98,8 +98,8 @@ async fn raise_format_level(
     }
 }
 
-fn broker_levels_table(brokers: &[BrokerFeature]) -> Listing {
-    let mut listing = Listing::new(&["broker", "address", "state", "min_level", "max_level"]);
+fn broker_levels_table(brokers: &[BrokerFeature]) -> OutputTable {
+    let mut listing = OutputTable::new(&["broker", "address", "state", "min_level", "max_level"]);
     for broker in brokers {
         let state = match (broker.is_fenced, broker.has_responded) {
             (true, _) => "fenced",

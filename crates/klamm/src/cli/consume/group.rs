@@ -10,7 +10,7 @@ use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions,
 use tokio::time::{Interval, interval, timeout};
 
 use super::{
-    ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, Protocol, UnfinishedPartitions, printer::Printer,
+    ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, GroupProtocolArg, UnfinishedPartitions, printer::Printer,
     start::StartPosition,
 };
 use crate::cli::{CliError, say::print_stderr, signals::Signals};
@@ -35,8 +35,8 @@ pub(super) async fn run(
         bytes_max: None,
     };
     let protocol = match args.group_protocol {
-        None | Some(Protocol::Classic) => GroupProtocol::Classic,
-        Some(Protocol::Consumer) => GroupProtocol::Consumer,
+        None | Some(GroupProtocolArg::Classic) => GroupProtocol::Classic,
+        Some(GroupProtocolArg::Consumer) => GroupProtocol::Consumer,
     };
     let mut member = GroupConsumer::new(client, options).with_protocol(protocol);
     if let Some(id) = &args.instance_id {

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::GroupArgs;
 use crate::cli::{
     CliError, parse_key_value,
-    listing::{Listing, print},
+    listing::{OutputTable, print},
     say::plural,
 };
 
@@ -48,7 +48,7 @@ Examples:
 pub(super) async fn run(client: &Client, command: GroupConfigCommand) -> Result<(), CliError> {
     let (group, changes): (String, Vec<ConfigChange>) = match command {
         GroupConfigCommand::Show(args) => {
-            let mut listing = Listing::new(&["key", "value", "set"]);
+            let mut listing = OutputTable::new(&["key", "value", "set"]);
             for config in client.group_configs(&args.group).await? {
                 listing.push(vec![json!(config.name), json!(config.value), json!(config.own)]);
             }

@@ -89,8 +89,8 @@ pub(super) fn tls(roots: Option<Vec<u8>>, key_pair: Option<KeyPair>) -> Tls {
 /// Returns only the certificate sections of a PEM text. A PEM store may also contain the private key, and certificates are not stored as
 /// secrets.
 fn only_certificates(pem: &str) -> String {
-    const END: &str = "-----END CERTIFICATE-----";
-    let sections = pem.split_inclusive(END).filter(|section| section.ends_with(END));
+    const PEM_END_MARKER: &str = "-----END CERTIFICATE-----";
+    let sections = pem.split_inclusive(PEM_END_MARKER).filter(|section| section.ends_with(PEM_END_MARKER));
     sections.filter_map(|section| Some(format!("{}\n", &section[section.rfind("-----BEGIN ")?..]))).collect()
 }
 

@@ -19,7 +19,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The state of a polling wait. Dropping it erases its progress line from the terminal.
-pub(super) struct Progress {
+pub(super) struct ProgressPoller {
     env: Env,
     deadline: Option<Duration>,
     polls: u32,
@@ -27,7 +27,7 @@ pub(super) struct Progress {
     is_shown: bool,
 }
 
-impl Progress {
+impl ProgressPoller {
     pub(super) fn new(env: &Env, limit: Option<Duration>) -> Self {
         let now = env.clock.monotonic();
         let deadline = limit.map(|limit| now + limit);
@@ -56,7 +56,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressPoller {
     fn drop(&mut self) {
         if self.is_shown {
             let _ = write!(std::io::stderr(), "{ERASE_LINE}");

@@ -5,7 +5,7 @@
 use klamm_mirror_api::{DEFAULT_NAME, Plan, Promotion, Verification};
 use serde_json::json;
 
-use crate::cli::{listing::Listing, say::plural};
+use crate::cli::{listing::OutputTable, say::plural};
 
 /// Replaces the control characters in text from a cluster, so that it is safe to print on a terminal.
 pub(super) fn printable(text: &str) -> String {
@@ -18,7 +18,7 @@ pub(super) fn labeled_lines<'a>(label: &str, texts: impl IntoIterator<Item = &'a
 }
 
 /// Formats a `klamm mirror` command for this mirror, as a hint that the user can copy.
-pub(super) fn command(words: &str, name: &str) -> String {
+pub(super) fn command_hint(words: &str, name: &str) -> String {
     match name {
         DEFAULT_NAME => format!("`klamm mirror {words}`"),
         _ => format!("`klamm mirror {words} --name {}`", printable(name)),
@@ -31,7 +31,7 @@ pub(super) fn count(count: u64, noun: &str) -> String {
 }
 
 /// Formats a size in the largest binary unit that gives a value of at least 1.
-pub(super) fn size(bytes: u64) -> String {
+pub(super) fn format_size(bytes: u64) -> String {
     let units = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
     match units.into_iter().find(|(_, shift)| bytes >> shift > 0) {
         Some((unit, shift)) => format!("{:.1} {unit}", bytes as f64 / (1_u64 << shift) as f64),
@@ -40,12 +40,12 @@ pub(super) fn size(bytes: u64) -> String {
 }
 
 /// Formats the table, or returns an empty string if it has no rows.
-pub(super) fn table(listing: &Listing) -> String {
+pub(super) fn table(listing: &OutputTable) -> String {
     if listing.is_empty() { String::new() } else { listing.table() }
 }
 
 pub(super) fn format_plan(name: &str, plan: &Plan, is_dry_run: bool) -> String {
-    let mut listing = Listing::new(&["topic", "partitions", "offsets"]);
+    let mut listing = OutputTable::new(&["topic", "partitions", "offsets"]);
     for topic in &plan.topics {
         listing.push(vec![json!(topic.name), json!(topic.partitions), json!(topic.offsets)]);
     }
@@ -68,12 +68,12 @@ pub(super) fn format_verification_progress(so_far: &Verification) -> String {
     format!(
         "progress: compared {compared_partitions} of {}, {}",
         count(*partitions, "partition"),
-        size(*bytes)
+        format_size(*bytes)
     )
 }
 
-pub(super) fn verification(found: &Verification) -> String {
-    let mut listing = Listing::new(&["topic", "partition", "difference"]);
+pub(super) fn format_verification(found: &Verification) -> String {
+    let mut listing = OutputTable::new(&["topic", "partition", "difference"]);
     for difference in &found.differences {
         listing.push(vec![json!(difference.topic), json!(difference.partition), json!(difference.reason)]);
     }
@@ -91,14 +91,14 @@ pub(super) fn verification(found: &Verification) -> String {
         table(&listing),
         labeled_lines("warning: ", &found.warnings),
         count(found.records, "record"),
-        size(found.bytes),
+        format_size(found.bytes),
         count(found.compared_partitions, "partition"),
     )
 }
 
 /// Formats the result of a promotion. The obstacles are omitted, because they become the command's error.
 pub(super) fn format_promotion(promotion: &Promotion) -> String {
-    let mut listing = Listing::new(&["topic", "partition", "missing offsets"]);
+    let mut listing = OutputTable::new(&["topic", "partition", "missing offsets"]);
     for gap in &promotion.missing {
         let offsets = match gap.source_end {
             Some(end) if end > gap.from => format!("{} to {}", gap.from, end - 1),
@@ -125,13 +125,13 @@ pub(super) fn advice_after_promotion(name: &str, is_complete: bool) -> String {
     match is_complete {
         true => format!(
             "start the clients on this cluster; {} removes the mirror and its secrets",
-            command("stop", name)
+            command_hint("stop", name)
         ),
         false => "start the clients of these topics on this cluster".to_owned(),
     }
 }
 
-pub(super) fn stop(name: &str, read_only_topics: &[String]) -> String {
+pub(super) fn format_stop_result(name: &str, read_only_topics: &[String]) -> String {
     match read_only_topics {
         [] => format!("stopped and removed mirror {name}\n"),
         topics => format!("stopped mirror {name}\n{}", labeled_lines("still read-only: topic ", topics)),
@@ -141,8 +141,8 @@ pub(super) fn stop(name: &str, read_only_topics: &[String]) -> String {
 pub(super) fn advice_after_stop(name: &str) -> String {
     format!(
         "{} resumes; {} makes the topics writable as they are; or delete them",
-        command("start --from …", name),
-        command("promote --force", name)
+        command_hint("start --from …", name),
+        command_hint("promote --force", name)
     )
 }
 

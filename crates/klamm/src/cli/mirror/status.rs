@@ -7,12 +7,12 @@ use klamm_mirror_api::{MirrorState, MirrorStatus, MirrorClient, TopicState};
 use serde_json::json;
 
 use super::{
-    progress::Progress,
-    report::{advice_after_stop, command, count, labeled_lines, printable, size, table},
+    progress::ProgressPoller,
+    report::{advice_after_stop, command_hint, count, labeled_lines, printable, format_size, table},
 };
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::{plural, print_stderr},
 };
 
@@ -32,7 +32,7 @@ pub(super) async fn run(
     wait: Option<Duration>,
     list: &OutputArgs,
 ) -> Result<(), CliError> {
-    let mut progress = Progress::new(env, wait);
+    let mut progress = ProgressPoller::new(env, wait);
     let (all, failure) = loop {
         let all = match name {
             Some(name) => vec![mirrors.status(name).await?],
@@ -91,7 +91,7 @@ fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
 /// Formats the lag, the copy rate and the estimated time left.
 fn format_progress(mirror: &MirrorStatus) -> String {
     let lag = mirror.lag.map_or_else(|| "not known".to_owned(), |lag| count(lag, "offset"));
-    let throttle = mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", size(bytes)));
+    let throttle = mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", format_size(bytes)));
     let left = match (mirror.lag, mirror.seconds_left) {
         (None | Some(0), _) => String::new(),
         (_, Some(seconds)) if mirror.error.is_none() => {
@@ -99,7 +99,7 @@ fn format_progress(mirror: &MirrorStatus) -> String {
         }
         _ => ", time left not known".to_owned(),
     };
-    format!("lag {lag}, copying {}/s{throttle}{left}", size(mirror.bytes_per_second))
+    format!("lag {lag}, copying {}/s{throttle}{left}", format_size(mirror.bytes_per_second))
 }
 
 fn format_duration(seconds: u64) -> String {
@@ -122,7 +122,7 @@ fn format_status(mirror: &MirrorStatus, now_ms: i64) -> String {
             topic.lag.unwrap_or(u64::MAX),
         ))
     });
-    let mut listing = Listing::new(&["topic", "state", "partitions", "lag", "brokers"]);
+    let mut listing = OutputTable::new(&["topic", "state", "partitions", "lag", "brokers"]);
     let mut topics_by_error = BTreeMap::<_, Vec<_>>::new();
     for topic in topics {
         let brokers = if topic.brokers.is_empty() { json!(null) } else { json!(topic.brokers) };
@@ -175,25 +175,25 @@ fn next_step_advice(mirror: &MirrorStatus) -> String {
             advice_after_stop(name)
         }
         MirrorState::Stopped | MirrorState::Promoted => {
-            format!("{} removes the mirror and its secrets", command("stop", name))
+            format!("{} removes the mirror and its secrets", command_hint("stop", name))
         }
         MirrorState::Running if failed > 0 => format!(
             "{} failed; delete a topic here to copy it again, or keep it as it is with {}",
             plural(failed, "topic"),
-            command("promote --force --topics TOPIC", name)
+            command_hint("promote --force --topics TOPIC", name)
         ),
         MirrorState::Running if has_error => format!(
             "the mirror keeps trying; if the source is lost, {} makes the topics writable",
-            command("promote --force", name)
+            command_hint("promote --force", name)
         ),
         MirrorState::Running if mirror.topics.is_empty() => {
-            format!("it has no topic yet; {} chooses others", command("start --from … --topics …", name))
+            format!("it has no topic yet; {} chooses others", command_hint("start --from … --topics …", name))
         }
         MirrorState::Running if lag_reason(mirror).is_some() => {
-            format!("{} waits for a lag of 0", command("status --wait 1h", name))
+            format!("{} waits for a lag of 0", command_hint("status --wait 1h", name))
         }
         MirrorState::Running => {
-            format!("to move, stop the source's clients and run {}", command("promote", name))
+            format!("to move, stop the source's clients and run {}", command_hint("promote", name))
         }
     }
 }

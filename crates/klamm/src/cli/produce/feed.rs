@@ -18,7 +18,7 @@ use tokio::{
 use super::{ProduceArgs, failures::FailureReporter};
 use crate::cli::{
     CliError,
-    lines::{LineError, LineFormat, Splitter, TooLong},
+    lines::{LineError, LineFormat, DelimiterSplitter, TooLong},
     say::print_stderr,
     signals::Signals,
 };
@@ -36,7 +36,7 @@ pub(super) struct InputFeeder {
     topic: String,
     partition: Option<i32>,
     format: LineFormat,
-    splitter: Splitter,
+    splitter: DelimiterSplitter,
     delimiter: Vec<u8>,
     /// The input and number of the line that was read last.
     origin: Origin,
@@ -72,7 +72,7 @@ impl InputFeeder {
                 headers: args.headers.clone(),
                 encoders,
             },
-            splitter: Splitter::new(args.delimiter.0.clone(), LINE_BYTES_MAX),
+            splitter: DelimiterSplitter::new(args.delimiter.0.clone(), LINE_BYTES_MAX),
             delimiter: args.delimiter.0.clone(),
             origin: Origin::default(),
             invalid_lines: 0,

@@ -41,7 +41,7 @@ pub(super) struct ImportArgs {
 }
 
 pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), CliError> {
-    let source = registry::at_url(&args.url, args.source_ca).await?;
+    let source = registry::client_for_url(&args.url, args.source_ca).await?;
     let import = Import::prepare(&source, target).await?;
     let report = if args.dry_run { import.preview() } else { run_import(&import).await? };
     let Report { copied, present, deleted, configs, conflicts, failures, notes } = &report;

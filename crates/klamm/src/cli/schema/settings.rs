@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, Listing},
+    listing::{OutputArgs, OutputTable},
 };
 
 const COMPATIBILITY_LEVELS: [&str; 7] =
@@ -71,12 +71,12 @@ pub(super) struct ModeArgs {
     force: bool,
 }
 
-pub(super) async fn level(args: CompatibilityArgs, api: &Api) -> Result<(), CliError> {
+pub(super) async fn run_compatibility(args: CompatibilityArgs, api: &Api) -> Result<(), CliError> {
     args.scope.reject_value_as_subject(args.value.is_some(), &COMPATIBILITY_LEVELS, "--compatibility")?;
     run(api, (Setting::Config, "compatibility"), &args.scope, args.value, false).await
 }
 
-pub(super) async fn mode(args: ModeArgs, api: &Api) -> Result<(), CliError> {
+pub(super) async fn run_mode(args: ModeArgs, api: &Api) -> Result<(), CliError> {
     args.scope.reject_value_as_subject(args.value.is_some(), &REGISTRY_MODES, "--set")?;
     run(api, (Setting::Mode, "mode"), &args.scope, args.value, args.force).await
 }
@@ -109,7 +109,7 @@ async fn run(
             value = value_of(from, true).await?;
         }
     }
-    let mut listing = Listing::new(&["subject", key, "inherited"]);
+    let mut listing = OutputTable::new(&["subject", key, "inherited"]);
     listing.push(vec![json!(subject), json!(value), json!(is_inherited)]);
     listing.print(&scope.list)
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError, InvalidValue,
-    listing::{OutputArgs, Listing, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
     say::print_stderr,
 };
 
@@ -82,7 +82,7 @@ pub(super) async fn list(args: ListSchemasArgs, api: &Api) -> Result<(), CliErro
         Ok(rows.collect::<Vec<_>>())
     };
     let columns = ["subject", "version", "id", "type", "deleted"];
-    let mut listing = Listing::new(&columns[..columns.len() - usize::from(!deleted)]);
+    let mut listing = OutputTable::new(&columns[..columns.len() - usize::from(!deleted)]);
     api.for_each(&subjects, rows_of).await?.into_iter().flatten().for_each(|row| listing.push(row));
     match args.subject {
         Some(subject) if listing.is_empty() => Err(Error::no_version(&subject, None).into()),

@@ -54,7 +54,7 @@ impl Assignor {
     ) -> Vec<Partitions> {
         match self {
             _ if members.is_empty() => Vec::new(),
-            Self::Range => range(counts, members),
+            Self::Range => assign_by_range(counts, members),
             Self::Uniform if members.iter().all(|member| member.topics.len() == counts.len()) => {
                 assign_homogeneous(counts, members)
             }
@@ -109,7 +109,7 @@ fn partition_indexes(partitions: &Partitions, topic: TopicId) -> impl Iterator<I
     partitions.range(all).map(|partition| partition.index)
 }
 
-fn range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
+fn assign_by_range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) -> Vec<Partitions> {
     let mut co_partitioned = BTreeMap::<_, Vec<TopicId>>::new();
     for (topic, subscribers) in subscribers_by_topic(members) {
         co_partitioned.entry((counts[&topic], subscribers)).or_default().push(topic);

@@ -8,12 +8,12 @@ use super::{
     heartbeat::static_member_successor,
 };
 use crate::{
-    CONSUMER, GroupError, Heartbeat, InstanceId, Join, JoinErrorResponse, Joined, LeaveResult, LeavingMember,
+    CONSUMER_PROTOCOL_TYPE, GroupError, Heartbeat, InstanceId, Join, JoinErrorResponse, JoinResponse, LeaveResult, LeavingMember,
     MemberId, Protocol, Sync, SyncResponse,
 };
 
 impl ConsumerGroupDraft<'_> {
-    pub(super) fn classic_join(&mut self, join: &Join) -> Result<Joined, JoinErrorResponse> {
+    pub(super) fn classic_join(&mut self, join: &Join) -> Result<JoinResponse, JoinErrorResponse> {
         let refused = |error| JoinErrorResponse { error, member: join.member.clone() };
         let inconsistent = || refused(GroupError::InconsistentGroupProtocol);
         let protocol =
@@ -44,9 +44,9 @@ impl ConsumerGroupDraft<'_> {
             classic: Some(classic),
         };
         self.subscribe(&id, ConsumerMember { profile: Arc::new(profile), ..member }, replaced.as_ref());
-        Ok(Joined {
+        Ok(JoinResponse {
             generation: self.reconcile(&id, Some(&subscription.owned)).epoch,
-            protocol_type: Some(CONSUMER.into()),
+            protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
             protocol: Some(Arc::clone(&protocol.name)),
             leader: "".into(),
             member: id,
@@ -87,7 +87,7 @@ impl ConsumerGroupDraft<'_> {
         let others: Vec<_> = others.filter_map(|(_, member)| member.profile.classic.as_ref()).collect();
         let is_common =
             |protocol: &Protocol| others.iter().all(|other| other.protocol(&protocol.name).is_some());
-        &*join.protocol_type == CONSUMER
+        &*join.protocol_type == CONSUMER_PROTOCOL_TYPE
             && join.protocols.len() <= CLASSIC_PROTOCOLS_MAX
             && join.protocols.iter().any(is_common)
     }
@@ -113,13 +113,13 @@ impl ConsumerGroupDraft<'_> {
         }
         let protocol = member.profile.classic.as_ref().and_then(|classic| classic.protocols.first());
         let protocol = protocol.ok_or(GroupError::InconsistentGroupProtocol)?;
-        if sync.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER)
+        if sync.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER_PROTOCOL_TYPE)
             || sync.protocol.as_ref().is_some_and(|name| *name != protocol.name)
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         Ok(SyncResponse {
-            protocol_type: Some(CONSUMER.into()),
+            protocol_type: Some(CONSUMER_PROTOCOL_TYPE.into()),
             protocol: Some(Arc::clone(&protocol.name)),
             assignment: embedded::encode_assignment(
                 progress.assigned.keys(),

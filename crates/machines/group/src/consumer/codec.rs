@@ -98,11 +98,11 @@ fn by_topic<T>(
     Ok(partitions)
 }
 
-fn put_held(out: &mut PayloadWriter, held: &PartitionEpochs) {
+fn put_partition_epochs(out: &mut PayloadWriter, held: &PartitionEpochs) {
     put_by_topic(out, held.iter(), |out, epoch| out.i32(*epoch));
 }
 
-fn held(input: &mut PayloadReader) -> Decoded<PartitionEpochs> {
+fn decode_partition_epochs(input: &mut PayloadReader) -> Decoded<PartitionEpochs> {
     by_topic(input, PayloadReader::i32).map(PartitionEpochs::from_iter)
 }
 
@@ -164,8 +164,8 @@ fn put_progress(out: &mut PayloadWriter, progress: &MemberProgress) {
         MemberState::Unrevoked => 1,
         MemberState::Unreleased => 2,
     });
-    put_held(out, &progress.assigned);
-    put_held(out, &progress.revoking);
+    put_partition_epochs(out, &progress.assigned);
+    put_partition_epochs(out, &progress.revoking);
 }
 
 fn progress(input: &mut PayloadReader) -> Decoded<MemberProgress> {
@@ -176,7 +176,7 @@ fn progress(input: &mut PayloadReader) -> Decoded<MemberProgress> {
         2 => MemberState::Unreleased,
         _ => return Err(Corrupt::Unknown("an unknown state of a member")),
     };
-    Ok(MemberProgress { epoch, previous_epoch, state, assigned: held(input)?, revoking: held(input)? })
+    Ok(MemberProgress { epoch, previous_epoch, state, assigned: decode_partition_epochs(input)?, revoking: decode_partition_epochs(input)? })
 }
 
 pub(crate) fn put_member(out: &mut PayloadWriter, member: &MemberChange) {

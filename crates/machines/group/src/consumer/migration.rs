@@ -7,7 +7,7 @@ use super::{
     ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState, CLASSIC_PROTOCOLS_MAX,
     PartitionEpochs, Topics, draft::ConsumerGroupDraft, embedded,
 };
-use crate::{CONSUMER, Generation, GenerationMember, MemberId, Protocol};
+use crate::{CONSUMER_PROTOCOL_TYPE, Generation, GenerationMember, MemberId, Protocol};
 
 /// The assignors whose user data may be dropped in an upgrade, because it is only a hint for the next leader. librdkafka's assignments
 /// contain such data.
@@ -63,7 +63,7 @@ pub(crate) fn upgrade_classic_member(
 
 /// Returns the first generation of a classic group that replaces an empty consumer group.
 pub(super) fn empty_generation() -> Generation {
-    Generation { id: 0, protocol_type: CONSUMER.into(), protocol: None, leader: None, members: Vec::new() }
+    Generation { id: 0, protocol_type: CONSUMER_PROTOCOL_TYPE.into(), protocol: None, leader: None, members: Vec::new() }
 }
 
 impl ConsumerGroupDraft<'_> {
@@ -101,7 +101,7 @@ impl ConsumerGroupDraft<'_> {
         };
         Some(Generation {
             id: members.values().map(|member| member.progress.epoch).max()?,
-            protocol_type: CONSUMER.into(),
+            protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
             protocol: Some(Arc::clone(name)),
             leader: members.keys().next().cloned(),
             members: members.iter().map(member).collect::<Option<_>>()?,

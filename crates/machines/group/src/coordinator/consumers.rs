@@ -15,7 +15,7 @@ use super::{
     timers::{MemberTimeoutKind, Timer},
 };
 use crate::{
-    CONSUMER, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest, Group,
+    CONSUMER_PROTOCOL_TYPE, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest, Group,
     GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
     consumer::{
         Operation, Outcome, Upgrade,
@@ -70,7 +70,7 @@ impl Coordinator {
         if !config.migration.allows_upgrade() {
             return Err(cannot("online upgrade is disabled"));
         }
-        if group.protocol_type.as_deref() != Some(CONSUMER) {
+        if group.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
             return Err(cannot("the group does not use the consumer embedded protocol"));
         }
         let replaces =

@@ -95,7 +95,7 @@ impl Context {
         self.respond(token, GroupResponse::Join(Err(JoinErrorResponse { error, member: member.clone() })));
     }
 
-    pub(crate) fn refuse(&mut self, forwarded: &PendingConsumerRequest, error: GroupError) {
+    pub(crate) fn refuse_consumer_request(&mut self, forwarded: &PendingConsumerRequest, error: GroupError) {
         if let Some(token) = forwarded.token {
             self.respond(token, forwarded.operation.error_response(error));
         }
@@ -148,7 +148,7 @@ impl Context {
                 PendingAction::DeleteGroup(token, _) => {
                     self.respond(token, GroupResponse::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
-                PendingAction::Consumer(forwarded) => self.refuse(&forwarded, GroupError::NotCoordinator),
+                PendingAction::Consumer(forwarded) => self.refuse_consumer_request(&forwarded, GroupError::NotCoordinator),
                 PendingAction::Share(pending) => self.abandon_share_request(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
                 PendingAction::RecordEmpty { .. }

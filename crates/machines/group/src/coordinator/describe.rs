@@ -8,7 +8,7 @@ use super::{
     Coordinator,
     group::{GroupState, Member},
 };
-use crate::{CONSUMER, GroupId, InstanceId, MemberId};
+use crate::{CONSUMER_PROTOCOL_TYPE, GroupId, InstanceId, MemberId};
 
 impl GroupState {
     /// Returns the state's name in Kafka's protocol.
@@ -146,7 +146,7 @@ impl Coordinator {
         });
         let consumers = self.consumers.iter().map(|(id, entry)| GroupListing {
             group: id.clone(),
-            protocol_type: CONSUMER.into(),
+            protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
             state: entry.group.as_ref().map_or(GroupState::Assigning, |group| group.state()),
             group_type: GroupType::Consumer,
         });

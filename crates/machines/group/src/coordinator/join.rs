@@ -7,7 +7,7 @@ use super::{
     context::ClassicGroupHandle,
     event::{Join, RequestToken},
     group::{ClassicGroup, GroupState, Member},
-    output::{GroupResponse, Joined, JoinedMember},
+    output::{GroupResponse, JoinResponse, JoinedMember},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, consumer::Operation};
@@ -57,14 +57,14 @@ impl ClassicGroup {
     }
 
     /// Builds a member's JoinGroup response for the current generation. Only the leader receives the member list.
-    pub(crate) fn join_response(&self, member: &MemberId) -> Joined {
+    pub(crate) fn join_response(&self, member: &MemberId) -> JoinResponse {
         let to_joined_member = |member: &Member| JoinedMember {
             id: member.id.clone(),
             instance: member.instance.clone(),
             metadata: member.metadata(self.protocol.as_deref()),
         };
         let is_leader = self.is_leader(member);
-        Joined {
+        JoinResponse {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),

@@ -13,7 +13,7 @@ use super::{
 use klamm_model::{Bug, planted};
 
 use crate::{
-    CONSUMER, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request,
+    CONSUMER_PROTOCOL_TYPE, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request,
 };
 
 /// The maximum number of groups that one command checks for expired offsets.
@@ -46,7 +46,7 @@ impl ClassicGroup {
         if self.has_no_members() {
             return Some(ExpiryScope::Empty);
         }
-        let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER);
+        let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
         let topics = self.subscribed.as_ref().filter(|_| readable)?;
         Some(ExpiryScope::Subscribed(Arc::clone(topics)))
     }
@@ -121,7 +121,7 @@ impl Coordinator {
             None if consumers.is_some() => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group)
-                if !group.is(GroupState::Empty) && group.protocol_type.as_deref() != Some(CONSUMER) =>
+                if !group.is(GroupState::Empty) && group.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) =>
             {
                 Some(GroupError::NonEmptyGroup)
             }

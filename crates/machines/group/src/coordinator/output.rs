@@ -19,7 +19,7 @@ pub struct JoinedMember {
 
 /// A successful JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Joined {
+pub struct JoinResponse {
     /// The generation that the member joined.
     pub generation: i32,
     /// The group's protocol type, such as `consumer`.
@@ -63,7 +63,7 @@ pub type LeaveResult = Result<(), GroupError>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupResponse {
     /// The response to [`crate::Event::Join`].
-    Join(Result<Joined, JoinErrorResponse>),
+    Join(Result<JoinResponse, JoinErrorResponse>),
     /// The response to [`crate::Event::Sync`].
     Sync(Result<SyncResponse, GroupError>),
     /// The response to [`crate::Event::Heartbeat`].

@@ -4,7 +4,7 @@ use super::{
     context::{ClassicGroupHandle, PendingAction, StaticReplacement},
     event::{Join, RequestToken},
     group::{ClassicGroup, GroupState},
-    output::{GroupResponse, Joined},
+    output::{GroupResponse, JoinResponse},
     timers::Timer,
 };
 use crate::{GroupError, MemberId, RemovalReason, Request};
@@ -79,7 +79,7 @@ impl ClassicGroupHandle<'_> {
 }
 
 impl ClassicGroup {
-    fn replacement_response(&self, replacement: &StaticReplacement) -> Joined {
+    fn replacement_response(&self, replacement: &StaticReplacement) -> JoinResponse {
         let mut joined = self.join_response(&replacement.member);
         if replacement.can_skip_assignment {
             joined.skip_assignment = self.is_leader(&replacement.member);

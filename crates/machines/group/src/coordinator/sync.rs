@@ -53,11 +53,11 @@ impl ClassicGroupHandle<'_> {
         }
         // Each generation has one assignment. If the leader retries while its first one is being written, the new one is ignored.
         if self.group.is_leader(&sync.member) && self.group.assigning.is_none() {
-            self.assign(sync.assignments.into_iter().collect());
+            self.write_assignments(sync.assignments.into_iter().collect());
         }
     }
 
-    fn assign(&mut self, assignments: BTreeMap<MemberId, Bytes>) {
+    fn write_assignments(&mut self, assignments: BTreeMap<MemberId, Bytes>) {
         let (group, generation) = (self.id.clone(), self.group.generation);
         let assignment_of = |member: &MemberId| assignments.get(member).cloned().unwrap_or_default();
         let record = self.group.to_generation(|member| assignment_of(&member.id));

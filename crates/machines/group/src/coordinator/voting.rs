@@ -12,7 +12,7 @@ use super::{
     event::{Join, Protocol},
     group::{ClassicGroup, GroupState, Member},
 };
-use crate::{CONSUMER, Generation, GenerationMember, MemberId, consumer::embedded};
+use crate::{CONSUMER_PROTOCOL_TYPE, Generation, GenerationMember, MemberId, consumer::embedded};
 
 impl ClassicGroup {
     pub(super) fn oldest_member(&self, is_candidate: impl Fn(&Member) -> bool) -> Option<MemberId> {
@@ -71,7 +71,7 @@ impl ClassicGroup {
     }
 
     pub(super) fn read_subscriptions(&self) -> Option<Arc<BTreeSet<String>>> {
-        if self.protocol_type.as_deref() != Some(CONSUMER) {
+        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
             return None;
         }
         let mut topics = BTreeSet::new();
@@ -84,7 +84,7 @@ impl ClassicGroup {
     /// Returns whether a member subscribes to the topic. A group of consumers whose subscriptions can't be decoded is assumed to use all
     /// topics.
     pub(crate) fn uses_topic(&self, topic: &str) -> bool {
-        let consumer = || self.protocol_type.as_deref() == Some(CONSUMER);
+        let consumer = || self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
         self.subscribed.as_ref().map_or_else(consumer, |topics| topics.contains(topic))
     }
 

@@ -61,7 +61,7 @@ impl Coordinator {
             }
             PendingAction::Consumer(forwarded) => match reply {
                 Some(Reply::Consumer(reply)) => self.on_consumer_reply(ticket, forwarded, *reply),
-                _ => self.context.refuse(&forwarded, GroupError::NotCoordinator),
+                _ => self.context.refuse_consumer_request(&forwarded, GroupError::NotCoordinator),
             },
             PendingAction::Share(pending) => match reply {
                 Some(Reply::Share(reply)) => self.on_share_reply(ticket, pending, *reply),

@@ -6,7 +6,7 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Offset, PartitionId, TopicId, record_format_level_use};
 
 use super::{
-    DeadLetterCause, ShareChange, ShareMember, Window,
+    DeadLetterCause, ShareChange, ShareMember, DeliveryWindow,
     window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
 };
 use crate::{
@@ -86,14 +86,14 @@ fn span(input: &mut PayloadReader) -> Decoded<RecordSpan> {
     Ok(RecordSpan { offsets, state, deliveries })
 }
 
-pub(crate) fn put_window(out: &mut PayloadWriter, window: &Window) {
+pub(crate) fn put_window(out: &mut PayloadWriter, window: &DeliveryWindow) {
     out.i64(window.start);
     out.u64(window.version);
     put_list(out, &window.spans, put_span);
 }
 
-pub(crate) fn window(input: &mut PayloadReader) -> Decoded<Window> {
-    let window = Window { start: input.i64()?, version: input.u64()?, spans: list(input, 21, span)? };
+pub(crate) fn window(input: &mut PayloadReader) -> Decoded<DeliveryWindow> {
+    let window = DeliveryWindow { start: input.i64()?, version: input.u64()?, spans: list(input, 21, span)? };
     let follows = |at: Offset, span: &RecordSpan| (span.offsets.start == at).then_some(span.offsets.end);
     window
         .spans

@@ -7,7 +7,7 @@ use klamm_machine::Decision;
 use klamm_model::{Bug, Offset, PartitionId, planted};
 
 use super::{
-    DeadLetterCause, ShareChange, ShareGroup, Window,
+    DeadLetterCause, ShareChange, ShareGroup, DeliveryWindow,
     window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
@@ -53,7 +53,7 @@ pub struct DeliveryRules {
 
 /// A partition leader's request to acknowledge and acquire records on behalf of one share session.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Delivery {
+pub struct DeliveryRequest {
     /// The share group's id.
     pub group: GroupId,
     /// The session's member.
@@ -72,7 +72,7 @@ pub struct Delivery {
     pub partitions: Vec<PartitionDelivery>,
 }
 
-/// The part of a [`Delivery`] for one partition. The ranges in each list are in ascending order.
+/// The part of a [`DeliveryRequest`] for one partition. The ranges in each list are in ascending order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionDelivery {
     /// The partition.
@@ -199,9 +199,9 @@ fn with_unit_values(ranges: &[Range<Offset>]) -> impl Iterator<Item = (Range<Off
 
 /// A working copy of one partition's window, to which a request is applied.
 struct WindowDraft<'a> {
-    delivery: &'a Delivery,
+    delivery: &'a DeliveryRequest,
     request: &'a PartitionDelivery,
-    window: Window,
+    window: DeliveryWindow,
     wall_ms: i64,
 }
 
@@ -209,7 +209,7 @@ impl WindowDraft<'_> {
     /// Applies all steps that precede the acquisition: the log start, undone offers, expired locks, acknowledgements, the close of the
     /// session, and archived dead letters.
     fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
-        let (Delivery { rules, session, .. }, request, wall_ms) = (self.delivery, self.request, self.wall_ms);
+        let (DeliveryRequest { rules, session, .. }, request, wall_ms) = (self.delivery, self.request, self.wall_ms);
         let is_own = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(request.log_start));
         for span in &mut self.window.spans {
@@ -246,7 +246,7 @@ impl WindowDraft<'_> {
 
     /// Applies the acknowledgements, all or none. Offsets below the start offset are already done, so they are ignored, whoever held them.
     fn acknowledge(&mut self) -> Result<(), AcknowledgeError> {
-        let (Delivery { member, rules, .. }, wall_ms) = (self.delivery, self.wall_ms);
+        let (DeliveryRequest { member, rules, .. }, wall_ms) = (self.delivery, self.wall_ms);
         let holds = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.member == *member);
         for (offsets, _) in &self.request.acknowledged {
             if offsets.end > self.window.end() {
@@ -289,7 +289,7 @@ impl WindowDraft<'_> {
     }
 
     fn acquire(&mut self) -> Vec<(Range<Offset>, i16)> {
-        let (Delivery { member, session, offer, rules, .. }, request) = (self.delivery, self.request);
+        let (DeliveryRequest { member, session, offer, rules, .. }, request) = (self.delivery, self.request);
         if self.admits_new_records() {
             let ends = request.skipped.last().into_iter().chain(request.offered.last());
             self.window.extend_to(ends.map(|offsets| offsets.end).max().unwrap_or(Offset::MIN));
@@ -366,7 +366,7 @@ impl WindowDraft<'_> {
 
 fn decide_partition(
     group: Option<&ShareGroup>,
-    delivery: &Delivery,
+    delivery: &DeliveryRequest,
     request: &PartitionDelivery,
     wall_ms: i64,
 ) -> (Delivered, Option<WindowChange>) {
@@ -382,8 +382,8 @@ fn decide_partition(
     let window = match (old, request.reset_offset) {
         (Some(old), _) => old.clone(),
         // A partition that was added after the group subscribed is consumed from its beginning.
-        (None, _) if request.id.index >= topic.initial_partition_count => Window::at(request.log_start),
-        (None, Some(offset)) => Window::at(offset),
+        (None, _) if request.id.index >= topic.initial_partition_count => DeliveryWindow::at(request.log_start),
+        (None, Some(offset)) => DeliveryWindow::at(offset),
         (None, None) => return empty_reply(PartitionAvailability::Unset),
     };
     let mut draft = WindowDraft { delivery, request, window, wall_ms };
@@ -394,7 +394,7 @@ fn decide_partition(
 }
 
 impl Groups {
-    pub(crate) fn decide_delivery(&self, delivery: &Delivery, wall_ms: i64) -> Decision<GroupRecord, Reply> {
+    pub(crate) fn decide_delivery(&self, delivery: &DeliveryRequest, wall_ms: i64) -> Decision<GroupRecord, Reply> {
         let group = self.share_group(delivery.group.as_str()).map(|group| &**group);
         let (mut replies, mut windows) = (Vec::with_capacity(delivery.partitions.len()), Vec::new());
         for request in &delivery.partitions {

@@ -6,7 +6,7 @@ use imbl::OrdMap;
 use klamm_model::{Offset, PartitionId, TopicId};
 
 use super::{
-    Window,
+    DeliveryWindow,
     window::{RecordSpan, WindowChange},
 };
 use crate::{GroupState, MemberId, Partitions, TopicNames};
@@ -39,17 +39,17 @@ pub struct ShareMember {
 pub struct ShareTopic {
     /// The topic's partition count at the time that the group first subscribed.
     pub(crate) initial_partition_count: i32,
-    pub(crate) windows: OrdMap<i32, Arc<Window>>,
+    pub(crate) windows: OrdMap<i32, Arc<DeliveryWindow>>,
 }
 
 impl ShareTopic {
     /// Returns the group's progress in a partition; None before the group's first fetch from it.
-    pub fn window(&self, index: i32) -> Option<&Window> {
+    pub fn window(&self, index: i32) -> Option<&DeliveryWindow> {
         self.windows.get(&index).map(|window| &**window)
     }
 
     /// Returns the index and the window of each partition that has a start offset.
-    pub fn windows(&self) -> impl Iterator<Item = (i32, &Window)> {
+    pub fn windows(&self) -> impl Iterator<Item = (i32, &DeliveryWindow)> {
         self.windows.iter().map(|(index, window)| (*index, &**window))
     }
 }
@@ -112,7 +112,7 @@ impl ShareGroup {
     }
 
     /// Returns the group's progress in a partition; None before the group's first fetch from it.
-    pub fn window(&self, id: PartitionId) -> Option<&Window> {
+    pub fn window(&self, id: PartitionId) -> Option<&DeliveryWindow> {
         self.topics.get(&id.topic)?.window(id.index)
     }
 
@@ -143,7 +143,7 @@ impl ShareGroup {
         }
         for (id, change) in &change.windows {
             let windows = &mut self.topics.entry(id.topic).or_default().windows;
-            let window = windows.entry(id.index).or_insert_with(|| Arc::new(Window::at(change.start)));
+            let window = windows.entry(id.index).or_insert_with(|| Arc::new(DeliveryWindow::at(change.start)));
             Arc::make_mut(window).apply(change);
         }
     }

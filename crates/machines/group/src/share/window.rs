@@ -16,7 +16,7 @@ pub(crate) struct AcquisitionLock {
     /// The share session that acquired the records. It lives on the partition's leader of `leader_epoch`.
     pub(crate) session: u64,
     pub(crate) leader_epoch: i32,
-    /// The id of the offer that acquired the records; see [`crate::Delivery::offer`].
+    /// The id of the offer that acquired the records; see [`crate::DeliveryRequest::offer`].
     pub(crate) offer: u64,
     /// The wall-clock time at which the lock was acquired or last renewed.
     pub(crate) since_ms: i64,
@@ -85,7 +85,7 @@ impl RecordSpan {
 
 /// A share group's progress in one partition: the start offset, and the state of the records in flight after it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Window {
+pub struct DeliveryWindow {
     pub(crate) start: Offset,
     /// A counter that increases with each change to the window.
     pub(crate) version: u64,
@@ -102,7 +102,7 @@ pub(crate) struct WindowChange {
     pub(crate) spans: Vec<RecordSpan>,
 }
 
-impl Window {
+impl DeliveryWindow {
     pub(crate) fn at(start: Offset) -> Self {
         Self { start, ..Self::default() }
     }

@@ -1,11 +1,11 @@
-//! The encoding of a [`Delivery`] and its reply, for calls from a partition's leader to the group's coordinator (format level 2).
+//! The encoding of a [`DeliveryRequest`] and its reply, for calls from a partition's leader to the group's coordinator (format level 2).
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, record_format_level_use};
 
 use super::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, Delivery, DeliveryRules,
+    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
     PartitionDelivery, WindowSummary,
     codec::{cause, deliveries, put_cause, put_range, range},
 };
@@ -61,7 +61,7 @@ fn partition(input: &mut PayloadReader) -> Decoded<PartitionDelivery> {
     })
 }
 
-impl Delivery {
+impl DeliveryRequest {
     /// Encodes the request as the body of a peer call.
     pub fn to_bytes(&self) -> Bytes {
         record_format_level_use(FormatLevel::SHARE_GROUPS);

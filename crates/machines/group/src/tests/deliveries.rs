@@ -11,8 +11,8 @@ use super::story::{Story, assert_snapshot, topic_id};
 use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
-    PartitionAvailability, Command, DeadLetterCause, DeadLetterRange, Delivered, Delivery, DeliveryRules, GroupConfig,
-    GroupRecord, PartitionDelivery, Reply, Request, Window, WindowSummary,
+    PartitionAvailability, Command, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules, GroupConfig,
+    GroupRecord, PartitionDelivery, Reply, Request, DeliveryWindow, WindowSummary,
 };
 
 const LOCK_MS: u64 = 1_000;
@@ -60,7 +60,7 @@ impl ShareFixture {
         request.reset_offset = Some(0);
         change(&mut request);
         self.offers += 1;
-        let delivery = Delivery {
+        let delivery = DeliveryRequest {
             group: "g".into(),
             member: member.into(),
             session: member.as_bytes()[0].into(),
@@ -70,7 +70,7 @@ impl ShareFixture {
             is_final,
             partitions: vec![request],
         };
-        assert_eq!(Delivery::from_bytes(delivery.to_bytes()).unwrap(), delivery);
+        assert_eq!(DeliveryRequest::from_bytes(delivery.to_bytes()).unwrap(), delivery);
         let reply = self.story.decide(Command { epoch: None, request: Request::Deliver(Box::new(delivery)) });
         let Reply::Delivered(mut replies) = reply else { panic!("{reply:?}") };
         assert_eq!(Delivered::from_bytes(Delivered::to_bytes(&replies)).unwrap(), replies);
@@ -90,7 +90,7 @@ impl ShareFixture {
         self.deliver(member, false, |request| request.acknowledged = acknowledgements.to_vec()).acknowledged
     }
 
-    fn window(&self) -> &Window {
+    fn window(&self) -> &DeliveryWindow {
         self.story.machine.share_group("g").unwrap().window(id()).unwrap()
     }
 }

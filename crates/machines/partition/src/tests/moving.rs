@@ -6,7 +6,7 @@ use klamm_records::{Limits, ValidBatch, single, validate};
 
 use super::{Harness, TOPIC, batch};
 use crate::{
-    Command, Move, MoveError, MovePhase, MoveState, MoveStep, PartitionRecord, ProduceError, Reply,
+    Command, Move, MoveLogStartError, MovePhase, MoveState, MoveStep, PartitionRecord, ProduceError, Reply,
     SequenceError,
 };
 
@@ -95,7 +95,7 @@ fn a_partition_keeps_its_offsets_and_producers() {
     let left = from.step(MoveStep::Leave).unwrap();
     assert_eq!(from.produce(batch(None, 1)), Err(ProduceError::Moving));
     let refused = from.harness.apply(Command::MoveLogStart { partition: MOVED, to: Some(3) });
-    assert!(matches!(refused, Reply::Moved(Err(MoveError::Moving))));
+    assert!(matches!(refused, Reply::Moved(Err(MoveLogStartError::Moving))));
     let serve = || MoveStep::Serve { from: left.clone(), reserved_end: Offset::MAX };
     assert_eq!(to.step(serve()), None, "some batches are missing");
     to.import(&from);

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use klamm_backup_api::{self as api, Failure};
-use klamm_group::{ShareGroup, ShareOperation, ShareTopic, Window};
+use klamm_group::{ShareGroup, ShareOperation, ShareTopic, DeliveryWindow};
 use klamm_model::{FormatLevel, Offset, PartitionId, TopicId};
 use klamm_protocol::ErrorCode;
 
@@ -29,7 +29,7 @@ fn export_topic(id: TopicId, topic: &ShareTopic) -> api::ShareTopic {
     }
 }
 
-fn export_share_partition(index: i32, window: &Window) -> api::SharePartition {
+fn export_share_partition(index: i32, window: &DeliveryWindow) -> api::SharePartition {
     let done = window.done().map(|done| api::OffsetRange { start: done.start, end: done.end });
     api::SharePartition { index, start: window.start(), done: done.collect() }
 }

@@ -9,7 +9,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_cluster::{Effect, SecurityChange};
-use klamm_group::{Delivered, Delivery};
+use klamm_group::{Delivered, DeliveryRequest};
 use klamm_model::{BrokerId, Offset, PartitionId, ProducerId, ShardId, Slot};
 use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::{Raw, Repeated};
@@ -64,7 +64,7 @@ klamm_peer::calls! {
         /// To a shard's owner, from a read replica: return the slot up to which the journal is durable.
         PollDurable = 49: ReplicaPollRequest => DurableSlot,
         /// To the coordinator of a share group: acquire and acknowledge records. Since format level 2.
-        DeliverShares = 50: Delivery => Vec<Delivered>,
+        DeliverShares = 50: DeliveryRequest => Vec<Delivered>,
         /// To a leader: return the log start and high watermark of the given partitions. Since format level 2.
         GetLogRanges = 51: Repeated<PartitionId> => Repeated<(PartitionId, Offset, Offset)>,
         /// To the controller: decide a command of the schema registry. Since format level 2.

@@ -10,7 +10,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use klamm_group::{
-    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, CommandId, Token, TopicLookup,
+    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, CommandId, RequestToken, TopicLookup,
     Topics,
 };
 use klamm_model::{TopicId, TopicName};
@@ -45,7 +45,7 @@ impl TopicLookup for ClusterTopics {
 struct OutputExecutor {
     env: Env,
     shard: Shard<Coordinators>,
-    waiting: HashMap<Token, oneshot::Sender<GroupResponse>>,
+    waiting: HashMap<RequestToken, oneshot::Sender<GroupResponse>>,
     last_token: u64,
     writes: FuturesOrdered<PendingWrite>,
     notices: NoticeLog,
@@ -123,7 +123,7 @@ pub(super) async fn run(
                     None => return,
                     Some(CoordinatorRequest::Event(event, reply)) => {
                         executor.last_token += 1;
-                        let token = Token(executor.last_token);
+                        let token = RequestToken(executor.last_token);
                         executor.waiting.insert(token, reply);
                         event(token)
                     }

@@ -2,7 +2,7 @@
 //! (KIP-345). v9: the leader may skip the assignment (KIP-814).
 
 use bytes::Bytes;
-use klamm_group::{Event, GroupResponse, Join, Joined, Protocol};
+use klamm_group::{Event, GroupResponse, Join, JoinResponse, Protocol};
 use klamm_protocol::{
     Blob, ErrorCode, JoinGroupRequest, JoinGroupResponse, join_group::JoinGroupResponseMember,
 };
@@ -64,7 +64,7 @@ pub(crate) async fn handle<'a>(
     }
 }
 
-fn success_response<'a>(version: i16, joined: Joined) -> JoinGroupResponse<'a> {
+fn success_response<'a>(version: i16, joined: JoinResponse) -> JoinGroupResponse<'a> {
     let text = |text: &str| text.to_owned().into();
     let member = |member: klamm_group::JoinedMember| JoinGroupResponseMember {
         member_id: text(member.id.as_str()),

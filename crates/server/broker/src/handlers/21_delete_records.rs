@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use klamm_partition::{Command, MoveError, Reply};
+use klamm_partition::{Command, MoveLogStartError, Reply};
 use klamm_protocol::{
     DeleteRecordsRequest, DeleteRecordsResponse, ErrorCode, Uuid,
     delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult},
@@ -73,8 +73,8 @@ async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Res
             audit::records_deleted(incoming, name, index, start);
             Ok(start)
         }
-        Reply::Moved(Err(MoveError::OutOfRange)) => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
-        Reply::Moved(Err(MoveError::UnknownPartition | MoveError::Moving)) => {
+        Reply::Moved(Err(MoveLogStartError::OutOfRange)) => Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+        Reply::Moved(Err(MoveLogStartError::UnknownPartition | MoveLogStartError::Moving)) => {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
         }
         _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),

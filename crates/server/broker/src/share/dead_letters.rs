@@ -8,7 +8,7 @@ use std::{
 
 use klamm_cluster::Topic;
 use klamm_env::offload;
-use klamm_group::{DeadLetterCause, DeadLetterRange, Delivery, GroupId, PartitionDelivery};
+use klamm_group::{DeadLetterCause, DeadLetterRange, DeliveryRequest, GroupId, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{
@@ -71,7 +71,7 @@ async fn copy_and_archive_batch(
         .await?;
         cursor.copied.lock().clone_from(&archived);
     }
-    let delivery = Delivery {
+    let delivery = DeliveryRequest {
         group: group.clone(),
         member: "".into(),
         session: 0,

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use klamm_env::Backoff;
-use klamm_group::{AcknowledgeError, PartitionAvailability, Delivered, Delivery, PartitionDelivery};
+use klamm_group::{AcknowledgeError, PartitionAvailability, Delivered, DeliveryRequest, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::Waiter;
@@ -217,7 +217,7 @@ impl ShareRequestState<'_> {
         let delivery = self.session.delivery(self.settings.rules, deliveries);
         match self
             .session
-            .deliver(broker, Delivery { splits_batches, is_final: self.is_final, ..delivery })
+            .deliver(broker, DeliveryRequest { splits_batches, is_final: self.is_final, ..delivery })
             .await
         {
             Ok(replies) => {

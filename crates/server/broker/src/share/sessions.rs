@@ -11,7 +11,7 @@ use std::{
 };
 
 use klamm_env::LogLimit;
-use klamm_group::{Delivered, Delivery, DeliveryRules, GroupId, MemberId, PartitionDelivery};
+use klamm_group::{Delivered, DeliveryRequest, DeliveryRules, GroupId, MemberId, PartitionDelivery};
 use klamm_model::PartitionId;
 use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
@@ -201,9 +201,9 @@ impl ShareSession {
         self.state.lock().unsent.contains_key(&id)
     }
 
-    pub(super) fn delivery(&self, rules: DeliveryRules, partitions: Vec<PartitionDelivery>) -> Delivery {
+    pub(super) fn delivery(&self, rules: DeliveryRules, partitions: Vec<PartitionDelivery>) -> DeliveryRequest {
         let (group, member) = self.key.clone();
-        Delivery {
+        DeliveryRequest {
             group,
             member,
             session: self.id,
@@ -220,7 +220,7 @@ impl ShareSession {
     pub(super) async fn deliver(
         &self,
         broker: &Arc<Broker>,
-        mut delivery: Delivery,
+        mut delivery: DeliveryRequest,
     ) -> Result<Vec<Delivered>, DeliveryError> {
         delivery.offer = broker.env.entropy.u64();
         let mut in_doubt = Vec::with_capacity(delivery.partitions.len());
@@ -258,7 +258,7 @@ impl ShareSession {
             self.partitions_with_possible_locks().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
         if !partitions.is_empty() {
             let delivery = self.delivery(broker.share_settings(self.group().as_str()).rules, partitions);
-            let _ = self.deliver(&broker, Delivery { is_final: true, ..delivery }).await;
+            let _ = self.deliver(&broker, DeliveryRequest { is_final: true, ..delivery }).await;
         }
     }
 }

@@ -4,7 +4,7 @@ use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{Cluster, Command as ClusterCommand, Reply};
 use klamm_env::Env;
 use klamm_group::{
-    CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, Token,
+    CommittedOffset, ConsumerHeartbeat, Coordinator, Event, GroupConfig, GroupRecord, Output, RequestToken,
 };
 use klamm_machine::{DecideContext, Machine as _};
 use klamm_model::{Offset, ProducerId, StorageClass, TopicId};
@@ -210,7 +210,7 @@ fn members_of_consumer_groups_join_again_and_keep_their_offsets() {
     };
     let (mut coordinator, _) =
         Coordinator::load(now.epoch, GroupConfig::default(), &groups.machine.groups, 0);
-    let outputs = coordinator.step(Event::ConsumerHeartbeat(Token(1), heartbeat), 0);
+    let outputs = coordinator.step(Event::ConsumerHeartbeat(RequestToken(1), heartbeat), 0);
     let [Output::Submit(_, join)] = &outputs[..] else { panic!("{outputs:?}") };
     let record = groups.machine.groups.decide(join.clone(), now).record.unwrap();
     groups.apply_repair_record(&GroupOrTransaction::Group(record), &OWNER);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_group::{
-    Coordinator, Event, GroupConfig, GroupRecord, Output, ShareGroup, ShareHeartbeat, ShareOperation, Token,
+    Coordinator, Event, GroupConfig, GroupRecord, Output, ShareGroup, ShareHeartbeat, ShareOperation, RequestToken,
     TopicLookup, Topics,
 };
 use klamm_model::{Offset, TopicId, TopicName};
@@ -40,7 +40,7 @@ fn operate(
     let (mut coordinator, _) =
         Coordinator::load(OWNER.epoch, GroupConfig::default(), &state.machine.groups, 0);
     coordinator.set_topics(Topics::new(OnlyOrders));
-    let outputs = coordinator.step(Event::Share(Token(1), "billing".into(), operation), 0);
+    let outputs = coordinator.step(Event::Share(RequestToken(1), "billing".into(), operation), 0);
     let [Output::Submit(_, command)] = &outputs[..] else { panic!("{outputs:?}") };
     execute(state, GroupOrTransaction::Group(command.clone()))
 }

@@ -1,7 +1,7 @@
 //! The wire format of the calls' messages. A reader ignores any bytes after the fields that it knows.
 
 use klamm_cluster::{Effect, SecurityChange};
-use klamm_group::{Delivered, Delivery};
+use klamm_group::{Delivered, DeliveryRequest};
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Offset, PartitionId, ShardId, Slot, record_format_level_use};
 use klamm_partition::{Move, MoveState, TransactionEnd};
@@ -254,7 +254,7 @@ impl WireEncoding<Kind> for DurableSlot {
     }
 }
 
-impl WireEncoding<Kind> for Delivery {
+impl WireEncoding<Kind> for DeliveryRequest {
     fn write_to(&self, out: &mut PayloadWriter) {
         out.shared(&self.to_bytes());
     }
