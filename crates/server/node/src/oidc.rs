@@ -72,7 +72,7 @@ struct Metadata {
 }
 
 /// The client of one OpenID provider.
-pub(crate) struct Provider {
+pub(crate) struct OidcProvider {
     env: Env,
     settings: OidcSettings,
     /// The token rules, without the issuer. That comes from [`Metadata::issuer`], which may differ from the configured one by a trailing
@@ -96,7 +96,7 @@ fn bad_token(error: BadToken) -> SignOnError {
     })
 }
 
-impl Provider {
+impl OidcProvider {
     pub(crate) fn new(env: Env, config: &Config, settings: OidcSettings) -> Self {
         let rules = config.token_rules(None, vec![settings.client_id.clone()]);
         Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CONCURRENT_CALLS_MAX) }
@@ -225,7 +225,7 @@ impl Provider {
 }
 
 #[async_trait]
-impl IdentityProvider for Provider {
+impl IdentityProvider for OidcProvider {
     fn console_url(&self) -> Option<&str> {
         self.settings.console_url.as_deref()
     }
@@ -251,7 +251,7 @@ impl IdentityProvider for Provider {
     }
 }
 
-impl<'c> AsyncHttpClient<'c> for Provider {
+impl<'c> AsyncHttpClient<'c> for OidcProvider {
     type Error = io::Error;
     type Future = BoxFuture<'c, io::Result<HttpResponse>>;
 

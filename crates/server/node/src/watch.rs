@@ -206,9 +206,9 @@ impl DiskWarningLevel {
         let data = folder.display();
         match self.update(used_percent).or(is_imminent.then_some(DiskWarningChange::NearlyFull)) {
             Some(DiskWarningChange::NearlyFull) => {
-                let (minutes_left, format_largest_topics) =
+                let (minutes_left, largest_topics) =
                     (time_left.map(|left| left.as_secs() / 60), format_largest_topics(broker).await);
-                warn!(%data, used_percent, free_bytes, minutes_left, largest_topics = format_largest_topics, "the disk is nearly full; add space, or let topics keep less");
+                warn!(%data, used_percent, free_bytes, minutes_left, largest_topics, "the disk is nearly full; add space, or let topics keep less");
             }
             Some(DiskWarningChange::SpaceRecovered) => {
                 info!(%data, used_percent, free_bytes, "the disk has space again")

@@ -20,8 +20,8 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError, Peek};
 
-pub(crate) use self::object::Object;
-use self::scalar::{ValueFit, Scalars};
+pub(crate) use self::object::ObjectBuilder;
+use self::scalar::{ValueFit, ScalarBuilder};
 use crate::{
     excerpt,
     infer::{ValueCategory, Inference},
@@ -60,10 +60,10 @@ pub(crate) struct ColumnBuilder {
 }
 
 enum Values {
-    Scalars(Scalars),
+    Scalars(ScalarBuilder),
     /// The offsets of the lists (0, then the end of each list), and the column of their items.
     Lists(Vec<i32>, Box<ColumnBuilder>),
-    Objects(Object),
+    Objects(ObjectBuilder),
 }
 
 impl ColumnBuilder {
@@ -76,8 +76,8 @@ impl ColumnBuilder {
                 let inference = inference.map(|list| list.item().unwrap_or(&unknown));
                 Values::Lists(vec![0], Box::new(Self::new(item.data_type(), inference, capacity)))
             }
-            DataType::Struct(fields) => Values::Objects(Object::new(fields, fields, inference, capacity)),
-            _ => Values::Scalars(Scalars::new(data_type, inference.map(Inference::class).as_ref(), capacity)),
+            DataType::Struct(fields) => Values::Objects(ObjectBuilder::new(fields, fields, inference, capacity)),
+            _ => Values::Scalars(ScalarBuilder::new(data_type, inference.map(Inference::class).as_ref(), capacity)),
         };
         Self {
             data_type: data_type.clone(),

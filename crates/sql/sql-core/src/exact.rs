@@ -43,7 +43,7 @@ use crate::Warnings;
 
 /// Adds the rules for exact numbers to a session. The caller must also pass each statement through [`rewrite_literals`]. Lost digits are reported in
 /// `warnings`.
-pub fn configure(
+pub fn add_exact_number_rules(
     mut builder: SessionStateBuilder,
     warnings: &Arc<Warnings>,
     widening: &OverflowRetry,

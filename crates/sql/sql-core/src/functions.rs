@@ -45,12 +45,12 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
         ))
     });
     let custom = [time, has_event_time_udf(Arc::clone(warnings)), raw, quantified::equals_any()];
-    for scalar_udf in
-        custom.into_iter().chain(geography::all()).chain(learning::predictors()).chain(bounded::all(context))
+    for function in
+        custom.into_iter().chain(geography::geography_functions()).chain(learning::predictors()).chain(bounded::size_limited_functions(context))
     {
-        context.register_udf(scalar_udf);
+        context.register_udf(function);
     }
-    json::all().into_iter().chain(patterns::all(context)).for_each(|scalar_udf| context.register_udf(scalar_udf));
+    json::json_functions().into_iter().chain(patterns::pattern_functions(context)).for_each(|function| context.register_udf(function));
     learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
 }
 

@@ -17,7 +17,7 @@ use jiter::Peek;
 use serde_json::Value;
 
 pub use crate::render::json::{lines, values};
-use crate::{ValueFault, ValueFaultKind, column::Object, infer::Inference, json_syntax::parser};
+use crate::{ValueFault, ValueFaultKind, column::ObjectBuilder, infer::Inference, json_syntax::parser};
 
 /// The decoded columns, with the errors and faults of their rows.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl<'a> ObjectDecoder<'a> {
     /// If a column has a type to which JSON can't be converted.
     pub fn decode<'v>(&self, values: impl ExactSizeIterator<Item = Option<&'v [u8]>>) -> Result<Decoded> {
         let rows = values.len();
-        let (mut object, mut errors) = (Object::new(self.all, self.wanted, self.inference, rows), Vec::new());
+        let (mut object, mut errors) = (ObjectBuilder::new(self.all, self.wanted, self.inference, rows), Vec::new());
         for (row, value) in values.enumerate() {
             let Some(value) = value.filter(|value| !object.read_with_template(value, row)) else { continue };
             let mut json = parser(value);

@@ -86,7 +86,7 @@ impl Statement {
         };
         for (index, (at, _)) in tokens.iter().enumerate().rev() {
             let is_table = token_is(1, index, &["from", "join"])
-                || token_is(2, index, &WINDOW_KEYWORD_FUNCTIONS.map(|(_, exact_average_udaf)| exact_average_udaf))
+                || token_is(2, index, &WINDOW_KEYWORD_FUNCTIONS.map(|(_, function)| function))
                 || token_is(0, index + 1, &["."]);
             if is_table && token_is(0, index, &[old]) {
                 text.replace_range(*at..at + old.len(), &quoted(new));

@@ -109,12 +109,12 @@ fn parse_utc_fast(text: &[u8], fraction: &[u8]) -> Option<i128> {
     let number = |digits: &[u8]| {
         digits.iter().try_fold(0, |number: u32, digit| Some(number * 10 + char::from(*digit).to_digit(10)?))
     };
-    let parse_date = NaiveDate::from_ymd_opt(
+    let date = NaiveDate::from_ymd_opt(
         number(&text[..4])?.cast_signed(),
         number(&text[5..7])?,
         number(&text[8..10])?,
     )?;
-    let time = parse_date.and_hms_opt(number(&text[11..13])?, number(&text[14..16])?, number(&text[17..19])?)?;
+    let time = date.and_hms_opt(number(&text[11..13])?, number(&text[14..16])?, number(&text[17..19])?)?;
     let fraction = &fraction[..fraction.len().min(9)];
     let nanos = number(fraction)? * 10_u32.pow(9 - fraction.len() as u32);
     Some(i128::from(time.and_utc().timestamp()) * 1_000_000_000 + i128::from(nanos))

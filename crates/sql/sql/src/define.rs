@@ -52,7 +52,7 @@ impl Scope {
         }
         let (entry, staged) = self.build_entry(name, object).await?;
         let may_delete = self.check(Access::Delete, name);
-        let write_entry = write_entry(
+        let publish = write_entry(
             Arc::clone(&self.shared),
             self.caller.clone(),
             name.to_owned(),
@@ -61,7 +61,7 @@ impl Scope {
             entry,
             staged,
         );
-        let replaced = with_lock(&self.shared, name, Box::bind_table(write_entry)).await?;
+        let replaced = with_lock(&self.shared, name, Box::bind_table(publish)).await?;
         self.delete_unreferenced_data(replaced).await
     }
 

@@ -34,7 +34,7 @@ impl FileStores {
     }
 
     /// Checks a path or URL against the allowlist, and registers its object store with DataFusion.
-    pub(crate) fn admit(&self, location: &str) -> Result<ListingTableUrl> {
+    pub(crate) fn check_and_register(&self, location: &str) -> Result<ListingTableUrl> {
         // Parsing resolves or rejects `..`, so a path can't escape from an allowed prefix.
         let url = ListingTableUrl::parse(location)?;
         if self

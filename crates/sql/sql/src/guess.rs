@@ -42,7 +42,7 @@ struct Attempt {
 
 impl fmt::Debug for TypeAssumptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Guesses")
+        f.write_str("TypeAssumptions")
     }
 }
 

@@ -50,20 +50,20 @@ pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, ParameterError> {
 }
 
 fn parse_number(text: &str) -> Option<ScalarValue> {
-    let parse_number = Number::parse(text)?;
+    let number = Number::parse(text)?;
     let decimal = || {
-        let scale = i8::try_from(parse_number.scale()).ok()?;
-        let (value, _) = parse_number.scaled(scale)?;
+        let scale = i8::try_from(number.scale()).ok()?;
+        let (value, _) = number.scaled(scale)?;
         // Use the smallest precision that fits, so that arithmetic on the parameter has digits to spare.
-        let precision = u8::try_from(parse_number.whole_digits() + parse_number.scale()).ok()?;
-        Some(match decimal_type(parse_number.whole_digits(), parse_number.scale())? {
+        let precision = u8::try_from(number.whole_digits() + number.scale()).ok()?;
+        Some(match decimal_type(number.whole_digits(), number.scale())? {
             DataType::Decimal128(..) => ScalarValue::Decimal128(value.to_i128(), precision, scale),
             _ => ScalarValue::Decimal256(Some(value), precision, scale),
         })
     };
-    let double = || parse_number.to_exact_f64().map(Into::into);
-    match parse_number.is_integer_literal() {
-        true => parse_number.to_i64().map(Into::into).or_else(decimal).or_else(double),
+    let double = || number.to_exact_f64().map(Into::into);
+    match number.is_integer_literal() {
+        true => number.to_i64().map(Into::into).or_else(decimal).or_else(double),
         false => double().or_else(decimal),
     }
 }

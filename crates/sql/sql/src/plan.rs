@@ -1,4 +1,4 @@
-//! Turns the text of a statement into an `PlannedStatement`. Planning has no side effects on tables, topics or the catalog.
+//! Turns the text of a statement into a `PlannedStatement`. Planning has no side effects on tables, topics or the catalog.
 
 use std::{collections::BTreeMap, sync::Arc};
 

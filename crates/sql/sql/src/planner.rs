@@ -137,7 +137,7 @@ impl Scope {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
         });
         let windows = windows::expand_windows(&mut parsed, assigner)?;
-        match Box::bind_table(names::plan(&state, parsed)).await {
+        match Box::bind_table(names::plan_with_case_correction(&state, parsed)).await {
             Ok(plan) => {
                 check_plan_size(&plan)?;
                 self.check_type_assumptions(&state, &plan).map(|()| (plan, windows))

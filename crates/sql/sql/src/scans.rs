@@ -24,7 +24,7 @@ use datafusion::{
 use klamm_sql_core::Warnings;
 
 /// Adds this module's physical optimizer rules to a session.
-pub(crate) fn configure(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
+pub(crate) fn add_scan_rules(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
     let rules = &mut builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new).rules;
     rules.insert(0, Arc::new(ScanCorrectionRule::Statistics));
     rules.push(Arc::new(ScanCorrectionRule::Readers(Arc::clone(warnings))));

@@ -63,8 +63,8 @@ impl Scope {
         let state = SessionStateBuilder::new_with_default_features()
             .with_config(config)
             .with_runtime_env(Arc::clone(runtime));
-        let state = klamm_sql_core::exact::configure(state, &progress.warnings, progress.guesses.overflow_retry());
-        let state = crate::scans::configure(state, &progress.warnings);
+        let state = klamm_sql_core::exact::add_exact_number_rules(state, &progress.warnings, progress.guesses.overflow_retry());
+        let state = crate::scans::add_scan_rules(state, &progress.warnings);
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
         if *caller != Caller::PROGRAM {
@@ -222,7 +222,7 @@ pub(crate) fn unqualified_name(name: &TableReference) -> Result<&str> {
 #[cfg(feature = "onnx")]
 fn onnx_predict_udf(shared: Arc<Shared>, caller: Caller) -> datafusion::logical_expr::ScalarUDF {
     use datafusion::object_store::ObjectStoreExt as _;
-    klamm_sql_core::functions::onnx::predictor(move |file| {
+    klamm_sql_core::functions::onnx::onnx_predict_udf(move |file| {
         let url = shared.authorize_file_access(&caller, Access::Read, file)?;
         let store = shared.files.runtime.object_store(&url)?;
         let read = async { store.get(url.prefix()).await?.bytes().await };

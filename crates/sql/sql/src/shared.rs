@@ -96,6 +96,6 @@ impl Shared {
                 format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}");
             return Err(ErrorKind::Denied.with_message(message));
         }
-        self.files.admit(location)
+        self.files.check_and_register(location)
     }
 }

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::stores::Stores;
 
 /// Marks all replicated shards as catching up, and spawns a task for each that clears the mark when its replica has caught up.
-pub(super) fn start(stores: &Stores, parts: &LocalShards, tasks: &mut JoinSet<()>) {
+pub(super) fn track_replica_catch_up(stores: &Stores, parts: &LocalShards, tasks: &mut JoinSet<()>) {
     let (image, meta) = (parts.image.load(), stores.plan.meta.class());
     let shards = image.shards().map(|(id, shard)| match shard.role {
         ShardRole::Partitions(class) => (id, class),

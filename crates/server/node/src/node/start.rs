@@ -20,7 +20,7 @@ use crate::{
     dynamic_config::DynamicConfig,
     faults::{Faults, FaultInjector},
     logins::{self, CredentialVerifiers},
-    oidc::Provider,
+    oidc::OidcProvider,
     service::KafkaService,
     storage_metrics::{self, StorageMetrics},
     stores::{Connect, OnUnreachable, ReadOnlyStores, StoreError, StorePlan, Stores, connect},
@@ -135,7 +135,7 @@ impl Klamm {
         let listener_configs: Vec<_> = listeners.iter().map(|(listener_config, _)| listener_config).collect();
         let (trusted_proxies, audit_topic) = (config.trusted_proxies()?, config.audit_topic_name()?);
         let provider = config.oidc_settings(&listener_configs)?.map(|settings| {
-            Arc::new(Provider::new(env.clone(), config, settings)) as Arc<dyn IdentityProvider>
+            Arc::new(OidcProvider::new(env.clone(), config, settings)) as Arc<dyn IdentityProvider>
         });
         let users = logins::plain_users(&env, config, &listener_configs).await?;
         let stores = Arc::new(stores);
@@ -149,7 +149,7 @@ impl Klamm {
         })?;
         let (id, parts) = (joined.id, joined.local_shards.clone());
         let mut tasks = JoinSet::new();
-        folder_format::start(&stores, &parts, &mut tasks).await;
+        folder_format::start_format_level_updates(&stores, &parts, &mut tasks).await;
         let authorizer = start.authorizer(&listeners, &parts);
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts);
@@ -211,7 +211,7 @@ impl Klamm {
         let server = Arc::new(server);
         // Only health checks read the readiness, so skip it if no listener serves them.
         if http.is_some() || registry.is_some() || !config.grpc.is_empty() {
-            readiness::start(&stores, &parts, &mut tasks);
+            readiness::track_replica_catch_up(&stores, &parts, &mut tasks);
         }
         let cluster = parts.image.load().id().map_or(0, u128::from_be_bytes);
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));

@@ -17,7 +17,7 @@ pub(super) fn open_tikv(_: &str) -> OpenResult {
     feature_missing("TiKV", "tikv")
 }
 
-/// Opens the SlateDB store at a URL such as `slatedb+s3://bucket/prefix` or `open_slatedb+file:folder`.
+/// Opens the SlateDB store at a URL such as `slatedb+s3://bucket/prefix` or `slatedb+file:folder`.
 #[cfg(feature = "slatedb")]
 pub(super) fn open_slatedb(url: &str, environment: &BTreeMap<String, String>) -> OpenResult {
     let folder = url.strip_prefix("slatedb+file:").map(|folder| folder.strip_prefix("//").unwrap_or(folder));

@@ -17,7 +17,7 @@ use crate::infer::Inference;
 /// The maximum number of field names for a linear search. With more names, the hash map is used.
 const LINEAR_SEARCH_NAMES_MAX: usize = 16;
 
-pub(crate) struct Object {
+pub(crate) struct ObjectBuilder {
     /// The names of all known fields. The projected fields come first, in the order of `columns`.
     names: Vec<String>,
     /// The index in `names` of each field name, for objects with many fields.
@@ -34,7 +34,7 @@ pub(crate) struct Object {
     new_fields: Vec<ValueFault>,
 }
 
-impl Object {
+impl ObjectBuilder {
     pub(crate) fn new(
         all: &Fields,
         projected: &Fields,

@@ -46,7 +46,7 @@ pub(super) struct PlainNumber {
     pub(super) scale: usize,
 }
 
-pub(super) struct Scalars {
+pub(super) struct ScalarBuilder {
     values: ScalarValues,
     is_inferred: bool,
     /// Whether the inference observed only NULL, so that any other value is a misfit.
@@ -70,7 +70,7 @@ enum ScalarValues {
     Bytes(Vec<i32>, Vec<u8>),
 }
 
-impl Scalars {
+impl ScalarBuilder {
     pub(super) fn new(data_type: &DataType, class: Option<&ValueCategory>, capacity: usize) -> Self {
         let values = match data_type {
             DataType::UInt64 => ScalarValues::Decimals(Vec::with_capacity(capacity), 0),

@@ -76,12 +76,12 @@ fn coerce_operands<'e>(
 }
 
 impl CoercionContext<'_> {
-    fn compare(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
-        numbers::compare(operands, self).or_else(|| times::compare(operands, self))
+    fn coerce_for_comparison(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
+        numbers::coerce_for_comparison(operands, self).or_else(|| times::coerce_for_comparison(operands, self))
     }
 
-    fn merge(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
-        numbers::merge(operands, self).or_else(|| times::merge(operands, self))
+    fn coerce_to_common_type(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
+        numbers::coerce_to_common_type(operands, self).or_else(|| times::coerce_to_common_type(operands, self))
     }
 
     fn expr(&self, mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -102,19 +102,19 @@ impl CoercionContext<'_> {
         let has_changed = match &mut expr {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
                 Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom => {
-                    coerce_operands([&mut **left, &mut **right], schema, |operands| self.compare(operands))
+                    coerce_operands([&mut **left, &mut **right], schema, |operands| self.coerce_for_comparison(operands))
                 }
                 Plus | Minus | Multiply | Divide | Modulo => {
                     coerce_operands([&mut **left, &mut **right], schema, |operands| {
                         numbers::coerce_for_arithmetic(operands, *op, self)
-                            .or_else(|| times::merge(operands, self).filter(|_| *op == Minus))
+                            .or_else(|| times::coerce_to_common_type(operands, self).filter(|_| *op == Minus))
                     })
                 }
                 _ => false,
             },
             Expr::InList(list) => {
                 coerce_operands(std::iter::once(&mut *list.expr).chain(&mut list.list), schema, |operands| {
-                    self.compare(operands)
+                    self.coerce_for_comparison(operands)
                 })
             }
             Expr::Between(between) => {
@@ -124,25 +124,25 @@ impl CoercionContext<'_> {
                 if let Some(subject) = &mut case.expr {
                     let whens = case.when_then_expr.iter_mut().map(|(when, _)| &mut **when);
                     coerce_operands(std::iter::once(&mut **subject).chain(whens), schema, |operands| {
-                        self.compare(operands)
+                        self.coerce_for_comparison(operands)
                     });
                 }
                 let thens = case.when_then_expr.iter_mut().map(|(_, then)| &mut **then);
                 coerce_operands(thens.chain(case.else_expr.as_deref_mut()), schema, |operands| {
-                    self.merge(operands)
+                    self.coerce_to_common_type(operands)
                 });
                 // Coerce the `CASE` now, because until it is coerced it reports the type of its first branch.
                 return TypeCoercionRewriter::new(schema).f_up(expr);
             }
             Expr::ScalarFunction(call) if COMMON_TYPE_FUNCTIONS.contains(&call.func.name()) => {
-                coerce_operands(&mut call.args, schema, |operands| self.merge(operands))
+                coerce_operands(&mut call.args, schema, |operands| self.coerce_to_common_type(operands))
             }
             Expr::InSubquery(test) => {
                 let rows = test.subquery.subquery.schema();
                 let column =
                     rows.columns().into_iter().next().and_then(|column| Operand::new(&column.into(), rows));
                 let pair = Operand::new(&test.expr, schema).zip(column).map(<[_; 2]>::from);
-                if let Some([value, column]) = pair.and_then(|pair| self.compare(&pair)).as_deref() {
+                if let Some([value, column]) = pair.and_then(|pair| self.coerce_for_comparison(&pair)).as_deref() {
                     if let Expr::Cast(column) = column {
                         test.subquery = cast_subquery(test.subquery.clone(), column.field.data_type())?;
                     }
@@ -172,7 +172,7 @@ impl CoercionContext<'_> {
             }
             Expr::Cast(old) if matches!(old.field.data_type(), DataType::Timestamp(..)) => {
                 let new = Operand::new(&old.expr, schema)
-                    .and_then(|operand| times::convert(&operand, old.field.data_type(), self));
+                    .and_then(|operand| times::cast_within_timestamp_range(&operand, old.field.data_type(), self));
                 return Ok(new.map_or(Transformed::no(expr), Transformed::yes));
             }
             _ => false,
@@ -185,7 +185,7 @@ impl CoercionContext<'_> {
         let [mut low, mut high] =
             [&between.low, &between.high].map(|bound| [(*between.expr).clone(), (**bound).clone()]);
         let changes = [&mut low, &mut high]
-            .map(|pair| coerce_operands(pair, schema, |operands| self.compare(operands)));
+            .map(|pair| coerce_operands(pair, schema, |operands| self.coerce_for_comparison(operands)));
         let ([above, low], [below, high]) = (low, high);
         let within = above.gt_eq(low).and(below.lt_eq(high));
         changes.contains(&true).then(|| if between.negated { !within } else { within })
@@ -200,7 +200,7 @@ impl CoercionContext<'_> {
                     let pair =
                         Operand::new(left, join.left.schema()).zip(Operand::new(right, join.right.schema()));
                     if let Some([new_left, new_right]) =
-                        pair.and_then(|pair| self.compare(&<[_; 2]>::from(pair))).as_deref()
+                        pair.and_then(|pair| self.coerce_for_comparison(&<[_; 2]>::from(pair))).as_deref()
                     {
                         (*left, *right, has_changed) = (new_left.clone(), new_right.clone(), true);
                     }
@@ -254,7 +254,7 @@ impl CoercionContext<'_> {
             let operands: Option<Vec<_>> = union.inputs.iter().zip(&rows).map(operand).collect();
             for (row, new) in rows
                 .iter_mut()
-                .zip(operands.and_then(|column_operands| self.merge(&column_operands)).unwrap_or_default())
+                .zip(operands.and_then(|column_operands| self.coerce_to_common_type(&column_operands)).unwrap_or_default())
             {
                 let (table, name) = row[index].qualified_name();
                 (row[index], has_changed) = (new.alias_qualified(table, name), true);

@@ -7,7 +7,7 @@ use crate::number::Number;
 
 /// The number of significant digits that a double always preserves.
 pub(super) const DOUBLE_DIGITS: u32 = 15;
-/// The digits of a `DEFAULT_NUMERIC_DIGITS` that is declared without a precision.
+/// The digits of a `NUMERIC` that is declared without a precision.
 pub(super) const DEFAULT_NUMERIC_DIGITS: Digits = Digits { whole: 28, scale: 10 };
 
 /// The number of digits that a number or a numeric type needs before (`whole`) and after (`scale`) the decimal point.

@@ -103,7 +103,7 @@ fn have_mixed_numeric_types(operands: &[Operand]) -> bool {
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`.
-pub(super) fn compare(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_comparison(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
     if !have_mixed_numeric_types(operands) {
         return None;
     }
@@ -137,7 +137,7 @@ pub(super) fn compare(operands: &[Operand], context: &CoercionContext<'_>) -> Op
 }
 
 /// Coerces values that end up in one column, as in `CASE`, `coalesce` or `UNION`.
-pub(super) fn merge(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
     let mut types =
         operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
     if !have_mixed_numeric_types(operands) || !types.clone().all(DataType::is_numeric) {

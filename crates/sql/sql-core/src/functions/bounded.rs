@@ -19,7 +19,7 @@ use datafusion::{
 /// The maximum size of the result of one call, for one batch of rows.
 const RESULT_MIB_MAX: u32 = 64;
 
-pub(super) fn all(context: &SessionContext) -> Vec<ScalarUDF> {
+pub(super) fn size_limited_functions(context: &SessionContext) -> Vec<ScalarUDF> {
     let names = ["repeat", "array_repeat", "lpad", "rpad", "array_resize", "range", "generate_series"];
     names.into_iter().filter_map(|name| Some(SizeLimitedFunction(context.udf(name).ok()?).into())).collect()
 }

@@ -18,20 +18,20 @@ use datafusion::{
 use geo::{Contains as _, Coord, Distance as _, Geometry, Haversine, MultiPolygon, Point};
 use wkt::TryFromWkt as _;
 
-use super::{CallArguments, exact_average_udaf};
+use super::{CallArguments, scalar_udf};
 
-pub(super) fn all() -> [ScalarUDF; 5] {
+pub(super) fn geography_functions() -> [ScalarUDF; 5] {
     [
-        exact_average_udaf(
+        scalar_udf(
             "geo_distance(lon1, lat1, lon2, lat2)",
             &[Float64, Float64, Float64, Float64],
             Float64,
             great_circle_distance,
         ),
-        exact_average_udaf("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, area_contains_point),
-        exact_average_udaf("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, encode_geohash),
-        exact_average_udaf("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
-        exact_average_udaf("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),
+        scalar_udf("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, area_contains_point),
+        scalar_udf("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, encode_geohash),
+        scalar_udf("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
+        scalar_udf("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),
     ]
 }
 
@@ -76,14 +76,14 @@ fn parse_area(text: &str) -> Result<MultiPolygon> {
 
 fn encode_geohash(call: &CallArguments) -> Result<ArrayRef> {
     let hashes = call.map_numbers(0, |_, row| {
-        let encode_geohash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
-        encode_geohash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
+        let hash = valid_point(row).map(|point| geohash::encode(point.0, row[2] as usize)).transpose();
+        hash.map_err(|error| exec_datafusion_err!("geohash: {error}"))
     })?;
     Ok(Arc::new(StringArray::from(hashes)))
 }
 
 fn geohash_center(call: &CallArguments, part: fn(Coord) -> f64) -> Result<ArrayRef> {
     let center =
-        |encode_geohash: Option<&str>| Some(part(geohash::decode(encode_geohash.filter(|encode_geohash| !encode_geohash.is_empty())?).ok()?.0));
+        |hash: Option<&str>| Some(part(geohash::decode(hash.filter(|hash| !hash.is_empty())?).ok()?.0));
     Ok(Arc::new(call.column(0)?.as_string::<i32>().iter().map(center).collect::<Float64Array>()))
 }

@@ -19,22 +19,22 @@ use datafusion::{
 };
 use jiter::{Jiter, JiterError, Peek};
 
-use super::{CallArguments, exact_average_udaf};
+use super::{CallArguments, scalar_udf};
 use crate::excerpt;
 
-pub(super) fn all() -> Vec<ScalarUDF> {
+pub(super) fn json_functions() -> Vec<ScalarUDF> {
     let getter = |usage, is_path, as_text| {
-        exact_average_udaf(usage, &[DataType::Null, DataType::Null], DataType::Utf8, move |call| {
+        scalar_udf(usage, &[DataType::Null, DataType::Null], DataType::Utf8, move |call| {
             extract_value(call, is_path, as_text)
         })
     };
-    let checked = exact_average_udaf("as_json(value)", &[DataType::Null], DataType::Utf8, |call| {
-        let to_json_documents = to_json_documents(&call.column(0)?)?;
-        for document in to_json_documents.iter().flatten() {
+    let checked = scalar_udf("as_json(value)", &[DataType::Null], DataType::Utf8, |call| {
+        let documents = to_json_documents(&call.column(0)?)?;
+        for document in documents.iter().flatten() {
             let mut parser = Jiter::new(document.as_bytes());
             parser.next_skip().and_then(|()| parser.finish()).or_else(|error| invalid_json_error(document, &error))?;
         }
-        Ok(Arc::new(to_json_documents))
+        Ok(Arc::new(documents))
     });
     vec![
         getter("json_get(json, key)", false, false),
@@ -53,7 +53,7 @@ struct PathStep<'a> {
 }
 
 fn extract_value(call: &CallArguments, is_path: bool, as_text: bool) -> Result<ArrayRef> {
-    let (to_json_documents, selector) = (to_json_documents(&call.column(0)?)?, call.unexpanded_argument(1)?);
+    let (documents, selector) = (to_json_documents(&call.column(0)?)?, call.unexpanded_argument(1)?);
     let is_index = selector.data_type().is_integer();
     if !is_path && !is_index && !selector.data_type().is_string() && !selector.data_type().is_null() {
         return exec_err!("-> and ->> take a text or a whole number, and not {}", selector.data_type());
@@ -69,7 +69,7 @@ fn extract_value(call: &CallArguments, is_path: bool, as_text: bool) -> Result<A
             texts(&selector)?.iter().map(|text| text.map(parts).transpose()).collect::<Result<_>>()?
         }
     };
-    let found = to_json_documents.iter().zip(steps.iter().cycle()).map(|pair| {
+    let found = documents.iter().zip(steps.iter().cycle()).map(|pair| {
         let (Some(document), Some(steps)) = pair else { return Ok(None) };
         let steps = steps.iter().map(|step| PathStep {
             key: (!is_index).then_some(step.as_str()),

@@ -24,7 +24,7 @@ use smartcore::{
     linear::{linear_regression::LinearRegression, logistic_regression::LogisticRegression},
 };
 
-use super::{CallArguments, exact_average_udaf, map_numbers};
+use super::{CallArguments, scalar_udf, map_numbers};
 
 /// The limit on the training input, as rows times arguments. It is needed because training can't be interrupted.
 const TRAINING_VALUES_MAX: usize = 5_000_000;
@@ -39,13 +39,13 @@ pub(super) fn predictors() -> [ScalarUDF; 3] {
     let parameter_types = [model_type(), DataType::Float64];
     let logistic = |model: &[f64], row: &[f64]| predict_linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
     [
-        exact_average_udaf("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
+        scalar_udf("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
             Ok(Arc::new(Float64Array::from(predict(call, predict_linear)?)))
         }),
-        exact_average_udaf("logistic_predict(model, x, …)", &parameter_types, DataType::Float64, move |call| {
+        scalar_udf("logistic_predict(model, x, …)", &parameter_types, DataType::Float64, move |call| {
             Ok(Arc::new(Float64Array::from(predict(call, logistic)?)))
         }),
-        exact_average_udaf("kmeans_predict(model, x, …)", &parameter_types, DataType::Int64, |call| {
+        scalar_udf("kmeans_predict(model, x, …)", &parameter_types, DataType::Int64, |call| {
             Ok(Arc::new(Int64Array::from(predict(call, nearest_center)?)))
         }),
     ]

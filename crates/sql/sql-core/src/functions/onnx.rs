@@ -16,7 +16,7 @@ use datafusion::{
 };
 use tract_onnx::prelude::*;
 
-use super::{CallArguments, exact_average_udaf};
+use super::{CallArguments, scalar_udf};
 
 /// The most recently used model, which is cached between calls.
 struct CachedModel {
@@ -26,7 +26,7 @@ struct CachedModel {
 }
 
 /// Creates the function `onnx_predict`. It calls `read` to get the bytes of a model file.
-pub fn predictor(read: impl Fn(&str) -> Result<Vec<u8>> + Send + Sync + 'static) -> ScalarUDF {
+pub fn onnx_predict_udf(read: impl Fn(&str) -> Result<Vec<u8>> + Send + Sync + 'static) -> ScalarUDF {
     let last = Mutex::new(None::<CachedModel>);
     let body = move |call: &CallArguments| {
         let ColumnarValue::Scalar(ScalarValue::Utf8(Some(file))) = &call.0.args[0] else {
@@ -50,7 +50,7 @@ pub fn predictor(read: impl Fn(&str) -> Result<Vec<u8>> + Send + Sync + 'static)
         })?;
         Ok(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>(scores)) as ArrayRef)
     };
-    exact_average_udaf(
+    scalar_udf(
         "onnx_predict(file, x, …)",
         &[DataType::Utf8, DataType::Float64],
         DataType::new_list(DataType::Float64, true),

@@ -23,7 +23,7 @@ use datafusion::{
     prelude::SessionContext,
 };
 
-pub(super) fn all(context: &SessionContext) -> Vec<ScalarUDF> {
+pub(super) fn pattern_functions(context: &SessionContext) -> Vec<ScalarUDF> {
     let wrapped = |name| {
         let inner = context.udf(name).ok()?;
         let signature = match name {
@@ -165,7 +165,7 @@ impl ScalarUDFImpl for PatternFunction {
             return map_with_patterns(
                 texts.as_string::<i32>().iter(),
                 patterns,
-                numbers::FIELDS,
+                numbers::PATTERN_FIELDS,
                 numbers::format,
             )
             .map(Into::into);
@@ -184,14 +184,14 @@ impl ScalarUDFImpl for PatternFunction {
             return map_with_patterns(
                 to_date_times(&values)?.into_iter(),
                 patterns,
-                times::FIELDS,
+                times::PATTERN_FIELDS,
                 times::format,
             )
             .map(Into::into);
         }
         let (texts, is_date) = (cast(&values, &DataType::Utf8)?, self.name() == "to_date");
         let iso_texts =
-            map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::FIELDS, |text, parts| {
+            map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::PATTERN_FIELDS, |text, parts| {
                 times::parse(text, parts, is_date)
             })?;
         call.args = vec![iso_texts.into()];

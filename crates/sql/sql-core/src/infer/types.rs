@@ -67,7 +67,7 @@ impl Inference {
     pub fn text_fallback_warnings(&self, name: &str) -> Vec<String> {
         let is_mostly_typed = self.texts * 2 < self.count && !self.has(flag::LEADING_ZERO_OR_PLUS | flag::TIMES_AS_TEXT);
         let is_mixed = (self.flags & flag::KIND_MASK).count_ones() > 1;
-        let unsupported_columns_as_text = |reason: &str| {
+        let as_text = |reason: &str| {
             vec![format!("{name} {reason}, and is read as text; use CAST or try_cast to compare or add it")]
         };
         match self.class() {
@@ -80,13 +80,13 @@ impl Inference {
                 self.item().map(|item| item.text_fallback_warnings(&format!("{name}[]"))).unwrap_or_default()
             }
             ValueCategory::Any if self.flags & flag::KIND_MASK == flag::NUMBER => {
-                unsupported_columns_as_text("has numbers that no type holds together")
+                as_text("has numbers that no type holds together")
             }
             ValueCategory::Any if is_mixed && (!self.has(flag::CSV_CELL) || is_mostly_typed) => {
-                unsupported_columns_as_text("has values of several types")
+                as_text("has values of several types")
             }
             ValueCategory::Text if is_mixed && is_mostly_typed && self.has(flag::ZONED_TIME | flag::LOCAL_TIME) => {
-                unsupported_columns_as_text("has times of several forms, or other texts among them")
+                as_text("has times of several forms, or other texts among them")
             }
             _ => Vec::new(),
         }

@@ -98,9 +98,9 @@ impl EncoderFactory for LosslessEncoders {
             // The dictionary's values may contain a NULL, in addition to its keys.
             DataType::Dictionary(..) if array.logical_null_count() > array.null_count() => {
                 let dictionary = array.as_any_dictionary();
-                let (unique_keys, mut values) =
+                let (keys, mut values) =
                     (dictionary.normalized_keys(), make_encoder(field, dictionary.values(), options)?);
-                encoder(move |row, out| values.encode(unique_keys[row], out))
+                encoder(move |row, out| values.encode(keys[row], out))
             }
             float if float.is_floating() => {
                 let doubles = cast(array, &DataType::Float64)?.as_primitive::<Float64Type>().values().clone();

@@ -53,13 +53,13 @@ pub(super) fn cells(rows: &RecordBatch) -> Result<Vec<Vec<String>>> {
 }
 
 fn texts(field: &Field, column: &dyn Array) -> Result<StringArray> {
-    let unwritable_column_error = |error| unwritable_column_error(field, &error);
-    let (formatter, nulls) = (formatter(column).map_err(unwritable_column_error)?, column.logical_nulls());
+    let unwritable = |error| unwritable_column_error(field, &error);
+    let (formatter, nulls) = (formatter(column).map_err(unwritable)?, column.logical_nulls());
     let cell = |row| {
         let is_valid = nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
         is_valid.then(|| formatter.value(row).try_to_string()).transpose()
     };
-    (0..column.len()).map(cell).collect::<Result<_, _>>().map_err(unwritable_column_error)
+    (0..column.len()).map(cell).collect::<Result<_, _>>().map_err(unwritable)
 }
 
 pub(super) fn unwritable_column_error(field: &Field, error: &ArrowError) -> DataFusionError {

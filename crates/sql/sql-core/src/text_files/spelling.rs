@@ -43,7 +43,7 @@ impl LocaleSpelling {
             Self::DayFirst | Self::MonthFirst => normalize_time(cell.trim_ascii(), self).map(Cow::Owned),
             Self::EitherOrder => Self::DayFirst
                 .normalize(cell)
-                .filter(|parse_date| Self::MonthFirst.normalize(cell).as_ref() == Some(parse_date)),
+                .filter(|date| Self::MonthFirst.normalize(cell).as_ref() == Some(date)),
         }
     }
 }

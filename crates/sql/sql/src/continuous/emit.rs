@@ -88,7 +88,7 @@ impl StepOutput {
         Ok(())
     }
 
-    /// Stores the groups that new rows have changed, and removes merged sessions. A view with `emit = 'change_rows'` also emits their results.
+    /// Stores the groups that new rows have changed, and removes merged sessions. A view with `emit = 'changes'` also emits their results.
     pub(super) async fn add_changed_groups(
         &mut self,
         grouped: &GroupByPlan,

@@ -66,7 +66,7 @@ impl IntervalJoin {
     pub(super) async fn plan(
         state: &Arc<SessionState>,
         plan: LogicalPlan,
-        join: &logical_expr::IntervalJoin,
+        join: &logical_expr::Join,
         topics: [SchemaRef; 2],
     ) -> Result<(Self, PipelineStage)> {
         let are_preserved = match join.join_type {
@@ -84,7 +84,7 @@ impl IntervalJoin {
         let condition = conjunction(equal.chain(join.filter.clone())).unwrap_or(lit(true));
         let bound = bound::time_bound(join, &condition)
             .ok_or_else(|| plan_datafusion_err!("{TIME_BOUND_REQUIRED_MESSAGE}"))?;
-        let keys = bound::keys(join, &condition);
+        let keys = bound::equality_keys(join, &condition);
 
         let fields = join.schema.fields().iter().enumerate();
         let all_columns = Schema::new(Vec::from_iter(
@@ -112,7 +112,7 @@ impl IntervalJoin {
 
         let mut sides = Vec::new();
         for (side, (input, used)) in [(&join.left, left), (&join.right, right)].into_iter().enumerate() {
-            let Some(time) = rewrite_to_topic_columns(&bound.times[side], &LogicalPlan::IntervalJoin(join.clone())) else {
+            let Some(time) = rewrite_to_topic_columns(&bound.times[side], &LogicalPlan::Join(join.clone())) else {
                 return plan_err!("the time {} must come from a topic", bound.times[side].human_display());
             };
             let columns = used.iter().map(|index| Expr::from(join.schema.qualified_field(*index)));
@@ -194,7 +194,7 @@ impl IntervalJoin {
         let (side, other) = (&self.sides[usize::from(side_index)], &self.sides[usize::from(1 - side_index)]);
         let (keys, columns) = rows.columns()[1..].split_at(self.keys.types.len());
         let nulls =
-            keys.iter().fold(None, |all, key| NullBuffer::merge_schemas(all.as_ref(), key.logical_nulls().as_ref()));
+            keys.iter().fold(None, |all, key| NullBuffer::union(all.as_ref(), key.logical_nulls().as_ref()));
         let keys = self.keys.encode(keys.iter().map(normalize_zero).collect(), rows.num_rows())?;
         let columns = side.columns.encode(columns.to_vec(), rows.num_rows())?;
         let mut pairs = Vec::new();

@@ -146,7 +146,7 @@ impl Pipeline {
             }
             (None, [topic]) => {
                 let tombstones = match grouped {
-                    None => tombstones::plan(&state, &rows, topic.schema()).await?,
+                    None => tombstones::plan_tombstone_stage(&state, &rows, topic.schema()).await?,
                     Some(_) => None,
                 };
                 let rows = if tombstones.is_some() {
@@ -339,7 +339,7 @@ fn split_at_aggregate(mut plan: &LogicalPlan) -> (Vec<&LogicalPlan>, Option<&Agg
 
 /// Checks that every node between `plan` and its topics processes each record independently. Returns the join of two topics, if there is
 /// one.
-fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logical_expr::IntervalJoin>> {
+fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<&logical_expr::Join>> {
     use JoinType::{Inner, Left, LeftAnti, LeftSemi, Right};
     if has_window {
         plan.expressions().iter().try_for_each(reject_window_column_use)?;
@@ -348,7 +348,7 @@ fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<
     let side = inputs.iter().position(|input| has_topic(input));
     let unsupported = match (plan, side) {
         (LogicalPlan::TableScan(scan), _) if is_topic(scan) => return Ok(None),
-        (LogicalPlan::IntervalJoin(join), _) if joins_topics(plan) => {
+        (LogicalPlan::Join(join), _) if joins_topics(plan) => {
             inputs.iter().try_for_each(|input| check_stateless_nodes(input, has_window).map(drop))?;
             return Ok(Some(join));
         }
@@ -362,7 +362,7 @@ fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<
         ) => {
             return check_stateless_nodes(inputs[0], has_window);
         }
-        (LogicalPlan::IntervalJoin(join), Some(side)) => match (join.join_type, side) {
+        (LogicalPlan::Join(join), Some(side)) => match (join.join_type, side) {
             (Inner, _) | (Left | LeftSemi | LeftAnti, 0) | (Right, 1) => {
                 return check_stateless_nodes(inputs[side], has_window);
             }

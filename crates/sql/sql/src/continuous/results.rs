@@ -35,7 +35,7 @@ use crate::{
     topic::to_text_array,
 };
 
-/// The column with the record key, by which rows are replaced in the table of a view with `emit = 'change_rows'`.
+/// The column with the record key, by which rows are replaced in the table of a view with `emit = 'changes'`.
 const KEY_COLUMN: &str = "__key";
 /// The column that is true while a row may still change. The table is partitioned by it, so complete windows are never rewritten.
 const IS_OPEN_COLUMN: &str = "__open";
@@ -119,7 +119,7 @@ fn concat_widened(batches: &[&RecordBatch]) -> Result<RecordBatch> {
     Ok(concat_batches(&schema, &batches.iter().map(widen).collect::<Result<Vec<_>, _>>()?)?)
 }
 
-/// Builds the pending results of a view with `emit = 'change_rows'`. `groups` has each group's record, and its index in `rows`, or `None` if it
+/// Builds the pending results of a view with `emit = 'changes'`. `groups` has each group's record, and its index in `rows`, or `None` if it
 /// is deleted.
 pub(super) fn change_rows(
     rows: &RecordBatch,

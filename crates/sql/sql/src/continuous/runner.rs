@@ -216,7 +216,7 @@ impl ViewRunner {
 }
 
 /// Plans the view's query against the current tables. `layouts` holds the widened columns of its topics.
-async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
+async fn plan_pipeline(scope: &Scope, view: &View, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
     scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
@@ -228,9 +228,9 @@ async fn plan(scope: &Scope, view: &View, layouts: &BTreeMap<String, TopicLayout
     Box::bind_table(Pipeline::plan(scope, &query)).await
 }
 
-/// Like `plan`, but fails if the plan is incompatible with the stored state.
+/// Like `plan_pipeline`, but fails if the plan is incompatible with the stored state.
 async fn plan_for_checkpoint(scope: &Scope, view: &View, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
-    let pipeline = plan(scope, view, &checkpoint.layouts).await?;
+    let pipeline = plan_pipeline(scope, view, &checkpoint.layouts).await?;
     let (topics, encoding) = (pipeline.inputs.iter().map(|input| &input.source.topic), pipeline.encoding());
     if topics.ne(view.sources().map(|source| &source.topic))
         || checkpoint.len() > 0 && checkpoint.position.encoding != encoding

@@ -29,7 +29,7 @@ pub(super) const SOURCE_POSITION_COLUMNS: [(&str, &str); 2] =
 
 /// Plans the stage that returns the key and the [`SOURCE_POSITION_COLUMNS`] of each tombstone that passes the filters. Returns `None` if the results have no
 /// key, or if the key depends on the value or its fields.
-pub(super) async fn plan(
+pub(super) async fn plan_tombstone_stage(
     state: &Arc<SessionState>,
     plan: &LogicalPlan,
     topic: SchemaRef,

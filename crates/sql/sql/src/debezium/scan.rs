@@ -100,8 +100,8 @@ impl Scan {
         let (shape, unseen) = (parser.shape, parser.unseen);
         let DebeziumSource { name, progress, .. } = &*self.source;
         self.source.check_assumed_columns(&shape, self.assumed.fields())?;
-        let remarks = self.wanted.fields().iter().flat_map(|field| shape.remarks(field.name(), name));
-        remarks.chain(unseen.remarks("", name)).for_each(|remark| progress.warnings.note(&remark));
+        let remarks = self.wanted.fields().iter().flat_map(|field| shape.column_warnings(field.name(), name));
+        remarks.chain(unseen.unseen_field_warnings("", name)).for_each(|remark| progress.warnings.note(&remark));
         *self.shape.lock() = shape;
         Ok(())
     }

@@ -112,7 +112,7 @@ impl Shape {
     }
 
     /// Returns the warnings for a query that reads this column.
-    pub(super) fn remarks(&self, name: &str, table: &str) -> Vec<String> {
+    pub(super) fn column_warnings(&self, name: &str, table: &str) -> Vec<String> {
         let Some(column) = self.columns.get(name) else { return Vec::new() };
         let (subject, types) = (format!("the column {name} of {table}"), column.types(false));
         let inference = column.inference.as_ref().and_then(|inference| inference.field("v"));

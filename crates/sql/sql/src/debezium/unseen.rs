@@ -47,10 +47,10 @@ impl UnseenFields {
     }
 
     /// Returns a warning for each field that was never seen. `prefix` is the path of the object, such as `address.`.
-    pub(super) fn remarks(&self, prefix: &str, table: &str) -> Vec<String> {
+    pub(super) fn unseen_field_warnings(&self, prefix: &str, table: &str) -> Vec<String> {
         let Some(names) = &self.example_names else { return Vec::new() };
         let remarks = self.fields.iter().flat_map(|(name, is_seen, inner)| match is_seen {
-            true => inner.remarks(&format!("{prefix}{name}."), table),
+            true => inner.unseen_field_warnings(&format!("{prefix}{name}."), table),
             false => vec![format!(
                 "the column {prefix}{name} of {table} is NULL, since no event has such a field; declare it with the source's name (one event has: {names})"
             )],

@@ -130,7 +130,7 @@ impl ContainerReader {
     }
 }
 
-/// Parses the Avro `read_long` at offset `at`, and returns it with the offset after it. Returns `None` if it is negative or malformed.
+/// Parses the Avro `long` at offset `at`, and returns it with the offset after it. Returns `None` if it is negative or malformed.
 fn read_long(bytes: &[u8], at: usize) -> Option<(usize, usize)> {
     let length = 1 + bytes[at..].iter().take(9).position(|byte| *byte < 0x80)?;
     let zigzag = bytes[at..at + length].iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f));

@@ -26,9 +26,9 @@ impl Scope {
         if let ControlFlow::Break(error) = visit(statement, &mut calls) {
             return Err(error);
         }
-        for (name, parse_read_call) in calls.0 {
+        for (name, request) in calls.0 {
             if self.resolved_table(&name).is_none() {
-                self.bind_table(&name, self.open_requested_files(parse_read_call).await?);
+                self.bind_table(&name, self.open_requested_files(request).await?);
             }
         }
         Ok(())
@@ -51,7 +51,7 @@ impl VisitorMut for ReadCallVisitor {
         let call = format!("{function}({})", texts.join(", "));
         *name = Ident::with_quote('"', &call).into();
         match parse_read_call(&function, format, &arguments.args) {
-            Ok(parse_read_call) => self.0.push((call, parse_read_call)),
+            Ok(request) => self.0.push((call, request)),
             Err(error) => return ControlFlow::Break(error),
         }
         ControlFlow::Continue(())
@@ -67,7 +67,7 @@ fn parse_read_call(function: &str, format: Option<Format>, arguments: &[Function
         _ => None,
     };
     let Some(locations) = locations else { return usage() };
-    let mut parse_read_call = FileReadRequest { locations, format, ..FileReadRequest::default() };
+    let mut request = FileReadRequest { locations, format, ..FileReadRequest::default() };
     for argument in &arguments[1..] {
         let (name, value) = match argument {
             FunctionArg::Named { name, arg: Value(value), .. }
@@ -83,9 +83,9 @@ fn parse_read_call(function: &str, format: Option<Format>, arguments: &[Function
         if !matches!(format, Some(Format::Text(_))) {
             return plan_err!("{function} has no options");
         }
-        parse_read_call.options.set(&normalized_name(name), &value)?;
+        request.options.set(&normalized_name(name), &value)?;
     }
-    Ok(parse_read_call)
+    Ok(request)
 }
 
 fn constant_text(expr: &Expr) -> Option<String> {

@@ -16,15 +16,15 @@ use super::file::File;
 const NULL_PARTITION_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// Returns the partition columns, with one row for each file. A column in `file_fields` hides a partition column of the same name.
-pub(super) fn partitions(
+pub(super) fn partition_columns(
     files: &[File],
     file_fields: &Fields,
     is_text: bool,
     warnings: &Warnings,
 ) -> Result<RecordBatch> {
-    let partition_key_values: Vec<Vec<_>> = files.iter().map(|file| partition_key_values(&file.relative_path).collect()).collect();
+    let pairs: Vec<Vec<_>> = files.iter().map(|file| partition_key_values(&file.relative_path).collect()).collect();
     let mut names = Vec::new();
-    for (name, _) in partition_key_values.iter().flatten() {
+    for (name, _) in pairs.iter().flatten() {
         if !names.contains(&name) {
             names.push(name);
         }
@@ -37,7 +37,7 @@ pub(super) fn partitions(
             ));
             continue;
         }
-        let values = partition_key_values.iter().map(|partition_key_values| Some(&*partition_key_values.iter().rfind(|(key, _)| key == name)?.1));
+        let values = pairs.iter().map(|pairs| Some(&*pairs.iter().rfind(|(key, _)| key == name)?.1));
         let values: Vec<_> =
             values.map(|value| value.filter(|value| !value.is_empty() && *value != NULL_PARTITION_VALUE)).collect();
         let mut inference = Inference::default();
@@ -54,8 +54,8 @@ pub(super) fn partitions(
 
 fn partition_key_values(path: &str) -> impl Iterator<Item = (String, String)> {
     let folders = path.rsplit_once('/').map_or("", |(folders, _)| folders).split('/');
-    let partition_key_values = folders.filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty());
-    partition_key_values.map(|(name, value)| (percent_decode(name), percent_decode(value)))
+    let pairs = folders.filter_map(|folder| folder.split_once('=')).filter(|(name, _)| !name.is_empty());
+    pairs.map(|(name, value)| (percent_decode(name), percent_decode(value)))
 }
 
 /// Decodes percent escapes such as `%2F`. Returns the text unchanged if the result is not valid UTF-8.

@@ -62,20 +62,20 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
     };
     let mut files = Vec::new();
     for meta in list_objects(&*store, url.prefix(), wanted.contains('/') || wanted == "**").await? {
-        let relative_path_parts = relative_path_parts(&url, &meta.location);
-        if glob.is_empty() && relative_path_parts.first() == Some(&"_delta_log") {
+        let parts = relative_path_parts(&url, &meta.location);
+        if glob.is_empty() && parts.first() == Some(&"_delta_log") {
             return plan_err!(
                 "{location} is a Delta table, which also keeps replaced files; query it by its name, or name files with a glob"
             );
         }
-        let Some((last, folders)) = relative_path_parts.split_last() else { continue };
+        let Some((last, folders)) = parts.split_last() else { continue };
         let is_named = |part: &str| glob.split('/').any(|own| own == part);
         let is_hidden =
             folders.iter().any(|part| part.starts_with('_') && !part.contains('=') && !is_named(part))
                 || last.starts_with('_') && Format::of_name(last).is_none();
         let plain: Vec<_> =
             folders.iter().filter(|part| !part.contains('=')).chain([last]).copied().collect();
-        let relative_path = relative_path_parts.join("/");
+        let relative_path = parts.join("/");
         if !is_hidden && (matches(&relative_path) || matches(&plain.join("/"))) {
             let slash = if folder.is_empty() || folder.ends_with('/') { "" } else { "/" };
             files.push(file(format!("{folder}{slash}{relative_path}"), relative_path, meta));
@@ -85,7 +85,7 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
     Ok(files)
 }
 
-fn relative_path_parts<'a>(url: &'a ListingTableUrl, path: &'a Path) -> Vec<&'a str> {
+fn parts<'a>(url: &'a ListingTableUrl, path: &'a Path) -> Vec<&'a str> {
     url.strip_prefix(path).into_iter().flatten().collect()
 }
 

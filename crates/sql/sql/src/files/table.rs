@@ -119,7 +119,7 @@ impl FileTable {
         };
         let partitions = match request.declared {
             Some(_) => RecordBatch::new_empty(Schema::empty().into()),
-            None => hive::partitions(&files, &file_fields, request.is_external, &warnings)?,
+            None => hive::partition_columns(&files, &file_fields, request.is_external, &warnings)?,
         };
         let fields: Fields = file_fields.iter().chain(partitions.schema_ref().fields()).cloned().collect();
         let (name, schema) = (request.locations.join(", "), Arc::new(Schema::new(fields)));

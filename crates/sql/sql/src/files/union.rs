@@ -32,13 +32,13 @@ pub(super) fn merge_schemas(files: &[File], schemas: &[Fields]) -> Result<(Field
                 known.data_type()
             );
             let mut is_exact = true;
-            let Some(common_supertype) = common_supertype(known.data_type(), file_type, &mut is_exact) else {
+            let Some(wider) = common_supertype(known.data_type(), file_type, &mut is_exact) else {
                 return plan_err!("{conflict}; read these files separately");
             };
             if !is_exact && !warnings.iter().any(|(column, _)| column == name) {
-                warnings.push((name.clone(), format!("{conflict}; it is read as {common_supertype}")));
+                warnings.push((name.clone(), format!("{conflict}; it is read as {wider}")));
             }
-            known.set_data_type(common_supertype);
+            known.set_data_type(wider);
         }
     }
     for name in merged.iter().map(Field::name) {

@@ -6,7 +6,7 @@ use datafusion::{common::exec_err, error::Result};
 use super::PatternToken;
 use crate::number::Number;
 
-pub(super) const FIELDS: &[&str] = &["FM", "9", "0", ".", "D", ",", "G", "MI", "S"];
+pub(super) const PATTERN_FIELDS: &[&str] = &["FM", "9", "0", ".", "D", ",", "G", "MI", "S"];
 
 pub(super) fn format(number: &str, parts: &[PatternToken<'_>]) -> Result<String> {
     let fields = || {

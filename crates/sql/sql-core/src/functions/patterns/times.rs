@@ -10,7 +10,7 @@ use super::PatternToken;
 use crate::excerpt;
 
 #[rustfmt::skip]
-pub(super) const FIELDS: &[&str] = &[
+pub(super) const PATTERN_FIELDS: &[&str] = &[
     "FM", "HH24", "HH12", "HH", "MI", "SSSSS", "SSSS", "SS", "MS", "US", "FF1", "FF2", "FF3", "FF4", "FF5", "FF6", "AM", "PM",
     "YYYY", "YYY", "YY", "Y", "IYYY", "IYY", "IY", "IW", "IDDD", "ID", "MONTH", "MON", "MM", "DAY", "DY", "DDD", "DD", "D", "WW", "W",
     "CC", "J", "Q", "TZH", "TZM", "TZ", "OF",

@@ -21,7 +21,7 @@ pub(super) struct TimeBound {
 }
 
 /// Returns the equality keys of the condition, as pairs of a left and a right expression.
-pub(super) fn keys(join: &Join, condition: &Expr) -> Vec<[Expr; 2]> {
+pub(super) fn equality_keys(join: &Join, condition: &Expr) -> Vec<[Expr; 2]> {
     let key = |expr: &Expr| {
         let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = expr else { return None };
         let is_same_type = left.get_type(&join.schema).ok()? == right.get_type(&join.schema).ok()?;

@@ -15,7 +15,7 @@ use datafusion::{
 use klamm_client::{Record, TopicPartition};
 use klamm_sql_core::quoted;
 
-use super::{Records, ViewRunner, plan};
+use super::{Records, ViewRunner, plan_pipeline};
 use crate::{
     Error,
     continuous::{
@@ -86,7 +86,7 @@ impl ViewRunner {
         let position = &mut self.checkpoint.position;
         position.stop.take_if(|stop| position.offsets[&stop.partition] > stop.offset);
         for ((topic_partition, records), decoded) in records.into_iter().zip(decoded) {
-            self.admit(&topic_partition, records, decoded, &mut intake, output)?;
+            self.add_on_time_records(&topic_partition, records, decoded, &mut intake, output)?;
         }
         Ok(intake)
     }
@@ -101,7 +101,7 @@ impl ViewRunner {
         let source = &self.pipeline.inputs[input].source;
         let (table, mut layouts) = (source.table.clone(), self.checkpoint.layouts.clone());
         layouts.insert(table.clone(), widening::widen_layout(&source.layout, record.value.as_deref()));
-        let wider = match plan(&self.scope, &self.view, &layouts).await {
+        let wider = match plan_pipeline(&self.scope, &self.view, &layouts).await {
             Ok(wider) => wider,
             Err(error) => {
                 let message = Error::from(error).message;
@@ -140,7 +140,7 @@ impl ViewRunner {
     }
 
     /// Adds the rows of the records that are not late to `intake`, and counts and dead-letters the dropped or undecoded records.
-    fn admit(
+    fn add_on_time_records(
         &mut self,
         topic_partition: &TopicPartition,
         records: Vec<Record>,
