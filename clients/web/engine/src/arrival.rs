@@ -12,7 +12,7 @@ use datafusion::{
 };
 use klamm_sql_core::{
     infer::Inference,
-    json::{self, Decoded, Reader},
+    json::{self, DecodedColumns, Reader},
     text_files::{ReadOptions, TextFormat, read_all},
 };
 
@@ -118,7 +118,7 @@ impl Engine {
     }
 
     /// Counts the records that were not fully decoded in a warning, and returns `decoded` unchanged.
-    fn warn_undecoded(&self, decoded: Decoded, locations: &[String]) -> Decoded {
+    fn warn_undecoded(&self, decoded: DecodedColumns, locations: &[String]) -> DecodedColumns {
         let faults = decoded.faults.iter().map(|fault| (fault.row, fault.reason()));
         let mut all: Vec<_> = faults.chain(decoded.errors.iter().cloned()).collect();
         all.sort();

@@ -67,12 +67,12 @@ pub(crate) struct Fault {
     #[serde(skip)]
     delay: Duration,
     #[serde(skip)]
-    effect: Effect,
+    effect: FaultEffect,
 }
 
 /// The effect of a fault on a request, after the delay.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Effect {
+enum FaultEffect {
     Handle,
     Error(ErrorCode),
     Disconnect,
@@ -99,9 +99,9 @@ impl Faults {
             (Some(_), _) if !error_response::FAILABLE_APIS.contains(&api) => {
                 return Err(FaultError::NoErrorResponse(api));
             }
-            (Some(name), _) => Effect::Error(parse_error_code(name)?),
-            (None, true) => Effect::Disconnect,
-            (None, false) if spec.delay_ms.is_some() => Effect::Handle,
+            (Some(name), _) => FaultEffect::Error(parse_error_code(name)?),
+            (None, true) => FaultEffect::Disconnect,
+            (None, false) if spec.delay_ms.is_some() => FaultEffect::Handle,
             (None, false) => return Err(FaultError::NoEffect),
         };
         let (remaining, delay_ms) = (spec.count.unwrap_or(1), spec.delay_ms.unwrap_or(0));
@@ -142,9 +142,9 @@ impl Faults {
             fault.remaining > 0 && fault.api == api && fault.broker.is_none_or(|only| only == broker)
         })?;
         let injection = match fault.effect {
-            Effect::Handle => Injection::Handle,
-            Effect::Disconnect => Injection::Disconnect,
-            Effect::Error(code) => error_response::injection_for(api, &header, body, code)?,
+            FaultEffect::Handle => Injection::Handle,
+            FaultEffect::Disconnect => Injection::Disconnect,
+            FaultEffect::Error(code) => error_response::injection_for(api, &header, body, code)?,
         };
         if matches!(injection, Injection::EndFetchSession(_)) {
             return Some((Duration::ZERO, injection));

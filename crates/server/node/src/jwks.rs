@@ -45,12 +45,12 @@ struct JwksValidator {
 }
 
 /// A token issuer's keys, and the task that refreshes them. Dropping this stops the task.
-pub(crate) struct Issuer {
+pub(crate) struct TokenIssuer {
     validator: Arc<JwksValidator>,
     task: JoinHandle<()>,
 }
 
-impl Issuer {
+impl TokenIssuer {
     /// Starts fetching the keys. Returns `None` if no JWKS URL is configured, so that no tokens are accepted.
     ///
     /// # Errors
@@ -88,7 +88,7 @@ impl Issuer {
     }
 }
 
-impl Drop for Issuer {
+impl Drop for TokenIssuer {
     fn drop(&mut self) {
         self.task.abort();
     }

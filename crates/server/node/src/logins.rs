@@ -9,7 +9,7 @@ use klamm_env::Env;
 
 use crate::{
     config::{Config, ConfigError, Door, LISTENER_KEYS, kafka::jaas},
-    jwks::{Issuer, IssuerError},
+    jwks::{TokenIssuer, IssuerError},
 };
 
 /// The section of a JAAS file that applies to all listeners.
@@ -117,13 +117,13 @@ pub(crate) async fn plain_users(
 /// Starts fetching the keys of the token issuers. Listeners with the same settings share an issuer, whose task stops when it is dropped.
 ///
 /// # Errors
-/// As [`Issuer::start`].
+/// As [`TokenIssuer::start`].
 pub(crate) fn start_token_issuers(
     env: &Env,
     config: &Config,
     listener_configs: &[&Door],
     cluster: &Cluster,
-) -> Result<(Vec<Issuer>, TokenValidatorsByListener), IssuerError> {
+) -> Result<(Vec<TokenIssuer>, TokenValidatorsByListener), IssuerError> {
     let settings = |config: &Config| -> Vec<_> {
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.oauthbearer."));
         keys.map(|key| config.get(key)).collect()
@@ -132,11 +132,11 @@ pub(crate) fn start_token_issuers(
     let mut tokens_of = |config: &Config| -> Result<_, IssuerError> {
         let settings = settings(config);
         if !started.contains_key(&settings)
-            && let Some(issuer) = Issuer::start(env, config, cluster)?
+            && let Some(issuer) = TokenIssuer::start(env, config, cluster)?
         {
             started.insert(settings.clone(), issuer);
         }
-        Ok(started.get(&settings).map(Issuer::validator))
+        Ok(started.get(&settings).map(TokenIssuer::validator))
     };
     let (offering, mut listeners) =
         (listeners_offering(config, listener_configs, "OAUTHBEARER"), BTreeMap::new());

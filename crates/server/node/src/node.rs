@@ -28,7 +28,7 @@ use crate::{
     certificates::Certificates,
     config::Config,
     dynamic_config::DynamicConfig,
-    jwks::Issuer,
+    jwks::TokenIssuer,
     stores::Stores,
     watch::{Watchdog, log_suppressed},
 };
@@ -67,7 +67,7 @@ pub struct Klamm {
     compaction: Compaction,
     tiering: Option<Tiering>,
     scrub: Option<Scrub>,
-    issuers: Vec<Issuer>,
+    issuers: Vec<TokenIssuer>,
     dynamic_config: DynamicConfig,
     watch: Watchdog,
     /// Background tasks, which are aborted on drop unless they have finished.

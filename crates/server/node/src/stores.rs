@@ -586,13 +586,13 @@ impl klamm_member::Stores for Stores {
     }
 
     async fn verify(&self, cluster: &klamm_cluster::Cluster) -> Result<(), klamm_member::OpenError> {
-        let connect_to_store_error = |error: StoreError| klamm_member::OpenError(error.to_string());
+        let open_error = |error: StoreError| klamm_member::OpenError(error.to_string());
         let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
-        self.plan.check_level(level).map_err(|error| connect_to_store_error(error.into()))?;
-        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(connect_to_store_error)?;
-        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found).await.map_err(connect_to_store_error)?;
+        self.plan.check_format_level(level).map_err(|error| open_error(error.into()))?;
+        let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(open_error)?;
+        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found).await.map_err(open_error)?;
         *self.shard_folders() = found;
-        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(connect_to_store_error)
+        layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(open_error)
     }
 
     fn shards_needed(&self, class: StorageClass, wanted: usize) -> usize {

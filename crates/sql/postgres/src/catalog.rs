@@ -68,7 +68,7 @@ impl Dialect for PostgresDialect {
                 Arc::new(setting_values),
             ));
         }
-        reflection::register(context);
+        reflection::register_catalog_functions(context);
         Ok(())
     }
 

@@ -31,7 +31,7 @@ use crate::{
     local::Command,
     reflection, types,
     upload::{CopyUpload, UPLOAD_BYTES_MAX},
-    wire::{MessageReader, MESSAGE_BYTES_MAX, Output, Wire, sql_to_wire_error, stale_plan_error, user_error},
+    wire::{MessageReader, MESSAGE_BYTES_MAX, MessageWriter, ClientConnection, sql_to_wire_error, stale_plan_error, user_error},
 };
 
 /// The memory limit for one connection's prepared statements. Each is charged for its text plus [`STATEMENT_OVERHEAD_BYTES`].
@@ -79,7 +79,7 @@ impl QueryHandler {
 
     pub(crate) async fn run(
         mut self,
-        Wire { input, output }: &mut Wire,
+        ClientConnection { input, output }: &mut ClientConnection,
         cancel: &Notify,
     ) -> PgWireResult<()> {
         self.send_ready_for_query(output).await?;
@@ -127,7 +127,7 @@ impl QueryHandler {
         &mut self,
         message: FrontendMessage,
         input: &mut MessageReader,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         tokio::select! { biased;
             outcome = self.handle_message(message, output) => outcome?,
@@ -157,7 +157,7 @@ impl QueryHandler {
         }
     }
 
-    async fn send_ready_for_query(&mut self, output: &mut Output) -> PgWireResult<()> {
+    async fn send_ready_for_query(&mut self, output: &mut MessageWriter) -> PgWireResult<()> {
         if self.transaction_has_writes.is_none() {
             self.portals.clear();
         }
@@ -169,7 +169,7 @@ impl QueryHandler {
         output.send(BackendMessage::ReadyForQuery(ReadyForQuery::new(status))).await
     }
 
-    async fn handle_message(&mut self, message: FrontendMessage, output: &mut Output) -> PgWireResult<()> {
+    async fn handle_message(&mut self, message: FrontendMessage, output: &mut MessageWriter) -> PgWireResult<()> {
         let no_portal = || user_error("34000", "there is no such portal");
         let response = match message {
             FrontendMessage::Query(query) => {

@@ -19,7 +19,7 @@ use crate::{
     copy::{BINARY_TRAILER, CopyFormat, CopyLayout},
     encode::{self, ColumnEncoder},
     types,
-    wire::{Output, sql_to_wire_error},
+    wire::{MessageWriter, sql_to_wire_error},
 };
 
 pub(crate) struct Cursor {
@@ -44,7 +44,7 @@ impl Cursor {
         &mut self,
         codes: &[i16],
         rows_max: usize,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         let (formats, mut sent) = (types::binary_flags(codes, self.schema().fields().len())?, 0);
         let encode_row = |columns: &[ColumnEncoder], row| {
@@ -73,7 +73,7 @@ impl Cursor {
     pub(crate) async fn send_copy_data(
         mut self,
         layout: &CopyLayout,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         let (width, is_binary) = (self.schema().fields().len(), layout.format == CopyFormat::Binary);
         let response = CopyOutResponse::new(is_binary.into(), width as i16, vec![is_binary.into(); width]);
@@ -127,7 +127,7 @@ impl Cursor {
         Ok(Some(written))
     }
 
-    async fn finish(&self, tag: &str, output: &mut Output) -> PgWireResult<()> {
+    async fn finish(&self, tag: &str, output: &mut MessageWriter) -> PgWireResult<()> {
         for name in &self.truncated_columns {
             output.warn(&format!("the column {name} is cut to microseconds, as PostgreSQL has no finer times; cast it to text for all digits")).await?;
         }

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use crate::{
     Server,
     settings::{REPORTED_SETTINGS, unapplied_warning},
-    wire::{MESSAGE_BYTES_MAX, Wire, user_error},
+    wire::{MESSAGE_BYTES_MAX, ClientConnection, user_error},
 };
 
 /// The user name whose password is treated as an OAUTHBEARER token.
@@ -34,14 +34,14 @@ impl Server {
         connection: Box<dyn Connection>,
         peer: SocketAddr,
         cancel: &Arc<Notify>,
-    ) -> PgWireResult<Option<(Wire, Identity)>> {
-        let (mut wire, mut tls) = (Wire::new(connection), self.tls.as_ref());
+    ) -> PgWireResult<Option<(ClientConnection, Identity)>> {
+        let (mut wire, mut tls) = (ClientConnection::new(connection), self.tls.as_ref());
         let startup = loop {
             match wire.input.next().await? {
                 FrontendMessage::SslNegotiation(Negotiation::PostgresSsl(_)) => match tls.take() {
                     Some(acceptor) => {
                         wire.output.send(BackendMessage::SslResponse(SslResponse::Accept)).await?;
-                        wire = Wire::new(acceptor.accept(wire.into_connection(), None)?);
+                        wire = ClientConnection::new(acceptor.accept(wire.into_connection(), None)?);
                     }
                     None => wire.output.send(BackendMessage::SslResponse(SslResponse::Refuse)).await?,
                 },
@@ -76,7 +76,7 @@ impl Server {
 
     async fn authenticate(
         &self,
-        wire: &mut Wire,
+        wire: &mut ClientConnection,
         startup: &Startup,
         peer: SocketAddr,
     ) -> PgWireResult<Identity> {
@@ -110,7 +110,7 @@ impl Server {
 
     async fn complete_login(
         &self,
-        wire: &mut Wire,
+        wire: &mut ClientConnection,
         startup: &Startup,
         cancel: &Arc<Notify>,
     ) -> PgWireResult<()> {

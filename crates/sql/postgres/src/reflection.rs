@@ -163,7 +163,7 @@ pub(crate) fn parameter_types(statement: &Statement) -> Vec<Option<Type>> {
     types
 }
 
-pub(crate) fn register(context: &SessionContext) {
+pub(crate) fn register_catalog_functions(context: &SessionContext) {
     let Some(tables) = context.catalog(CATALOG).and_then(|catalog| catalog.schema("public")) else { return };
     context.register_udtf("klamm_columns", Arc::new(CatalogTableFunction(Arc::clone(&tables), list_columns)));
     context.register_udtf("klamm_indexes", Arc::new(CatalogTableFunction(tables, list_indexes)));

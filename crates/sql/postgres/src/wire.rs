@@ -30,9 +30,9 @@ const FLUSH_THRESHOLD_BYTES: usize = 64 << 10;
 /// A client that does not accept a flush within this time is disconnected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
 
-pub(crate) struct Wire {
+pub(crate) struct ClientConnection {
     pub(crate) input: MessageReader,
-    pub(crate) output: Output,
+    pub(crate) output: MessageWriter,
 }
 
 pub(crate) struct MessageReader {
@@ -42,12 +42,12 @@ pub(crate) struct MessageReader {
     pub(crate) bytes_max: usize,
 }
 
-pub(crate) struct Output {
+pub(crate) struct MessageWriter {
     stream: WriteHalf<Box<dyn Connection>>,
     bytes: BytesMut,
 }
 
-impl Wire {
+impl ClientConnection {
     pub(crate) fn new(connection: Box<dyn Connection>) -> Self {
         let (reading, writing) = split(connection);
         let decode_context = DecodeContext::new(ProtocolVersion::PROTOCOL3_0);
@@ -58,7 +58,7 @@ impl Wire {
                 decode_context,
                 bytes_max: LOGIN_MESSAGE_BYTES_MAX,
             },
-            output: Output { stream: writing, bytes: BytesMut::new() },
+            output: MessageWriter { stream: writing, bytes: BytesMut::new() },
         }
     }
 
@@ -103,7 +103,7 @@ impl MessageReader {
     }
 }
 
-impl Output {
+impl MessageWriter {
     pub(crate) async fn enqueue(&mut self, message: BackendMessage) -> PgWireResult<()> {
         message.encode(&mut self.bytes)?;
         if self.bytes.len() >= FLUSH_THRESHOLD_BYTES { self.flush().await } else { Ok(()) }

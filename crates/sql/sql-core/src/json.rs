@@ -21,7 +21,7 @@ use crate::{ValueFault, ValueFaultKind, column::ObjectBuilder, infer::Inference,
 
 /// The decoded columns, with the errors and faults of their rows.
 #[derive(Debug, Default)]
-pub struct Decoded {
+pub struct DecodedColumns {
     /// One array for each field in `ObjectDecoder::wanted`.
     pub columns: Vec<ArrayRef>,
     /// The rows that could not be decoded at all, each with the reason.
@@ -51,7 +51,7 @@ impl<'a> ObjectDecoder<'a> {
     ///
     /// # Errors
     /// If a column has a type to which JSON can't be converted.
-    pub fn decode<'v>(&self, values: impl ExactSizeIterator<Item = Option<&'v [u8]>>) -> Result<Decoded> {
+    pub fn decode<'v>(&self, values: impl ExactSizeIterator<Item = Option<&'v [u8]>>) -> Result<DecodedColumns> {
         let rows = values.len();
         let (mut object, mut errors) = (ObjectBuilder::new(self.all, self.wanted, self.inference, rows), Vec::new());
         for (row, value) in values.enumerate() {
@@ -71,7 +71,7 @@ impl<'a> ObjectDecoder<'a> {
         }
         let (columns, mut faults) = object.finish(rows)?;
         faults.sort_by_key(|fault| fault.row);
-        Ok(Decoded { columns, errors, faults })
+        Ok(DecodedColumns { columns, errors, faults })
     }
 }
 

@@ -22,7 +22,7 @@ use datafusion::{
 use serde_json::json;
 
 pub use self::text::unsupported_columns_as_text;
-use self::{csv::Csv, frame::Frame, text::cells};
+use self::{csv::Csv, frame::TextTable, text::cells};
 
 /// The output format of a query's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +96,7 @@ pub struct Renderer {
 enum FormatWriter {
     /// The result has no columns, so nothing is written.
     Nothing,
-    Frame(Frame),
+    TextTable(TextTable),
     Csv(Csv),
     Json {
         has_rows: bool,
@@ -126,8 +126,8 @@ impl Renderer {
                 (FormatWriter::Json { has_rows: false }, head.into())
             }
             _ if names.is_empty() => (FormatWriter::Nothing, Vec::new()),
-            ResultFormat::Table => (FormatWriter::Frame(Frame::new("-|++++++++++", names)), Vec::new()),
-            ResultFormat::Box => (FormatWriter::Frame(Frame::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
+            ResultFormat::Table => (FormatWriter::TextTable(TextTable::new("-|++++++++++", names)), Vec::new()),
+            ResultFormat::Box => (FormatWriter::TextTable(TextTable::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
             ResultFormat::Csv => (FormatWriter::Csv(Csv::Exact), Csv::Exact.header(&names).into()),
             ResultFormat::SafeCsv => (FormatWriter::Csv(Csv::Safe), Csv::Safe.header(&names).into()),
             ResultFormat::Ndjson => (FormatWriter::Ndjson, Vec::new()),
@@ -144,7 +144,7 @@ impl Renderer {
         let out = &mut self.buffer;
         match &mut self.writer {
             FormatWriter::Nothing => {}
-            FormatWriter::Frame(frame) => out.extend(frame.push(cells(rows)?).bytes()),
+            FormatWriter::TextTable(frame) => out.extend(frame.push(cells(rows)?).bytes()),
             FormatWriter::Csv(csv) => out.extend(csv.rows(rows)?.bytes()),
             FormatWriter::Ndjson => out.append(&mut json::lines(rows)?),
             FormatWriter::Markdown => {
@@ -172,7 +172,7 @@ impl Renderer {
     /// Returns the remaining output of a result that has warnings. Only [`ResultFormat::Json`] includes them.
     pub fn finish_with_warnings(mut self, warnings: &[String]) -> Vec<u8> {
         match self.writer {
-            FormatWriter::Frame(frame) => self.buffer.extend(frame.finish().bytes()),
+            FormatWriter::TextTable(frame) => self.buffer.extend(frame.finish().bytes()),
             FormatWriter::Json { .. } if warnings.is_empty() => self.buffer.extend(b"]}\n"),
             FormatWriter::Json { .. } => {
                 self.buffer.extend(format!("],\"warnings\":{}}}\n", json!(warnings)).bytes())

@@ -4,9 +4,9 @@
 //! the problem. Anything that is skipped, or guessed on weak evidence, is reported in a warning. Memory use is bounded by the size of a
 //! record.
 //!
-//! Code map: a [`Splitter`] receives the bytes of one file in order. It decodes them (`encoding`), detects the dialect (`sniff`), finds the
+//! Code map: a [`FileSplitter`] receives the bytes of one file in order. It decodes them (`encoding`), detects the dialect (`sniff`), finds the
 //! records (`csv`, `objects`), and returns [`FilePiece`]s. [`InferredColumns`] infers types and regional formats (`spelling`) from pieces, and a
-//! [`Decoder`] converts pieces to rows, in any order and on any thread. [`TopicCsvDialect`] is the equivalent for the CSV records of a topic.
+//! [`PieceDecoder`] converts pieces to rows, in any order and on any thread. [`TopicCsvDialect`] is the equivalent for the CSV records of a topic.
 
 mod columns;
 mod csv;
@@ -25,11 +25,11 @@ use datafusion::{arrow::array::RecordBatch, error::Result};
 
 pub use self::{
     columns::InferredColumns,
-    decode::{Decoder, DecodedRows},
+    decode::{PieceDecoder, DecodedRows},
     encoding::describe_unsupported_format,
     line::TopicCsvDialect,
     options::{ReadOptions, TextFormat},
-    split::{FilePiece, Splitter},
+    split::{FilePiece, FileSplitter},
 };
 use crate::Warnings;
 
@@ -45,7 +45,7 @@ pub fn read_all(
     warnings: &Arc<Warnings>,
 ) -> Result<Vec<RecordBatch>> {
     let options = Arc::new(options);
-    let mut splitter = Splitter::new(name, format, Arc::clone(&options), Arc::clone(warnings));
+    let mut splitter = FileSplitter::new(name, format, Arc::clone(&options), Arc::clone(warnings));
     let (mut columns, mut pieces) = (InferredColumns::new(format, options), Vec::new());
     for chunk in bytes.chunks(split::PIECE_BYTES).map(Some).chain([None]) {
         splitter.push(chunk)?;
@@ -58,7 +58,7 @@ pub fn read_all(
     if fields.is_empty() {
         return datafusion::common::exec_err!("{name} has no columns");
     }
-    let decoder = Decoder::new(columns, fields);
+    let decoder = PieceDecoder::new(columns, fields);
     decoder.type_warnings(name).iter().for_each(|warning| warnings.note(warning));
     let decode = |piece: FilePiece| {
         let DecodedRows { batch, misfits, new_fields } = decoder.decode(&piece, warnings)?;

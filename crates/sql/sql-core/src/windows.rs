@@ -26,9 +26,9 @@ use datafusion::{
 use crate::{normalized_name, visit};
 
 /// The name of the column that holds the start of a row's window.
-pub const START: &str = "window_start";
+pub const WINDOW_START_COLUMN: &str = "window_start";
 /// The name of the column that holds the end of a row's window.
-pub const END: &str = "window_end";
+pub const WINDOW_END_COLUMN: &str = "window_end";
 
 /// The keywords of the short form `GROUP BY … WINDOW TUMBLING (…)`, each with its equivalent table function.
 pub(crate) const WINDOW_KEYWORD_FUNCTIONS: [(&str, &str); 3] =
@@ -144,7 +144,7 @@ impl WindowExpander {
                 && (mentions_window_column(&select.selection) || mentions_window_column(&select.from))
             {
                 return plan_err!(
-                    "{START} and {END} are known only after GROUP BY here; put the condition in HAVING"
+                    "{WINDOW_START_COLUMN} and {WINDOW_END_COLUMN} are known only after GROUP BY here; put the condition in HAVING"
                 );
             }
             if assigns_after_filter && matches!(select.group_by, GroupByExpr::All(_)) {
@@ -219,18 +219,18 @@ impl WindowCall {
         let interval = |ms: i64| format!("INTERVAL '{ms} milliseconds'");
         match (assigner, *shape) {
             (WindowAssigner::Caller, _) => {
-                format!("SELECT *, {time} AS {START}, {time} AS {END} FROM {table} AS {alias}")
+                format!("SELECT *, {time} AS {WINDOW_START_COLUMN}, {time} AS {WINDOW_END_COLUMN} FROM {table} AS {alias}")
             }
             (WindowAssigner::Query, WindowShape::Fixed { slide_ms, size_ms }) => {
                 let (last, size) = (format!("date_bin({}, {time})", interval(slide_ms)), interval(size_ms));
                 if slide_ms == size_ms {
-                    return format!("SELECT *, {last} AS {START}, {last} + {size} AS {END} FROM {rows}");
+                    return format!("SELECT *, {last} AS {WINDOW_START_COLUMN}, {last} + {size} AS {WINDOW_END_COLUMN} FROM {rows}");
                 }
                 let hops: Vec<_> =
                     (0..shape.windows_per_row()).map(|hop| format!("({})", interval(hop * slide_ms))).collect();
                 let (hops, start) = (hops.join(", "), format!("{last} - __back"));
                 format!(
-                    "SELECT {alias}.*, {start} AS {START}, {start} + {size} AS {END} \
+                    "SELECT {alias}.*, {start} AS {WINDOW_START_COLUMN}, {start} + {size} AS {WINDOW_END_COLUMN} \
                      FROM (VALUES {hops}) AS __hops (__back), {rows} AND {start} + {size} > {time}"
                 )
             }
@@ -240,7 +240,7 @@ impl WindowCall {
                 let in_order = format!("OVER (PARTITION BY {keys} ORDER BY {time})");
                 let session = format!("OVER (PARTITION BY {keys}, __session)");
                 format!(
-                    "SELECT * EXCLUDE (__opens, __session), min({time}) {session} AS {START}, max({time}) {session} + {gap} AS {END} \
+                    "SELECT * EXCLUDE (__opens, __session), min({time}) {session} AS {WINDOW_START_COLUMN}, max({time}) {session} + {gap} AS {WINDOW_END_COLUMN} \
                      FROM (SELECT *, sum(__opens) {in_order} AS __session \
                      FROM (SELECT *, CASE WHEN lag({time}) {in_order} + {gap} > {time} THEN 0 ELSE 1 END AS __opens \
                      FROM {rows} AND ({condition})) AS {alias}) AS {alias}"
@@ -300,7 +300,7 @@ fn expand_window_clause(select: &mut Select) -> Result<()> {
     select.from[0].relation =
         parse_table(&format!("{function}({name}, _timestamp, {}) {alias}", intervals.join(", ")))?;
     select.named_window.remove(0);
-    let columns = [START, END].map(|name| Expr::Identifier(Ident::new(name)));
+    let columns = [WINDOW_START_COLUMN, WINDOW_END_COLUMN].map(|name| Expr::Identifier(Ident::new(name)));
     grouped.retain(|key| !columns.contains(key));
     grouped.extend(columns.clone());
     if !mentions_window_column(&select.projection) {
@@ -310,7 +310,7 @@ fn expand_window_clause(select: &mut Select) -> Result<()> {
 }
 
 fn mentions_window_column(part: &impl Visit) -> bool {
-    mentions_column(part, &[START, END])
+    mentions_column(part, &[WINDOW_START_COLUMN, WINDOW_END_COLUMN])
 }
 
 fn mentions_column(part: &impl Visit, columns: &[&str]) -> bool {

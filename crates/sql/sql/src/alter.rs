@@ -22,7 +22,7 @@ use futures_util::FutureExt as _;
 use crate::{
     Access, ErrorKind,
     delta::{self, TableProperties},
-    entry::{Entry, Format, TopicLayout},
+    entry::{CatalogEntry, ValueFormat, TopicLayout},
     lock::with_lock,
     scope::Scope,
     syntax::{column_defaults, unqualified_table_name},
@@ -102,12 +102,12 @@ impl Scope {
         };
         self.check(Access::Alter, name)?;
         match &entry {
-            Entry::Table(definition) => {
+            CatalogEntry::Table(definition) => {
                 let (delta, state) =
                     (self.shared.store()?.table(&definition.id), Arc::new(self.context.state()));
                 delta.write(&state, |table| self.add_to_table(table, &new).boxed()).await?;
             }
-            Entry::Topic { topic, .. } => Box::bind_table(self.add_to_topic(topic, new.clone())).await?,
+            CatalogEntry::Topic { topic, .. } => Box::pin(self.add_to_topic(topic, new.clone())).await?,
             other => return plan_err!("{name} is a {}: create it again with the new column", other.kind()),
         }
         self.shared.host.audit(&self.caller, "altered", entry.kind(), name);
@@ -143,7 +143,7 @@ impl Scope {
             values.push(value);
         }
         let rows = has_values.then(|| rows.select(values)).transpose()?;
-        Box::bind_table(delta::redefine_table(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
+        Box::pin(delta::redefine_table(&table, Arc::new(Schema::new(fields)), &properties, rows)).await
     }
 
     /// Returns true if the default value evaluates to NULL. Evaluating it also rejects a default that does not fit its column, even if the
@@ -164,7 +164,7 @@ impl Scope {
         let (shared, name) = (Arc::clone(&self.shared), new.table.clone());
         let change = async move {
             let (store, name) = (shared.store()?, &new.table);
-            let Some(Entry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await? else {
+            let Some(CatalogEntry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await? else {
                 return Err(
                     ErrorKind::NotFound.with_message(format!("another statement has dropped or replaced {name}"))
                 );
@@ -172,7 +172,7 @@ impl Scope {
             let (is_debezium, width) = (debezium.is_some(), layout.columns.len());
             let columns = match &mut debezium {
                 Some(debezium) if !debezium.columns.is_empty() => &mut debezium.columns,
-                None if matches!(layout.format, Format::Json | Format::Csv | Format::Registry(_))
+                None if matches!(layout.format, ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_))
                     && layout.inference.is_none()
                     && !layout.has_reader_schemas() =>
                 {
@@ -187,12 +187,12 @@ impl Scope {
                     false => columns.extend(declared.iter().find(|(name, _)| name == field.name()).cloned()),
                 }
             }
-            if layout.format == Format::Csv && layout.columns.len() > width {
+            if layout.format == ValueFormat::Csv && layout.columns.len() > width {
                 layout.earlier_widths.push(width);
             }
-            store.replace(name, &Entry::Topic { topic, layout, debezium }).await
+            store.replace(name, &CatalogEntry::Topic { topic, layout, debezium }).await
         };
-        with_lock(&self.shared, &name, Box::bind_table(change)).await
+        with_lock(&self.shared, &name, Box::pin(change)).await
     }
 }
 

@@ -59,7 +59,7 @@ impl Scope {
 
     /// Extends a type error about text with the reasons why inferred columns have the type text.
     fn explain_text_columns(&self, error: DataFusionError) -> DataFusionError {
-        if !self.progress.guesses.has_inferred() {
+        if !self.progress.guesses.has_inferred_columns() {
             return error;
         }
         let tables: Vec<_> = self.resolved.lock().tables.values().cloned().collect();

@@ -38,9 +38,9 @@ use self::pipeline::Pipeline;
 pub(crate) use self::{status::status_columns, supervisor::supervise_views};
 use crate::{
     Access,
-    entry::{EmitMode, ViewSource, VIEW_RESOURCE_PREFIX, View},
+    entry::{EmitMode, ViewSource, VIEW_RESOURCE_PREFIX, MaterializedView},
     error::broker_error,
-    gc::{EntryData, StagedDataGuard},
+    gc::{CatalogEntryData, StagedDataGuard},
     options::Options,
     scope::Scope,
     shared::Shared,
@@ -63,7 +63,7 @@ fn view_name(id: &str) -> &str {
     id.rsplit_once('-').unwrap_or_default().0
 }
 
-impl View {
+impl MaterializedView {
     /// Validates the query, and creates the view's topics and table. The view starts running once it is added to the catalog.
     pub(crate) async fn create(
         scope: &Scope,
@@ -74,7 +74,7 @@ impl View {
         if !scope.shared.runs_views {
             return plan_err!("a materialized view runs in a broker: use `klamm sql --server`");
         }
-        let pipeline = Box::bind_table(Pipeline::plan(scope, &query)).await?;
+        let pipeline = Box::pin(Pipeline::plan(scope, &query)).await?;
         let emit = match (options.text("emit").unwrap_or("changes"), &pipeline.grouped) {
             ("final" | "changes", None) => EmitMode::Final,
             ("changes", Some(grouped)) if grouped.per_group.joins_tables => {
@@ -110,7 +110,7 @@ impl View {
             return plan_err!("the source, the results and the dead letters of a view need a topic each");
         }
         view.check_permissions(scope)?;
-        if Box::bind_table(has_schemas(&scope.shared, &view.topic)).await? {
+        if Box::pin(has_schemas(&scope.shared, &view.topic)).await? {
             return plan_err!(
                 "a view writes plain JSON, and the records of {} have schemas in the registry; name another topic",
                 view.topic
@@ -129,7 +129,7 @@ impl View {
                 .await?;
         }
         let staged =
-            StagedDataGuard::start(&scope.shared, EntryData { id: view.id.clone(), is_view: true }).await?;
+            StagedDataGuard::start(&scope.shared, CatalogEntryData { id: view.id.clone(), is_view: true }).await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),

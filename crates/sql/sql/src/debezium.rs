@@ -35,12 +35,12 @@ use parking_lot::Mutex;
 use self::{
     connect::ConnectType,
     event::EventParser,
-    scan::Scan,
-    shape::{COLUMNS_MAX, Shape},
+    scan::DebeziumScan,
+    shape::{COLUMNS_MAX, ObservedSchema},
 };
 use crate::{
     ErrorKind, Progress,
-    entry::{DebeziumOptions, Entry, TopicLayout},
+    entry::{DebeziumOptions, CatalogEntry, TopicLayout},
     error::broker_error,
     options::Options,
     scope::Scope,
@@ -55,10 +55,10 @@ const CACHED_TOPICS_MAX: usize = 256;
 
 /// The columns that recent scans found in each topic, oldest entry first.
 #[derive(Default)]
-struct ObservedSchemaCache(Mutex<VecDeque<(String, Shape)>>);
+struct ObservedSchemaCache(Mutex<VecDeque<(String, ObservedSchema)>>);
 
 impl ObservedSchemaCache {
-    fn get(&self, topic: &str) -> Shape {
+    fn get(&self, topic: &str) -> ObservedSchema {
         self.0
             .lock()
             .iter()
@@ -67,7 +67,7 @@ impl ObservedSchemaCache {
             .unwrap_or_default()
     }
 
-    fn put(&self, topic: &str, shape: Shape) {
+    fn put(&self, topic: &str, shape: ObservedSchema) {
         let mut all = self.0.lock();
         all.retain(|(known, _)| known != topic);
         if all.len() == CACHED_TOPICS_MAX {
@@ -78,7 +78,7 @@ impl ObservedSchemaCache {
 }
 
 /// Validates a `CREATE TABLE` with the format `debezium`, and returns its catalog entry.
-pub(crate) async fn define_debezium_table(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<Entry> {
+pub(crate) async fn define_debezium_table(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<CatalogEntry> {
     if let Some(other) =
         ["schema", "schema_id", "partitions"].iter().find(|name| options.text(name).is_some())
     {
@@ -103,12 +103,12 @@ pub(crate) async fn define_debezium_table(scope: &Scope, name: &str, columns: &F
     let layout = TopicLayout::declared(scope, &topic, "bytes", None, &Fields::empty()).await?;
     let table = DebeziumTable::open(scope, name, &topic, layout.clone(), &debezium).await?;
     check_type_sizes(table.schema.fields())?;
-    if debezium.columns.is_empty() && table.source.sample(scope).await?.has_inferred() {
+    if debezium.columns.is_empty() && table.source.sample(scope).await?.has_inferred_columns() {
         scope.progress.warnings.note(&format!(
             "the events of {topic} have no schema, so dates and times may show as numbers, and decimals as base64; declared columns convert them"
         ));
     }
-    Ok(Entry::Topic { topic, layout, debezium: Some(debezium) })
+    Ok(CatalogEntry::Topic { topic, layout, debezium: Some(debezium) })
 }
 
 /// A table of the current rows in a Debezium topic, opened for one caller. The broker checks the caller's permissions.
@@ -172,7 +172,7 @@ impl DebeziumTable {
 }
 
 impl DebeziumSource {
-    fn parser(&self, projected: &Fields, shape: Shape) -> EventParser {
+    fn parser(&self, projected: &Fields, shape: ObservedSchema) -> EventParser {
         let declared = projected.iter().filter_map(|field| self.declared.find(field.name()));
         let types = declared
             .map(|(_, field)| ConnectType::from_declared(field.data_type(), self.has_base64_decimals));
@@ -180,7 +180,7 @@ impl DebeziumSource {
     }
 
     /// Returns the columns that the previous scan found, merged with those of the newest events.
-    async fn sample(&self, scope: &Scope) -> Result<Shape> {
+    async fn sample(&self, scope: &Scope) -> Result<ObservedSchema> {
         let (client, topic) = (scope.client()?, &self.topic.name);
         let mut parser = self.parser(&Fields::empty(), self.shapes.get(topic));
         let mut partitions = client.partitions(topic, None).await.map_err(broker_error)?;
@@ -199,8 +199,8 @@ impl DebeziumSource {
     }
 
     /// Reads the entire topic, and returns the columns of all its events.
-    async fn infer_from_all_events(&self, state: &dyn Session) -> Result<Shape> {
-        let mut parser = self.parser(&Fields::empty(), Shape::default());
+    async fn infer_from_all_events(&self, state: &dyn Session) -> Result<ObservedSchema> {
+        let mut parser = self.parser(&Fields::empty(), ObservedSchema::default());
         let mut records = execute_stream(self.records(state).await?, state.task_ctx())?;
         while let Some(batch) = records.try_next().await? {
             batch["value"].as_binary::<i32>().iter().for_each(|value| _ = parser.event(value, 0));
@@ -215,7 +215,7 @@ impl DebeziumSource {
         self.topic.scan(state, Some(&projection), &[], None).await
     }
 
-    fn fields(&self, shape: &Shape) -> Result<Fields> {
+    fn fields(&self, shape: &ObservedSchema) -> Result<Fields> {
         if shape.is_too_wide {
             return plan_err!(
                 "the events of {} have more than {COLUMNS_MAX} columns: declare those that you need",
@@ -228,7 +228,7 @@ impl DebeziumSource {
 
     /// Checks that the columns found in all events are among the `assumed` ones. Otherwise it caches them, and fails with a request to
     /// retry the statement.
-    fn check_assumed_columns(&self, shape: &Shape, assumed: &Fields) -> Result<()> {
+    fn check_assumed_columns(&self, shape: &ObservedSchema, assumed: &Fields) -> Result<()> {
         if !self.declared.is_empty() {
             return Ok(());
         }
@@ -281,7 +281,7 @@ impl TableProvider for DebeziumTable {
             source
                 .check_assumed_columns(&source.infer_from_all_events(state).await?, self.schema.fields())?;
         }
-        let scan = Scan {
+        let scan = DebeziumScan {
             source: Arc::clone(source),
             assumed: self.schema(),
             wanted: project_schema(&self.schema, projection)?,

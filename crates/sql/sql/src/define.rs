@@ -10,9 +10,9 @@ use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
     Access, Caller, ErrorKind, debezium,
-    entry::{Entry, Format, TopicLayout, View},
+    entry::{CatalogEntry, ValueFormat, TopicLayout, MaterializedView},
     error::broker_error,
-    gc::{self, EntryData, StagedDataGuard},
+    gc::{self, CatalogEntryData, StagedDataGuard},
     lock::with_lock,
     plan::{IfExists, NewCatalogObject},
     scope::Scope,
@@ -61,24 +61,24 @@ impl Scope {
             entry,
             staged,
         );
-        let replaced = with_lock(&self.shared, name, Box::bind_table(publish)).await?;
+        let replaced = with_lock(&self.shared, name, Box::pin(publish)).await?;
         self.delete_unreferenced_data(replaced).await
     }
 
-    async fn build_entry(&self, name: &str, object: NewCatalogObject) -> Result<(Entry, Option<StagedDataGuard>)> {
+    async fn build_entry(&self, name: &str, object: NewCatalogObject) -> Result<(CatalogEntry, Option<StagedDataGuard>)> {
         Ok(match object {
-            NewCatalogObject::Entry(entry) => (entry, None),
+            NewCatalogObject::CatalogEntry(entry) => (entry, None),
             NewCatalogObject::Table { plan, defaults } => {
-                let (table, staged) = Box::bind_table(table::create(self, name, plan, defaults)).await?;
-                (Entry::Table(table), Some(staged))
+                let (table, staged) = Box::pin(table::create(self, name, plan, defaults)).await?;
+                (CatalogEntry::Table(table), Some(staged))
             }
             NewCatalogObject::Materialized { query, options } => {
-                Box::bind_table(self.reject_change_event_tables(&query)).await?;
-                let (view, staged) = Box::bind_table(View::create(self, name, query, &options)).await?;
-                (Entry::Materialized(Box::new(view)), Some(staged))
+                Box::pin(self.reject_change_event_tables(&query)).await?;
+                let (view, staged) = Box::pin(MaterializedView::create(self, name, query, &options)).await?;
+                (CatalogEntry::Materialized(Box::new(view)), Some(staged))
             }
             NewCatalogObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
-                (Box::bind_table(debezium::define_debezium_table(self, name, columns.schema().fields(), &options)).await?, None)
+                (Box::pin(debezium::define_debezium_table(self, name, columns.schema().fields(), &options)).await?, None)
             }
             NewCatalogObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
                 return plan_err!("only the format debezium has a decimal_handling_mode");
@@ -90,7 +90,7 @@ impl Scope {
                     TopicLayout::declared(self, &topic, format, options.text("schema"), columns.schema().fields())
                         .await?;
                 layout.schema_id = options.number("schema_id")?.map(i32::cast_unsigned);
-                if layout.schema_id.is_some() && !matches!(layout.format, Format::AvroConfluent(_)) {
+                if layout.schema_id.is_some() && !matches!(layout.format, ValueFormat::AvroConfluent(_)) {
                     return plan_err!("only the format avro-confluent has a schema_id, beside its schema");
                 }
                 self.ensure_topic(NewTopic {
@@ -99,7 +99,7 @@ impl Scope {
                     ..NewTopic::default()
                 })
                 .await?;
-                (Entry::Topic { topic, layout, debezium: None }, None)
+                (CatalogEntry::Topic { topic, layout, debezium: None }, None)
             }
         })
     }
@@ -141,7 +141,7 @@ impl Scope {
 
     /// Deletes data that the catalog no longer refers to. It also runs a garbage collection sweep, because a process may exit before its
     /// periodic sweep.
-    async fn delete_unreferenced_data(&self, data: Option<EntryData>) -> Result<()> {
+    async fn delete_unreferenced_data(&self, data: Option<CatalogEntryData>) -> Result<()> {
         if let Some(data) = data {
             data.delete(&self.shared).await?;
             gc::sweep(&self.shared).await;
@@ -167,13 +167,13 @@ fn name_conflict_result(name: &str, if_exists: IfExists, kind: &str) -> Result<(
 }
 
 /// Returns true if a `CREATE` may proceed, given the existing entry `old`, and false if it must succeed without effect.
-fn may_create(name: &str, if_exists: IfExists, old: Option<&Entry>, may_delete: Result<()>) -> Result<bool> {
+fn may_create(name: &str, if_exists: IfExists, old: Option<&CatalogEntry>, may_delete: Result<()>) -> Result<bool> {
     match old {
         None => Ok(true),
         Some(old) if if_exists != IfExists::Replace => {
             name_conflict_result(name, if_exists, old.kind()).map(|()| false)
         }
-        Some(Entry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
+        Some(CatalogEntry::Materialized(_)) => plan_err!("{name} is a materialized view: DROP it first"),
         Some(_) => may_delete.map(|()| true),
     }
 }
@@ -185,16 +185,16 @@ async fn write_entry(
     name: String,
     if_exists: IfExists,
     may_delete: Result<()>,
-    entry: Entry,
+    entry: CatalogEntry,
     staged: Option<StagedDataGuard>,
-) -> Result<Option<EntryData>> {
+) -> Result<Option<CatalogEntryData>> {
     let store = shared.store()?;
     let old = store.entry(&name).await?;
     if !may_create(&name, if_exists, old.as_ref(), may_delete)? {
         return Ok(None);
     }
     let replaced = match &old {
-        Some(old) => EntryData::mark_dropped(&shared, old).await?,
+        Some(old) => CatalogEntryData::mark_dropped(&shared, old).await?,
         None => None,
     };
     if let Some(staged) = staged {
@@ -204,7 +204,7 @@ async fn write_entry(
         store.replace(&name, &entry).await?;
     } else if !store.add(&name, &entry).await? {
         // Earlier releases take no lock, so one of them may have added the entry concurrently.
-        EntryData::mark_dropped(&shared, &entry).await?;
+        CatalogEntryData::mark_dropped(&shared, &entry).await?;
         return name_conflict_result(&name, if_exists, "table").map(|()| None);
     }
     shared.host.audit(&caller, if old.is_some() { "replaced" } else { "created" }, entry.kind(), &name);
@@ -218,33 +218,33 @@ async fn remove_entry(
     caller: Caller,
     name: String,
     if_exists: bool,
-) -> Result<Option<EntryData>> {
+) -> Result<Option<CatalogEntryData>> {
     let store = shared.store()?;
     let entry = match store.entry(&name).await? {
         Some(entry) => entry,
         None if if_exists => return Ok(None),
         None => return Err(ErrorKind::NotFound.with_message(format!("another statement has dropped {name}"))),
     };
-    let dropped = EntryData::mark_dropped(&shared, &entry).await?;
+    let dropped = CatalogEntryData::mark_dropped(&shared, &entry).await?;
     store.remove(&name).await?;
     shared.host.audit(&caller, "dropped", entry.kind(), &name);
     Ok(dropped)
 }
 
 /// Pauses or resumes a view in its catalog entry. The caller must hold the lock of the name.
-async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused: bool) -> Result<Box<View>> {
+async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused: bool) -> Result<Box<MaterializedView>> {
     let store = shared.store()?;
     let mut view = expect_materialized_view(&name, store.entry(&name).await?)?;
     view.is_paused = is_paused;
-    store.replace(&name, &Entry::Materialized(view.clone())).await?;
+    store.replace(&name, &CatalogEntry::Materialized(view.clone())).await?;
     shared.host.audit(&caller, if is_paused { "paused" } else { "resumed" }, "materialized view", &name);
     shared.views_changed.notify_one();
     Ok(view)
 }
 
-fn expect_materialized_view(name: &str, entry: Option<Entry>) -> Result<Box<View>> {
+fn expect_materialized_view(name: &str, entry: Option<CatalogEntry>) -> Result<Box<MaterializedView>> {
     match entry {
-        Some(Entry::Materialized(view)) => Ok(view),
+        Some(CatalogEntry::Materialized(view)) => Ok(view),
         _ => Err(ErrorKind::NotFound
             .with_message(format!("there is no materialized view {name}; SHOW QUERIES lists them"))),
     }

@@ -81,7 +81,7 @@ impl DeltaTableHandle {
     /// Loads the latest version of the table.
     pub(crate) async fn load(&self) -> Result<DeltaTable> {
         let mut table = self.cached.lock().clone();
-        Box::bind_table(table.update_state()).await?;
+        Box::pin(table.update_state()).await?;
         self.cached.lock().clone_from(&table);
         Ok(table)
     }
@@ -119,7 +119,7 @@ impl DeltaTableHandle {
             let (table, _) = self.load().await?.vacuum().with_mode(VacuumMode::Full).await?;
             let properties = TableProperties::of(&table)?;
             if !properties.indexes.is_empty() {
-                return Box::bind_table(rewrite::compact_in_index_order(&table, &properties, state)).await;
+                return Box::pin(rewrite::compact_in_index_order(&table, &properties, state)).await;
             }
             table.optimize().with_target_size(MERGED_FILE_BYTES).with_session_state(state).await?;
             Ok(())

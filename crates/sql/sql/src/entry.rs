@@ -16,8 +16,8 @@ pub(crate) const VIEW_RESOURCE_PREFIX: &str = "__sql-";
 /// The catalog's definition of one name. This is a persisted format: new fields need defaults.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub(crate) enum Entry {
-    Table(Definition),
+pub(crate) enum CatalogEntry {
+    Table(TableDefinition),
     Topic {
         topic: String,
         layout: TopicLayout,
@@ -31,10 +31,10 @@ pub(crate) enum Entry {
     External {
         statement: String,
     },
-    Materialized(Box<View>),
+    Materialized(Box<MaterializedView>),
 }
 
-impl Entry {
+impl CatalogEntry {
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Table(_) => "table",
@@ -53,7 +53,7 @@ impl Entry {
 
 /// The catalog entry of a table. The table's columns are stored in its Delta log instead.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct Definition {
+pub(crate) struct TableDefinition {
     /// The table's unique id, which is also the name of its directory.
     pub(crate) id: String,
     pub(crate) primary_key: Vec<String>,
@@ -80,6 +80,6 @@ fn entry_json_round_trips() {
         r#"{"kind":"topic","topic":"t","layout":{"format":{"registry":[{"id":"7","name":"a.B"}]},"columns":[]}}"#,
         r#"{"kind":"view","query":"SELECT 1"}"#,
     ] {
-        assert_eq!(serde_json::to_string(&serde_json::from_str::<Entry>(text).unwrap()).unwrap(), text);
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<CatalogEntry>(text).unwrap()).unwrap(), text);
     }
 }

@@ -22,18 +22,18 @@ use crate::{Access, Caller, lossless, plan::PlannedStatement, scope::Scope, tabl
 impl Scope {
     pub(crate) async fn execute(&self, action: PlannedStatement) -> Result<SendableRecordBatchStream> {
         match action {
-            PlannedStatement::Run(plan) => return Box::bind_table(self.run(*plan)).await,
-            PlannedStatement::Show(show) => return Box::bind_table(show.rows(self)).await.map(single_batch_stream),
+            PlannedStatement::Run(plan) => return Box::pin(self.run(*plan)).await,
+            PlannedStatement::Show(show) => return Box::pin(show.rows(self)).await.map(single_batch_stream),
             PlannedStatement::Create { name, if_exists, object } => {
-                Box::bind_table(self.create(&name, if_exists, object)).await?
+                Box::pin(self.create(&name, if_exists, object)).await?
             }
-            PlannedStatement::Drop { names, if_exists } => Box::bind_table(self.drop_all(&names, if_exists)).await?,
-            PlannedStatement::AddColumns(new) => Box::bind_table(self.add_columns(new)).await?,
-            PlannedStatement::CreateIndex(new) => Box::bind_table(self.create_index(&new)).await?,
+            PlannedStatement::Drop { names, if_exists } => Box::pin(self.drop_all(&names, if_exists)).await?,
+            PlannedStatement::AddColumns(new) => Box::pin(self.add_columns(new)).await?,
+            PlannedStatement::CreateIndex(new) => Box::pin(self.create_index(&new)).await?,
             PlannedStatement::DropIndexes { names, table, if_exists } => {
-                Box::bind_table(self.drop_indexes(&names, table.as_deref(), if_exists)).await?
+                Box::pin(self.drop_indexes(&names, table.as_deref(), if_exists)).await?
             }
-            PlannedStatement::Pause { name, is_paused } => Box::bind_table(self.pause(&name, is_paused)).await?,
+            PlannedStatement::Pause { name, is_paused } => Box::pin(self.pause(&name, is_paused)).await?,
         }
         Ok(single_batch_stream(RecordBatch::new_empty(Arc::new(Schema::empty()))))
     }
@@ -51,7 +51,7 @@ impl Scope {
         if let LogicalPlan::Dml(statement) = &plan
             && let Some(table) = source_as_provider(&statement.target)?.downcast_ref::<StoredTable>()
         {
-            let count = UInt64Array::from(vec![Box::bind_table(table.change(self, statement)).await?]);
+            let count = UInt64Array::from(vec![Box::pin(table.change(self, statement)).await?]);
             return Ok(single_batch_stream(RecordBatch::try_from_iter([("count", Arc::new(count) as _)])?));
         }
         if let LogicalPlan::Dml(statement) = &mut plan {
@@ -64,7 +64,7 @@ impl Scope {
             // Run on one partition: the order of a topic's records matters, and parallel execution would reorder the rows.
             let mut state = self.context.state();
             state.config_mut().options_mut().execution.target_partitions = 1;
-            return Box::bind_table(DataFrame::new(state, plan).execute_stream()).await;
+            return Box::pin(DataFrame::new(state, plan).execute_stream()).await;
         }
         let explains = matches!(plan, LogicalPlan::Explain(_) | LogicalPlan::Analyze(_));
         let rows = self.context.execute_logical_plan(plan).await?.execute_stream().await?;
@@ -98,5 +98,5 @@ impl Scope {
 }
 
 fn single_batch_stream(rows: RecordBatch) -> SendableRecordBatchStream {
-    Box::bind_table(RecordBatchStreamAdapter::new(rows.schema(), stream::iter([Ok(rows)])))
+    Box::pin(RecordBatchStreamAdapter::new(rows.schema(), stream::iter([Ok(rows)])))
 }

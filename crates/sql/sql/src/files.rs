@@ -32,7 +32,7 @@ use datafusion::{
 };
 use klamm_sql_core::text_files::{ReadOptions, TextFormat};
 
-use self::{format::Format, table::FileTable};
+use self::{format::DataFileFormat, table::FileTable};
 use crate::{Access, ErrorKind, scope::Scope};
 
 /// The files that a statement wants to read, with the format and options that it specifies.
@@ -40,7 +40,7 @@ use crate::{Access, ErrorKind, scope::Scope};
 struct FileReadRequest {
     locations: Vec<String>,
     /// `None` if the format is to be detected from the files' names or first bytes.
-    format: Option<Format>,
+    format: Option<DataFileFormat>,
     options: ReadOptions,
     /// True for `CREATE EXTERNAL TABLE`, which reads only those subdirectories that are Hive partitions, and gives partition columns the
     /// type text.
@@ -54,13 +54,13 @@ impl Scope {
     /// be a topic name.
     pub(crate) async fn file_table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
         let request = FileReadRequest { locations: vec![name.to_owned()], ..FileReadRequest::default() };
-        if Format::of_name(name).is_some() || name.contains(['/', '*']) {
+        if DataFileFormat::of_name(name).is_some() || name.contains(['/', '*']) {
             return self.open_requested_files(request).await.map(Some);
         }
         if !name.contains('.') || self.shared.authorize_file_access(&self.caller, Access::Read, name).is_err() {
             return Ok(None);
         }
-        Box::bind_table(FileTable::open(self, request)).await
+        Box::pin(FileTable::open(self, request)).await
     }
 
     /// Opens the table that a `CREATE EXTERNAL TABLE` defines.
@@ -76,15 +76,15 @@ impl Scope {
         }
         let (mut table, request) = (CreateExternalTable::clone(table), external_table_request(table)?);
         if let Some(request) = request {
-            if let Some(found) = Box::bind_table(FileTable::open(self, request)).await? {
+            if let Some(found) = Box::pin(FileTable::open(self, request)).await? {
                 return Ok(found);
             }
             // There are no files yet, so fall back to DataFusion's listing table, without the options for Klamm's readers.
             table.options.clear();
         }
-        let default = match Format::of_name(&format!(".{}", table.file_type)) {
-            Some(Format::Text(TextFormat::Csv)) => Some(("format.newlines_in_values", "true")),
-            Some(Format::Parquet) => Some(("format.coerce_int96", parquet::INT96_UNIT)),
+        let default = match DataFileFormat::of_name(&format!(".{}", table.file_type)) {
+            Some(DataFileFormat::Text(TextFormat::Csv)) => Some(("format.newlines_in_values", "true")),
+            Some(DataFileFormat::Parquet) => Some(("format.coerce_int96", parquet::INT96_UNIT)),
             _ => None,
         };
         if let Some((name, value)) = default {
@@ -95,15 +95,15 @@ impl Scope {
 
     async fn open_requested_files(&self, request: FileReadRequest) -> Result<Arc<dyn TableProvider>> {
         let missing = format!("there is no file {}", request.locations.join(", "));
-        Box::bind_table(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.with_message(missing))
+        Box::pin(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.with_message(missing))
     }
 }
 
 /// Converts an external table's definition to a request for Klamm's readers. Returns `None` if it uses a feature that only DataFusion's
 /// readers support.
 fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileReadRequest>> {
-    let (format, fields) = (Format::of_name(&format!(".{}", table.file_type)), table.schema.fields());
-    let can_be_declared = format == Some(Format::Text(TextFormat::Json))
+    let (format, fields) = (DataFileFormat::of_name(&format!(".{}", table.file_type)), table.schema.fields());
+    let can_be_declared = format == Some(DataFileFormat::Text(TextFormat::Json))
         && table.table_partition_cols.is_empty()
         && table.column_defaults.is_empty()
         && fields.iter().all(|field| field.is_nullable() && !matches!(field.data_type(), DataType::Map(..)));
@@ -113,7 +113,7 @@ fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRead
     let mut options = ReadOptions::default();
     for (name, value) in &table.options {
         let is_supported =
-            match name.strip_prefix("format.").filter(|_| matches!(format, Some(Format::Text(_)))) {
+            match name.strip_prefix("format.").filter(|_| matches!(format, Some(DataFileFormat::Text(_)))) {
                 // Klamm's reader detects compression and newlines in values by itself.
                 Some("compression" | "newlines_in_values") => true,
                 // DataFusion also accepts a character's numeric code here, so leave this table to its reader.

@@ -20,7 +20,7 @@ use klamm_env::find_files;
 
 use crate::{
     ErrorKind,
-    entry::{Entry, VIEW_RESOURCE_PREFIX},
+    entry::{CatalogEntry, VIEW_RESOURCE_PREFIX},
     error::broker_error,
     shared::Shared,
     store::is_valid_name,
@@ -35,17 +35,17 @@ const MARKER_GRACE_MS: [(&str, i64); 2] = [(DROPPED_MARKER, 600_000), (STAGED_MA
 const SWEEP_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The data that a catalog entry owns: a directory, and for a materialized view also a state topic and a consumer group.
-pub(crate) struct EntryData {
+pub(crate) struct CatalogEntryData {
     pub(crate) id: String,
     pub(crate) is_view: bool,
 }
 
-impl EntryData {
-    fn of(entry: &Entry) -> Option<Self> {
+impl CatalogEntryData {
+    fn of(entry: &CatalogEntry) -> Option<Self> {
         match entry {
-            Entry::Table(table) => Some(Self { id: table.id.clone(), is_view: false }),
-            Entry::Materialized(view) => Some(Self { id: view.id.clone(), is_view: true }),
-            Entry::Topic { .. } | Entry::View { .. } | Entry::External { .. } => None,
+            CatalogEntry::Table(table) => Some(Self { id: table.id.clone(), is_view: false }),
+            CatalogEntry::Materialized(view) => Some(Self { id: view.id.clone(), is_view: true }),
+            CatalogEntry::Topic { .. } | CatalogEntry::View { .. } | CatalogEntry::External { .. } => None,
         }
     }
 
@@ -64,7 +64,7 @@ impl EntryData {
     }
 
     /// Writes the `dropped` marker for an entry that the caller is about to remove or replace. Returns `None` if the entry owns no data.
-    pub(crate) async fn mark_dropped(shared: &Shared, entry: &Entry) -> Result<Option<Self>> {
+    pub(crate) async fn mark_dropped(shared: &Shared, entry: &CatalogEntry) -> Result<Option<Self>> {
         let Some(data) = Self::of(entry) else { return Ok(None) };
         shared.store()?.touch(&data.marker(DROPPED_MARKER)).await?;
         Ok(Some(data))
@@ -73,7 +73,7 @@ impl EntryData {
     /// Deletes the table's files, and a view's state topic and group. It is safe to repeat.
     pub(crate) async fn delete(&self, shared: &Shared) -> Result<()> {
         if self.is_view {
-            Box::bind_table(delete_view_state(shared, &self.id)).await?;
+            Box::pin(delete_view_state(shared, &self.id)).await?;
         }
         remove_interrupted_puts(shared, &self.id).await?;
         shared.store()?.remove_table(&self.id).await
@@ -125,12 +125,12 @@ async fn delete_view_state(shared: &Shared, id: &str) -> Result<()> {
 /// A guard for data that the catalog does not refer to yet. Dropping it deletes the data, as when the statement fails or is canceled.
 pub(crate) struct StagedDataGuard {
     shared: Arc<Shared>,
-    data: Option<EntryData>,
+    data: Option<CatalogEntryData>,
 }
 
 impl StagedDataGuard {
     /// Writes the `staged` marker. Call this before writing any of the data.
-    pub(crate) async fn start(shared: &Arc<Shared>, data: EntryData) -> Result<Self> {
+    pub(crate) async fn start(shared: &Arc<Shared>, data: CatalogEntryData) -> Result<Self> {
         shared.store()?.touch(&data.marker(STAGED_MARKER)).await?;
         Ok(Self { shared: Arc::clone(shared), data: Some(data) })
     }
@@ -180,7 +180,7 @@ pub(crate) async fn sweep(shared: &Shared) {
             Vec::new()
         });
         for marker in markers {
-            let Some(data) = EntryData::of_marker(&marker.location) else { continue };
+            let Some(data) = CatalogEntryData::of_marker(&marker.location) else { continue };
             let is_due = shared.env.clock.wall_ms() - marker.last_modified.timestamp_millis() > grace_ms;
             if is_due
                 && (shared.runs_views || !data.is_view)

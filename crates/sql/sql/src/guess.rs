@@ -32,7 +32,7 @@ struct State {
 struct Attempt {
     can_retry: bool,
     writes: bool,
-    has_inferred: bool,
+    has_inferred_columns: bool,
     has_inferred_times: bool,
     takes_all_fields: bool,
     needs_retry: bool,
@@ -50,13 +50,13 @@ impl TypeAssumptions {
     /// Records that a table's columns are inferred from a sample. `has_times` is true if some strings were inferred as timestamps.
     pub(crate) fn record_inferred_columns(&self, has_times: bool) {
         let attempt = &mut self.0.lock().attempt;
-        attempt.has_inferred = true;
+        attempt.has_inferred_columns = true;
         attempt.has_inferred_times |= has_times;
     }
 
     /// Returns true if any table's columns are inferred. A query then buffers its first rows, so that it can still be retried.
-    pub(crate) fn has_inferred(&self) -> bool {
-        self.0.lock().attempt.has_inferred
+    pub(crate) fn has_inferred_columns(&self) -> bool {
+        self.0.lock().attempt.has_inferred_columns
     }
 
     /// Returns true if inferred timestamps must be read as text, because the statement uses them as text.

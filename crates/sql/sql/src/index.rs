@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 use crate::{
     Access, ErrorKind,
     delta::{self, Index, TableProperties},
-    entry::Entry,
+    entry::CatalogEntry,
     scope::Scope,
     syntax::unqualified_table_name,
     table::StoredTable,
@@ -122,9 +122,9 @@ impl Scope {
     pub(crate) async fn create_index(&self, new: &NewIndex) -> Result<()> {
         let table = &new.table;
         let id = match self.entry(table).await? {
-            Some(Entry::Table(definition)) => definition.id,
+            Some(CatalogEntry::Table(definition)) => definition.id,
             None if !self.has_topic(table).await? => return Err(self.table_not_found_error(table).await),
-            None | Some(Entry::Topic { debezium: None, .. }) => {
+            None | Some(CatalogEntry::Topic { debezium: None, .. }) => {
                 return plan_err!(
                     "{table} is a topic, and has no indexes: a lookup by _key uses the broker's filter; for other columns, copy it with CREATE TABLE … AS SELECT"
                 );
@@ -199,7 +199,7 @@ impl Scope {
                 true => None,
                 false => Some(self.context.read_table(delta::table_provider(&table, state).await?)?),
             };
-            Box::bind_table(delta::redefine_table(&table, Arc::clone(&schema), &new, rows)).await?;
+            Box::pin(delta::redefine_table(&table, Arc::clone(&schema), &new, rows)).await?;
             for unused in new.indexes.iter().filter(|index| new.describe_index(index, &schema).is_none()) {
                 self.progress.warnings.note(&format!(
                     "the index {} is not used: its type has no Bloom filter, and the newest index decides the sort order; create it last",
@@ -216,7 +216,7 @@ impl Scope {
     async fn indexed_tables(&self) -> Result<Vec<IndexedTable>> {
         let mut all = Vec::new();
         for (name, entry) in self.entries().await? {
-            let Entry::Table(definition) = entry else { continue };
+            let CatalogEntry::Table(definition) = entry else { continue };
             let loaded = self.shared.store()?.table(&definition.id).load().await;
             match loaded
                 .and_then(|table| Ok((TableProperties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
@@ -255,7 +255,7 @@ impl Scope {
         let columns = [StringArray::from(vec!["index"; uses.len()]), StringArray::from(uses)];
         let rows =
             RecordBatch::try_new(Arc::clone(&schema), columns.map(|column| Arc::new(column) as _).into());
-        Box::bind_table(RecordBatchStreamAdapter::new(schema, plans.chain(stream::iter([rows.map_err(Into::into)]))))
+        Box::pin(RecordBatchStreamAdapter::new(schema, plans.chain(stream::iter([rows.map_err(Into::into)]))))
     }
 }
 

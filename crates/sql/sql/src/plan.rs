@@ -20,7 +20,7 @@ use crate::{
     Statement,
     alter::NewColumns,
     continuous,
-    entry::Entry,
+    entry::CatalogEntry,
     index::NewIndex,
     options::Options,
     scope::Scope,
@@ -78,7 +78,7 @@ pub(crate) enum NewCatalogObject {
         options: Options,
     },
     /// A view or an external table. It has no data, so its catalog entry with the SQL text is all that is created.
-    Entry(Entry),
+    CatalogEntry(CatalogEntry),
 }
 
 impl Scope {
@@ -99,19 +99,19 @@ impl Scope {
             Parsed::CreateExternalTable(table) => {
                 let plan = self.plan_text(&statement.to_string()).await?;
                 self.external_table(&plan).await?;
-                let entry = Entry::External { statement: statement.to_string() };
+                let entry = CatalogEntry::External { statement: statement.to_string() };
                 return create_action(
                     &table.name,
                     table.or_replace,
                     table.if_not_exists,
-                    NewCatalogObject::Entry(entry),
+                    NewCatalogObject::CatalogEntry(entry),
                 );
             }
             Parsed::Statement(ansi) => match &**ansi {
-                Ansi::CreateTable(table) => return Box::bind_table(self.plan_table(table)).await,
-                Ansi::CreateView(view) => return Box::bind_table(self.plan_view(view)).await,
+                Ansi::CreateTable(table) => return Box::pin(self.plan_table(table)).await,
+                Ansi::CreateView(view) => return Box::pin(self.plan_view(view)).await,
                 Ansi::AlterTable(table) => {
-                    return Box::bind_table(self.plan_alter(table)).await.map(PlannedStatement::AddColumns);
+                    return Box::pin(self.plan_alter(table)).await.map(PlannedStatement::AddColumns);
                 }
                 Ansi::CreateIndex(index) => return NewIndex::of(index).map(PlannedStatement::CreateIndex),
                 Ansi::Drop { object_type: ObjectType::Index, names, table, if_exists, .. } => {
@@ -161,7 +161,7 @@ impl Scope {
     /// Plans a `CREATE TABLE` without options.
     pub(crate) async fn plan_table_without_options(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
         let parsed = Parsed::Statement(Box::new(Ansi::CreateTable(table)));
-        match Box::bind_table(self.plan_parsed(parsed, WindowAssigner::Query)).await?.0 {
+        match Box::pin(self.plan_parsed(parsed, WindowAssigner::Query)).await?.0 {
             LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) => Ok(plan),
             _ => plan_err!("this form of CREATE TABLE is not supported"),
         }
@@ -181,7 +181,7 @@ impl Scope {
                 if !is_query(&self.plan_text(&query).await?) {
                     return plan_err!("a view needs a SELECT");
                 }
-                NewCatalogObject::Entry(Entry::View { query })
+                NewCatalogObject::CatalogEntry(CatalogEntry::View { query })
             }
         };
         create_action(&view.name, view.or_replace, view.if_not_exists, object)

@@ -35,7 +35,7 @@ use crate::{
 
 impl Scope {
     pub(crate) async fn plan_text(&self, text: &str) -> Result<LogicalPlan> {
-        Ok(Box::bind_table(self.plan_parsed(Statement::one(text)?.parse()?, WindowAssigner::Query)).await?.0)
+        Ok(Box::pin(self.plan_parsed(Statement::one(text)?.parse()?, WindowAssigner::Query)).await?.0)
     }
 
     /// Resolves the target of an `INSERT`. A topic's inferred timestamp columns become text, so that strings are written exactly as given.
@@ -59,7 +59,7 @@ impl Scope {
             && source.visit(&mut ValuesFinder).is_break()
         {
             let query = Parsed::Statement(Box::new(Ansi::Query(source.clone())));
-            let (plan, _) = Box::bind_table(self.plan_parsed(query, WindowAssigner::Query)).await?;
+            let (plan, _) = Box::pin(self.plan_parsed(query, WindowAssigner::Query)).await?;
             // The source becomes a temporary view, whose columns need distinct names.
             let columns = plan
                 .schema()
@@ -99,8 +99,8 @@ impl Scope {
         assigner: WindowAssigner,
     ) -> Result<(LogicalPlan, Vec<WindowCall>)> {
         check_cte_expansion(&mut parsed)?;
-        Box::bind_table(self.plan_insert_source(&mut parsed)).await?;
-        Box::bind_table(self.resolve_file_calls(&mut parsed)).await?;
+        Box::pin(self.plan_insert_source(&mut parsed)).await?;
+        Box::pin(self.resolve_file_calls(&mut parsed)).await?;
         exact::rewrite_literals(&mut parsed)?;
         let state = Box::new(self.context.state());
         let mut missing = Vec::new();
@@ -127,7 +127,7 @@ impl Scope {
         if has_wildcard(&mut parsed) {
             self.progress.guesses.record_takes_all_fields();
         }
-        natural::rewrite_literals(&mut parsed, |name| {
+        natural::rewrite(&mut parsed, |name| {
             let table = self.resolved_table(name)?;
             let topic = table.downcast_ref::<TopicTable>();
             let fields = topic.map_or(table.schema().fields().clone(), TopicTable::fields);
@@ -137,7 +137,7 @@ impl Scope {
             Some(self.resolved_table(name)?.downcast_ref::<TopicTable>()?.fields())
         });
         let windows = windows::expand_windows(&mut parsed, assigner)?;
-        match Box::bind_table(names::plan_with_case_correction(&state, parsed)).await {
+        match Box::pin(names::plan_with_case_correction(&state, parsed)).await {
             Ok(plan) => {
                 check_plan_size(&plan)?;
                 self.check_type_assumptions(&state, &plan).map(|()| (plan, windows))

@@ -8,7 +8,7 @@ use datafusion::{catalog::TableProvider, common::plan_err, datasource::ViewTable
 use futures_util::{FutureExt as _, future::BoxFuture};
 
 use crate::{
-    Access, debezium::DebeziumTable, entry::Entry, scope::Scope, table::StoredTable, topic::TopicTable,
+    Access, debezium::DebeziumTable, entry::CatalogEntry, scope::Scope, table::StoredTable, topic::TopicTable,
 };
 
 /// The maximum nesting depth of views that are built on other views.
@@ -47,24 +47,24 @@ impl Scope {
         let entry = self.entry(name).await?;
         // Tables and topics check the `Read` permission only when they are scanned, because a caller that only inserts also needs their
         // columns.
-        if matches!(entry, Some(Entry::View { .. } | Entry::External { .. } | Entry::Materialized(_))) {
+        if matches!(entry, Some(CatalogEntry::View { .. } | CatalogEntry::External { .. } | CatalogEntry::Materialized(_))) {
             self.check(Access::Read, name)?;
         }
         Ok(Some(match entry {
-            Some(Entry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
-            Some(Entry::Topic { topic, layout, debezium: Some(debezium) }) => {
-                Arc::new(Box::bind_table(DebeziumTable::open(self, name, &topic, layout, &debezium)).await?)
+            Some(CatalogEntry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
+            Some(CatalogEntry::Topic { topic, layout, debezium: Some(debezium) }) => {
+                Arc::new(Box::pin(DebeziumTable::open(self, name, &topic, layout, &debezium)).await?)
             }
-            Some(Entry::Topic { topic, layout, .. }) => {
+            Some(CatalogEntry::Topic { topic, layout, .. }) => {
                 Arc::new(TopicTable::declared(self, name, &topic, layout).await?)
             }
-            Some(Entry::View { query }) => {
+            Some(CatalogEntry::View { query }) => {
                 Arc::new(ViewTable::new(self.plan_text(&query).await?, Some(query)))
             }
-            Some(Entry::External { statement }) => {
+            Some(CatalogEntry::External { statement }) => {
                 self.external_table(&self.plan_text(&statement).await?).await?
             }
-            Some(Entry::Materialized(view)) => view.table(self).await?,
+            Some(CatalogEntry::Materialized(view)) => view.table(self).await?,
             None if self.has_topic(name).await? => Arc::new(TopicTable::open_undeclared(self, name).await?),
             None => return self.file_table(name).await,
         }))

@@ -19,7 +19,7 @@ use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Caller, Dialect, ErrorKind, Progress, entry::Entry, error::broker_error, framed::DecodeContext,
+    Access, Caller, Dialect, ErrorKind, Progress, entry::CatalogEntry, error::broker_error, framed::DecodeContext,
     shared::Shared, store::is_valid_name,
 };
 
@@ -127,7 +127,7 @@ impl Scope {
     }
 
     /// Returns the catalog entry of a name. An entry that the caller may not describe is reported as absent.
-    pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
+    pub(crate) async fn entry(&self, name: &str) -> Result<Option<CatalogEntry>> {
         match &self.shared.store {
             Some(store) if is_valid_name(name) && self.is_allowed(Access::Describe, name) => {
                 store.entry(name).await
@@ -137,7 +137,7 @@ impl Scope {
     }
 
     /// Returns all catalog entries that the caller may describe.
-    pub(crate) async fn entries(&self) -> Result<BTreeMap<String, Entry>> {
+    pub(crate) async fn entries(&self) -> Result<BTreeMap<String, CatalogEntry>> {
         let mut entries = BTreeMap::new();
         let Some(store) = &self.shared.store else { return Ok(entries) };
         for name in store.names().await? {

@@ -15,7 +15,7 @@ use datafusion::{
 use klamm_client::{GroupType, Lag};
 use serde_json::{Value, json};
 
-use crate::{continuous, entry::Entry, error::broker_error, scope::Scope};
+use crate::{continuous, entry::CatalogEntry, error::broker_error, scope::Scope};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Show {
@@ -94,10 +94,10 @@ async fn table_rows(scope: &Scope) -> Result<Vec<Value>> {
         scope.topics().await?.into_iter().map(|name| (name, ("topic", None))).collect();
     for (name, entry) in scope.entries().await? {
         let location = match &entry {
-            Entry::Table(table) => scope.shared.store()?.location(&table.id),
-            Entry::Materialized(view) => scope.shared.store()?.location(&view.id),
-            Entry::Topic { topic, .. } => Some(topic.clone()),
-            Entry::View { .. } | Entry::External { .. } => None,
+            CatalogEntry::Table(table) => scope.shared.store()?.location(&table.id),
+            CatalogEntry::Materialized(view) => scope.shared.store()?.location(&view.id),
+            CatalogEntry::Topic { topic, .. } => Some(topic.clone()),
+            CatalogEntry::View { .. } | CatalogEntry::External { .. } => None,
         };
         all.insert(name, (entry.kind(), location));
     }
@@ -110,7 +110,7 @@ async fn table_rows(scope: &Scope) -> Result<Vec<Value>> {
 async fn query_rows(scope: &Scope) -> Result<Vec<Value>> {
     let mut rows = Vec::new();
     for (name, entry) in scope.entries().await? {
-        if let Entry::Materialized(view) = entry {
+        if let CatalogEntry::Materialized(view) = entry {
             rows.push(view.status(scope, &name).await);
         }
     }

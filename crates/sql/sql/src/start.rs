@@ -41,13 +41,13 @@ impl Scope {
         }
         let mut batches = self.execute(action).await?;
         let (schema, mut buffered, mut rows, mut bytes) = (batches.schema(), Vec::new(), 0, 0);
-        while rows == 0 || guesses.has_inferred() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX {
+        while rows == 0 || guesses.has_inferred_columns() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX {
             let Some(batch) = batches.try_next().await? else {
-                return Ok((true, Box::bind_table(RecordBatchStreamAdapter::new(schema, stream::iter(buffered)))));
+                return Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered)))));
             };
             (rows, bytes) = (rows + batch.num_rows(), bytes + batch.get_array_memory_size());
             buffered.push(Ok(batch));
         }
-        Ok((true, Box::bind_table(RecordBatchStreamAdapter::new(schema, stream::iter(buffered).chain(batches)))))
+        Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered).chain(batches)))))
     }
 }

@@ -33,7 +33,7 @@ use url::Url;
 
 pub(crate) use self::bridge::CompatStore;
 pub use self::files::StoreFiles;
-use crate::{ErrorKind, delta::DeltaTableHandle, entry::Entry};
+use crate::{ErrorKind, delta::DeltaTableHandle, entry::CatalogEntry};
 
 /// Opens the bucket that a URL such as `s3://bucket/prefix` names, and returns it with the prefix. The error is shown to the user.
 pub type OpenStore = dyn Fn(&str) -> Result<(Arc<dyn object_store::ObjectStore>, object_store::path::Path), OpenError>
@@ -113,7 +113,7 @@ impl Store {
             .collect())
     }
 
-    pub(crate) async fn entry(&self, name: &str) -> Result<Option<Entry>> {
+    pub(crate) async fn entry(&self, name: &str) -> Result<Option<CatalogEntry>> {
         let bytes = match self.objects.get(&catalog_entry_path(name)).await {
             Err(Error::NotFound { .. }) => return Ok(None),
             got => got?.bytes().await?,
@@ -129,14 +129,14 @@ impl Store {
     }
 
     /// Creates a catalog entry. Returns false if the name is already in use.
-    pub(crate) async fn add(&self, name: &str, entry: &Entry) -> Result<bool> {
+    pub(crate) async fn add(&self, name: &str, entry: &CatalogEntry) -> Result<bool> {
         match self.objects.put_opts(&catalog_entry_path(name), entry.bytes(), PutMode::Create.into()).await {
             Err(Error::AlreadyExists { .. }) => Ok(false),
             put => Ok(put.map(|_| true)?),
         }
     }
 
-    pub(crate) async fn replace(&self, name: &str, entry: &Entry) -> Result<()> {
+    pub(crate) async fn replace(&self, name: &str, entry: &CatalogEntry) -> Result<()> {
         Ok(self.objects.put(&catalog_entry_path(name), entry.bytes()).await.map(drop)?)
     }
 

@@ -24,8 +24,8 @@ pub(crate) use self::write::collect_in_memory;
 use crate::{
     Access, Error,
     delta::{self, DeltaTableHandle, TableProperties},
-    entry::Definition,
-    gc::{EntryData, StagedDataGuard},
+    entry::TableDefinition,
+    gc::{CatalogEntryData, StagedDataGuard},
     lossless,
     scope::Scope,
 };
@@ -39,7 +39,7 @@ pub(crate) async fn create(
     name: &str,
     plan: CreateMemoryTable,
     defaults: BTreeMap<String, String>,
-) -> Result<(Definition, StagedDataGuard)> {
+) -> Result<(TableDefinition, StagedDataGuard)> {
     let (state, is_declared) =
         (Arc::new(scope.context.state()), matches!(*plan.input, LogicalPlan::EmptyRelation(_)));
     // The column types of a query are final only after the analyzer has run.
@@ -71,7 +71,7 @@ pub(crate) async fn create(
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
     let id = scope.shared.new_table_id(name);
     let table = scope.shared.store()?.table(&id);
-    let staged = StagedDataGuard::start(&scope.shared, EntryData { id: id.clone(), is_view: false }).await?;
+    let staged = StagedDataGuard::start(&scope.shared, CatalogEntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::fail_on_conflict()).await?;
@@ -81,7 +81,7 @@ pub(crate) async fn create(
         )
         .await?;
     }
-    Ok((Definition { id, primary_key, defaults }, staged))
+    Ok((TableDefinition { id, primary_key, defaults }, staged))
 }
 
 /// One version of a stored Delta table, opened for one caller.
@@ -105,7 +105,7 @@ impl StoredTable {
         (self.primary_key.clone(), indexes.collect())
     }
 
-    pub(crate) async fn open(scope: &Scope, name: &str, definition: Definition) -> Result<Self> {
+    pub(crate) async fn open(scope: &Scope, name: &str, definition: TableDefinition) -> Result<Self> {
         let (state, delta) = (Arc::new(scope.context.state()), scope.shared.store()?.table(&definition.id));
         let table = delta.load().await?;
         let (version, properties) = (delta::table_provider(&table, &state).await?, TableProperties::of(&table)?);

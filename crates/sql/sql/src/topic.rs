@@ -53,7 +53,7 @@ pub(crate) use self::{
 };
 use crate::{
     Access,
-    entry::{Format, TopicLayout},
+    entry::{ValueFormat, TopicLayout},
     error::broker_error,
     progress::Progress,
     scope::Scope,
@@ -100,7 +100,7 @@ impl TopicTable {
     /// registry.
     pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: TopicLayout) -> Result<Self> {
         if layout.has_reader_schemas() && scope.is_allowed(Access::Read, topic) {
-            let now = Box::bind_table(TopicLayout::of_registry(scope, topic)).await?;
+            let now = Box::pin(TopicLayout::of_registry(scope, topic)).await?;
             return Self::open_with_fixed_layout(scope, topic, now.unwrap_or(layout)).await;
         }
         // Use the stored columns if the caller may not read the topic, because the cached ones would reveal field names from its records.
@@ -307,7 +307,7 @@ impl TableProvider for TopicTable {
             limit,
             ..self.scan_of_ranges(projection, distribute_ranges(ranges, readers))?
         };
-        if self.layout.format == Format::Json && self.layout.inference.is_none() && filters.is_empty() {
+        if self.layout.format == ValueFormat::Json && self.layout.inference.is_none() && filters.is_empty() {
             let unseen = UnseenColumns::new(
                 &self.name,
                 self.fields(),
@@ -334,8 +334,8 @@ impl TableProvider for TopicTable {
             return Err(DataFusionError::Plan("records are added to topics, and replace nothing".to_owned()));
         }
         let is_framed = match self.layout.format {
-            Format::AvroConfluent(_) | Format::Registry(_) => true,
-            Format::Json => has_schemas(&self.shared, &self.name).boxed().await?,
+            ValueFormat::AvroConfluent(_) | ValueFormat::Registry(_) => true,
+            ValueFormat::Json => has_schemas(&self.shared, &self.name).boxed().await?,
             _ => false,
         };
         let sink = TopicSink {

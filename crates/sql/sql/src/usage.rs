@@ -9,7 +9,7 @@ use datafusion::{
     error::Result,
     logical_expr::{Cast, Expr, ExprSchemable as _, LogicalPlan, TryCast, utils::merge_schema},
 };
-use klamm_sql_core::windows::{END, START};
+use klamm_sql_core::windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN};
 
 use crate::topic::hidden;
 
@@ -43,7 +43,7 @@ pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
 fn is_table_field(expr: &Expr) -> bool {
     match expr {
         Expr::Column(column) => {
-            !column.name.contains('(') && ![hidden::TIMESTAMP, START, END].contains(&&*column.name)
+            !column.name.contains('(') && ![hidden::TIMESTAMP, WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name)
         }
         Expr::ScalarFunction(call) => {
             call.name() == "get_field" && call.args.first().is_some_and(is_table_field)

@@ -262,7 +262,7 @@ impl StorePlan {
     }
 
     /// Rejects a plan that a release with this format level could not open.
-    pub(super) fn check_level(&self, level: FormatLevel) -> Result<(), PlanError> {
+    pub(super) fn check_format_level(&self, level: FormatLevel) -> Result<(), PlanError> {
         if self.log_folders().len() < 2 {
             return Ok(());
         }

@@ -15,7 +15,7 @@ use crate::{
     cursor::Cursor,
     local::{Command, command_tag},
     upload::CopyUpload,
-    wire::{Output, sql_to_wire_error, user_error},
+    wire::{MessageWriter, sql_to_wire_error, user_error},
 };
 
 impl QueryHandler {
@@ -23,7 +23,7 @@ impl QueryHandler {
         &mut self,
         portal: &mut Portal,
         rows_max: usize,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         if let Some(cursor) = &mut portal.cursor {
             return cursor.send(&portal.formats, rows_max, output).await;
@@ -101,7 +101,7 @@ impl QueryHandler {
         &mut self,
         mut result: Answer,
         format_tag: impl FnOnce(u64) -> String,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         self.transaction_has_writes = self.transaction_has_writes.and(Some(true));
         let mut count = 0;
@@ -116,7 +116,7 @@ impl QueryHandler {
     async fn start_copy(
         &mut self,
         CopyStatement { query, target, layout }: &CopyStatement,
-        output: &mut Output,
+        output: &mut MessageWriter,
     ) -> PgWireResult<()> {
         let Some(table) = target else {
             let result = self.session.run(query.clone(), Vec::new()).await.map_err(sql_to_wire_error)?;

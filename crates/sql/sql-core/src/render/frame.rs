@@ -13,7 +13,7 @@ const WIDTH_SAMPLE_BYTES_MAX: usize = 1 << 20;
 /// The maximum width of a column. A wider value overflows its cell.
 const WIDTH_MAX: usize = 200;
 
-pub(super) struct Frame {
+pub(super) struct TextTable {
     /// The drawing characters: the horizontal line, the vertical line, three junctions for each of the top, middle and bottom rules, and
     /// the line break marker.
     border_chars: Vec<char>,
@@ -23,7 +23,7 @@ pub(super) struct Frame {
     widths: Vec<usize>,
 }
 
-impl Frame {
+impl TextTable {
     pub(super) fn new(border_chars: &str, names: Vec<String>) -> Self {
         Self {
             border_chars: border_chars.chars().collect(),

@@ -23,7 +23,7 @@ const FOOTER_ROWS: usize = 4;
 
 /// Decodes the pieces of text files into the columns that a query reads.
 #[derive(Debug)]
-pub struct Decoder {
+pub struct PieceDecoder {
     columns: InferredColumns,
     all: Fields,
     projected: Fields,
@@ -82,7 +82,7 @@ impl CsvDialect {
     }
 }
 
-impl Decoder {
+impl PieceDecoder {
     /// Creates a decoder for `projected`, which is a subset of [`InferredColumns::fields`].
     pub fn new(columns: InferredColumns, projected: Fields) -> Self {
         Self { all: columns.fields(), columns, projected, is_declared: false }

@@ -70,7 +70,7 @@ enum RecordScanner {
 }
 
 /// Splits the bytes of one file into pieces as they arrive.
-pub struct Splitter {
+pub struct FileSplitter {
     file: Arc<str>,
     format: TextFormat,
     options: Arc<ReadOptions>,
@@ -86,7 +86,7 @@ pub struct Splitter {
     records: Option<RecordScanner>,
 }
 
-impl Splitter {
+impl FileSplitter {
     /// Creates a splitter. `file` is the file's name in messages.
     pub fn new(file: &str, format: TextFormat, options: Arc<ReadOptions>, warnings: Arc<Warnings>) -> Self {
         Self {

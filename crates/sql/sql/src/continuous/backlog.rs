@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use datafusion::{common::runtime::JoinSet, error::Result};
 use klamm_client::{Client, Fetched, Fetcher, Isolation};
 
-use super::{View, event_time::EventTimeExtractor, pipeline::Pipeline};
+use super::{MaterializedView, event_time::EventTimeExtractor, pipeline::Pipeline};
 use crate::{ErrorKind, error::broker_error};
 
 const FETCH_BYTES: usize = 1 << 20;
@@ -66,7 +66,7 @@ impl Backlog {
     pub(super) fn look_ahead(
         &mut self,
         client: &Client,
-        view: &View,
+        view: &MaterializedView,
         pipeline: &Pipeline,
         offsets: &BTreeMap<i32, i64>,
         watermark_ms: i64,

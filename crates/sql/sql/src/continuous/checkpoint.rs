@@ -23,7 +23,7 @@ use klamm_client::{At, Client, Compression, Fetcher, Isolation, Record, TopicPar
 use serde::{Deserialize, Serialize};
 
 use super::{
-    grouping::{GroupState, GroupId, Groups},
+    grouping::{GroupState, GroupId, OpenGroups},
     join::{BufferedRow, JoinBuffers, RowId},
     watermark::Watermark,
 };
@@ -83,7 +83,7 @@ impl ViewProgress {
 #[derive(Default)]
 pub(super) struct Checkpoint {
     pub(super) position: ViewProgress,
-    pub(super) groups: Groups,
+    pub(super) groups: OpenGroups,
     pub(super) buffers: JoinBuffers,
     /// The layouts that were widened, keyed by the table name of their topic in the query.
     pub(super) layouts: BTreeMap<String, TopicLayout>,

@@ -13,19 +13,19 @@ use datafusion::{
     error::Result,
 };
 use klamm_client::Record;
-use klamm_sql_core::{unsupported_columns_as_text, windows::START};
+use klamm_sql_core::{unsupported_columns_as_text, windows::WINDOW_START_COLUMN};
 
 use super::{
     EmitMode,
     checkpoint::group_record,
     folding::{GroupByRole, GroupChanges, window_starts},
-    grouping::{GroupState, GroupId, Groups},
+    grouping::{GroupState, GroupId, OpenGroups},
     pipeline::GroupByPlan,
     results,
     tombstones::take_source_positions,
 };
 use crate::{
-    entry::Format,
+    entry::ValueFormat,
     topic::{column_as_bytes, hidden},
 };
 
@@ -56,7 +56,7 @@ impl StepOutput {
             .transpose()?;
         let mut keys = keys.into_iter().flatten();
         self.records.extend(
-            Format::Json
+            ValueFormat::Json
                 .encode(&fields)?
                 .into_iter()
                 .map(|record| Record { key: keys.next().flatten(), ..record }),
@@ -93,7 +93,7 @@ impl StepOutput {
         &mut self,
         grouped: &GroupByPlan,
         emit: EmitMode,
-        groups: &mut Groups,
+        groups: &mut OpenGroups,
         folded: GroupChanges,
     ) -> Result<()> {
         let GroupChanges { changed: mut touched, merged } = folded;
@@ -149,7 +149,7 @@ impl GroupByPlan {
     async fn results(&self, groups: &[(GroupId, GroupState)]) -> Result<GroupResults> {
         let (keys, roles) = (self.aggregator.keys(groups)?, &self.aggregator.roles);
         let window =
-            roles.iter().any(|role| *role != GroupByRole::Key).then(|| (START, window_starts(groups)));
+            roles.iter().any(|role| *role != GroupByRole::Key).then(|| (WINDOW_START_COLUMN, window_starts(groups)));
         let named = self.names.iter().zip(&keys).zip(roles).filter(|(_, role)| **role == GroupByRole::Key);
         let named: Vec<_> =
             window.into_iter().chain(named.map(|((name, key), _)| (&**name, Arc::clone(key)))).collect();
@@ -157,7 +157,7 @@ impl GroupByPlan {
             vec![Record::new("{}")]
         } else {
             // Encode floats as text, because JSON would write null for NaN and both infinities.
-            Format::Json.encode(&unsupported_columns_as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
+            ValueFormat::Json.encode(&unsupported_columns_as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
         };
         let mut records: Vec<_> = record_keys
             .into_iter()
@@ -172,7 +172,7 @@ impl GroupByPlan {
         let mut rows = self.per_group.run(vec![input]).await?;
         let numbers = rows.remove_column(rows.num_columns() - 1);
         for ((row, number), encoded) in
-            (0..).zip(numbers.as_primitive::<UInt32Type>().values()).zip(Format::Json.encode(&rows)?)
+            (0..).zip(numbers.as_primitive::<UInt32Type>().values()).zip(ValueFormat::Json.encode(&rows)?)
         {
             let (record, row_index) = &mut records[*number as usize];
             (record.value, *row_index) = (encoded.value, Some(row));

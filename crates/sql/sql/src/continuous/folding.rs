@@ -25,7 +25,7 @@ use klamm_sql_core::windows::WindowShape;
 
 use super::{
     drift,
-    grouping::{GroupState, GroupId, Groups},
+    grouping::{GroupState, GroupId, OpenGroups},
 };
 
 /// The number of rows that are passed to the accumulators at a time. This bounds memory, since hopping windows duplicate rows.
@@ -109,7 +109,7 @@ impl Aggregator {
     pub(super) fn convert_groups(
         &self,
         old: &Self,
-        groups: &Groups,
+        groups: &OpenGroups,
     ) -> Result<Option<Vec<(GroupId, GroupState)>>> {
         if self.states.types == old.states.types {
             return Ok(Some(Vec::new()));
@@ -130,7 +130,7 @@ impl Aggregator {
 
     pub(super) fn fold(
         &self,
-        groups: &Groups,
+        groups: &OpenGroups,
         rows: &RecordBatch,
         watermark_ms: i64,
     ) -> Result<GroupChanges> {

@@ -41,7 +41,7 @@ pub(super) struct GroupState {
 }
 
 #[derive(Default)]
-pub(super) struct Groups {
+pub(super) struct OpenGroups {
     open: BTreeMap<GroupId, GroupState>,
     bytes: usize,
     /// A lower bound on the window ends of all open groups.
@@ -84,7 +84,7 @@ pub(super) fn is_late(shape: WindowShape, time_ms: i64, watermark_ms: i64) -> bo
     }
 }
 
-impl Groups {
+impl OpenGroups {
     pub(super) fn len(&self) -> usize {
         self.open.len()
     }
@@ -218,7 +218,7 @@ mod tests {
         times: &[i64],
         watermark_ms: i64,
     ) -> (Vec<(i64, i64)>, usize) {
-        let mut groups = Groups::default();
+        let mut groups = OpenGroups::default();
         for &(start_ms, end_ms) in open {
             groups.insert(
                 GroupId::new(b"k", start_ms),

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use datafusion::{arrow::array::RecordBatch, common::runtime::JoinSet, error::Result};
 
-use super::{EmitMode, View, checkpoint::results_record, drift, emit::StepOutput, results};
+use super::{EmitMode, MaterializedView, checkpoint::results_record, drift, emit::StepOutput, results};
 use crate::{ErrorKind, delta::DeltaTableHandle, scope::Scope};
 
 /// The minimum time between two writes to the table. After a slow write, the interval is four times its duration.
@@ -33,7 +33,7 @@ impl ResultOutbox {
     /// still shows everything that it has committed.
     pub(super) async fn open(
         scope: Arc<Scope>,
-        view: &View,
+        view: &MaterializedView,
         pending: BTreeMap<i64, RecordBatch>,
     ) -> Result<Self> {
         let (table, next_write) = (scope.shared.store()?.table(&view.id), scope.shared.env.clock.monotonic());

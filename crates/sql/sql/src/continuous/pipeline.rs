@@ -22,7 +22,7 @@ use klamm_sql_core::{
     Warnings,
     functions::time_type,
     normalized_name,
-    windows::{WindowAssigner, END, START, WindowShape},
+    windows::{WindowAssigner, WINDOW_END_COLUMN, WINDOW_START_COLUMN, WindowShape},
 };
 
 use super::{
@@ -125,7 +125,7 @@ impl Pipeline {
             _ => {
                 check_stateless_nodes(&plan, false)?;
                 return plan_err!(
-                    "a materialized view has at most one window, right over its topic, and groups by {START} and {END}"
+                    "a materialized view has at most one window, right over its topic, and groups by {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN}"
                 );
             }
         };
@@ -141,7 +141,7 @@ impl Pipeline {
         let (join, per_record, tombstones) = match (join, &topics[..]) {
             (Some(join), [left, right]) => {
                 let (join, above) =
-                    Box::bind_table(IntervalJoin::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
+                    Box::pin(IntervalJoin::plan(&state, rows, join, [left.schema(), right.schema()])).await?;
                 (Some(join), above, None)
             }
             (None, [topic]) => {
@@ -249,15 +249,15 @@ impl GroupByPlan {
             Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),
             // A joined table may also have columns with the window columns' names, but its timestamps have a different type.
             _ if expr.get_type(aggregate.input.schema())? != time_type() => Ok(GroupByRole::Key),
-            Expr::Column(column) if shape.is_some() && column.name == START => Ok(GroupByRole::Start),
-            Expr::Column(column) if shape.is_some() && column.name == END => Ok(GroupByRole::End),
+            Expr::Column(column) if shape.is_some() && column.name == WINDOW_START_COLUMN => Ok(GroupByRole::Start),
+            Expr::Column(column) if shape.is_some() && column.name == WINDOW_END_COLUMN => Ok(GroupByRole::End),
             _ => Ok(GroupByRole::Key),
         };
         let roles = aggregate.group_expr.iter().map(role).collect::<Result<Vec<_>>>()?;
         if shape.is_some() {
             aggregate.group_expr.iter().chain(&aggregate.aggr_expr).try_for_each(reject_window_column_use)?;
             if roles.iter().all(|role| *role == GroupByRole::Key) {
-                return plan_err!("a materialized view with a window groups by {START} and {END}");
+                return plan_err!("a materialized view with a window groups by {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN}");
             }
         }
         // Add a constant, because a batch needs at least one column even for a lone count(*).
@@ -379,10 +379,10 @@ fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<
 /// passed through.
 fn reject_window_column_use(expr: &Expr) -> Result<()> {
     match !matches!(expr, Expr::Column(_))
-        && expr.column_refs().iter().any(|column| [START, END].contains(&&*column.name))
+        && expr.column_refs().iter().any(|column| [WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name))
     {
         true => plan_err!(
-            "a materialized view knows {START} and {END} only after its GROUP BY, so not in {}",
+            "a materialized view knows {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN} only after its GROUP BY, so not in {}",
             expr.human_display()
         ),
         false => Ok(()),

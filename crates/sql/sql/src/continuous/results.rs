@@ -28,7 +28,7 @@ use deltalake_core::{
 use futures_util::FutureExt as _;
 use klamm_client::Record;
 
-use super::{EmitMode, View, drift::EXACT_INTEGER_MAX};
+use super::{EmitMode, MaterializedView, drift::EXACT_INTEGER_MAX};
 use crate::{
     delta::{DeltaTableHandle, append, fail_on_conflict, table_provider, source_column, target_column, upsert},
     scope::Scope,
@@ -62,7 +62,7 @@ pub(super) async fn create(table: &DeltaTableHandle, results: &Schema, emit: Emi
         .await
 }
 
-pub(super) async fn read(scope: &Scope, view: &View) -> Result<Arc<dyn TableProvider>> {
+pub(super) async fn read(scope: &Scope, view: &MaterializedView) -> Result<Arc<dyn TableProvider>> {
     let table = scope.shared.store()?.table(&view.id).load().await?;
     let table = table_provider(&table, &Arc::new(scope.context.state())).await?;
     let rows = scope.context.read_table(view.with_warnings(scope, table))?;
@@ -163,7 +163,7 @@ async fn try_write_results(
     let Some(last) = numbers.last() else { return Ok(()) };
     let commit = fail_on_conflict().with_application_transaction(Transaction::new(DELTA_APP_ID, *last));
     let rows = concat_widened(&batches)?;
-    let table = Box::bind_table(widen_table(scope, table, rows.schema_ref())).await?;
+    let table = Box::pin(widen_table(scope, table, rows.schema_ref())).await?;
     if emit == EmitMode::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }

@@ -17,7 +17,7 @@ use klamm_client::{GroupMetadata, Origin, Producer, ProducerOptions, Record, Top
 
 use self::intake::StepInput;
 use super::{
-    View,
+    MaterializedView,
     backlog::Backlog,
     checkpoint::{Checkpoint, progress_record, row_record},
     emit::StepOutput,
@@ -27,7 +27,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{Entry, TopicLayout},
+    entry::{CatalogEntry, TopicLayout},
     error::broker_error,
     scope::Scope,
     shared::Shared,
@@ -41,16 +41,16 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 type Records = BTreeMap<TopicPartition, Vec<Record>>;
 
 /// Returns the view with this id, if it is in the catalog and is not paused.
-pub(super) async fn runnable_view(shared: &Shared, id: &str) -> Result<Option<View>> {
+pub(super) async fn runnable_view(shared: &Shared, id: &str) -> Result<Option<MaterializedView>> {
     Ok(match shared.store()?.entry(view_name(id)).await? {
-        Some(Entry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
+        Some(CatalogEntry::Materialized(view)) if view.id == id && !view.is_paused => Some(*view),
         _ => None,
     })
 }
 
 pub(super) struct ViewRunner {
     scope: Arc<Scope>,
-    view: View,
+    view: MaterializedView,
     pipeline: Pipeline,
     checkpoint: Checkpoint,
     producer: (Producer, FirstDeliveryError),
@@ -103,7 +103,7 @@ impl ViewRunner {
                 runner.pause_partitions_ahead(&mut fetcher).await?;
                 let records = runner.fetch(&mut fetcher).await?;
                 runner.check_sources_not_recreated()?;
-                Box::bind_table(runner.step(records)).await?;
+                Box::pin(runner.step(records)).await?;
             }
             if runner.pipeline.joins_tables() {
                 runner.pipeline = plan_for_checkpoint(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
@@ -216,7 +216,7 @@ impl ViewRunner {
 }
 
 /// Plans the view's query against the current tables. `layouts` holds the widened columns of its topics.
-async fn plan_pipeline(scope: &Scope, view: &View, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
+async fn plan_pipeline(scope: &Scope, view: &MaterializedView, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
     scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
@@ -225,11 +225,11 @@ async fn plan_pipeline(scope: &Scope, view: &View, layouts: &BTreeMap<String, To
     let mut parsed = crate::Statement::one(&view.query)?.parse()?;
     let has_reals = !view.has_double_floats && klamm_sql_core::exact::floats_as_reals(&mut parsed);
     let query = if has_reals { parsed.to_string() } else { view.query.clone() };
-    Box::bind_table(Pipeline::plan(scope, &query)).await
+    Box::pin(Pipeline::plan(scope, &query)).await
 }
 
 /// Like `plan_pipeline`, but fails if the plan is incompatible with the stored state.
-async fn plan_for_checkpoint(scope: &Scope, view: &View, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
+async fn plan_for_checkpoint(scope: &Scope, view: &MaterializedView, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
     let pipeline = plan_pipeline(scope, view, &checkpoint.layouts).await?;
     let (topics, encoding) = (pipeline.inputs.iter().map(|input| &input.source.topic), pipeline.encoding());
     if topics.ne(view.sources().map(|source| &source.topic))

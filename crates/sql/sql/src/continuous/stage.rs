@@ -50,7 +50,7 @@ impl PipelineStage {
                 columns_read = scan.projection.unwrap_or_else(|| (0..feed.schema.fields().len()).collect());
             } else {
                 let rows = DataFrame::new(SessionState::clone(state), LogicalPlan::TableScan(scan.clone()));
-                loaded.push((scan, Box::bind_table(collect_in_memory(rows, &mut table_memory)).await?));
+                loaded.push((scan, Box::pin(collect_in_memory(rows, &mut table_memory)).await?));
             }
         }
         let plan = replace_scans(plan, |scan| {

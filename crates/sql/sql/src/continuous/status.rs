@@ -18,7 +18,7 @@ use klamm_sql_core::{Warnings, functions::time_type};
 use serde_json::{Value, json};
 
 use super::{
-    View,
+    MaterializedView,
     checkpoint::{self, ViewProgress},
     view_name,
 };
@@ -43,7 +43,7 @@ pub(crate) fn status_columns() -> Vec<(&'static str, DataType)> {
     [&[("name", Utf8), ("state", Utf8)][..], &counts, &rest].concat()
 }
 
-impl View {
+impl MaterializedView {
     /// Returns the view's row in `SHOW QUERIES`. It is read from the state topic, so any broker can report it.
     pub(crate) async fn status(&self, scope: &Scope, name: &str) -> Value {
         let read = async {
@@ -99,7 +99,7 @@ impl View {
 /// A view's table that checks the view's state and issues warnings when it is scanned. A statement that only lists tables gets no warning.
 struct TableWithWarnings {
     table: Arc<dyn TableProvider>,
-    view: View,
+    view: MaterializedView,
     client: Client,
     warnings: Arc<Warnings>,
 }

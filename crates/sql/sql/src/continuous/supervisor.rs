@@ -55,7 +55,7 @@ async fn run_with_restarts(shared: Arc<Shared>, client: Client, id: String) {
     let (clock, mut failures, mut last_logged) = (&shared.env.clock, 0_u32, None);
     loop {
         let started = clock.monotonic();
-        let outcome = SpawnedTask::spawn(Box::bind_table(ViewRunner::run(Arc::clone(&shared), id.clone()))).await;
+        let outcome = SpawnedTask::spawn(Box::pin(ViewRunner::run(Arc::clone(&shared), id.clone()))).await;
         if clock.monotonic() - started > HEALTHY_RUN_MIN {
             (failures, last_logged) = (0, None);
         }

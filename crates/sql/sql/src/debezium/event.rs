@@ -9,7 +9,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     connect::{self, ConnectType, RawObject, ValueError, find_field, variable_decimal},
-    shape::{SchemaColumn, Shape},
+    shape::{SchemaColumn, ObservedSchema},
     unseen::UnseenFields,
 };
 
@@ -106,13 +106,13 @@ pub(super) struct EventParser {
     declared: Option<Vec<ConnectType>>,
     /// A cache of recently seen schemas: the text of each, and its columns.
     schemas: Vec<(String, BTreeMap<String, SchemaColumn>)>,
-    pub(super) shape: Shape,
+    pub(super) shape: ObservedSchema,
     /// Tracks which of the projected columns no event has had. Used only if the columns are declared.
     pub(super) unseen: UnseenFields,
 }
 
 impl EventParser {
-    pub(super) fn new(wanted: Fields, declared: Option<Vec<ConnectType>>, shape: Shape) -> Self {
+    pub(super) fn new(wanted: Fields, declared: Option<Vec<ConnectType>>, shape: ObservedSchema) -> Self {
         let unseen = if declared.is_some() { UnseenFields::new(&wanted) } else { UnseenFields::default() };
         Self { wanted, declared, schemas: Vec::new(), shape, unseen }
     }

@@ -26,7 +26,7 @@ use super::{
     DebeziumSource,
     current::{CurrentRowsBuilder, EventOrigin},
     event::{self, Cell, RowChange, EventParser, Row},
-    shape::Shape,
+    shape::ObservedSchema,
 };
 use crate::{ErrorKind, streamed::BatchStreamFactory, topic::hidden};
 
@@ -35,14 +35,14 @@ pub(super) const TOPIC_COLUMNS: [&str; 5] =
     ["key", "value", hidden::PARTITION, hidden::OFFSET, hidden::TIMESTAMP];
 
 /// One scan of a Debezium table.
-pub(super) struct Scan {
+pub(super) struct DebeziumScan {
     pub(super) source: Arc<DebeziumSource>,
     /// All columns that the statement was planned with.
     pub(super) assumed: SchemaRef,
     pub(super) wanted: SchemaRef,
     pub(super) records: Arc<dyn ExecutionPlan>,
     /// The columns found in all events. Set once the last event is parsed.
-    pub(super) shape: Mutex<Shape>,
+    pub(super) shape: Mutex<ObservedSchema>,
 }
 
 fn events_schema() -> SchemaRef {
@@ -55,7 +55,7 @@ fn events_schema() -> SchemaRef {
     Arc::new(Schema::new(columns.map(|(name, data_type)| Field::new(name, data_type, false)).to_vec()))
 }
 
-impl Scan {
+impl DebeziumScan {
     pub(super) fn plan(self: Arc<Self>) -> Result<Arc<dyn ExecutionPlan>> {
         let (scan, schema) = (Arc::clone(&self), events_schema());
         let events = BatchStreamFactory::new(Arc::clone(&schema), move |context| {
@@ -87,7 +87,7 @@ impl Scan {
         self: Arc<Self>,
         records: impl Stream<Item = Result<RecordBatch>> + Unpin,
     ) -> impl Stream<Item = Result<RecordBatch>> {
-        let parser = self.source.parser(self.wanted.fields(), Shape::default());
+        let parser = self.source.parser(self.wanted.fields(), ObservedSchema::default());
         try_unfold((self, records, parser), async |(scan, mut records, mut parser)| {
             match records.try_next().await? {
                 Some(batch) => Ok(Some((scan.parse(&batch, &mut parser)?, (scan, records, parser)))),

@@ -23,7 +23,7 @@ pub(super) struct SchemaColumn {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Shape {
+pub(super) struct ObservedSchema {
     columns: BTreeMap<String, ObservedColumn>,
     /// True if the events have more than [`COLUMNS_MAX`] columns.
     pub(super) is_too_wide: bool,
@@ -45,7 +45,7 @@ struct ObservedColumn {
     has_other_text: bool,
 }
 
-impl Shape {
+impl ObservedSchema {
     fn column(&mut self, name: &str) -> Option<&mut ObservedColumn> {
         if !self.columns.contains_key(name) {
             if self.columns.len() == COLUMNS_MAX {
@@ -98,7 +98,7 @@ impl Shape {
         self.columns.values().filter_map(|column| column.inference.as_ref()).any(Inference::has_times)
     }
 
-    pub(super) fn has_inferred(&self) -> bool {
+    pub(super) fn has_inferred_columns(&self) -> bool {
         self.columns.values().any(|column| column.inference.is_some())
     }
 

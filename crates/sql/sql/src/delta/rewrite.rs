@@ -111,9 +111,9 @@ async fn write(
             .zip(schema.fields())
             .map(|(column, field)| cast(column, field.data_type()));
         let batch = RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
-        Box::bind_table(writer.write(&batch)).await?;
+        Box::pin(writer.write(&batch)).await?;
     }
-    Ok(Box::bind_table(writer.close()).await?)
+    Ok(Box::pin(writer.close()).await?)
 }
 
 fn replacement_actions(old: &[LogicalFileView], new: Vec<Add>, data_change: bool) -> Vec<Action> {

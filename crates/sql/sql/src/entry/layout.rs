@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// How the values of a topic are encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Format {
+pub(crate) enum ValueFormat {
     /// Each value is a JSON object. A table with declared columns also reads values that refer to a schema in a registry.
     Json,
     /// Each value is one line of CSV.
@@ -39,7 +39,7 @@ pub(crate) struct ReaderSchema {
 /// A topic's value format and columns, as stored in the catalog.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TopicLayout {
-    pub(crate) format: Format,
+    pub(crate) format: ValueFormat,
     /// Pairs of column name and Arrow type name. Empty for the formats Avro, text and bytes, which determine their own columns.
     pub(crate) columns: Vec<(String, String)>,
     /// The observations from which the columns were inferred. `None` if the columns are declared.
@@ -59,7 +59,7 @@ pub(crate) struct TopicLayout {
 impl TopicLayout {
     /// Returns true if the columns were derived from a schema registry.
     pub(crate) fn has_reader_schemas(&self) -> bool {
-        matches!(&self.format, Format::Registry(readers) if !readers.is_empty())
+        matches!(&self.format, ValueFormat::Registry(readers) if !readers.is_empty())
     }
 }
 

@@ -7,7 +7,7 @@ use crate::Caller;
 
 /// The catalog entry of a materialized view.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct View {
+pub(crate) struct MaterializedView {
     /// The view's unique id, which is also the name of its table's directory.
     pub(crate) id: String,
     pub(crate) is_paused: bool,

@@ -21,7 +21,7 @@ use futures_util::{
 
 use super::{
     chunks::{Chunks, chunks},
-    file::File,
+    file::ListedFile,
 };
 
 const SYNC_MARKER_BYTES: usize = 16;
@@ -37,7 +37,7 @@ struct ContainerReader {
     unread: Vec<u8>,
 }
 
-pub(super) async fn fields(file: &File) -> Result<Fields> {
+pub(super) async fn fields(file: &ListedFile) -> Result<Fields> {
     let container = ContainerReader::open(file.clone()).await?;
     let reader = ReaderBuilder::new()
         .build(&container.header[..])
@@ -51,7 +51,7 @@ pub(super) async fn fields(file: &File) -> Result<Fields> {
 
 /// Splits a file into pieces that can be decoded independently. Each piece is a valid container: the file's header followed by complete
 /// blocks.
-pub(super) fn pieces(file: &File) -> BoxStream<'static, Result<Vec<u8>>> {
+pub(super) fn pieces(file: &ListedFile) -> BoxStream<'static, Result<Vec<u8>>> {
     ContainerReader::open(file.clone())
         .map_ok(|open| stream::try_unfold(open, ContainerReader::next))
         .try_flatten_stream()
@@ -80,7 +80,7 @@ pub(super) fn decode(name: &str, piece: &[u8], wanted: &Fields) -> Result<Vec<Re
 }
 
 impl ContainerReader {
-    async fn open(file: File) -> Result<Self> {
+    async fn open(file: ListedFile) -> Result<Self> {
         let mut container =
             Self { chunks: chunks(&file), name: file.name, header: Vec::new(), unread: Vec::new() };
         loop {

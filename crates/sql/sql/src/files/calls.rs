@@ -16,7 +16,7 @@ use datafusion::{
 };
 use klamm_sql_core::{normalized_name, visit};
 
-use super::{FileReadRequest, format::Format};
+use super::{FileReadRequest, format::DataFileFormat};
 use crate::scope::Scope;
 
 impl Scope {
@@ -45,7 +45,7 @@ impl VisitorMut for ReadCallVisitor {
         let function = name.to_string().to_lowercase();
         let format = function
             .strip_prefix("read_")
-            .and_then(|rest| Format::of_name(&format!(".{}", rest.trim_end_matches("_auto"))));
+            .and_then(|rest| DataFileFormat::of_name(&format!(".{}", rest.trim_end_matches("_auto"))));
         let Some(arguments) = args.take_if(|_| format.is_some()) else { return ControlFlow::Continue(()) };
         let texts: Vec<_> = arguments.args.iter().map(ToString::to_string).collect();
         let call = format!("{function}({})", texts.join(", "));
@@ -58,7 +58,7 @@ impl VisitorMut for ReadCallVisitor {
     }
 }
 
-fn parse_read_call(function: &str, format: Option<Format>, arguments: &[FunctionArg]) -> Result<FileReadRequest> {
+fn parse_read_call(function: &str, format: Option<DataFileFormat>, arguments: &[FunctionArg]) -> Result<FileReadRequest> {
     use FunctionArgExpr::Expr as Value;
     let usage = || plan_err!("expected {function}('file', name => value, …), with constants");
     let locations = match arguments.first() {
@@ -80,7 +80,7 @@ fn parse_read_call(function: &str, format: Option<Format>, arguments: &[Function
             _ => return usage(),
         };
         let Some(value) = constant_text(value) else { return usage() };
-        if !matches!(format, Some(Format::Text(_))) {
+        if !matches!(format, Some(DataFileFormat::Text(_))) {
             return plan_err!("{function} has no options");
         }
         request.options.set(&normalized_name(name), &value)?;

@@ -9,7 +9,7 @@ use datafusion::{
 
 /// A file that a listing has found.
 #[derive(Debug, Clone)]
-pub(super) struct File {
+pub(super) struct ListedFile {
     /// The file's path or URL, in the form that the statement used for the location.
     pub(super) name: String,
     /// The path relative to the location's directory. Empty if the location names this file directly.

@@ -7,16 +7,16 @@ use klamm_sql_core::{
     text_files::{TextFormat, describe_unsupported_format},
 };
 
-use super::{FileReadRequest, chunks::chunks, file::File};
+use super::{FileReadRequest, chunks::chunks, file::ListedFile};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum DataFileFormat {
     Parquet,
     Avro,
     Text(TextFormat),
 }
 
-impl Format {
+impl DataFileFormat {
     pub(super) fn of_name(name: &str) -> Option<Self> {
         match &*extension(name) {
             "parquet" => Some(Self::Parquet),
@@ -29,7 +29,7 @@ impl Format {
     /// be empty.
     pub(super) async fn choose(
         request: &FileReadRequest,
-        files: &mut Vec<File>,
+        files: &mut Vec<ListedFile>,
         warnings: &Warnings,
     ) -> Result<Self> {
         let named = || files.iter().filter_map(|file| Some((Self::of_name(&file.name)?, &file.name)));
@@ -46,7 +46,7 @@ impl Format {
                 }
             },
         };
-        let fits = |file: &File| file.relative_path.is_empty() || Self::of_name(&file.name) == Some(format);
+        let fits = |file: &ListedFile| file.relative_path.is_empty() || Self::of_name(&file.name) == Some(format);
         if files.iter().any(fits) {
             for other in files.extract_if(.., |file| !fits(file)) {
                 warnings.count("files with another extension that were left out", 1, || other.name);
@@ -55,7 +55,7 @@ impl Format {
         Ok(format)
     }
 
-    async fn detect_from_content(file: &File) -> Result<Self> {
+    async fn detect_from_content(file: &ListedFile) -> Result<Self> {
         let (name, start) = (&file.name, chunks(file).try_next().await?.unwrap_or_default());
         let text = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start).trim_ascii_start();
         match (&start[..], describe_unsupported_format(&start)) {

@@ -11,13 +11,13 @@ use datafusion::{
 };
 use klamm_sql_core::{Warnings, cells::CsvColumnBuilder, infer::Inference};
 
-use super::file::File;
+use super::file::ListedFile;
 
 const NULL_PARTITION_VALUE: &str = "__HIVE_DEFAULT_PARTITION__";
 
 /// Returns the partition columns, with one row for each file. A column in `file_fields` hides a partition column of the same name.
 pub(super) fn partition_columns(
-    files: &[File],
+    files: &[ListedFile],
     file_fields: &Fields,
     is_text: bool,
     warnings: &Warnings,

@@ -14,11 +14,11 @@ use datafusion::{
 use futures_util::TryStreamExt as _;
 use glob::{MatchOptions, Pattern};
 
-use super::{file::File, format::Format};
+use super::{file::ListedFile, format::DataFileFormat};
 use crate::{Access, scope::Scope};
 
 /// Returns the files of a location, sorted by name. Unless `is_recursive`, only those subdirectories are listed that are Hive partitions.
-pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> Result<Vec<File>> {
+pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> Result<Vec<ListedFile>> {
     let (folder, glob) = match location.find(['*', '?', '[']) {
         Some(at) => location.split_at(location[..at].rfind('/').map_or(0, |slash| slash + 1)),
         None => (location, ""),
@@ -29,7 +29,7 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
         if folder.is_empty() { "./" } else { folder },
     )?;
     let store = scope.shared.files.runtime.object_store(&url)?;
-    let file = |name, relative_path, meta| File {
+    let file = |name, relative_path, meta| ListedFile {
         name,
         relative_path,
         meta,
@@ -72,7 +72,7 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
         let is_named = |part: &str| glob.split('/').any(|own| own == part);
         let is_hidden =
             folders.iter().any(|part| part.starts_with('_') && !part.contains('=') && !is_named(part))
-                || last.starts_with('_') && Format::of_name(last).is_none();
+                || last.starts_with('_') && DataFileFormat::of_name(last).is_none();
         let plain: Vec<_> =
             folders.iter().filter(|part| !part.contains('=')).chain([last]).copied().collect();
         let relative_path = parts.join("/");

@@ -11,7 +11,7 @@ use datafusion::{
     parquet::errors::ParquetError,
 };
 
-use super::file::File;
+use super::file::ListedFile;
 
 /// `INT96` timestamps are read in microseconds, because 64-bit nanoseconds overflow in the year 2262 and Spark writes dates such as
 /// 9999-12-31.
@@ -23,7 +23,7 @@ pub(super) fn format(state: &dyn Session) -> ParquetFormat {
     ParquetFormat::default().with_options(options)
 }
 
-pub(super) async fn fields(state: &dyn Session, file: &File) -> Result<Fields> {
+pub(super) async fn fields(state: &dyn Session, file: &ListedFile) -> Result<Fields> {
     match format(state).infer_schema(state, &file.store, slice::from_ref(&file.meta)).await {
         Ok(schema) => Ok(schema.fields().clone()),
         Err(DataFusionError::ParquetError(error)) if is_file_error(&error) => {

@@ -38,8 +38,8 @@ use klamm_sql_core::Warnings;
 
 use super::{
     FileReadRequest, avro,
-    file::File,
-    format::Format,
+    file::ListedFile,
+    format::DataFileFormat,
     hive,
     listing::list,
     parallel::{join_requests, run_in_parallel},
@@ -55,20 +55,20 @@ type IndexedBatches = BoxStream<'static, Result<(usize, RecordBatch)>>;
 #[derive(Debug)]
 pub(super) struct FileTable {
     name: String,
-    files: Vec<File>,
+    files: Vec<ListedFile>,
     /// The columns that are stored in the files, without the partition columns.
     file_fields: Fields,
     /// The values of the partition columns, with one row for each file.
     partitions: RecordBatch,
     schema: SchemaRef,
-    reader: Reader,
+    reader: FormatReader,
     /// Pairs of column name and warning. A scan reports a warning only if it reads that column.
     column_warnings: Vec<(String, String)>,
     warnings: Arc<Warnings>,
 }
 
 #[derive(Debug)]
-enum Reader {
+enum FormatReader {
     /// Parquet files, with the columns of each file.
     Parquet(Vec<Fields>),
     Avro,
@@ -94,27 +94,27 @@ impl FileTable {
         if files.is_empty() {
             return Ok(None);
         }
-        let (reader, (file_fields, column_warnings)) = match Format::choose(&request, &mut files, &warnings)
+        let (reader, (file_fields, column_warnings)) = match DataFileFormat::choose(&request, &mut files, &warnings)
             .await?
         {
-            Format::Parquet => {
+            DataFileFormat::Parquet => {
                 let state = Box::new(scope.context.state());
                 let schemas =
                     join_requests(files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect())
                         .await?;
                 let columns = merge_schemas(&files, &schemas)?;
-                (Reader::Parquet(schemas), columns)
+                (FormatReader::Parquet(schemas), columns)
             }
-            Format::Avro => {
+            DataFileFormat::Avro => {
                 let schemas =
                     join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
-                (Reader::Avro, merge_schemas(&files, &schemas)?)
+                (FormatReader::Avro, merge_schemas(&files, &schemas)?)
             }
-            Format::Text(format) => {
+            DataFileFormat::Text(format) => {
                 let text = TextReader::open(scope, &files, format, request.options, request.declared.clone())
                     .await?;
                 let file_fields = text.fields();
-                (Reader::Text(Arc::new(text)), (file_fields, Vec::new()))
+                (FormatReader::Text(Arc::new(text)), (file_fields, Vec::new()))
             }
         };
         let partitions = match request.declared {
@@ -190,15 +190,15 @@ impl TableProvider for FileTable {
         for (_, remark) in self.column_warnings.iter().filter(|(column, _)| wanted.find(column).is_some()) {
             self.warnings.note(remark);
         }
-        let files: Arc<[File]> = selected_files.iter().map(|file| self.files[*file].clone()).collect();
+        let files: Arc<[ListedFile]> = selected_files.iter().map(|file| self.files[*file].clone()).collect();
         let cores = state.config().target_partitions();
         let open: Box<dyn Fn() -> IndexedBatches + Send + Sync> = match &self.reader {
             _ if selected_files.is_empty() => return Ok(Arc::new(EmptyExec::new(schema))),
-            Reader::Parquet(schemas) => {
+            FormatReader::Parquet(schemas) => {
                 return parquet_scan::scan(state, self, schemas, &selected_files, projection, limit).await;
             }
-            Reader::Avro => Box::new(move || avro_rows(Arc::clone(&files), wanted.clone(), cores)),
-            Reader::Text(text) => {
+            FormatReader::Avro => Box::new(move || avro_rows(Arc::clone(&files), wanted.clone(), cores)),
+            FormatReader::Text(text) => {
                 let scan = text.scan(&self.name, files, wanted, cores).await?;
                 Box::new(move || scan.clone().rows(limit.is_none()))
             }
@@ -250,11 +250,11 @@ impl PartitionStream for FileRowSource {
             let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
             Ok(RecordBatch::try_new_with_options(Arc::clone(&schema), columns, &options)?)
         });
-        Box::bind_table(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), batches))
     }
 }
 
-fn avro_rows(files: Arc<[File]>, wanted: Fields, cores: usize) -> IndexedBatches {
+fn avro_rows(files: Arc<[ListedFile]>, wanted: Fields, cores: usize) -> IndexedBatches {
     let jobs = stream::iter(0..files.len()).flat_map(move |file| {
         let (name, wanted) = (files[file].name.clone(), wanted.clone());
         avro::pieces(&files[file]).map_ok(move |piece| {

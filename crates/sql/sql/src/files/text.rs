@@ -20,13 +20,13 @@ use futures_util::{
 };
 use klamm_sql_core::{
     ValueFaultKind, Warnings,
-    text_files::{InferredColumns, Decoder, FilePiece, ReadOptions, DecodedRows, Splitter, TextFormat},
+    text_files::{InferredColumns, PieceDecoder, FilePiece, ReadOptions, DecodedRows, FileSplitter, TextFormat},
 };
 use parking_lot::Mutex;
 
 use super::{
     chunks::chunks,
-    file::File,
+    file::ListedFile,
     parallel::{CONCURRENT_FILES_MAX, run_in_parallel},
 };
 use crate::{ErrorKind, Progress, scope::Scope};
@@ -60,22 +60,22 @@ pub(super) struct TextReader {
 #[derive(Debug, Clone)]
 pub(super) struct TextFileScan {
     text: Arc<TextReader>,
-    decoder: Arc<Decoder>,
-    files: Arc<[File]>,
+    decoder: Arc<PieceDecoder>,
+    files: Arc<[ListedFile]>,
     cores: usize,
 }
 
 impl TextReader {
     pub(super) async fn open(
         scope: &Scope,
-        files: &[File],
+        files: &[ListedFile],
         format: TextFormat,
         options: ReadOptions,
         declared: Option<Fields>,
     ) -> Result<Self> {
         let mut hasher = DefaultHasher::new();
         format!("{format:?} {options:?}").hash(&mut hasher);
-        for File { store_url, meta, .. } in files {
+        for ListedFile { store_url, meta, .. } in files {
             (store_url, &meta.location, meta.size, meta.last_modified, &meta.e_tag).hash(&mut hasher);
         }
         let (cache_key, options, cache) =
@@ -114,13 +114,13 @@ impl TextReader {
     pub(super) async fn scan(
         self: &Arc<Self>,
         table: &str,
-        files: Arc<[File]>,
+        files: Arc<[ListedFile]>,
         wanted: Fields,
         cores: usize,
     ) -> Result<TextFileScan> {
         let decoder = match &self.declared {
-            Some(all) => Decoder::declared(self.columns.clone(), all.clone(), wanted),
-            None => Decoder::new(self.columns.clone(), wanted),
+            Some(all) => PieceDecoder::declared(self.columns.clone(), all.clone(), wanted),
+            None => PieceDecoder::new(self.columns.clone(), wanted),
         };
         decoder.type_warnings(table).iter().for_each(|remark| self.progress.warnings.note(remark));
         let scan = TextFileScan { text: Arc::clone(self), decoder: Arc::new(decoder), files, cores };
@@ -167,13 +167,13 @@ impl TextFileScan {
         decoded
             .map(move |decoded| {
                 let (file, piece, rows) = decoded?;
-                self.check(&piece, &rows, &mut wants_pass)?;
+                self.check_rows_fit_columns(&piece, &rows, &mut wants_pass)?;
                 Ok((file, rows.batch))
             })
             .boxed()
     }
 
-    fn check(&self, piece: &FilePiece, rows: &DecodedRows, wants_pass: &mut bool) -> Result<()> {
+    fn check_rows_fit_columns(&self, piece: &FilePiece, rows: &DecodedRows, wants_pass: &mut bool) -> Result<()> {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
         if let Some(message) = self.text.widen_columns(piece, rows) {
             let pass = std::mem::take(wants_pass)
@@ -225,7 +225,7 @@ impl TextFileScan {
     }
 }
 
-async fn infer_columns_from_sample(files: &[File], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
+async fn infer_columns_from_sample(files: &[ListedFile], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
     let records_per_file =
         options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };
@@ -241,7 +241,7 @@ async fn infer_columns_from_sample(files: &[File], format: TextFormat, options: 
             columns.observe(&piece, 0..piece.record_count().min(records_per_file - records));
             // Decode the piece to report its own error. Otherwise the statement would only report that its columns are missing.
             if records == 0 && format == TextFormat::Json && columns.fields().is_empty() {
-                Decoder::new(columns.clone(), Fields::empty()).decode(&piece, &Warnings::default())?;
+                PieceDecoder::new(columns.clone(), Fields::empty()).decode(&piece, &Warnings::default())?;
             }
             (records, bytes) = (records + piece.record_count(), bytes + piece.byte_count());
         }
@@ -250,12 +250,12 @@ async fn infer_columns_from_sample(files: &[File], format: TextFormat, options: 
 }
 
 fn pieces(
-    file: &File,
+    file: &ListedFile,
     format: TextFormat,
     options: &Arc<ReadOptions>,
     warnings: Arc<Warnings>,
 ) -> BoxStream<'static, Result<FilePiece>> {
-    let splitter = Splitter::new(&file.name, format, Arc::clone(options), warnings);
+    let splitter = FileSplitter::new(&file.name, format, Arc::clone(options), warnings);
     stream::try_unfold((splitter, chunks(file), false), async |(mut splitter, mut chunks, mut is_at_end)| {
         loop {
             if let Some(piece) = splitter.next_piece()? {

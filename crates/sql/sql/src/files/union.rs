@@ -11,10 +11,10 @@ use datafusion::{
 };
 use klamm_sql_core::number::decimal_type;
 
-use super::file::File;
+use super::file::ListedFile;
 
 /// Returns the merged columns, and warnings as pairs of column name and text.
-pub(super) fn merge_schemas(files: &[File], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
+pub(super) fn merge_schemas(files: &[ListedFile], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
     if schemas.iter().all(|schema| *schema == schemas[0]) {
         return Ok((schemas[0].clone(), Vec::new()));
     }

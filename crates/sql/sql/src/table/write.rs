@@ -126,7 +126,7 @@ impl WriteContext<'_> {
         }
         let mode = if insert_op == InsertOp::Overwrite { SaveMode::Overwrite } else { SaveMode::Append };
         let (rows, writer) =
-            (Box::bind_table(TableProperties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
+            (Box::pin(TableProperties::of(&table)?.sorted(rows)).await?, table_writer_properties(&table)?);
         let table = append(table, rows, fail_on_conflict())
             .with_writer_properties(writer)
             .with_save_mode(mode)

@@ -18,14 +18,14 @@ use datafusion::{
 use futures_util::FutureExt as _;
 use klamm_client::{Record, TopicPartition};
 use klamm_registry_client::RegistryClient;
-use klamm_sql_core::{ValueFault, ValueFaultKind, bytes::to_text, json::Decoded};
+use klamm_sql_core::{ValueFault, ValueFaultKind, bytes::to_text, json::DecodedColumns};
 
 use super::{
     format::to_text_array,
     hidden,
     registry::{ResolvedBatch, Resolver},
 };
-use crate::entry::{Format, TopicLayout};
+use crate::entry::{ValueFormat, TopicLayout};
 
 /// Decodes a topic's records into the projected columns.
 #[derive(Debug)]
@@ -70,7 +70,7 @@ impl Decoder {
         takes_all_fields: bool,
     ) -> Self {
         let reads_frames =
-            matches!(self.layout.format, Format::Json | Format::AvroConfluent(_) | Format::Registry(_));
+            matches!(self.layout.format, ValueFormat::Json | ValueFormat::AvroConfluent(_) | ValueFormat::Registry(_));
         let resolver =
             (reads_frames && self.layout.inference.is_none() && !self.wanted.is_empty()).then(|| {
                 let fields = (self.all.clone(), self.wanted.clone());
@@ -119,8 +119,8 @@ impl Decoder {
             None => None,
         };
         let values = resolved.as_ref().map_or(records, |resolved| &resolved.records);
-        let Decoded { columns, errors: unreadable, mut faults } = match self.wanted.is_empty() {
-            true => Decoded::default(),
+        let DecodedColumns { columns, errors: unreadable, mut faults } = match self.wanted.is_empty() {
+            true => DecodedColumns::default(),
             false => self.layout.decode(&self.all, &self.wanted, values)?,
         };
         let ResolvedBatch { mut errors, unmapped_fields, .. } = resolved.unwrap_or_default();

@@ -19,29 +19,29 @@ use datafusion::{
 use klamm_client::Record;
 use klamm_sql_core::{
     bytes::{from_text, to_text},
-    json::{self, Decoded, ObjectDecoder},
+    json::{self, DecodedColumns, ObjectDecoder},
     text_files::TopicCsvDialect,
 };
 
-use crate::entry::{Format, TopicLayout};
+use crate::entry::{ValueFormat, TopicLayout};
 
 impl TopicLayout {
-    /// Encodes rows like [`Format::encode`], but writes CSV in this layout's dialect.
+    /// Encodes rows like [`ValueFormat::encode`], but writes CSV in this layout's dialect.
     pub(super) fn encode(&self, rows: &RecordBatch) -> Result<Vec<Record>> {
         match &self.format {
-            Format::Csv => Ok(csv::encode(&self.dialect, rows)?.into_iter().map(Record::new).collect()),
+            ValueFormat::Csv => Ok(csv::encode(&self.dialect, rows)?.into_iter().map(Record::new).collect()),
             other => other.encode(rows),
         }
     }
 
     /// Decodes the `wanted` subset of the columns `all`. Values with a registry's schema id must already have been resolved.
-    pub(super) fn decode(&self, all: &Fields, wanted: &Fields, records: &[Record]) -> Result<Decoded> {
+    pub(super) fn decode(&self, all: &Fields, wanted: &Fields, records: &[Record]) -> Result<DecodedColumns> {
         let values = records.iter().map(|record| record.value.as_deref());
         let raw = |field: &Arc<Field>| {
             let parts = records
                 .iter()
                 .map(|record| if field.name() == "key" { &record.key } else { &record.value }.as_deref());
-            if self.format == Format::Text {
+            if self.format == ValueFormat::Text {
                 to_text_array(parts)
             } else {
                 Arc::new(parts.collect::<BinaryArray>())
@@ -49,20 +49,20 @@ impl TopicLayout {
         };
         let reader = ObjectDecoder { all, wanted, inference: self.inference.as_deref() };
         match &self.format {
-            Format::Json => reader.decode(values),
-            Format::Csv => csv::decode(&self.dialect, &self.earlier_widths, reader, values),
-            Format::Avro(schema) | Format::AvroConfluent(schema) => {
+            ValueFormat::Json => reader.decode(values),
+            ValueFormat::Csv => csv::decode(&self.dialect, &self.earlier_widths, reader, values),
+            ValueFormat::Avro(schema) | ValueFormat::AvroConfluent(schema) => {
                 avro::decode(schema, wanted, &values.collect::<Vec<_>>())
             }
-            Format::Registry(_) => maps::decode(all, wanted, values),
-            Format::Text | Format::Bytes => {
-                Ok(Decoded { columns: wanted.iter().map(raw).collect(), ..Decoded::default() })
+            ValueFormat::Registry(_) => maps::decode(all, wanted, values),
+            ValueFormat::Text | ValueFormat::Bytes => {
+                Ok(DecodedColumns { columns: wanted.iter().map(raw).collect(), ..DecodedColumns::default() })
             }
         }
     }
 }
 
-impl Format {
+impl ValueFormat {
     /// Encodes each row as a record. `rows` must have all columns of the layout.
     pub(crate) fn encode(&self, rows: &RecordBatch) -> Result<Vec<Record>> {
         let values = match self {

@@ -32,7 +32,7 @@ use super::{
     registry::{Encoder, framed},
 };
 use crate::{
-    entry::{Format, TopicLayout},
+    entry::{ValueFormat, TopicLayout},
     error::broker_error,
 };
 
@@ -125,12 +125,12 @@ impl TopicSink {
         let fields = filter_record_batch(&fields, &has_fields)?;
         let Some(registry) = &self.registry else {
             let is_text =
-                matches!(self.layout.format, Format::Json | Format::Csv) && fields.num_columns() > 0;
+                matches!(self.layout.format, ValueFormat::Json | ValueFormat::Csv) && fields.num_columns() > 0;
             let fields = if is_text { with_bytes_as_text(fields)? } else { fields };
             return apply_hidden_columns(rows, &has_fields, self.layout.encode(&fields)?);
         };
         if encoder.is_none() && fields.num_rows() > 0 {
-            *encoder = Some(Box::bind_table(Encoder::new(registry, &self.topic, &self.layout)).await?);
+            *encoder = Some(Box::pin(Encoder::new(registry, &self.topic, &self.layout)).await?);
         }
         let encoded = encoder.as_mut().map(|encoder| encoder.encode(&fields)).transpose()?;
         let mut records = apply_hidden_columns(rows, &has_fields, encoded.unwrap_or_default())?;

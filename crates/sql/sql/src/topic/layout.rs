@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     Access, Error, ErrorKind, Statement,
-    entry::{Format, TopicLayout},
+    entry::{ValueFormat, TopicLayout},
     error::broker_error,
     scope::Scope,
     size::check_type_sizes,
@@ -32,7 +32,7 @@ const SAMPLE_RECORDS: usize = 1000;
 pub(super) const COLUMNS_MAX: usize = 256;
 
 impl TopicLayout {
-    fn new(format: Format, fields: &Fields) -> Self {
+    fn new(format: ValueFormat, fields: &Fields) -> Self {
         let shown = fields.iter().filter(|field| !hidden::ALL.contains(&&**field.name()));
         // A type name may not parse back if a nested field name has special characters. Such a column becomes JSON text, which holds any
         // value.
@@ -55,7 +55,7 @@ impl TopicLayout {
     /// Returns a layout with the same format, and with the columns that `inference` yields.
     pub(super) fn with_inferred_columns(&self, inference: Inference) -> Self {
         let fields = match self.format {
-            Format::Csv => csv::fields(&inference),
+            ValueFormat::Csv => csv::fields(&inference),
             _ => inference.fields(COLUMNS_MAX),
         };
         Self {
@@ -68,7 +68,7 @@ impl TopicLayout {
     /// Updates `inference` with values in this layout's format.
     pub(super) fn observe<'a>(&self, inference: &mut Inference, values: impl Iterator<Item = &'a [u8]>) {
         match self.format {
-            Format::Csv => csv::observe(&self.dialect, inference, values),
+            ValueFormat::Csv => csv::observe(&self.dialect, inference, values),
             _ => values.for_each(|value| _ = inference.observe_json(value)),
         }
     }
@@ -119,15 +119,15 @@ impl TopicLayout {
         if let Some(schema) = schema.filter(|_| !format.starts_with("avro")) {
             let create = Statement::one(&format!("CREATE TABLE t ({schema})"))?.parse()?;
             columns =
-                Box::bind_table(scope.context.state().statement_to_plan(create)).await?.schema().fields().clone();
+                Box::pin(scope.context.state().statement_to_plan(create)).await?.schema().fields().clone();
         }
         let format = match (format, schema, columns.is_empty()) {
-            ("auto" | "json", _, false) => Format::Json,
-            ("csv", _, false) => Format::Csv,
-            ("avro", Some(schema), true) => Format::Avro(schema.to_owned()),
-            ("avro-confluent", Some(schema), true) => Format::AvroConfluent(schema.to_owned()),
-            ("text", _, true) => Format::Text,
-            ("bytes", _, true) => Format::Bytes,
+            ("auto" | "json", _, false) => ValueFormat::Json,
+            ("csv", _, false) => ValueFormat::Csv,
+            ("avro", Some(schema), true) => ValueFormat::Avro(schema.to_owned()),
+            ("avro-confluent", Some(schema), true) => ValueFormat::AvroConfluent(schema.to_owned()),
+            ("text", _, true) => ValueFormat::Text,
+            ("bytes", _, true) => ValueFormat::Bytes,
             ("auto" | "json" | "csv", _, true) => {
                 scope.check(Access::Read, topic)?;
                 let sample = sample(scope.client()?, topic, SAMPLE_RECORDS).await?;
@@ -138,7 +138,7 @@ impl TopicLayout {
                 }
                 return Self::inferred(topic, format, &values(&sample), known);
             }
-            ("avro-confluent", None, false) => Format::Registry(Vec::new()),
+            ("avro-confluent", None, false) => ValueFormat::Registry(Vec::new()),
             ("avro-confluent", None, true) => {
                 scope.check(Access::Read, topic)?;
                 return match Self::of_registry(scope, topic).await? {
@@ -163,7 +163,7 @@ impl TopicLayout {
             }
         };
         let mut layout = Self::new(format, &columns.iter().map(|field| with_microsecond_timestamps(field)).collect());
-        if layout.format == Format::Csv && scope.has_topic(topic).await? {
+        if layout.format == ValueFormat::Csv && scope.has_topic(topic).await? {
             // Sample with the internal client, because a caller that may only write also needs the detected delimiter.
             let sample = match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS)
                 .await
@@ -191,7 +191,7 @@ impl TopicLayout {
 
     async fn of_sample(scope: &Scope, topic: &str, sample: &[Record]) -> Result<Option<Self>> {
         let found = discover(scope.registry()?, topic, sample, &scope.progress.warnings).boxed().await?;
-        Ok(found.map(|(readers, fields)| Self::new(Format::Registry(readers), &fields)))
+        Ok(found.map(|(readers, fields)| Self::new(ValueFormat::Registry(readers), &fields)))
     }
 
     fn inferred(topic: &str, format: &str, values: &[&[u8]], known: Option<Self>) -> Result<Self> {
@@ -199,7 +199,7 @@ impl TopicLayout {
         let is_csv = format == "csv";
         let dialect = if is_csv { TopicCsvDialect::sniff(values, None) } else { TopicCsvDialect::default() };
         let known = known
-            .filter(|known| matches!(known.format, Format::Csv) == is_csv && known.dialect == dialect)
+            .filter(|known| matches!(known.format, ValueFormat::Csv) == is_csv && known.dialect == dialect)
             .and_then(|known| known.inference);
         let mut inference = known.as_deref().cloned().unwrap_or_default();
         let fits = match is_csv {
@@ -209,11 +209,11 @@ impl TopicLayout {
         let is_text = |value: &&&[u8]| str::from_utf8(value).is_ok_and(|text| to_text(value) == text);
         match format {
             _ if fits && inference.field_count() > 0 => {
-                Ok(Self { dialect, ..plain(if is_csv { Format::Csv } else { Format::Json }) }
+                Ok(Self { dialect, ..plain(if is_csv { ValueFormat::Csv } else { ValueFormat::Json }) }
                     .with_inferred_columns(inference))
             }
-            "auto" if values.iter().filter(is_text).count() * 2 >= values.len() => Ok(plain(Format::Text)),
-            "auto" => Ok(plain(Format::Bytes)),
+            "auto" if values.iter().filter(is_text).count() * 2 >= values.len() => Ok(plain(ValueFormat::Text)),
+            "auto" => Ok(plain(ValueFormat::Bytes)),
             _ => plan_err!(
                 "a sample of {topic} shows no columns in the format {format}; declare them with CREATE TABLE"
             ),
@@ -222,7 +222,7 @@ impl TopicLayout {
 
     /// Sets the schema id for the format `avro-confluent`. Unless the id was declared, it is taken from the oldest record.
     pub(super) async fn with_schema_id(mut self, scope: &Scope, topic: &str) -> Result<Self> {
-        if matches!(self.format, Format::AvroConfluent(_)) && self.schema_id.is_none() {
+        if matches!(self.format, ValueFormat::AvroConfluent(_)) && self.schema_id.is_none() {
             let client = scope.client()?;
             let mut oldest = None;
             for (partition, start_offset) in
@@ -248,14 +248,14 @@ impl TopicLayout {
             Ok(["key", "value"].into_iter().map(|name| Field::new(name, data_type.clone(), true)).collect())
         };
         match &self.format {
-            Format::Json | Format::Csv | Format::Registry(_) => self
+            ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_) => self
                 .columns
                 .iter()
                 .map(|(name, data_type)| Ok(Field::new(name, data_type.parse()?, true)))
                 .collect(),
-            Format::Avro(schema) | Format::AvroConfluent(schema) => avro::fields(schema),
-            Format::Text => raw(DataType::Utf8),
-            Format::Bytes => raw(DataType::Binary),
+            ValueFormat::Avro(schema) | ValueFormat::AvroConfluent(schema) => avro::fields(schema),
+            ValueFormat::Text => raw(DataType::Utf8),
+            ValueFormat::Bytes => raw(DataType::Binary),
         }
     }
 }

@@ -16,7 +16,7 @@ use super::{
     record_location,
     scan::{Reader, Scan},
 };
-use crate::{ErrorKind, entry::Format};
+use crate::{ErrorKind, entry::ValueFormat};
 
 impl Scan {
     /// Decodes fetched records into rows. Misfits and new fields widen the cached columns, and decoding errors are counted in a warning.
@@ -112,7 +112,7 @@ impl Scan {
             "{}; declare the columns: CREATE TABLE {} (…) WITH (format = '{}'). A broker or a shell has widened them by now, so there you can also run the statement again",
             first.contradiction(&record_location(&fetched.of, &fetched.records[first.row])),
             quoted(&fetched.of.topic),
-            if layout.format == Format::Csv { "csv" } else { "json" },
+            if layout.format == ValueFormat::Csv { "csv" } else { "json" },
         ))
     }
 }

@@ -132,7 +132,7 @@ impl DataSource for Scan {
             }
             Ok(Some((rows, (reader, scan))))
         });
-        Ok(Box::bind_table(RecordBatchStreamAdapter::new(Arc::clone(self.decoder.schema()), batches)))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(Arc::clone(self.decoder.schema()), batches)))
     }
 }
 

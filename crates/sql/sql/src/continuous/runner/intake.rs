@@ -64,7 +64,7 @@ impl ViewRunner {
             let record = &records[fault.row];
             let reason = match widened_for.contains(&(input, topic_partition.partition, record.offset)) {
                 true => Some("no type holds it".to_owned()),
-                false => Box::bind_table(self.widen_pipeline(input, record, output)).await?,
+                false => Box::pin(self.widen_pipeline(input, record, output)).await?,
             };
             widened_for.push((input, topic_partition.partition, record.offset));
             if let Some(reason) = reason {

@@ -20,7 +20,7 @@ use datafusion::{
     },
     error::Result,
 };
-use klamm_sql_core::json::Decoded;
+use klamm_sql_core::json::DecodedColumns;
 
 /// Confluent's wire format prefix for schema id 0. It is fed to the decoder before each value, because `arrow-avro` requires a prefix.
 const CONFLUENT_PREFIX: [u8; 5] = [0; 5];
@@ -45,7 +45,7 @@ pub(in crate::topic) fn schema_id(value: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(*value.strip_prefix(&[0])?.first_chunk()?))
 }
 
-pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) -> Result<Decoded> {
+pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) -> Result<DecodedColumns> {
     let present: Vec<_> =
         values.iter().enumerate().filter_map(|(row, value)| Some((row, (*value)?))).collect();
     let (mut batches, mut errors, mut decoded_indexes, mut count) =
@@ -68,7 +68,7 @@ pub(super) fn decode(schema: &str, wanted: &Fields, values: &[Option<&[u8]>]) ->
     let columns = wanted
         .iter()
         .map(|field| cast(&take(&rows[field.name()], &decoded_indexes, None)?, field.data_type()));
-    Ok(Decoded { columns: columns.collect::<Result<_, _>>()?, errors, faults: Vec::new() })
+    Ok(DecodedColumns { columns: columns.collect::<Result<_, _>>()?, errors, faults: Vec::new() })
 }
 
 fn decode_values(mut decoder: Decoder, values: &[(usize, &[u8])]) -> Result<Option<RecordBatch>, ArrowError> {

@@ -15,7 +15,7 @@ use datafusion::{
 use klamm_sql_core::{
     cells::CsvColumnBuilder,
     infer::Inference,
-    json::{self, Decoded},
+    json::{self, DecodedColumns},
     text_files::TopicCsvDialect,
 };
 
@@ -89,14 +89,14 @@ pub(super) fn decode<'a>(
     earlier_widths: &[usize],
     json::ObjectDecoder { all, wanted, inference }: json::ObjectDecoder<'_>,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
-) -> Result<Decoded> {
+) -> Result<DecodedColumns> {
     let column = |field: &Field| {
         let inference = inference.and_then(|all| all.field(field.name()));
         let is_number = field.data_type().is_numeric();
         Some((all.find(field.name())?.0, is_number, CsvColumnBuilder::new(field, inference, values.len())))
     };
     let mut columns: Vec<_> = wanted.iter().filter_map(|field| column(field)).collect();
-    let mut decoded = Decoded::default();
+    let mut decoded = DecodedColumns::default();
     for (row, value) in values.enumerate() {
         let text = value.and_then(|value| dialect.text(value));
         let cells = cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {

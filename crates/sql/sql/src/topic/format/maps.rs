@@ -10,14 +10,14 @@ use datafusion::{
     },
     error::Result,
 };
-use klamm_sql_core::json::{Decoded, ObjectDecoder};
+use klamm_sql_core::json::{DecodedColumns, ObjectDecoder};
 
 /// Decodes declared columns like [`ObjectDecoder::decode`], and also supports map types.
 pub(super) fn decode<'a>(
     all: &Fields,
     wanted: &Fields,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
-) -> Result<Decoded> {
+) -> Result<DecodedColumns> {
     let mut decoded = ObjectDecoder { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }
         .decode(values)?;
     for (column, field) in decoded.columns.iter_mut().zip(wanted) {

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{Format, TopicLayout},
+    entry::{ValueFormat, TopicLayout},
     error::{is_absent_or_denied, registry_error},
 };
 
@@ -43,7 +43,7 @@ type WriterType = (SchemaId, Option<String>);
 pub(in crate::topic) struct Resolver {
     registry: RegistryClient,
     subject: String,
-    format: Format,
+    format: ValueFormat,
     /// The registry id of the schema that an `avro-confluent` table declares.
     declared_schema_id: Option<u32>,
     all_columns: Fields,
@@ -112,7 +112,7 @@ impl Resolver {
 
     /// Converts the values of a batch. Returns `None` if the topic's format can decode the records unchanged.
     pub(in crate::topic) async fn resolve(&self, records: &[Record]) -> Result<Option<ResolvedBatch>> {
-        if self.format == Format::Json && !records.iter().any(is_framed) {
+        if self.format == ValueFormat::Json && !records.iter().any(is_framed) {
             return Ok(None);
         }
         let readers = self.readers.get_or_try_init(|| self.find_reader_schemas()).await?;
@@ -123,15 +123,15 @@ impl Resolver {
         for (row, record) in records.iter().enumerate() {
             let outcome = match (framed(record), &self.format) {
                 (None, _) => Ok(ResolvedValue::default()),
-                (Some(Err(_)), Format::Json) => {
+                (Some(Err(_)), ValueFormat::Json) => {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 // Only a header named the schema, and the schema is unavailable. The value may be plain JSON, so pass it through.
-                (Some(Ok(framed)), Format::Json) if writers[&framed.id].is_err() && !has_schema_id_prefix(record) => {
+                (Some(Ok(framed)), ValueFormat::Json) if writers[&framed.id].is_err() && !has_schema_id_prefix(record) => {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 (Some(Err(reason)), _) => Err(reason),
-                (Some(Ok(framed)), Format::AvroConfluent(_)) => self.resolve_to_avro(&framed, &writers, readers),
+                (Some(Ok(framed)), ValueFormat::AvroConfluent(_)) => self.resolve_to_avro(&framed, &writers, readers),
                 (Some(Ok(framed)), _) => self.resolve_to_json(&framed, &writers, readers, needs_conversion),
             };
             let ResolvedValue { value, error, unmapped_field } = outcome.unwrap_or_else(|reason| {
@@ -155,13 +155,13 @@ impl Resolver {
         let mut readers = Vec::new();
         match &self.format {
             // Ignore a parse error: a declared schema that a registry would reject can still decode the records that carry its id.
-            Format::AvroConfluent(text) => {
+            ValueFormat::AvroConfluent(text) => {
                 if let Ok(schema) = Schema::parse(SchemaType::Avro, text, Vec::new()) {
                     let name = schema.record_name(&[]);
                     readers.push((Arc::new(schema), name));
                 }
             }
-            Format::Registry(reader_refs) => {
+            ValueFormat::Registry(reader_refs) => {
                 for reader in reader_refs {
                     let Some(id) = reader.schema_id() else { continue };
                     match self.registry.schema(&self.subject, id).await {
@@ -179,7 +179,7 @@ impl Resolver {
 
     async fn fetch_writer_schemas(&self, records: &[Record]) -> Result<WriterSchemas> {
         let (mut writers, needs_registry) =
-            (WriterSchemas::new(), matches!(self.format, Format::Registry(_)));
+            (WriterSchemas::new(), matches!(self.format, ValueFormat::Registry(_)));
         for record in records {
             let Some(Ok(FramedPayload { id, .. })) = framed(record) else { continue };
             if writers.contains_key(&id) {
@@ -251,7 +251,7 @@ impl Resolver {
             Some(resolved) => resolved,
             None => (writer.decode(&body, None)?, &plan.writer_shape),
         };
-        let is_declared = !matches!(&self.format, Format::Registry(readers) if !readers.is_empty());
+        let is_declared = !matches!(&self.format, ValueFormat::Registry(readers) if !readers.is_empty());
         let is_single = columns::fields_of(shape).is_none() && !(is_declared && json.starts_with('{'));
         let wrap_in_object = |json: String| if is_single { format!(r#"{{"{VALUE}":{json}}}"#) } else { json };
         json = wrap_in_object(json);

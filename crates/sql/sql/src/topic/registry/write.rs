@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{Format, TopicLayout},
+    entry::{ValueFormat, TopicLayout},
     error::registry_error,
 };
 
@@ -72,7 +72,7 @@ impl Encoder {
             );
         };
         let schema: &Arc<Schema> = &version.schema;
-        let readers = if let Format::Registry(readers) = &layout.format { &readers[..] } else { &[] };
+        let readers = if let ValueFormat::Registry(readers) = &layout.format { &readers[..] } else { &[] };
         let mut names = readers.iter().filter_map(|reader| reader.name.clone());
         let message =
             names.find(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok());
