@@ -39,7 +39,7 @@ pub(crate) fn find(
     let jobs = jobs.unwrap_or_else(|| available_parallelism().map_or(1, NonZero::get)).max(1) as u64;
     let mut missed = Vec::new();
     let worlds: [(&[&str], &[Bug]); 8] = [
-        (&[], &Bug::SINGLE_BROKER_BUGS),
+        (&[], &Bug::SINGLE_BROKER),
         (&OBJECTS, &Bug::OBJECTS),
         (&CLUSTER, &Bug::CLUSTER),
         (&CLUSTER, &Bug::TRANSACTIONS),

@@ -105,7 +105,7 @@ pub enum Bug {
 
 impl Bug {
     /// The bugs that the simulation of a single broker detects.
-    pub const SINGLE_BROKER_BUGS: [Self; 16] = [
+    pub const SINGLE_BROKER: [Self; 16] = [
         Self::SkipSync,
         Self::AnswerEarly,
         Self::ForgetProducerWindow,
@@ -178,7 +178,7 @@ impl Bug {
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
-            &Self::SINGLE_BROKER_BUGS[..],
+            &Self::SINGLE_BROKER[..],
             &Self::OBJECTS,
             &Self::CLUSTER,
             &Self::DISKS,

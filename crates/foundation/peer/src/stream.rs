@@ -17,7 +17,7 @@ use crate::{
 /// Frames are queued up to this size before they are written.
 const QUEUED_BYTES_MAX: usize = 256 << 10;
 /// A buffer of at least this size is written without a copy. Smaller ones are copied into one buffer.
-const SHARED_BYTES_MIN: usize = 4 << 10;
+const ZERO_COPY_BYTES_MIN: usize = 4 << 10;
 /// The threshold for writing a buffer without a copy if the connection has no vectored writes, so that each buffer costs a write.
 const UNVECTORED_ZERO_COPY_BYTES_MIN: usize = 64 << 10;
 /// The maximum number of buffers in one vectored write. Linux allows 1024.
@@ -87,7 +87,7 @@ impl FrameWriter {
     /// Queues a frame. It is written at the next [`FrameWriter::flush`], or as soon as enough bytes are queued.
     pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), ConnectionError> {
         let shared_min =
-            if self.stream.is_write_vectored() { SHARED_BYTES_MIN } else { UNVECTORED_ZERO_COPY_BYTES_MIN };
+            if self.stream.is_write_vectored() { ZERO_COPY_BYTES_MIN } else { UNVECTORED_ZERO_COPY_BYTES_MIN };
         self.copy_to_gather_buffer(head);
         for piece in body {
             if piece.len() < shared_min {

@@ -9,7 +9,7 @@ use crate::{
 /// id, because no producer will retry it.
 ///
 /// Errors: those of [`decompress`], and those of a corrupt record.
-pub fn before(batch: &ValidBatch, offset: i64, cap: DecompressCap) -> Result<ValidBatch, BatchError> {
+pub fn records_before(batch: &ValidBatch, offset: i64, cap: DecompressCap) -> Result<ValidBatch, BatchError> {
     let header = batch.header();
     let end = offset - header.base_offset;
     assert!((1..=i64::from(header.last_offset_delta)).contains(&end), "the offset lies within the batch");
@@ -43,7 +43,7 @@ mod tests {
             let whole = validate(single(&builder.build().unwrap()).unwrap(), &Limits::broker()).unwrap();
             let (head, rest) = PatchedHead::assign_offset(&whole, 50, 1);
             let whole = validate(single(&head.join(&rest)).unwrap(), &Limits::broker()).unwrap();
-            let cut = before(&whole, 53, DecompressCap::default()).unwrap();
+            let cut = records_before(&whole, 53, DecompressCap::default()).unwrap();
             let header = cut.header();
             assert_eq!((header.last_offset_delta, header.record_count, header.max_timestamp), (2, 3, 102));
             assert!(!header.has_producer_id());

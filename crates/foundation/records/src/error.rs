@@ -51,7 +51,7 @@ pub enum RecordFault {
 #[non_exhaustive]
 pub enum BatchError {
     /// The input ends before the batch does.
-    #[fault_to_batch_error("batch at byte {at} needs {need_bytes} bytes, {have_bytes} are there")]
+    #[error("batch at byte {at} needs {need_bytes} bytes, {have_bytes} are there")]
     Truncated {
         /// Start of the batch.
         at: usize,
@@ -61,7 +61,7 @@ pub enum BatchError {
         have_bytes: usize,
     },
     /// The length field is negative, or too small for the header.
-    #[fault_to_batch_error("batch at byte {at} has length {batch_length}, below the header's 49")]
+    #[error("batch at byte {at} has length {batch_length}, below the header's 49")]
     Length {
         /// Start of the batch.
         at: usize,
@@ -69,7 +69,7 @@ pub enum BatchError {
         batch_length: i32,
     },
     /// The message format is not version 2.
-    #[fault_to_batch_error("batch at byte {at} has magic {magic}; only 2 is supported")]
+    #[error("batch at byte {at} has magic {magic}; only 2 is supported")]
     Magic {
         /// Start of the batch.
         at: usize,
@@ -77,7 +77,7 @@ pub enum BatchError {
         magic: i8,
     },
     /// The stored CRC does not match the batch's bytes.
-    #[fault_to_batch_error("batch says CRC32C {stored:#010x}, its bytes have {computed:#010x}")]
+    #[error("batch says CRC32C {stored:#010x}, its bytes have {computed:#010x}")]
     Crc {
         /// The CRC in the batch's header.
         stored: u32,
@@ -85,16 +85,16 @@ pub enum BatchError {
         computed: u32,
     },
     /// A records field without a batch, where one is needed.
-    #[fault_to_batch_error("no record batch where exactly one is needed")]
+    #[error("no record batch where exactly one is needed")]
     NoBatch,
     /// A records field with more than one batch, where one is allowed.
-    #[fault_to_batch_error("more than one record batch; a second begins at byte {at}")]
+    #[error("more than one record batch; a second begins at byte {at}")]
     SecondBatch {
         /// The position at which the second batch starts.
         at: usize,
     },
     /// The batch is above `max.message.bytes`.
-    #[fault_to_batch_error("batch of {bytes} bytes is above the {bytes_max} allowed")]
+    #[error("batch of {bytes} bytes is above the {bytes_max} allowed")]
     TooLarge {
         /// The batch's size in bytes.
         bytes: usize,
@@ -102,7 +102,7 @@ pub enum BatchError {
         bytes_max: usize,
     },
     /// The decompressed payload exceeds its size limit, so decompression was stopped.
-    #[fault_to_batch_error("{codec} payload of {bytes} bytes inflates beyond {bytes_max} bytes")]
+    #[error("{codec} payload of {bytes} bytes inflates beyond {bytes_max} bytes")]
     Inflated {
         /// The payload's codec.
         codec: Codec,
@@ -112,13 +112,13 @@ pub enum BatchError {
         bytes_max: usize,
     },
     /// A codec id that no version of Kafka has, or one left out of this build.
-    #[fault_to_batch_error("compression codec {id} is not supported")]
+    #[error("compression codec {id} is not supported")]
     UnknownCodec {
         /// Bits 0-2 of the attributes.
         id: u8,
     },
     /// The payload is not valid data of its codec.
-    #[fault_to_batch_error("{codec} payload: {what}")]
+    #[error("{codec} payload: {what}")]
     Payload {
         /// The codec that the batch's attributes declare.
         codec: Codec,
@@ -126,7 +126,7 @@ pub enum BatchError {
         what: &'static str,
     },
     /// The record count and the last offset delta contradict each other, or break the rules for the batch's origin.
-    #[fault_to_batch_error("batch counts {record_count} records, its last offset delta is {last_offset_delta}")]
+    #[error("batch counts {record_count} records, its last offset delta is {last_offset_delta}")]
     Count {
         /// The header's record count.
         record_count: i32,
@@ -134,19 +134,19 @@ pub enum BatchError {
         last_offset_delta: i32,
     },
     /// The base offset is invalid. A client must send 0, and no batch may have a negative base offset or a last offset that overflows.
-    #[fault_to_batch_error("base offset {base_offset} is not allowed here")]
+    #[error("base offset {base_offset} is not allowed here")]
     BaseOffset {
         /// The header's base offset.
         base_offset: i64,
     },
     /// Clients may not write control batches.
-    #[fault_to_batch_error("control batch from a client")]
+    #[error("control batch from a client")]
     Control,
     /// Clients may not set the delete horizon, which only compaction writes.
-    #[fault_to_batch_error("delete horizon set by a client")]
+    #[error("delete horizon set by a client")]
     DeleteHorizon,
     /// Producer id, epoch and sequence contradict each other.
-    #[fault_to_batch_error(
+    #[error(
         "producer id {producer_id}, epoch {producer_epoch}, base sequence {base_sequence} are inconsistent"
     )]
     Producer {
@@ -158,7 +158,7 @@ pub enum BatchError {
         base_sequence: i32,
     },
     /// The producer epoch is negative. Epochs start at 0, so it is older than that of any producer.
-    #[fault_to_batch_error("batch of producer {producer_id} has epoch {producer_epoch}; epochs begin with 0")]
+    #[error("batch of producer {producer_id} has epoch {producer_epoch}; epochs begin with 0")]
     ProducerEpoch {
         /// The header's producer id.
         producer_id: i64,
@@ -166,13 +166,13 @@ pub enum BatchError {
         producer_epoch: i16,
     },
     /// A transactional batch needs a producer id.
-    #[fault_to_batch_error("transactional batch without a producer id")]
+    #[error("transactional batch without a producer id")]
     Transactional,
     /// Clients may not set the timestamp type `LogAppendTime`.
-    #[fault_to_batch_error("timestamps of type LogAppendTime from a client are not allowed")]
+    #[error("timestamps of type LogAppendTime from a client are not allowed")]
     AppendTime,
     /// One record is malformed.
-    #[fault_to_batch_error("record {index} of the batch: {fault:?}")]
+    #[error("record {index} of the batch: {fault:?}")]
     Record {
         /// The record's index in the batch, from 0.
         index: u32,
@@ -180,7 +180,7 @@ pub enum BatchError {
         fault: RecordFault,
     },
     /// A compression level outside the codec's range.
-    #[fault_to_batch_error("{codec} has no compression level {level}")]
+    #[error("{codec} has no compression level {level}")]
     Level {
         /// The codec.
         codec: Codec,

@@ -39,7 +39,7 @@ pub use builder::{BatchBuilder, HeaderRef};
 pub use codec::{Codec, Compression, DecompressCap, compress, decompress};
 pub use control::{ControlType, EndTxnMarker};
 pub use crc::{Crc32c, crc32c};
-pub use cut::before;
+pub use cut::records_before;
 pub use error::{BatchError, ErrorClass, RecordFault};
 pub use header::{
     Attributes, BatchHeader, HEAD_BYTES, LENGTH_PREFIX_BYTES, MAGIC, NO_TIMESTAMP, TimestampType, field,

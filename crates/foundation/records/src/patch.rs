@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::{
     BatchHeader, HEAD_BYTES, LENGTH_PREFIX_BYTES, TimestampType, ValidBatch,
     crc::crc32c_of_changed_prefix,
-    header::{Attributes, field, get, put},
+    header::{Attributes, field, read_field, write_field},
 };
 
 /// The 61-byte header of a batch, which is stored and sent in front of the batch's unchanged payload.
@@ -41,8 +41,8 @@ impl PatchedHead {
 
     /// Sets the base offset and the leader epoch. The CRC does not cover them.
     pub fn with_offset_and_epoch(mut self, base_offset: i64, partition_leader_epoch: i32) -> PatchedHead {
-        put(&mut self.0, field::BASE_OFFSET, base_offset.to_be_bytes());
-        put(&mut self.0, field::PARTITION_LEADER_EPOCH, partition_leader_epoch.to_be_bytes());
+        write_field(&mut self.0, field::BASE_OFFSET, base_offset.to_be_bytes());
+        write_field(&mut self.0, field::PARTITION_LEADER_EPOCH, partition_leader_epoch.to_be_bytes());
         self
     }
 
@@ -58,15 +58,15 @@ impl PatchedHead {
 
     fn with_timestamp_fields(mut self, timestamp_type: TimestampType, max_timestamp_ms: i64) -> PatchedHead {
         let old = self.0;
-        let attributes = Attributes(i16::from_be_bytes(get(&old, field::ATTRIBUTES)));
-        put(&mut self.0, field::ATTRIBUTES, attributes.with_timestamp_type(timestamp_type).0.to_be_bytes());
-        put(&mut self.0, field::MAX_TIMESTAMP, max_timestamp_ms.to_be_bytes());
-        let crc = u32::from_be_bytes(get(&old, field::CRC));
-        let batch_length = i32::from_be_bytes(get(&old, field::BATCH_LENGTH)) as usize;
+        let attributes = Attributes(i16::from_be_bytes(read_field(&old, field::ATTRIBUTES)));
+        write_field(&mut self.0, field::ATTRIBUTES, attributes.with_timestamp_type(timestamp_type).0.to_be_bytes());
+        write_field(&mut self.0, field::MAX_TIMESTAMP, max_timestamp_ms.to_be_bytes());
+        let crc = u32::from_be_bytes(read_field(&old, field::CRC));
+        let batch_length = i32::from_be_bytes(read_field(&old, field::BATCH_LENGTH)) as usize;
         let payload_bytes = (LENGTH_PREFIX_BYTES + batch_length - HEAD_BYTES) as u32;
         let covered = field::ATTRIBUTES..HEAD_BYTES;
         let crc = crc32c_of_changed_prefix(crc, &old[covered.clone()], &self.0[covered], payload_bytes);
-        put(&mut self.0, field::CRC, crc.to_be_bytes());
+        write_field(&mut self.0, field::CRC, crc.to_be_bytes());
         self
     }
 

@@ -68,10 +68,10 @@ impl Iterator for Batches {
         }
         let header = match parse_first_batch_header(&self.rest, self.at) {
             Ok(header) => header,
-            Err(fault_to_batch_error) => {
+            Err(error) => {
                 self.rest = Bytes::new();
-                let quiet = self.ignores_truncated_tail && matches!(fault_to_batch_error, BatchError::Truncated { .. });
-                return if quiet { None } else { Some(Err(fault_to_batch_error)) };
+                let quiet = self.ignores_truncated_tail && matches!(error, BatchError::Truncated { .. });
+                return if quiet { None } else { Some(Err(error)) };
             }
         };
         let bytes = self.rest.split_to(header.batch_bytes());
@@ -152,9 +152,9 @@ mod tests {
         for magic in [0u8, 1, 3, 0xff] {
             let mut bytes = batch(b"x").to_vec();
             bytes[field::MAGIC] = magic;
-            let fault_to_batch_error = single(&bytes.into()).unwrap_err();
+            let error = single(&bytes.into()).unwrap_err();
             let class = if magic < 2 { ErrorClass::UnsupportedFormat } else { ErrorClass::Corrupt };
-            assert_eq!(fault_to_batch_error.class(), class, "magic {magic}");
+            assert_eq!(error.class(), class, "magic {magic}");
         }
         for length in [i32::MIN, -1, 0, 48] {
             let mut bytes = batch(b"x").to_vec();

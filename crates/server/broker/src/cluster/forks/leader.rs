@@ -9,7 +9,7 @@ use klamm_model::{BrokerId, Offset, PartitionId};
 use klamm_partition::{Command, Produce, Reply, Transactions};
 use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
-use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, before, single, validate};
+use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, records_before, single, validate};
 use klamm_shard::TimestampQuery;
 
 use crate::{
@@ -99,7 +99,7 @@ impl Broker {
         let batch = validate_batch(&Bytes::from(fetched.pieces.concat())).map_err(damaged)?;
         let end = batch.header().base_offset;
         let rest = (end < offset && offset > watermarks.log_start)
-            .then(|| before(&batch, offset, DecompressCap::default()));
+            .then(|| records_before(&batch, offset, DecompressCap::default()));
         Ok(ForkBoundary { end, partial_batch: rest.transpose().map_err(damaged)? })
     }
 
