@@ -8,9 +8,9 @@ use klamm_security::{
 
 use crate::{Broker, request::errors};
 
-/// Kafka's code `FILTER_ANY`: the filter field matches every value.
+/// Kafka's code `ANY`: the filter field matches every value.
 const FILTER_ANY: i8 = 1;
-/// Kafka's pattern type `PATTERN_TYPE_MATCH`: the filter matches all ACLs that apply to a resource name, including wildcard and prefixed ones.
+/// Kafka's pattern type `MATCH`: the filter matches all ACLs that apply to a resource name, including wildcard and prefixed ones.
 const PATTERN_TYPE_MATCH: i8 = 2;
 
 /// The error code and message for a rejected ACL, filter or other security change.

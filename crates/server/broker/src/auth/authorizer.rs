@@ -1,5 +1,5 @@
-//! Authorization. Every handler gets a principal and checks it with the authorizer. [`AclAuthorizer`] decides by access control lists. Without
-//! them, [`NoAclAuthorizer`] allows every operation that clients use, and denies those that only brokers use.
+//! Authorization. Every handler gets a principal and checks it with the authorizer. [`AclAuthorizer`] decides by access control lists.
+//! Without them, [`NoAclAuthorizer`] allows every operation that clients use, and denies those that only brokers use.
 
 use std::{collections::BTreeSet, net::IpAddr};
 

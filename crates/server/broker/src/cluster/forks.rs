@@ -53,8 +53,8 @@ fn parse(value: &str) -> Result<(&str, ForkPoint), InvalidForkConfig> {
 }
 
 impl Fork {
-    /// Removes `FORK_CONFIG_KEY` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's configurations
-    /// for keys that the new topic does not set.
+    /// Removes `FORK_CONFIG_KEY` from a new topic's configurations and parses it, or returns None if it is absent. Adds the source's
+    /// configurations for keys that the new topic does not set.
     pub(crate) fn extract(incoming: &Incoming, configs: &mut Configs) -> Result<Option<Self>, TopicError> {
         let Some(value) = configs.remove(FORK_CONFIG_KEY) else { return Ok(None) };
         let (name, until) = parse(&value).map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;

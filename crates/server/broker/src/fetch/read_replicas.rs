@@ -1,7 +1,7 @@
 //! The follower side of fetching from followers (KIP-392). It runs one task for each shard whose owner requested a read replica here.
 //!
-//! Invariant: a read replica serves fetches only for [`SERVING_LEASE`] after a poll response from the owner, and only once it has published all
-//! entries that the response reported. It reads from its store only entries that the owner reported as durable.
+//! Invariant: a read replica serves fetches only for [`SERVING_LEASE`] after a poll response from the owner, and only once it has published
+//! all entries that the response reported. It reads from its store only entries that the owner reported as durable.
 
 use std::{
     collections::BTreeMap,

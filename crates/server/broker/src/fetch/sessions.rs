@@ -67,8 +67,8 @@ struct SessionCache {
     partitions: usize,
 }
 
-/// The fetch sessions of a broker. Invariant: they have at most [`CACHED_PARTITIONS_MAX`] partitions in total, so that many clients can't exhaust
-/// the memory with topic names.
+/// The fetch sessions of a broker. Invariant: they have at most [`CACHED_PARTITIONS_MAX`] partitions in total, so that many clients can't
+/// exhaust the memory with topic names.
 pub(crate) struct FetchSessions {
     cache: Mutex<SessionCache>,
     sessions_max: usize,

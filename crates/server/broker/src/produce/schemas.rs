@@ -2,7 +2,8 @@
 //! pass.
 //!
 //! Contract: a record is refused for an unregistered schema only if this broker's image has caught up with the registry since the request
-//! arrived. An image that may lag gives [`BatchRejection::registry_lagging`] instead. Each schema is looked up once per batch, not once per record.
+//! arrived. An image that may lag gives [`BatchRejection::registry_lagging`] instead. Each schema is looked up once per batch,
+//! not once per record.
 
 use std::{sync::Arc, time::Duration};
 
