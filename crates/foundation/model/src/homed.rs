@@ -46,7 +46,7 @@ impl ShardId {
     }
 
     /// Whether the shard has one replica, however many disks there are.
-    pub fn is_single_replica(self) -> bool {
+    pub fn is_single(self) -> bool {
         self.replicas() == 1
     }
 }
@@ -55,8 +55,8 @@ impl ShardId {
 fn id_encodes_replica_count_and_home() {
     let id = ShardId::homed(5, 17).nth(2).unwrap();
     assert_eq!((id, id.replicas()), (ShardId(500_020_017), 5));
-    assert!(id.has_home(17) && !id.has_home(18) && !id.has_home(10_017) && !id.is_single_replica());
-    assert!(ShardId::homed(1, BrokerId::MAX).all(|id| id.is_single_replica() && id.has_home(BrokerId::MAX)));
+    assert!(id.has_home(17) && !id.has_home(18) && !id.has_home(10_017) && !id.is_single());
+    assert!(ShardId::homed(1, BrokerId::MAX).all(|id| id.is_single() && id.has_home(BrokerId::MAX)));
     for other in [0, 17, 99_999_999, u32::MAX].map(ShardId) {
         assert!(!other.is_homed() && !other.has_home(17) && other.replicas() == 3);
     }

@@ -120,7 +120,7 @@ impl Cluster {
     /// id encodes.
     fn is_homed_on(&self, shard: ShardId, broker: BrokerId) -> bool {
         match self.replicas(shard) {
-            [only] if shard.is_single_replica() => only.broker == broker,
+            [only] if shard.is_single() => only.broker == broker,
             _ => shard.has_home(broker),
         }
     }

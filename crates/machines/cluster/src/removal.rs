@@ -64,7 +64,7 @@ impl Cluster {
     pub(crate) fn decide_shard_removal(&self, id: ShardId, is_lost: bool) -> Decision<ClusterRecord, Reply> {
         let removed =
             |successor| Decision::record(ClusterRecord::ShardRemoved { shard: id, successor }, Reply::Done);
-        match self.shard(id).filter(|_| id.is_single_replica()) {
+        match self.shard(id).filter(|_| id.is_single()) {
             Some(shard) if shard.partitions == 0 => removed(None),
             Some(_) if is_lost => {
                 // Prefer another broker, because the one that lost its disk may never return.

@@ -570,7 +570,7 @@ impl Controller {
         let mut changes = common.local_shards.image.changes();
         let image = common.local_shards.image.load();
         // A shard with a single replica can't move, and goes offline with its broker.
-        let own = image.shards().filter(|(shard, info)| info.owner == Some(id) && !shard.is_single_replica());
+        let own = image.shards().filter(|(shard, info)| info.owner == Some(id) && !shard.is_single());
         let own: Vec<_> = own.map(|(shard, _)| shard).collect();
         let served = async {
             let are_served = || {

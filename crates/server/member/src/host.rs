@@ -242,7 +242,7 @@ impl ShardHost {
         }
         let mut waits = Vec::<Duration>::new();
         for (id, running) in &mut state.running {
-            match id.is_single_replica() || image.lacks_quorum(*id) {
+            match id.is_single() || image.lacks_quorum(*id) {
                 true => running.excused_at = Some(now),
                 false => waits.extend(running.waits_since()),
             }
@@ -355,7 +355,7 @@ impl ShardHost {
                 epoch.max(image.memory_epoch()).max(last)
             }
             (StorageClass::Memory, _) => image.memory_epoch().max(last),
-            _ if id.is_single_replica() => image.epoch_floor(),
+            _ if id.is_single() => image.epoch_floor(),
             _ => Epoch(0),
         };
         let replication = store.replication.clone();

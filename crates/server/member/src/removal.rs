@@ -21,7 +21,7 @@ pub(crate) async fn advance_shard_removals(
     cluster: &Shard<Cluster>,
 ) -> Result<(), ShardError> {
     let image = common.local_shards.image.load();
-    let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single_replica()).collect();
+    let singles: Vec<ShardId> = image.shards().map(|(id, _)| id).filter(|id| id.is_single()).collect();
     for id in singles {
         let holder = sole_replica_broker(&image, id);
         if common.stores.is_given_up(id) || will_never_start(common, &image, id) {

@@ -116,7 +116,7 @@ impl Node {
         let metadata = Box::pin(self.route(ShardId::CLUSTER.0)).await?;
         let name = ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}{id}").into());
         let mut placed = place_replicas(&cluster.nodes, id);
-        if ShardId(id).is_single_replica() {
+        if ShardId(id).is_single() {
             // The cached cluster may be stale, and a single replica can't move away from a disk that is leaving.
             metadata.ensure_linearizable().await?;
             let applied = self.running_group(ShardId::CLUSTER.0).and_then(|group| group.applied_membership());

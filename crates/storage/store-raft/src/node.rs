@@ -145,7 +145,7 @@ impl Node {
     pub(crate) async fn local_group(self: &Arc<Self>, id: u32) -> Result<Option<Arc<Group>>, Failure> {
         let cluster = self.cluster().await?;
         // A replica that is no longer placed here may already have been removed from its group without knowing it.
-        let is_placed = match ShardId(id).is_single_replica() {
+        let is_placed = match ShardId(id).is_single() {
             true => self.single_replica_disk(&cluster, id).await? == self.disk,
             false => self.should_have_replica(&cluster, id),
         };

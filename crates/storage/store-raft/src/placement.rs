@@ -76,7 +76,7 @@ fn top_ranked_disks(nodes: &Nodes, group: u32, count: usize) -> BTreeSet<u64> {
     let shard = ShardId(group);
     let rank = |disk: u64| XxHash3_64::oneshot_with_seed(disk, &group.to_be_bytes());
     let mut candidates: Vec<_> = nodes.iter().filter(|(_, info)| !info.is_leaving).collect();
-    candidates.retain(|(_, info)| !shard.is_single_replica() || shard.has_home(info.broker));
+    candidates.retain(|(_, info)| !shard.is_single() || shard.has_home(info.broker));
     candidates.sort_by_key(|(disk, info)| (!shard.has_home(info.broker), rank(**disk)));
     let (mut placed, mut racks) = (BTreeSet::new(), BTreeMap::<&str, usize>::new());
     while placed.len() < count && !candidates.is_empty() {

@@ -23,7 +23,7 @@ impl Replicas {
 }
 
 async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
-    if ShardId(id).is_single_replica() {
+    if ShardId(id).is_single() {
         return;
     }
     let (mut target, mut last_had_leader) = (None, node.env.clock.monotonic());

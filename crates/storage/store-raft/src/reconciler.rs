@@ -132,7 +132,7 @@ impl Node {
         if let Some(error) = group.fatal_error() {
             return self.stop_after_replica_failure(group.id, &format!("replica of shard {}: {error}", group.id));
         }
-        if ShardId(group.id).is_single_replica() {
+        if ShardId(group.id).is_single() {
             *group.settled_version.lock() = Some(cluster.version);
             return;
         }

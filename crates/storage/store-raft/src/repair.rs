@@ -182,7 +182,7 @@ impl Group {
         if self.find(name) != before {
             return self.read(name, range).await.ok()?; // a concurrent caller has already repaired it
         }
-        let bytes = before.filter(|_| !ShardId(self.id).is_single_replica())?.bytes();
+        let bytes = before.filter(|_| !ShardId(self.id).is_single())?.bytes();
         let sources = self.repair_source_disks(node, None, self.members().voter_ids());
         let peer_copy = match self.fetch_intact_copy(node, &sources, name, bytes).await {
             Ok(value) => value,

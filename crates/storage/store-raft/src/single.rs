@@ -45,7 +45,7 @@ impl Node {
     async fn single_replica_groups(self: &Arc<Self>, cluster: &Cluster) -> Result<Vec<(u32, u64)>, Failure> {
         let mut singles = Vec::new();
         for shard in self.founded_shards() {
-            if shard.is_single_replica() && !self.is_given_up(shard.0) {
+            if shard.is_single() && !self.is_given_up(shard.0) {
                 singles.push((shard.0, self.single_replica_disk(cluster, shard.0).await?));
             }
         }

@@ -80,7 +80,7 @@ pub(super) async fn run(client: &Client, args: &BalanceArgs) -> Result<(), CliEr
     for broker in client.refresh(Some(&[]), false).await?.brokers.keys() {
         let shards = served_shards(client, *broker).await.unwrap_or_default();
         // A drained broker keeps its single-replica shards, so these do not show that a broker accepts partitions.
-        for shard in shards.into_iter().filter(|shard| !ShardId(shard.id).is_single_replica()) {
+        for shard in shards.into_iter().filter(|shard| !ShardId(shard.id).is_single()) {
             brokers.entry(shard.contents).or_default().insert(*broker);
         }
     }

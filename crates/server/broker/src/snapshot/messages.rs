@@ -32,7 +32,7 @@ pub struct Snapshot {
     /// The number of offsets that the fetched batches cover.
     #[prost(uint64, tag = "9")]
     pub fetched_records: u64,
-    /// A latency histogram of produce requests, with the buckets of [`klamm_env::LATENCY_BOUNDS_S`] and one overflow bucket.
+    /// A latency histogram of produce requests, with the buckets of [`klamm_env::LATENCY_BUCKET_BOUNDS_S`] and one overflow bucket.
     #[prost(uint64, repeated, tag = "10")]
     pub produce_latency: Vec<u64>,
     /// A latency histogram of fetch requests, with the same buckets. It excludes the time spent waiting for records.

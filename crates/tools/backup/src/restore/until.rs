@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use klamm_backup_api::{LogBounds, OpenTransaction};
 use klamm_records::{
-    BatchError, DecompressCap, Limits, PatchedHead, batches, before, first_at_or_after, validate,
+    BatchError, DecompressCap, Limits, PatchedHead, batches, first_at_or_after, records_before, validate,
 };
 
 use crate::{Error, Result};
@@ -83,7 +83,7 @@ pub(super) fn truncate_batches(body: Bytes, end: i64) -> Result<Bytes> {
             kept.extend_from_slice(batch.bytes());
         } else if header.base_offset < end {
             let (head, rest) = PatchedHead::assign_offset(
-                &before(&batch, end, DECOMPRESS_CAP).map_err(damaged_batch_error)?,
+                &records_before(&batch, end, DECOMPRESS_CAP).map_err(damaged_batch_error)?,
                 header.base_offset,
                 0,
             );
