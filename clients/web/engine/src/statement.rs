@@ -14,7 +14,7 @@ use datafusion::{
     prelude::{DataFrame, SQLOptions},
 };
 use klamm_sql_core::{
-    Change, Statement, exact, names,
+    Statement, UpdateOrDelete, exact, names,
     windows::{self, WindowAssigner},
 };
 
@@ -94,7 +94,7 @@ impl Engine {
                 (rows.batches.iter().map(RecordBatch::num_rows).sum(), rows, insert_op == InsertOp::Overwrite)
             }
             WriteOp::Update | WriteOp::Delete => {
-                let change = Change::from_plan(&statement.input)?;
+                let change = UpdateOrDelete::from_plan(&statement.input)?;
                 let table: DataFrame = self.context.table(statement.table_name.clone()).await?;
                 (
                     change.matching_rows(table.clone())?.count().await?,
