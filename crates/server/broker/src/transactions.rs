@@ -101,7 +101,7 @@ impl Broker {
             completed.as_mut().enable();
             let command = Command { id: id.into(), request: request.clone() };
             let permit = match request {
-                Request::End { commit: true, .. } => Some(self.commit_gate.enter(&*self.env.clock).await),
+                Request::End { commit: true, .. } => Some(self.commit_gate.acquire_permit(&*self.env.clock).await),
                 _ => None,
             };
             let reply = submit_transaction_command(&shard.shard, command).await;

@@ -59,7 +59,7 @@ pub(crate) async fn publish(
 }
 
 /// Publishes each request of a stream and yields its response. The stream stops at the first failure.
-pub(crate) fn stream(
+pub(crate) fn publish_stream(
     client: Client,
     requests: Streaming<v1::PublishRequest>,
 ) -> impl Stream<Item = Result<v1::PublishResponse, Status>> {

@@ -126,8 +126,8 @@ pub(crate) fn router() -> Router<AppState> {
     let router = router
         .routes(routes!(sql::run))
         .route("/sql", get(async || axum::response::Redirect::to("/sql/")))
-        .route("/sql/", get(sql::page))
-        .route("/sql/{name}", get(sql::file));
+        .route("/sql/", get(sql::serve_engine_page))
+        .route("/sql/{name}", get(sql::serve_engine_file));
     // This fallback route is not part of the OpenAPI description.
     #[cfg(not(feature = "sql"))]
     let router = router.route(

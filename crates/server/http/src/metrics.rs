@@ -46,7 +46,7 @@ impl Collector for Caller {
     fn encode(&self, mut out: DescriptorEncoder<'_>) -> fmt::Result {
         let app @ AppState { broker, .. } = &self.app;
         app.encode_requests(&mut out)?;
-        app.shards(&mut out)?;
+        app.encode_shards(&mut out)?;
         if let Some(syncs) = app.env.disk.syncs() {
             histograms(
                 &mut out,
@@ -56,12 +56,12 @@ impl Collector for Caller {
             )?;
         }
         machine::encode(&*app.host_metrics, &mut out)?;
-        app.connections(&mut out)?;
-        app.memory(&mut out)?;
+        app.encode_connections(&mut out)?;
+        app.encode_memory(&mut out)?;
         let (brokers, controller) = broker.live_broker_count_and_controller();
         gauges(&mut out, "kafka_brokers", "Live brokers", one(saturating_i64(brokers)))?;
         gauges(&mut out, "klamm_controller", "The controller's id", one(controller.into()))?;
-        app.registry(&mut out)?;
+        app.encode_registry(&mut out)?;
         let can_describe = |topic: &str| self.may(Operation::Describe, Resource::Topic(topic));
         let mut visible = broker.topic_metrics();
         visible.retain(|topic| can_describe(&topic.name));
@@ -69,7 +69,7 @@ impl Collector for Caller {
         visible.retain(|topic| partitions.admits(topic.partitions.len()));
         topics(&mut out, &visible)?;
         let mut visible = broker.traffic_metrics();
-        visible.retain(|encode_traffic| encode_traffic.is_overflow() || can_describe(&encode_traffic.topic));
+        visible.retain(|traffic| traffic.is_overflow() || can_describe(&traffic.topic));
         encode_traffic(&mut out, &visible)?;
         let mut visible = broker.mirror_metrics();
         visible.retain(|mirrored| can_describe(&mirrored.topic));
@@ -132,7 +132,7 @@ impl SeriesBudget {
 }
 
 impl AppState {
-    fn memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_memory(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (mut all, requests) = (self.host_metrics.memory(), self.server.request_memory());
         all.push(("requests", requests.used() as u64, requests.limit() as u64));
         let series =
@@ -153,7 +153,7 @@ impl AppState {
         histograms(out, "klamm_request_duration_seconds", help, times)
     }
 
-    fn shards(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_shards(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let (shards, now) = (self.broker.shard_metrics(), self.env.clock.monotonic());
         let shard = |id: ShardId| [("shard", id.to_string())];
         let times = shards.iter().map(|(id, of)| (shard(*id), of.append_latency()));
@@ -166,7 +166,7 @@ impl AppState {
         gauges(out, "klamm_checkpoint_age_seconds", "Time since a shard's last checkpoint", ages)
     }
 
-    fn registry(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_registry(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let metrics = self.broker.registry_metrics();
         for (name, help, value) in [
             ("klamm_registry_subjects", "Subjects with a version that is not deleted", metrics.subjects),
@@ -185,7 +185,7 @@ impl AppState {
         )
     }
 
-    fn connections(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
+    fn encode_connections(&self, out: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let counts = self.server.counts();
         gauges(
             out,
@@ -289,10 +289,10 @@ fn encode_traffic(out: &mut DescriptorEncoder<'_>, topics: &[TrafficMetrics]) ->
 #[cfg(feature = "sql")]
 fn encode_views(out: &mut DescriptorEncoder<'_>, caller: &Caller) -> fmt::Result {
     let Some(sql) = &caller.app.sql else { return Ok(()) };
-    let mut encode_views = sql.database.view_metrics();
-    encode_views.retain(|view| caller.may(Operation::Describe, Resource::Topic(&view.name)));
+    let mut views = sql.database.view_metrics();
+    views.retain(|view| caller.may(Operation::Describe, Resource::Topic(&view.name)));
     let of = |count: fn(&klamm_sql::ViewMetrics) -> u64| {
-        encode_views.iter().map(move |view| ([("view", view.name.clone())], count(view)))
+        views.iter().map(move |view| ([("view", view.name.clone())], count(view)))
     };
     let help = "Records that a materialized view left out, since they were late or had no time";
     counters(out, "klamm_view_late_records", help, of(|view| view.late))?;

@@ -29,7 +29,7 @@ use crate::{
     clocks::PeerClocks,
     common::MemberContext,
     error::ServeError,
-    fenced::Fenced,
+    fenced::FencedBrokers,
     removal::advance_shard_removals,
     timing::{
         KEEPALIVE_INTERVAL, PERIOD, SUSPECT_BROKER_AFTER, URGENT_CHECK_INTERVAL, CheckUrgency, keepalive_interval, may_be_replaced,
@@ -75,7 +75,7 @@ pub(crate) struct Controller {
     hold_times: Mutex<BTreeMap<BrokerId, Duration>>,
     /// Notified when a heartbeat has been recorded.
     heartbeats: Notify,
-    fenced: Mutex<Fenced>,
+    fenced: Mutex<FencedBrokers>,
     balancer: Mutex<Balancer>,
     /// The last metadata image in which no shard had to move.
     balanced: Mutex<Weak<Cluster>>,

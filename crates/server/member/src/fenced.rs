@@ -21,9 +21,9 @@ struct FencedBroker {
 }
 
 #[derive(Default)]
-pub(crate) struct Fenced(BTreeMap<BrokerId, FencedBroker>);
+pub(crate) struct FencedBrokers(BTreeMap<BrokerId, FencedBroker>);
 
-impl Fenced {
+impl FencedBrokers {
     /// Updates the set of fenced brokers, and returns those to unregister.
     pub(crate) fn update(&mut self, fenced: &[BrokerId], now: Duration) -> Vec<BrokerId> {
         self.0.retain(|id, _| fenced.contains(id));
@@ -56,7 +56,7 @@ impl Fenced {
 
 #[test]
 fn registrations_are_bounded_in_age_and_number() {
-    let (mut fenced, hour) = (Fenced::default(), Duration::from_secs(3600));
+    let (mut fenced, hour) = (FencedBrokers::default(), Duration::from_secs(3600));
     assert!(fenced.update(&[7], hour).is_empty());
     let many: Vec<_> = (1..=101).collect();
     assert!(fenced.update(&many, 2 * hour).is_empty());

@@ -93,7 +93,7 @@ pub(crate) async fn run(
                 }
                 common.local_shards.set_down_broker(None);
                 if slot > follower.next() {
-                    advance(common, &mut follower, Some(slot), last_contact).await?;
+                    replay_metadata(common, &mut follower, Some(slot), last_contact).await?;
                 } else {
                     common.idle_heartbeat.notify_waiters();
                 }
@@ -114,7 +114,7 @@ pub(crate) async fn run(
                     common.stores.are_reachable().await && register_again(common, controller).await?;
                 last_contact = common.env.clock.monotonic();
                 if !is_registered {
-                    advance(common, &mut follower, None, last_contact).await?;
+                    replay_metadata(common, &mut follower, None, last_contact).await?;
                 }
                 continue;
             }
@@ -129,7 +129,7 @@ pub(crate) async fn run(
         };
         common.local_shards.set_down_broker(controller.filter(|_| is_port_closed));
         // Read the metadata from the store, because another broker may be the controller by now.
-        let is_read = advance(common, &mut follower, None, last_contact).await?;
+        let is_read = replay_metadata(common, &mut follower, None, last_contact).await?;
         // The entries may have been written just now, however long the read took, so take the time after the read.
         let read_at = common.env.clock.monotonic();
         if follower.machine().controller().filter(|id| *id != common.id) != controller {
@@ -189,7 +189,7 @@ fn election_rank(common: &MemberContext, cluster: &Cluster, controller: Option<B
 
 /// Replays new metadata entries, up to `end` if that is known. No heartbeats are sent meanwhile. Returns whether the read succeeded, or an
 /// error if this broker will never be able to read the metadata.
-async fn advance(
+async fn replay_metadata(
     common: &MemberContext,
     follower: &mut Follower<Cluster>,
     end: Option<Slot>,

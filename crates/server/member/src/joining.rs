@@ -267,7 +267,7 @@ async fn find_controller(
                     "the controller does not answer; if it runs, check the network, and its peer.host and peer.listen"
                 );
                 sleep(CONTROLLER_PROGRESS_WAIT).await;
-                advance(&mut follower).await?;
+                replay_metadata(&mut follower).await?;
                 if follower.next() == seen || planted(Bug::SeizeMetadata) {
                     return nobody(incarnation);
                 }
@@ -302,7 +302,7 @@ async fn replay_to_own_registration(
     Ok(())
 }
 
-async fn advance(follower: &mut Follower<Cluster>) -> Result<(), JoinFailure> {
+async fn replay_metadata(follower: &mut Follower<Cluster>) -> Result<(), JoinFailure> {
     while let Err(error) = follower.advance().await {
         back_off_or_fail(error).await?;
     }

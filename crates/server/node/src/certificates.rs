@@ -63,7 +63,7 @@ pub(crate) struct Certificates {
 ///
 /// # Errors
 /// If the brokers use TLS between them and the certificate can't be loaded.
-pub async fn peer_env_for_tool(env: &Env, config: &Config) -> Result<Env, CertificateError> {
+pub async fn between_brokers(env: &Env, config: &Config) -> Result<Env, CertificateError> {
     match config.peer_ssl {
         true => Ok(Certificates::load(env, config, &[]).await?.peer_env()),
         false => Ok(env.clone()),
@@ -77,7 +77,7 @@ pub async fn certificate_expiries(
     config: &Config,
 ) -> BTreeMap<String, Result<i64, CertificateError>> {
     let mut all = BTreeMap::new();
-    for material in config.broker_and_listener_configs().map(|config| TlsMaterialConfig::of(&config)) {
+    for material in config.and_of_listeners().map(|config| TlsMaterialConfig::of(&config)) {
         let expires =
             |pem: Vec<u8>| klamm_tls::expiry_time(&pem).map_err(|error| CertificateError(error.to_string()));
         let [own, roots] = material.names();
@@ -117,7 +117,7 @@ impl Certificates {
         };
         let mut by_listener = BTreeMap::new();
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
-            let files = TlsSettings::of(&config.effective_for_listener(&listener.name));
+            let files = TlsSettings::of(&config.of_listener(&listener.name));
             by_listener.insert(listener.name.clone(), watched.acceptor(files).await?);
         }
         let watched = Arc::new(watched);

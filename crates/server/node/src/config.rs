@@ -203,7 +203,7 @@ impl Config {
         self.plain_users()?;
         self.initial_users()?;
         for listener in self.listeners()? {
-            let listener_config = self.effective_for_listener(&listener.name);
+            let listener_config = self.of_listener(&listener.name);
             listener_config.principal_mapper()?;
             listener_config.plain_users()?;
             listener_config.cipher_suites()?;

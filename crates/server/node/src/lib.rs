@@ -27,7 +27,7 @@ mod storage_metrics;
 mod stores;
 mod watch;
 
-pub use certificates::{CertificateError, peer_env_for_tool, certificate_expiries};
+pub use certificates::{CertificateError, between_brokers, certificate_expiries};
 pub use config::Config;
 pub use klamm_client as client;
 pub use klamm_env::Env;

@@ -47,7 +47,7 @@ fn listeners_offering<'a>(
 ) -> Vec<(&'a str, Config)> {
     let with_sasl = listener_configs.iter().filter(|listener_config| listener_config.protocol.has_sasl());
     let all = with_sasl
-        .map(|listener_config| (listener_config.name.as_str(), config.effective_for_listener(&listener_config.name)));
+        .map(|listener_config| (listener_config.name.as_str(), config.of_listener(&listener_config.name)));
     all.filter(|(_, effective_config)| effective_config.sasl_enabled_mechanisms.contains(mechanism)).collect()
 }
 

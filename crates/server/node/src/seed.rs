@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use klamm_env::Env;
 
-use crate::{Config, StartError, StoreError, peer_env_for_tool, stores};
+use crate::{Config, StartError, StoreError, between_brokers, stores};
 
 /// A seed, through which the brokers of a cluster on local disks discover each other. It replaces a dedicated Kafka controller.
 pub struct Seed(stores::Seed);
@@ -16,7 +16,7 @@ impl Seed {
     /// If the address can't be bound, the directory can't be opened, or unauthenticated peers could join the cluster.
     pub async fn start(config: &Config, env: &Env) -> Result<Self, StartError> {
         let address = stores::seed_listen_address(config).map_err(StoreError::from)?;
-        let env = peer_env_for_tool(env, config).await?;
+        let env = between_brokers(env, config).await?;
         let listener = env.net.listen(&address).await.map_err(|error| {
             StoreError::Refused(format!("can't listen for the brokers of the cluster on {address}: {error}"))
         })?;

@@ -317,7 +317,7 @@ async fn operator(SeedArgs { seeds, config }: SeedArgs) -> Result<Operator, CliE
     let env = Env::os();
     let config =
         ServeArgs { config, seeds, ..ServeArgs::default() }.load(&*env.disk, std::env::vars_os()).await?;
-    let env = klamm::peer_env_for_tool(&env, &config).await.map_err(CliError::failed)?;
+    let env = klamm::between_brokers(&env, &config).await.map_err(CliError::failed)?;
     let all = [config.cluster_seeds, config.cluster_brokers].join(",");
     let seeds: Vec<_> =
         all.split(',').map(|seed| seed.trim().to_owned()).filter(|seed| !seed.is_empty()).collect();

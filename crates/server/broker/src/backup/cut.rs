@@ -72,7 +72,7 @@ fn group_shard_epochs(broker: &Broker) -> BTreeMap<u32, u32> {
 }
 
 async fn await_unfinished_commits(broker: &Broker, epochs: &BTreeMap<u32, u32>) -> Result<(), ShardError> {
-    broker.commit_gate.drained().await;
+    broker.commit_gate.wait_for_permits_returned().await;
     let shards = broker.local_shards.groups();
     let mut drains = Vec::new();
     for id in epochs.keys() {

@@ -14,7 +14,7 @@ use crate::{
         read::{FetchParams, PartitionResult},
         sessions::RequestedPartitions,
     },
-    request::context::{Incoming, TOPIC_IDS_SINCE},
+    request::context::{Incoming, TOPIC_IDS_VERSION_MIN},
 };
 
 /// The first version whose errors include the partition's current leader (KIP-951).
@@ -43,7 +43,7 @@ pub(crate) fn error_response<'a>(
         partitions: topic.partitions.iter().map(|requested| partition(requested.partition)).collect(),
         ..Default::default()
     };
-    let topics = request.topics.iter().filter(|_| version < TOPIC_IDS_SINCE);
+    let topics = request.topics.iter().filter(|_| version < TOPIC_IDS_VERSION_MIN);
     FetchResponse { error_code, responses: topics.map(topic).collect(), ..Default::default() }
 }
 

@@ -68,7 +68,7 @@ impl PatternResolver {
         let compiled = offload(|| compile(regex)).await?;
         let derived = offsets_topic::derived(&cluster);
         let all: Vec<_> = cluster.topics().chain(&derived).map(|topic| topic.name.clone()).collect();
-        let names = matching::select(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
+        let names = matching::filter_offloaded(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
         let names: Arc<BTreeSet<_>> = Arc::new(names.iter().map(|name| name.as_str().into()).collect());
         self.with_cache(&cluster, |cached| {
             if cached.len() < CACHED_PATTERNS_MAX {

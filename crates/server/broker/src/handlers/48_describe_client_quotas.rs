@@ -12,7 +12,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     request::{
         context::{Incoming, NoResponse},
-        quotas::canonical,
+        quotas::canonical_ip_address,
     },
 };
 
@@ -67,7 +67,7 @@ fn matches(component: &ComponentData<'_>, owner: &QuotaOwner) -> bool {
     };
     match (component.match_type, name) {
         (MATCH_EXACT, Some(Named::Exactly(name))) if component.entity_type == "ip" => {
-            component.r#match.as_deref().and_then(canonical).as_ref() == Some(name)
+            component.r#match.as_deref().and_then(canonical_ip_address).as_ref() == Some(name)
         }
         (MATCH_EXACT, Some(Named::Exactly(name))) => component.r#match.as_deref() == Some(name),
         (MATCH_DEFAULT, Some(Named::Default)) => true,

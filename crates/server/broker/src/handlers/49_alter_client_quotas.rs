@@ -19,7 +19,7 @@ use crate::{
     observability::audit,
     request::{
         context::{Incoming, NoResponse},
-        quotas::canonical,
+        quotas::canonical_ip_address,
     },
 };
 
@@ -83,7 +83,7 @@ fn parse_owner(entity: &[RequestEntityData<'_>]) -> Result<QuotaOwner, Refusal> 
             "ip" => {
                 owner.address = Some(match name {
                     Named::Default => Named::Default,
-                    Named::Exactly(text) => match canonical(&text) {
+                    Named::Exactly(text) => match canonical_ip_address(&text) {
                         Some(address) => Named::Exactly(address),
                         None => {
                             return invalid(format!(

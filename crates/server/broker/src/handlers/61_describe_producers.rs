@@ -28,7 +28,7 @@ pub(crate) async fn handle<'a>(
     let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-        let found = find_topic(incoming, &topic.name);
+        let found = find_authorized_topic(incoming, &topic.name);
         for partition_index in topic.partition_indexes {
             if !found.as_ref().is_ok_and(|topic| topic.has_partition(partition_index)) {
                 unknown.count_one()?;

@@ -75,7 +75,7 @@ pub(crate) async fn handle<'a>(
     if let Some(pattern) = pattern {
         let is_match = |state: &TransactionState<'_>| pattern.is_match(&state.transactional_id);
         transaction_states =
-            matching::select(&*incoming.broker.env.clock, transaction_states, is_match).await;
+            matching::filter_offloaded(&*incoming.broker.env.clock, transaction_states, is_match).await;
     }
     Ok(ListTransactionsResponse { unknown_state_filters: unknown, transaction_states, ..Default::default() })
 }

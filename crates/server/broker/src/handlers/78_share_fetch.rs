@@ -24,7 +24,7 @@ use crate::{
         response_budget::UnknownPartitionCounter,
     },
     share::{
-        exchange::{Exchange, FetchLimits, PartitionOutcome, PartitionOutcomes},
+        exchange::{FetchLimits, PartitionOutcome, PartitionOutcomes, ShareRequestState},
         requests::{Refusal, session_key},
         sessions::{FINAL_EPOCH, OPENING_EPOCH, ShareSession},
     },
@@ -72,7 +72,7 @@ pub(crate) async fn handle<'a>(
     });
     let is_final = request.share_session_epoch == FINAL_EPOCH;
     let mut exchange =
-        Exchange::new((incoming, &session, &settings), acknowledged, request.is_renew_ack, is_final);
+        ShareRequestState::new((incoming, &session, &settings), acknowledged, request.is_renew_ack, is_final);
     if request.share_session_epoch == OPENING_EPOCH {
         exchange.outcomes.extend(session.fetched().into_iter().map(|id| (id, PartitionOutcome::default())));
     }

@@ -13,7 +13,7 @@ use crate::{
         response_budget::UnknownPartitionCounter,
     },
     share::{
-        exchange::{Exchange, PartitionOutcomes},
+        exchange::{PartitionOutcomes, ShareRequestState},
         requests::session_key,
         sessions::{FINAL_EPOCH, OPENING_EPOCH},
     },
@@ -62,7 +62,7 @@ pub(crate) async fn handle<'a>(
         }
     }
     let settings = broker.share_settings(session.group().as_str());
-    let exchange = Exchange::new(
+    let exchange = ShareRequestState::new(
         (incoming, &session, &settings),
         acknowledgements.into_iter(),
         request.is_renew_ack,

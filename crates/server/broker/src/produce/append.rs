@@ -114,7 +114,7 @@ fn track_in_flight_request<'r>(
 ) -> Option<InFlightGuard<'r>> {
     let remote = shards.iter().filter(|(_, batches)| batches.shard.shard.is_remote());
     let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
-    (!remote.is_empty()).then(|| incoming.produce_order.window.enter(incoming.frame.len(), remote))
+    (!remote.is_empty()).then(|| incoming.produce_order.window.track_request(incoming.frame.len(), remote))
 }
 
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.

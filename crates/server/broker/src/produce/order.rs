@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::{sync::oneshot, task::coop::unconstrained};
 
-use super::{failed_batches::FailedBatches, window::Window};
+use super::{failed_batches::FailedBatches, window::ProduceWindow};
 
 /// The state that the Produce requests of a connection share.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) struct ProduceOrder {
     pub(super) failed_batches: Mutex<FailedBatches>,
     /// No request waits for a loading shard before this monotonic time.
     pub(super) loading_cooldown_end: Mutex<Duration>,
-    pub(super) window: Window,
+    pub(super) window: ProduceWindow,
 }
 
 /// The exclusive right, among a connection's requests, to put batches into the shards' queues.

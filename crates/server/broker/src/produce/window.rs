@@ -14,7 +14,7 @@ const WINDOW_FULL_BYTES: usize = 3 << 20;
 
 /// A connection's in-flight idempotent Produce requests that are waiting for shards in remote stores.
 #[derive(Default)]
-pub(crate) struct Window(Mutex<InFlightRequests>);
+pub(crate) struct ProduceWindow(Mutex<InFlightRequests>);
 
 #[derive(Default)]
 struct InFlightRequests {
@@ -24,10 +24,10 @@ struct InFlightRequests {
 }
 
 /// A guard for one in-flight request. Dropping it removes the request from the window.
-pub(crate) struct InFlightGuard<'a>(&'a Window, u64);
+pub(crate) struct InFlightGuard<'a>(&'a ProduceWindow, u64);
 
-impl Window {
-    pub(crate) fn enter(&self, bytes: usize, shards: Vec<ShardId>) -> InFlightGuard<'_> {
+impl ProduceWindow {
+    pub(crate) fn track_request(&self, bytes: usize, shards: Vec<ShardId>) -> InFlightGuard<'_> {
         let mut requests = self.0.lock();
         let number = requests.next_number;
         requests.next_number += 1;

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// The first version of Produce and of Fetch that names topics by id.
-pub(crate) const TOPIC_IDS_SINCE: i16 = 13;
+pub(crate) const TOPIC_IDS_VERSION_MIN: i16 = 13;
 /// The first version of OffsetCommit and OffsetFetch that names topics by id.
 pub(crate) const OFFSET_APIS_TOPIC_IDS_VERSION_MIN: i16 = 10;
 
@@ -113,7 +113,7 @@ impl Incoming {
 
     /// Looks up a topic of a Produce or Fetch request and authorizes `operation` on it. Topics are named by id from version 13 on.
     pub(crate) fn topic(&self, operation: Operation, name: &str, id: Uuid) -> Result<Arc<Topic>, ErrorCode> {
-        if self.version >= TOPIC_IDS_SINCE && id == Uuid::ZERO {
+        if self.version >= TOPIC_IDS_VERSION_MIN && id == Uuid::ZERO {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
         self.find_authorized_topic(operation, name, id)

@@ -8,7 +8,7 @@ use klamm_env::{Clock, offload};
 const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// Returns the items that match, in their original order. The matching is offloaded in short time slices.
-pub(crate) async fn select<T>(clock: &dyn Clock, items: Vec<T>, is_match: impl Fn(&T) -> bool) -> Vec<T> {
+pub(crate) async fn filter_offloaded<T>(clock: &dyn Clock, items: Vec<T>, is_match: impl Fn(&T) -> bool) -> Vec<T> {
     let (mut items, mut matches) = (items.into_iter(), Vec::new());
     while !items.as_slice().is_empty() {
         let slice = || {
@@ -35,7 +35,7 @@ async fn matching_leaves_the_only_worker_to_other_tasks() {
         receiver.recv_timeout(Duration::from_secs(60)).is_ok() && number.is_multiple_of(2)
     };
     let selecting = async move {
-        select(&*klamm_env::Env::os().clock, vec![1, 2, 3, 4], is_even_after_another_task).await
+        filter_offloaded(&*klamm_env::Env::os().clock, vec![1, 2, 3, 4], is_even_after_another_task).await
     };
     assert_eq!(tokio::spawn(selecting).await.unwrap(), [2, 4]);
 }

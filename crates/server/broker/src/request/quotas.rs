@@ -89,7 +89,7 @@ impl Ledger {
 }
 
 /// Returns the canonical form of an IP address, which quotas are keyed by. Returns None if the text is not an IP address.
-pub(crate) fn canonical(address: &str) -> Option<String> {
+pub(crate) fn canonical_ip_address(address: &str) -> Option<String> {
     Some(address.parse::<IpAddr>().ok()?.to_canonical().to_string())
 }
 

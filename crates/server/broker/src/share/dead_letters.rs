@@ -30,7 +30,7 @@ use crate::{
 const BATCH_FULL_BYTES: usize = 512 << 10;
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
-pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<ShareCursor>) {
+pub(super) fn spawn_copy_task(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<ShareCursor>) {
     if cursor.dead_letters().is_empty() || cursor.is_archiving.swap(true, Ordering::AcqRel) {
         return;
     }
@@ -43,7 +43,7 @@ pub(super) fn start(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, curs
         cursor.is_archiving.store(false, Ordering::Release);
         match result {
             // More dead letters may have arrived since the loop's last check.
-            Ok(()) => start(&broker, &group, id, &cursor),
+            Ok(()) => spawn_copy_task(&broker, &group, id, &cursor),
             Err(error) if broker.share_sessions.log_limit.allows(broker.env.clock.monotonic()) => {
                 tracing::warn!(%group, error = error.text(), "dead letters wait for the group's next fetch");
             }

@@ -17,7 +17,7 @@ use super::{
     acknowledgements::{Acknowledgements, PartitionError},
     cursor::{ShareCursor, OfferReservation},
     leading::LeaderPartition,
-    offer::{Budget, Offer},
+    offer::{ResponseBudget, Offer},
     sessions::ShareSession,
 };
 use crate::{
@@ -84,7 +84,7 @@ impl ShareRequestState<'_> {
         let started = clock.monotonic();
         let (deadline, mut is_first) = (started + self.bounds.wait, true);
         loop {
-            let (parts, has_failed) = self.locate();
+            let (parts, has_failed) = self.find_led_partitions();
             // Register for changes before reading, so that no change in between is missed.
             let mut waiter = Waiter::default();
             parts.iter().for_each(|part| waiter.watch(Arc::clone(&part.leading.view)));
@@ -127,7 +127,7 @@ impl ShareRequestState<'_> {
     }
 
     /// Returns the request's partitions that this broker leads, and whether any fetched partition failed. Stores the errors in `outcomes`.
-    fn locate(&mut self) -> (Vec<RoundPartition>, bool) {
+    fn find_led_partitions(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
             (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
         others.extend(self.is_final.then(|| self.session.partitions_with_possible_locks()).into_iter().flatten());
@@ -188,7 +188,7 @@ impl ShareRequestState<'_> {
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
         let records = if is_due || self.has_min_bytes(parts) { records_max } else { 0 };
         let mut budget =
-            Budget { records, bytes, stored_bytes: STORAGE_READ_BYTES_MAX, splits_batches, is_first_batch: true };
+            ResponseBudget { records, bytes, stored_bytes: STORAGE_READ_BYTES_MAX, splits_batches, is_first_batch: true };
         let (mut deliveries, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
         for part in parts {
             let mut delivery = part.leading.delivery();
@@ -240,7 +240,7 @@ impl ShareRequestState<'_> {
         &self,
         part: &RoundPartition,
         delivery: &mut PartitionDelivery,
-        budget: &mut Budget,
+        budget: &mut ResponseBudget,
     ) -> Result<Option<(Offer, OfferReservation)>, ErrorCode> {
         let RoundPartition { leading, cursor, .. } = part;
         if part.is_fetched && !cursor.has_start_offset() {
@@ -293,7 +293,7 @@ impl ShareRequestState<'_> {
         }
         let Some(offer) = offer.filter(|_| !acquired.is_empty()) else { return false };
         self.incoming.broker.share_counts.acquired(&acquired);
-        (outcome.pieces, outcome.acquired) = (offer.pieces(&acquired), acquired);
+        (outcome.pieces, outcome.acquired) = (offer.into_acquired_batches(&acquired), acquired);
         // Clients drop the records of a partition that has an error, so clear any error from an earlier round.
         outcome.fetch_error = None;
         true

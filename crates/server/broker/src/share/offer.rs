@@ -17,7 +17,7 @@ const READS_PER_OFFER_MAX: usize = 64;
 
 /// The number of records and bytes that still fit into the response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Budget {
+pub(super) struct ResponseBudget {
     pub(super) records: i64,
     pub(super) bytes: usize,
     pub(super) stored_bytes: usize,
@@ -56,7 +56,7 @@ async fn read(
     leading: &LeaderPartition,
     offsets: Range<Offset>,
     log_end: Offset,
-    budget: &Budget,
+    budget: &ResponseBudget,
 ) -> Result<Fetched, ReadError> {
     let LeaderPartition { partitions, view, .. } = leading;
     let room = ReadLimits { bytes: budget.bytes, stored_bytes: budget.stored_bytes, end: offsets.end };
@@ -73,7 +73,7 @@ impl Offer {
         leading: &LeaderPartition,
         candidates: &OfferCandidates,
         (log_end, reads_committed): (Offset, bool),
-        budget: &mut Budget,
+        budget: &mut ResponseBudget,
     ) -> Result<Self, ReadError> {
         let transactions = reads_committed.then(|| leading.view.transactions());
         let (mut offer, mut at, mut left) = (Self::default(), 0, budget.records.min(candidates.locks_free));
@@ -140,7 +140,7 @@ impl Offer {
     }
 
     /// Returns the bytes of the batches that contain at least one acquired record.
-    pub(super) fn pieces(self, acquired: &[(Range<Offset>, i16)]) -> Vec<Bytes> {
+    pub(super) fn into_acquired_batches(self, acquired: &[(Range<Offset>, i16)]) -> Vec<Bytes> {
         let acquired: Vec<_> = acquired.iter().map(|(offsets, _)| offsets.clone()).collect();
         let wanted = self
             .batches

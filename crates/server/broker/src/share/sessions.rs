@@ -247,7 +247,7 @@ impl ShareSession {
         for ((id, _), reply) in in_doubt.into_iter().zip(replies) {
             let cursor = self.cursor(broker, id);
             cursor.update_from_reply(&reply.availability, sent, now);
-            dead_letters::start(broker, self.group(), id, &cursor);
+            dead_letters::spawn_copy_task(broker, self.group(), id, &cursor);
         }
         result
     }

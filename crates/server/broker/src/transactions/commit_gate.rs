@@ -45,7 +45,7 @@ impl Drop for CommitPermit<'_> {
 
 impl CommitGate {
     /// Waits until no lease is active, then returns a permit.
-    pub(crate) async fn enter(&self, clock: &dyn Clock) -> CommitPermit<'_> {
+    pub(crate) async fn acquire_permit(&self, clock: &dyn Clock) -> CommitPermit<'_> {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
@@ -107,9 +107,9 @@ mod tests {
         let (gate, clock) = (CommitGate::default(), OsClock::new());
         // A time far in the future, so that the lease outlasts the test.
         let now = Duration::from_secs(3600);
-        let permit = gate.enter(&clock).await;
+        let permit = gate.acquire_permit(&clock).await;
         assert!(gate.close(7, now) && !gate.close(7, now));
-        let (mut drained, mut next) = (pin!(gate.wait_for_permits_returned()), pin!(gate.enter(&clock)));
+        let (mut drained, mut next) = (pin!(gate.wait_for_permits_returned()), pin!(gate.acquire_permit(&clock)));
         assert!(drained.as_mut().now_or_never().is_none());
         drop(permit);
         drained.await;

@@ -83,7 +83,7 @@ impl MarkerSender {
                     && transaction.stage.awaits_markers()
                     && in_flight.insert((id.clone(), transaction.number))
                 {
-                    finishing.push(self.finish(id.clone(), Arc::clone(transaction)));
+                    finishing.push(self.complete_transaction(id.clone(), Arc::clone(transaction)));
                 }
             }
             previous = Arc::clone(&state);
@@ -144,7 +144,7 @@ impl MarkerSender {
         expires: bool,
     ) -> bool {
         self.abort_timed_out(&state, &overdue).await;
-        expires && self.expire(&state).await
+        expires && self.expire_unused_ids(&state).await
     }
 
     /// Aborts transactions that have timed out. The next check retries any abort that fails.
@@ -159,7 +159,7 @@ impl MarkerSender {
         join_all(overdue.take(IDS_PER_CHECK_MAX).map(abort)).await;
     }
 
-    async fn expire(&self, state: &Coordinators) -> bool {
+    async fn expire_unused_ids(&self, state: &Coordinators) -> bool {
         let Some(expiration_ms) = self.id_expiration_ms().filter(|_| self.env.clock.may_expire()) else {
             return false;
         };
@@ -176,7 +176,7 @@ impl MarkerSender {
     }
 
     /// Notifies all participants of a transaction, retrying until that succeeds, and then marks the transaction complete.
-    async fn finish(
+    async fn complete_transaction(
         &self,
         id: TransactionalId,
         transaction: Arc<Transaction>,

@@ -14,7 +14,7 @@ const KEY_STORE_PASSWORD_KEY: &str = "ssl.keystore.password";
 
 /// The source of a certificate, key or trust store.
 #[derive(PartialEq, Eq)]
-enum Origin {
+enum MaterialSource {
     Unset,
     File(String),
     /// Inline in the value of a configuration key.
@@ -28,9 +28,9 @@ enum Origin {
 #[derive(PartialEq, Eq)]
 pub(super) struct TlsMaterialConfig {
     /// The certificate chain. `Unset` if the chain is in the key store.
-    certificates: Origin,
-    key: Origin,
-    roots: Origin,
+    certificates: MaterialSource,
+    key: MaterialSource,
+    roots: MaterialSource,
     /// Whether `roots` is plain PEM and not a trust store. PEM is parsed only when it is needed.
     roots_are_pem: bool,
     store_password: String,
@@ -56,8 +56,8 @@ pub(super) struct PemMaterial {
 impl TlsMaterialConfig {
     pub(super) fn of(config: &Config) -> Self {
         let value =
-            |key, text: &String| (!text.is_empty()).then(|| Origin::Value { key, text: text.clone() });
-        let file = |path: &String| (!path.is_empty()).then(|| Origin::File(path.clone()));
+            |key, text: &String| (!text.is_empty()).then(|| MaterialSource::Value { key, text: text.clone() });
+        let file = |path: &String| (!path.is_empty()).then(|| MaterialSource::File(path.clone()));
         let certificates = file(&config.ssl_certificate_location)
             .or_else(|| value("ssl.keystore.certificate.chain", &config.ssl_keystore_certificate_chain));
         let key = file(&config.ssl_key_location)
@@ -67,9 +67,9 @@ impl TlsMaterialConfig {
             .or_else(|| file(&config.ssl_truststore_location))
             .or_else(|| value("ssl.truststore.certificates", &config.ssl_truststore_certificates));
         Self {
-            certificates: certificates.unwrap_or(Origin::Unset),
-            key: key.unwrap_or(Origin::Unset),
-            roots: roots.unwrap_or(Origin::Unset),
+            certificates: certificates.unwrap_or(MaterialSource::Unset),
+            key: key.unwrap_or(MaterialSource::Unset),
+            roots: roots.unwrap_or(MaterialSource::Unset),
             roots_are_pem: config.ssl_truststore_location.is_empty(),
             store_password: config.ssl_keystore_password.clone(),
             key_password: config.ssl_key_password.clone(),
@@ -87,7 +87,7 @@ impl TlsMaterialConfig {
 
     pub(super) fn open(&self, stored: &RawTlsMaterial) -> Result<PemMaterial, CertificateError> {
         let own = match self.certificates {
-            Origin::Unset => self.open_key_store(&stored.key)?,
+            MaterialSource::Unset => self.open_key_store(&stored.key)?,
             _ => KeyPair {
                 certificates: stored.certificates.clone(),
                 key: decrypt_key(&stored.key, &self.key_password)
@@ -101,7 +101,7 @@ impl TlsMaterialConfig {
     /// Reads only the broker's own certificate chain.
     pub(super) async fn certificates(&self, env: &Env) -> Result<Vec<u8>, CertificateError> {
         match self.certificates {
-            Origin::Unset => Ok(self.open_key_store(&self.key.read(env).await?)?.certificates),
+            MaterialSource::Unset => Ok(self.open_key_store(&self.key.read(env).await?)?.certificates),
             _ => self.certificates.read(env).await,
         }
     }
@@ -128,7 +128,7 @@ impl TlsMaterialConfig {
     /// Returns the file name or configuration key of the broker's own certificate, and that of the trusted certificates. A name is empty if
     /// the source is not set.
     pub(super) fn names(&self) -> [&str; 2] {
-        let own = if self.certificates == Origin::Unset { &self.key } else { &self.certificates };
+        let own = if self.certificates == MaterialSource::Unset { &self.key } else { &self.certificates };
         [own.name(), self.roots.name()]
     }
 }
@@ -136,12 +136,12 @@ impl TlsMaterialConfig {
 /// Lists the names of all configured sources.
 impl fmt::Display for TlsMaterialConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = [&self.certificates, &self.key, &self.roots].map(Origin::name);
+        let names = [&self.certificates, &self.key, &self.roots].map(MaterialSource::name);
         f.write_str(&names.into_iter().filter(|name| !name.is_empty()).collect::<Vec<_>>().join(", "))
     }
 }
 
-impl Origin {
+impl MaterialSource {
     fn name(&self) -> &str {
         match self {
             Self::Unset => "",

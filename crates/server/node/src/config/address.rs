@@ -6,7 +6,7 @@ use std::net::IpAddr;
 pub(super) const DEFAULT_LISTENER_NAME: &str = "PLAINTEXT";
 
 /// Splits `HOST:PORT` or `NAME://HOST:PORT,…` into pairs of listener name and address.
-pub(super) fn entries(text: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn split_listener_list(text: &str) -> impl Iterator<Item = (&str, &str)> {
     let all = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
     all.map(|entry| entry.split_once("://").unwrap_or((DEFAULT_LISTENER_NAME, entry)))
 }
@@ -16,7 +16,7 @@ pub(super) fn is_listener_list(text: &str, port_min: u16) -> bool {
     let is_name = |name: &str| {
         !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-' | '.'))
     };
-    let mut all = entries(text).peekable();
+    let mut all = split_listener_list(text).peekable();
     all.peek().is_some()
         && all.all(|(name, address)| is_name(name) && is_address(address, port_min))
         && !text.split(',').any(|entry| entry.trim().is_empty())

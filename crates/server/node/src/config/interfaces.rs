@@ -18,7 +18,7 @@ impl Config {
         let mut mechanisms = self.enabled_mechanisms();
         let with_sasl = listeners.iter().filter(|listener| listener.protocol.has_sasl());
         let offered: Vec<_> =
-            with_sasl.flat_map(|listener| self.effective_for_listener(&listener.name).enabled_mechanisms()).collect();
+            with_sasl.flat_map(|listener| self.of_listener(&listener.name).enabled_mechanisms()).collect();
         // A default must not enable what every listener has turned off.
         if !self.sources.of("sasl.enabled.mechanisms").is_set() && !offered.is_empty() {
             mechanisms.retain(|mechanism| offered.contains(mechanism));

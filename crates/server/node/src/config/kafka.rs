@@ -20,7 +20,7 @@ pub use container::Container;
 use klamm_tls::CipherSuites;
 pub use summary::Summary;
 
-use super::{Key, Setting, Source, address::entries, overrides, secrets};
+use super::{Key, Setting, Source, address::split_listener_list, overrides, secrets};
 
 /// The outcome of translating a Kafka setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct Translated {
 }
 
 /// The reason reported for a key that neither Klamm nor Kafka defines.
-const UNKNOWN: &str = "Klamm has no such setting";
+const UNKNOWN_KEY_REASON: &str = "Klamm has no such setting";
 
 /// Kafka's keys that have another name in Klamm, as (Kafka's name, Klamm's name).
 const RENAMED_KEYS: [(&str, &str); 6] = [
@@ -95,7 +95,7 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
     let seed_prefix = format!("listener.name.{}.", controllers[0]);
     let is_seed_tls_key =
         |key: &str| is_seed && key.strip_prefix(&seed_prefix).is_some_and(|key| key.starts_with("ssl."));
-    let sasl = sasl::Sasl::new(all);
+    let sasl = sasl::SaslTranslator::new(all);
     let mut translated = Vec::new();
     for (index, Setting { key, value, source }) in all.iter().enumerate() {
         let is_overridden = last[key.as_str()] != index
@@ -140,7 +140,7 @@ fn translate_settings(all: &[Setting], klamm_settings: &[Setting]) -> Vec<(Trans
             Fate::Applies { key, value } if is_seed_tls_key(&key) => {
                 Fate::Applies { key: key[seed_prefix.len()..].to_owned(), value }
             }
-            fate if is_seed => cluster::for_seed(fate),
+            fate if is_seed => cluster::adjust_for_seed_node(fate),
             fate => fate,
         });
         let with_fate = |fate| (Translated { key: key.clone(), value: value.clone(), fate }, source.clone());
@@ -194,7 +194,7 @@ fn fate(name: &str, value: &str) -> Fate {
         Some(key) if key.kind.read(&value).is_some() => Fate::Applies { key: klamm_key.to_owned(), value },
         Some(key) => Fate::Unfit { expected: key.kind.to_string() },
         None if security::is_security_key(name) => security::fate(name, &value),
-        None => Fate::Ignored(ignore_reason(name).unwrap_or(UNKNOWN)),
+        None => Fate::Ignored(ignore_reason(name).unwrap_or(UNKNOWN_KEY_REASON)),
     }
 }
 
@@ -209,7 +209,7 @@ fn translate_listeners(value: &str, controllers: &[String], are_advertised: bool
             None => Some(format!("{name}://{address}")),
         }
     };
-    let all = entries(value).filter(|(name, _)| !controllers.contains(&name.to_ascii_lowercase()));
+    let all = split_listener_list(value).filter(|(name, _)| !controllers.contains(&name.to_ascii_lowercase()));
     all.filter_map(address).collect::<Vec<_>>().join(",")
 }
 

@@ -7,7 +7,7 @@ use klamm_tls::CipherSuites;
 
 use super::{
     Overrides, Sources,
-    value::{Field, Kind, Value},
+    value::{ConfigField, Kind, Value},
 };
 
 /// The definition of a configuration key.
@@ -55,13 +55,13 @@ macro_rules! keys {
             kind: $kind,
             doc: concat!($($doc),+),
             get: |config| config.$field.to_value(),
-            set: |config, value| Field::from_value(value).map(|value| config.$field = value).is_some(),
+            set: |config, value| ConfigField::from_value(value).map(|value| config.$field = value).is_some(),
         },)*];
 
         impl Default for Config {
             fn default() -> Self {
                 Self {
-                    $($field: $kind.read($default).and_then(Field::from_value).expect("defaults are in their range"),)*
+                    $($field: $kind.read($default).and_then(ConfigField::from_value).expect("defaults are in their range"),)*
                     overrides: Overrides::default(),
                     sources: Sources::default(),
                 }

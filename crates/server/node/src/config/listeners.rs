@@ -7,7 +7,7 @@ use klamm_tls::CipherSuites;
 
 use super::{
     Config, ConfigError,
-    address::{DEFAULT_LISTENER_NAME, entries, is_loopback},
+    address::{DEFAULT_LISTENER_NAME, split_listener_list, is_loopback},
     overrides::normalize_name,
 };
 
@@ -85,9 +85,9 @@ impl Config {
             protocols.insert(name, protocol);
         }
         let mut advertised: BTreeMap<_, _> =
-            entries(self.advertised_address.as_deref().unwrap_or_default()).collect();
+            split_listener_list(self.advertised_address.as_deref().unwrap_or_default()).collect();
         let mut listeners = Vec::<Door>::new();
-        for (name, address) in entries(&self.listen) {
+        for (name, address) in split_listener_list(&self.listen) {
             let protocol = protocols.get(name).copied().or_else(|| Protocol::named(name));
             let protocol = protocol.ok_or_else(|| {
                 bad_value(
@@ -113,7 +113,7 @@ impl Config {
         }
         self.check_overrides(&listeners)?;
         for listener in listeners.iter().filter(|listener| listener.protocol.has_tls()) {
-            self.effective_for_listener(&listener.name)
+            self.of_listener(&listener.name)
                 .check_tls_sources(&format!("the listener {} uses TLS", listener.name), false)?;
         }
         if self.http_ssl {
@@ -136,8 +136,8 @@ impl Config {
     }
 
     /// Returns the broker-wide configuration, followed by the effective configuration of each listener.
-    pub fn broker_and_listener_configs(&self) -> impl Iterator<Item = Self> {
-        iter::once(self.clone()).chain(entries(&self.listen).map(|(name, _)| self.effective_for_listener(name)))
+    pub fn and_of_listeners(&self) -> impl Iterator<Item = Self> {
+        iter::once(self.clone()).chain(split_listener_list(&self.listen).map(|(name, _)| self.of_listener(name)))
     }
 
     /// Returns the non-loopback addresses that accept clients without authentication.
@@ -159,7 +159,7 @@ impl Config {
     /// Whether a listener authenticates all its clients, with SASL or with required client certificates.
     pub(crate) fn authenticates_clients(&self, listener: &Door) -> bool {
         listener.protocol.has_sasl()
-            || listener.protocol.has_tls() && self.effective_for_listener(&listener.name).ssl_client_auth == "required"
+            || listener.protocol.has_tls() && self.of_listener(&listener.name).ssl_client_auth == "required"
     }
 
     /// Returns the rules that map certificate subjects to principals.
@@ -189,11 +189,11 @@ impl Config {
 
     /// Returns the bind address of the first listener.
     pub(crate) fn first_address(&self) -> &str {
-        entries(&self.listen).next().map_or("", |(_, address)| address)
+        split_listener_list(&self.listen).next().map_or("", |(_, address)| address)
     }
 
     /// Returns the first advertised address, if one is configured.
     pub(crate) fn first_advertised(&self) -> Option<&str> {
-        entries(self.advertised_address.as_deref()?).next().map(|(_, address)| address)
+        split_listener_list(self.advertised_address.as_deref()?).next().map(|(_, address)| address)
     }
 }

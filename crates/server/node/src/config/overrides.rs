@@ -108,7 +108,7 @@ pub(super) fn nearest_key(name: &str) -> Option<String> {
 
 impl Config {
     /// Returns the effective configuration of a listener, with its overrides applied.
-    pub fn effective_for_listener(&self, name: &str) -> Self {
+    pub fn of_listener(&self, name: &str) -> Self {
         let (mut config, name) = (self.clone(), normalize_name(name));
         let overrides = self.overrides.0.iter().filter(|((listener, _), _)| *listener == name);
         for ((_, key), _) in overrides.clone().filter(|(_, setting)| !setting.value.is_empty()) {

@@ -332,7 +332,7 @@ fn listener_overrides_apply() {
     let flags =
         [("listener.name.SSL.ssl.key.location", "later.key"), ("sasl.enabled.mechanisms", "SCRAM-SHA-512")];
     let mut config = load(TWO_LISTENERS, &environment, &flags).unwrap();
-    let (inside, outside) = (config.effective_for_listener("IN-HOUSE"), config.effective_for_listener("SSL"));
+    let (inside, outside) = (config.of_listener("IN-HOUSE"), config.of_listener("SSL"));
     assert_eq!([inside.sasl_enabled_mechanisms, inside.ssl_key_location], ["PLAIN", ""]);
     assert_eq!([outside.sasl_enabled_mechanisms, outside.ssl_key_location], ["SCRAM-SHA-512", "later.key"]);
 

@@ -25,7 +25,7 @@ impl Config {
             .unwrap_or(IDENTITY_SOURCES[0])
             .iter()
             .chain(trust.unwrap_or(TRUST_SOURCES[0]).iter().filter(|_| needs_trust));
-        let Some(key) = needed.copied().find(|key| !self.has(key)) else { return Ok(()) };
+        let Some(key) = needed.copied().find(|key| !self.has_value(key)) else { return Ok(()) };
         let expected = match key {
             "ssl.certificate.location" if identity.is_none() => {
                 format!("a PEM file: {reason}. Or set ssl.keystore.location")
@@ -60,14 +60,14 @@ impl Config {
         alternatives: TlsSourceAlternatives,
     ) -> Result<Option<&'static [&'static str]>, ConfigError> {
         let mut used =
-            alternatives.into_iter().filter_map(|keys| Some((keys, *keys.iter().find(|key| self.has(key))?)));
+            alternatives.into_iter().filter_map(|keys| Some((keys, *keys.iter().find(|key| self.has_value(key))?)));
         match (used.next(), used.next()) {
             (Some((_, key)), Some((_, other))) => Err(self.conflict(key, "keep either this or", other)),
             (only, _) => Ok(only.map(|(keys, _)| keys)),
         }
     }
 
-    fn has(&self, key: &str) -> bool {
+    fn has_value(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| !value.is_empty())
     }
 }

@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::address::{entries, is_address, is_listener_list, is_wildcard_address};
+use super::address::{split_listener_list, is_address, is_listener_list, is_wildcard_address};
 
 /// The type and range of a key's value. `Display` describes the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,7 @@ impl Kind {
             Self::Address => text_if(is_address(text, 0)),
             Self::Listeners => text_if(is_listener_list(text, 0)),
             Self::OptionalAddress => {
-                let is_reachable = || entries(text).all(|(_, address)| !is_wildcard_address(address));
+                let is_reachable = || split_listener_list(text).all(|(_, address)| !is_wildcard_address(address));
                 text_if(text.is_empty() || is_listener_list(text, 1) && is_reachable())
             }
             Self::Folder => text_if(!text.is_empty() && !text.contains('\0')),
@@ -177,14 +177,14 @@ impl fmt::Display for Value {
 }
 
 /// A field type of `Config`, which converts to and from a `Value`.
-pub(super) trait Field: Sized {
+pub(super) trait ConfigField: Sized {
     fn from_value(value: Value) -> Option<Self>;
     fn to_value(&self) -> Value;
 }
 
 macro_rules! numbers {
     ($($type:ty),*) => {$(
-        impl Field for $type {
+        impl ConfigField for $type {
             fn from_value(value: Value) -> Option<Self> {
                 match value {
                     Value::Int(value) => value.try_into().ok(),
@@ -201,7 +201,7 @@ macro_rules! numbers {
 
 numbers!(i16, i32, i64, u32, u64, usize);
 
-impl Field for Option<i64> {
+impl ConfigField for Option<i64> {
     fn from_value(value: Value) -> Option<Self> {
         match value {
             Value::Int(value) => Some(Some(value)),
@@ -215,7 +215,7 @@ impl Field for Option<i64> {
     }
 }
 
-impl Field for bool {
+impl ConfigField for bool {
     fn from_value(value: Value) -> Option<Self> {
         match value {
             Value::Bool(value) => Some(value),
@@ -230,7 +230,7 @@ impl Field for bool {
 
 macro_rules! texts {
     ($($type:ty: |$text:ident| $read:expr, |$field:ident| $show:expr;)*) => {$(
-        impl Field for $type {
+        impl ConfigField for $type {
             fn from_value(value: Value) -> Option<Self> {
                 match value {
                     Value::Text($text) => $read,

@@ -182,7 +182,7 @@ impl Cluster {
         self.wait_until_settled().await
     }
 
-    pub(super) async fn compact(&self) -> Result<(), DevError> {
+    pub(super) async fn run_compaction(&self) -> Result<(), DevError> {
         self.client()?;
         join_all(self.running().map(Klamm::compact_now)).await;
         Ok(())

@@ -209,7 +209,7 @@ impl ControlApiState {
             ("POST", [action @ ("compaction" | "retention" | "reset")]) => {
                 empty()?;
                 match *action {
-                    "compaction" => cluster.compact().await?,
+                    "compaction" => cluster.run_compaction().await?,
                     "retention" => cluster.run_retention().await?,
                     _ => cluster.reset().await?,
                 }

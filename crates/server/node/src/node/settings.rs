@@ -187,7 +187,7 @@ fn listener_settings(
     listener_config: &Door,
     verifiers: &CredentialVerifiers,
 ) -> Result<klamm_broker::Listener, ConfigError> {
-    let config = config.effective_for_listener(&listener_config.name);
+    let config = config.of_listener(&listener_config.name);
     let enabled = config.sasl_enabled_mechanisms.split(',').filter_map(|name| Sasl::named(name.trim()));
     let tokens = verifiers.tokens.of(&listener_config.name);
     let valid_for = Duration::from_millis(config.connections_max_reauth_ms);

@@ -81,7 +81,7 @@ impl Scan<'_> {
                 (self.now(), started + if has_progressed { time_limit } else { STALLED_STEP_TIME_MAX });
             let found = sources.values().flat_map(|source| &source.found);
             let held = found.chain(records.iter().map(|(_, record)| record)).map(Record::bytes_max).sum();
-            let round = self.read(&mut sources, window, held, deadline).await?;
+            let round = self.read_next_windows(&mut sources, window, held, deadline).await?;
             has_progressed |= round.has_progressed;
             if !has_progressed && (window == 1 || !self.backward) {
                 let message =
@@ -98,7 +98,7 @@ impl Scan<'_> {
             }
             .clamp(1, BACKWARD_WINDOW_OFFSETS_MAX);
             let is_last = !round.is_complete || self.now() >= started + time_limit;
-            self.merge(&mut sources, &mut records, is_last);
+            self.merge_ordered_records(&mut sources, &mut records, is_last);
             if is_last {
                 break;
             }
@@ -118,7 +118,7 @@ impl Scan<'_> {
 
     /// Moves buffered records to `records` while their order across partitions is certain. The last round fills `records` up to the limit
     /// regardless.
-    fn merge(
+    fn merge_ordered_records(
         &self,
         sources: &mut BTreeMap<i32, PartitionScan>,
         records: &mut Vec<(i32, Record)>,
@@ -138,7 +138,7 @@ impl Scan<'_> {
 
     /// Reads one window from each partition that has no buffered records. A window that is still incomplete when a limit is reached counts
     /// as unread.
-    async fn read(
+    async fn read_next_windows(
         &self,
         sources: &mut BTreeMap<i32, PartitionScan>,
         size: i64,

@@ -19,9 +19,9 @@ pub(super) struct GroupFacts {
     pub(super) epoch: Option<i32>,
     pub(super) members: Vec<Member>,
     /// All partitions of the topics in which the group has offsets or assignments.
-    pub(super) partitions: BTreeMap<TopicPartition, Position>,
+    pub(super) partitions: BTreeMap<TopicPartition, PartitionFacts>,
     /// The open transactions in those topics, by producer id.
-    pub(super) transactions: BTreeMap<i64, Transaction>,
+    pub(super) transactions: BTreeMap<i64, OpenTransactionFacts>,
     pub(super) quotas: Vec<(QuotaOwner, Vec<(Quota, f64)>)>,
     /// A note for each check that was skipped, with the reason.
     pub(super) unchecked: Vec<String>,
@@ -36,7 +36,7 @@ pub(super) struct Member {
 
 /// A group's assignment, committed offset and lag in one partition.
 #[derive(Default)]
-pub(super) struct Position {
+pub(super) struct PartitionFacts {
     pub(super) is_assigned: bool,
     pub(super) committed: Option<i64>,
     /// The partition's log offsets, or `None` if it is offline.
@@ -54,7 +54,7 @@ pub(super) struct LogOffsets {
 }
 
 #[derive(Default)]
-pub(super) struct Transaction {
+pub(super) struct OpenTransactionFacts {
     /// The transactional id, or `None` if no coordinator lists it for the caller.
     pub(super) id: Option<String>,
     /// The time since the transaction started or, if its id is unknown, since its last write.
@@ -72,9 +72,9 @@ pub(super) async fn gather_facts(
 ) -> Result<GroupFacts, Problem> {
     let is_share = group.group_type == GroupType::Share;
     let mut facts = GroupFacts { state: group.state, is_share, epoch: group.epoch, ..GroupFacts::default() };
-    let mut used = BTreeMap::<TopicPartition, Position>::new();
+    let mut used = BTreeMap::<TopicPartition, PartitionFacts>::new();
     for one in progress(client, name, is_share).await? {
-        used.insert(one.of, Position { committed: Some(one.offset), lag: one.lag, ..Position::default() });
+        used.insert(one.of, PartitionFacts { committed: Some(one.offset), lag: one.lag, ..PartitionFacts::default() });
     }
     for member in group.members {
         member.assigned.into_iter().for_each(|of| used.entry(of).or_default().is_assigned = true);
@@ -100,7 +100,7 @@ pub(super) async fn gather_facts(
 
 async fn add_partitions(
     client: &Client,
-    mut used: BTreeMap<TopicPartition, Position>,
+    mut used: BTreeMap<TopicPartition, PartitionFacts>,
     facts: &mut GroupFacts,
 ) -> Result<(), Problem> {
     let mut topics: Vec<_> = used.keys().map(|of| of.topic.clone()).collect();

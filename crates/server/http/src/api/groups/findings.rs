@@ -7,7 +7,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::facts::{GroupFacts, Member, Position, Transaction};
+use super::facts::{GroupFacts, Member, PartitionFacts, OpenTransactionFacts};
 
 /// The maximum number of evidence lines in a finding. One more line reports how many were omitted.
 const EVIDENCE_LINES_MAX: usize = 20;
@@ -94,7 +94,7 @@ fn partition_finding(
     cause: Cause,
     summary: &str,
     remedy: &str,
-    evidence: impl Fn(&Position) -> Option<String>,
+    evidence: impl Fn(&PartitionFacts) -> Option<String>,
 ) -> Option<Finding> {
     let found: Vec<_> = facts.partitions.iter().filter_map(|(of, one)| Some((of, evidence(one)?))).collect();
     let lines = found.iter().map(|(of, evidence)| format!("{of} {evidence}.")).collect();
@@ -108,7 +108,7 @@ fn offline_partition_finding(facts: &GroupFacts) -> Option<Finding> {
     })
 }
 
-fn transaction(facts: &GroupFacts, producer: i64, open: &Transaction) -> Option<Finding> {
+fn transaction(facts: &GroupFacts, producer: i64, open: &OpenTransactionFacts) -> Option<Finding> {
     let committed = |of| facts.partitions.get(of).and_then(|one| one.committed);
     // The offset just before the transaction may be an earlier transaction's marker, which consumers do not commit past.
     let waiting = open
@@ -228,7 +228,7 @@ fn offset_out_of_range_finding(facts: &GroupFacts) -> Option<Finding> {
 
 fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
     let is_behind =
-        |one: &Position| one.lag.map_or(one.log.is_some_and(|log| log.start < log.end), |lag| lag > 0);
+        |one: &PartitionFacts| one.lag.map_or(one.log.is_some_and(|log| log.start < log.end), |lag| lag > 0);
     if !facts.partitions.values().any(|one| one.is_assigned && is_behind(one)) {
         return None;
     }
@@ -238,12 +238,12 @@ fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
     let mut limits: Vec<_> = facts
         .quotas
         .iter()
-        .flat_map(|(owner, rates)| rates.iter().map(move |(quota_finding, rate)| (owner, *quota_finding, *rate)))
+        .flat_map(|(owner, rates)| rates.iter().map(move |(quota, rate)| (owner, *quota, *rate)))
         .collect();
     limits.sort_by_key(|(owner, ..)| owner.user.is_some());
-    let set: BTreeSet<_> = limits.iter().map(|(owner, quota_finding, _)| (*owner, *quota_finding)).collect();
-    let line = |&(owner, quota_finding, rate): &(&QuotaOwner, Quota, f64)| {
-        let limit = match quota_finding {
+    let set: BTreeSet<_> = limits.iter().map(|(owner, quota, _)| (*owner, *quota)).collect();
+    let line = |&(owner, quota, rate): &(&QuotaOwner, Quota, f64)| {
+        let limit = match quota {
             Quota::Fetch => format!("fetching {rate} bytes a second"),
             Quota::Requests => format!("{rate} % of a processor"),
             _ => return None,
@@ -251,7 +251,7 @@ fn quota_finding(facts: &GroupFacts) -> Option<Finding> {
         let has_own = |client: &str| {
             set.contains(&(
                 &QuotaOwner { client: Some(Named::Exactly(client.to_owned())), ..owner.clone() },
-                quota_finding,
+                quota,
             ))
         };
         let subject = match &owner.client {
@@ -281,7 +281,7 @@ mod tests {
     fn healthy() -> GroupFacts {
         let member = Member { id: "m".into(), client: "app".into(), host: "h".into(), epoch: None };
         let log = Some(LogOffsets { start: 2, stable: 9, end: 9 });
-        let position = Position { is_assigned: true, committed: Some(5), log, lag: Some(4) };
+        let position = PartitionFacts { is_assigned: true, committed: Some(5), log, lag: Some(4) };
         let partitions = [(TopicPartition::new("t", 0), position)].into();
         GroupFacts { state: "Stable".into(), members: vec![member], partitions, ..GroupFacts::default() }
     }
@@ -292,7 +292,7 @@ mod tests {
 
     #[test]
     fn reports_offline_unassigned_and_out_of_range_partitions() {
-        let with = |change: fn(&mut Position)| {
+        let with = |change: fn(&mut PartitionFacts)| {
             let mut facts = healthy();
             facts.partitions.values_mut().for_each(change);
             causes(&facts)
@@ -309,19 +309,19 @@ mod tests {
         for (first, age_ms, observed) in [(5, 9000, true), (5, 10, false), (8, 9000, false), (3, 9000, false)]
         {
             let offsets = vec![(TopicPartition::new("t", 0), first)];
-            let transactions = [(7, Transaction { age_ms, offsets, ..Transaction::default() })].into();
+            let transactions = [(7, OpenTransactionFacts { age_ms, offsets, ..OpenTransactionFacts::default() })].into();
             assert_eq!(causes(&GroupFacts { transactions, ..healthy() }), [(Cause::OpenTransaction, observed)]);
         }
     }
 
     #[test]
     fn only_quotas_that_can_apply_count() {
-        for (client, quota_finding, count) in
+        for (client, quota, count) in
             [("app", Quota::Fetch, 1), ("other", Quota::Fetch, 0), ("app", Quota::Produce, 0)]
         {
             let owner = QuotaOwner { client: Some(Named::Exactly(client.into())), ..QuotaOwner::default() };
             assert_eq!(
-                from_facts(&GroupFacts { quotas: vec![(owner, vec![(quota_finding, 1.0)])], ..healthy() }).len(),
+                from_facts(&GroupFacts { quotas: vec![(owner, vec![(quota, 1.0)])], ..healthy() }).len(),
                 count
             );
         }

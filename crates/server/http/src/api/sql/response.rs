@@ -153,14 +153,14 @@ fn warnings_field(warnings: &[String], bytes_max: usize) -> HeaderMap {
 
 /// Escapes JSON text so that it contains only printable ASCII.
 fn escape_to_ascii(json: &str) -> String {
-    let mut escape_to_ascii = String::new();
+    let mut ascii = String::new();
     for unit in json.encode_utf16() {
         match unit {
-            0x20..0x7f => escape_to_ascii.push(char::from(unit as u8)),
-            _ => _ = write!(escape_to_ascii, "\\u{unit:04x}"),
+            0x20..0x7f => ascii.push(char::from(unit as u8)),
+            _ => _ = write!(ascii, "\\u{unit:04x}"),
         }
     }
-    escape_to_ascii
+    ascii
 }
 
 /// A streamed response body that may end with a trailer.

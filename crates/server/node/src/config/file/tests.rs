@@ -129,7 +129,7 @@ listener.name:
     <<: *tls
     ssl.key.password: *password
 ";
-    let b = load("a.yaml", text).unwrap().effective_for_listener("B");
+    let b = load("a.yaml", text).unwrap().of_listener("B");
     assert_eq!(
         [b.ssl_keystore_location, b.ssl_keystore_password, b.ssl_key_password],
         ["b.jks", "secret", "secret"]

@@ -135,7 +135,7 @@ impl<'a> Reader<'a> {
         let mut entries = BTreeMap::new();
         loop {
             let (event, line) = match self.next()? {
-                Event::MappingEnd => return self.merge(entries),
+                Event::MappingEnd => return self.resolve_merge_key(entries),
                 event => (event, self.line),
             };
             // Text that is not a valid key may be a misplaced value, and so a secret. The error must not quote it.
@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Resolves the merge key. A mapping's own entries override merged ones, and earlier merged mappings override later ones.
-    fn merge(&self, mut entries: BTreeMap<String, (usize, Node)>) -> Result<Node, ConfigError> {
+    fn resolve_merge_key(&self, mut entries: BTreeMap<String, (usize, Node)>) -> Result<Node, ConfigError> {
         let (line, merged) = match entries.remove(MERGE_KEY) {
             None => return Ok(Node::Map(entries)),
             Some((line, Node::List(several))) => (line, several),

@@ -98,7 +98,7 @@ impl ClientFile {
             Some("SASL_PLAINTEXT") => (false, true),
             Some("SASL_SSL") => (true, true),
             Some(_) => {
-                return Err(file.refuse(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
+                return Err(file.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
             }
         };
         let mut unused = Vec::new();
@@ -145,7 +145,7 @@ impl ClientFile {
                     continue;
                 }
             };
-            return Err(file.refuse(key, reason));
+            return Err(file.rejection_error(key, reason));
         }
         if has_sasl {
             file.login = Some(file.read_login()?);
@@ -169,19 +169,19 @@ impl ClientFile {
     fn read_login(&self) -> Result<(String, String, String), ClientFileError> {
         let mechanism = match self.get(SASL_MECHANISM_KEY) {
             Some(mechanism @ ("PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512")) => mechanism.to_owned(),
-            Some(_) => return Err(self.refuse(SASL_MECHANISM_KEY, Rejection::UnsupportedMechanism)),
+            Some(_) => return Err(self.rejection_error(SASL_MECHANISM_KEY, Rejection::UnsupportedMechanism)),
             None => {
-                return Err(self.refuse(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
+                return Err(self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
             }
         };
-        let text = self.get(JAAS_CONFIG_KEY).ok_or_else(|| self.refuse(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
+        let text = self.get(JAAS_CONFIG_KEY).ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
         let login = jaas::entry(text).and_then(|entry| jaas::login(&entry));
-        let (user, password) = login.map_err(|bad| self.refuse(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
+        let (user, password) = login.map_err(|bad| self.rejection_error(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
         Ok((mechanism, user, password))
     }
 
     /// Creates the error for `key`, which must be in the file.
-    fn refuse(&self, key: &str, reason: Rejection) -> ClientFileError {
+    fn rejection_error(&self, key: &str, reason: Rejection) -> ClientFileError {
         let is_plain = key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.');
         let location = self.settings[key].source.clone();
         ClientFileError::Rejected { location, key: is_plain.then(|| key.to_owned()), reason }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Fate;
 use crate::config::{
     SECRET_BYTES_MIN, Setting,
-    address::{entries, is_address, is_loopback, is_wildcard_address},
+    address::{split_listener_list, is_address, is_loopback, is_wildcard_address},
 };
 
 const PROCESS_ROLES_KEY: &str = "process.roles";
@@ -31,8 +31,8 @@ const REPLICATION_KEYS: [&str; 4] = [
 const PEER_PORT_OFFSET: u16 = 1000;
 
 /// Translates the keys that determine the cluster. `klamm` has the settings from Klamm's own layers, which take precedence.
-pub(super) fn fates(kafka_value: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static str, Vec<Fate>> {
-    let mut node = NodeTranslator { kafka_value, klamm, fates: BTreeMap::new() };
+pub(super) fn fates(kafka: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static str, Vec<Fate>> {
+    let mut node = NodeTranslator { kafka, klamm, fates: BTreeMap::new() };
     node.check_ids();
     let is_seed = node.kafka_value(PROCESS_ROLES_KEY).is_some_and(|roles| roles == "controller");
     let is_replicated = if is_seed {
@@ -66,19 +66,19 @@ struct Voter<'a> {
 }
 
 struct NodeTranslator<'a> {
-    kafka_value: &'a [Setting],
+    kafka: &'a [Setting],
     klamm: &'a [Setting],
     fates: BTreeMap<&'static str, Vec<Fate>>,
 }
 
 impl<'a> NodeTranslator<'a> {
     fn kafka_value(&self, key: &str) -> Option<&'a str> {
-        last_value(self.kafka_value, key).filter(|value| !value.is_empty())
+        last_value(self.kafka, key).filter(|value| !value.is_empty())
     }
 
     /// Returns the value of a Klamm key from Klamm's own layers, or else from among Kafka's settings.
-    fn klamm(&self, key: &str) -> Option<&'a str> {
-        last_value(self.klamm, key).or_else(|| last_value(self.kafka_value, key))
+    fn klamm_value(&self, key: &str) -> Option<&'a str> {
+        last_value(self.klamm, key).or_else(|| last_value(self.kafka, key))
     }
 
     fn number(&self, key: &str) -> Option<i64> {
@@ -101,7 +101,7 @@ impl<'a> NodeTranslator<'a> {
     }
 
     fn expects_several_brokers(&self) -> bool {
-        self.klamm("cluster.bootstrap.expect").is_some_and(|count| count != "0")
+        self.klamm_value("cluster.bootstrap.expect").is_some_and(|count| count != "0")
     }
 
     fn apply(&mut self, kafka_key: &'static str, key: &str, value: impl ToString) {
@@ -131,12 +131,12 @@ impl<'a> NodeTranslator<'a> {
     fn has_klamm_peer_settings(&self) -> bool {
         ["cluster.brokers", "cluster.seeds"]
             .iter()
-            .any(|key| self.klamm(key).is_some_and(|list| !list.is_empty()))
+            .any(|key| self.klamm_value(key).is_some_and(|list| !list.is_empty()))
     }
 
     /// Returns the stores that Klamm's own keys configure, the metadata store first.
     fn klamm_stores(&self) -> Vec<&'a str> {
-        let all = ["store.meta", "store", "store.log"].into_iter().filter_map(|key| self.klamm(key));
+        let all = ["store.meta", "store", "store.log"].into_iter().filter_map(|key| self.klamm_value(key));
         all.filter(|urls| !urls.is_empty()).collect()
     }
 
@@ -144,7 +144,7 @@ impl<'a> NodeTranslator<'a> {
     fn has_klamm_cluster_settings(&self) -> bool {
         let is_local =
             |url: &str| ["file:", "replicated:", "tiered+"].iter().any(|scheme| url.starts_with(scheme));
-        self.klamm("cluster.brokers").or(self.klamm("cluster.seeds")).is_some()
+        self.klamm_value("cluster.brokers").or(self.klamm_value("cluster.seeds")).is_some()
             || self.klamm_stores().first().is_some_and(|url| !is_local(url))
     }
 
@@ -158,7 +158,7 @@ impl<'a> NodeTranslator<'a> {
 
     /// Returns the host and port of a listener in `listeners` or `advertised.listeners`. The host is `None` if it binds all interfaces.
     fn listener(&self, key: &str, name: &str) -> Option<(Option<&'a str>, u16)> {
-        let (_, address) = entries(self.kafka_value(key)?).find(|(other, _)| other.eq_ignore_ascii_case(name))?;
+        let (_, address) = split_listener_list(self.kafka_value(key)?).find(|(other, _)| other.eq_ignore_ascii_case(name))?;
         let (host, port) = host_and_port(address)?;
         Some(((!is_wildcard_address(address)).then_some(host), port))
     }
@@ -239,7 +239,7 @@ impl<'a> NodeTranslator<'a> {
                 voters.iter().map(|voter| voter.address).collect::<Vec<_>>().join(","),
             );
             // If the only voter is another node, that node has already bootstrapped the cluster.
-            if is_controller && voters.len() > 1 && self.klamm("cluster.bootstrap.expect").is_none() {
+            if is_controller && voters.len() > 1 && self.klamm_value("cluster.bootstrap.expect").is_none() {
                 self.apply(key, "cluster.bootstrap.expect", voters.len());
             }
             match is_controller {
@@ -267,7 +267,7 @@ impl<'a> NodeTranslator<'a> {
     }
 
     fn advertised(&self) -> Vec<&'a str> {
-        entries(self.kafka_value("advertised.listeners").unwrap_or_default()).map(|(_, address)| address).collect()
+        split_listener_list(self.kafka_value("advertised.listeners").unwrap_or_default()).map(|(_, address)| address).collect()
     }
 
     /// Whether `address` is a loopback address, or has a host that the configuration assigns to this node.
@@ -327,7 +327,7 @@ impl<'a> NodeTranslator<'a> {
         let shares_machine = reached.is_some_and(|own| {
             is_loopback(&bind_address(reached, port)) || voters.iter().any(|(host, _)| *host == own)
         });
-        let listeners = entries(self.kafka_value("listeners").unwrap_or_default());
+        let listeners = split_listener_list(self.kafka_value("listeners").unwrap_or_default());
         let taken: Vec<_> = listeners.filter_map(|(_, address)| Some(host_and_port(address)?.1)).collect();
         let usual = voters.first().map(|(_, port)| *port).filter(|_| !shares_machine);
         let mut ports = usual.into_iter().chain(port.saturating_add(PEER_PORT_OFFSET)..=u16::MAX);
@@ -338,10 +338,10 @@ impl<'a> NodeTranslator<'a> {
     }
 
     fn listen_for_peers(&mut self, key: &'static str, address: String, host: Option<&str>) {
-        if self.klamm("peer.listen").is_none() {
+        if self.klamm_value("peer.listen").is_none() {
             self.apply(key, "peer.listen", address);
         }
-        if let Some(host) = host.filter(|_| self.klamm("peer.host").is_none()) {
+        if let Some(host) = host.filter(|_| self.klamm_value("peer.host").is_none()) {
             self.apply(key, "peer.host", host);
         }
     }
@@ -356,10 +356,10 @@ impl<'a> NodeTranslator<'a> {
             mapped.map_or(name.clone(), |(_, protocol)| protocol.trim().to_owned())
         });
         let has_tls = protocols.iter().any(|protocol| matches!(protocol.as_str(), "SSL" | "SASL_SSL"));
-        if has_tls && self.klamm("peer.ssl").is_none() {
+        if has_tls && self.klamm_value("peer.ssl").is_none() {
             self.apply(key, "peer.ssl", true);
         }
-        let has_secret = self.klamm("cluster.secret").is_some_and(|secret| secret.len() >= SECRET_BYTES_MIN);
+        let has_secret = self.klamm_value("cluster.secret").is_some_and(|secret| secret.len() >= SECRET_BYTES_MIN);
         if (has_tls || protocols.iter().any(|protocol| protocol == "SASL_PLAINTEXT")) && !has_secret {
             let expected = format!(
                 "the same cluster.secret (KLAMM_CLUSTER_SECRET) of at least {SECRET_BYTES_MIN} characters on all nodes, which takes \
@@ -395,7 +395,7 @@ impl<'a> NodeTranslator<'a> {
             return;
         }
         self.apply(key, "data", all[0]);
-        if self.klamm("data").or(self.klamm("store")).is_some() || !self.klamm_stores().is_empty() {
+        if self.klamm_value("data").or(self.klamm_value("store")).is_some() || !self.klamm_stores().is_empty() {
             self.ignore(key, "Klamm's own data or store takes the place of its further directories");
         } else if is_replicated || self.expects_several_brokers() {
             self.block(

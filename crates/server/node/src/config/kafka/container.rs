@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::{Fate, Translated, properties, translate_settings};
 use crate::config::{
-    Config, ConfigError, Inputs, Setting, Source, address::entries,
+    Config, ConfigError, Inputs, Setting, Source, address::split_listener_list,
     environment::is_kubernetes_service_variable,
 };
 
@@ -39,7 +39,7 @@ impl Container {
         {
             let is_bitnami =
                 matches!(&advertised.source, Source::Environment(name) if name.starts_with(BITNAMI_PREFIX));
-            let ports: Vec<_> = entries(&advertised.value)
+            let ports: Vec<_> = split_listener_list(&advertised.value)
                 .map(|(name, address)| match name {
                     "PLAINTEXT" if is_bitnami && !advertised.value.contains(',') => {
                         "PLAINTEXT://:9092".to_owned()
@@ -100,7 +100,7 @@ impl Container {
         let Some(listen) = self.applied().into_iter().find(|setting| setting.key == "listen") else {
             return Ok(config);
         };
-        let is_secured = entries(&listen.value).any(|(name, _)| {
+        let is_secured = split_listener_list(&listen.value).any(|(name, _)| {
             let mapped = map.split(',').find_map(|entry| entry.trim().strip_prefix(name)?.strip_prefix(':'));
             mapped.unwrap_or(name) != "PLAINTEXT"
         });

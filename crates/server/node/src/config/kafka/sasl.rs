@@ -8,7 +8,7 @@ mod bitnami;
 use super::{Fate, Translated, fate, jaas};
 use crate::config::{
     LISTENER_KEYS, Setting, Source,
-    address::entries,
+    address::split_listener_list,
     overrides::{join, normalize_name},
     users,
 };
@@ -23,7 +23,7 @@ const REAUTH_MS_KEY: &str = "connections.max.reauth.ms";
 const MECHANISM_PREFIXES: [&str; 5] = ["plain", "scram_sha_256", "scram_sha_512", "oauthbearer", "gssapi"];
 
 /// The Kafka settings of one broker, and its client listeners.
-pub(super) struct Sasl<'a> {
+pub(super) struct SaslTranslator<'a> {
     all: &'a [Setting],
     /// Each listener's name, in the spelling of [`normalize_name`], and its protocol. `None` if Kafka's settings have no `listeners`.
     listeners: Option<Vec<(String, String)>>,
@@ -37,7 +37,7 @@ struct ListenerScopedKey {
     key: &'static str,
 }
 
-impl<'a> Sasl<'a> {
+impl<'a> SaslTranslator<'a> {
     pub(super) fn new(all: &'a [Setting]) -> Self {
         let mut this = Self { all, listeners: None };
         let list = |key, default| this.get(key).unwrap_or(default).split(',').map(str::trim);
@@ -51,7 +51,7 @@ impl<'a> Sasl<'a> {
             !list("controller.listener.names", "CONTROLLER").any(|of| of.eq_ignore_ascii_case(name))
         };
         let listeners = this.get("listeners").map(|text| {
-            let names = entries(text).map(|(name, _)| name).filter(is_for_clients);
+            let names = split_listener_list(text).map(|(name, _)| name).filter(is_for_clients);
             names.map(|name| (normalize_name(name), protocol(name))).collect()
         });
         this.listeners = listeners;

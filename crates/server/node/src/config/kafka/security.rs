@@ -64,7 +64,7 @@ const OUTGOING_CONNECTION_KEY_PREFIXES: &[&str] = &[
 ];
 
 /// The advice in the error for an unrecognized security setting.
-pub(super) const UNKNOWN: &str = "one of the settings of docs/operate/security.md instead";
+pub(super) const UNKNOWN_SETTING_ADVICE: &str = "one of the settings of docs/operate/security.md instead";
 
 /// Whether a key controls who may connect, or what they may do.
 pub(super) fn is_security_key(key: &str) -> bool {
@@ -120,7 +120,7 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
         {
             "no value, because this is fixed in Klamm"
         }
-        _ => UNKNOWN,
+        _ => UNKNOWN_SETTING_ADVICE,
     };
     Fate::Unfit { expected: instead.to_owned() }
 }

@@ -91,10 +91,10 @@ fn each_key_of_kafka_applies_or_has_a_reason() {
     for key in keys {
         match fate(key, "1") {
             Fate::Applies { .. } => {}
-            Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN, "{key}"),
+            Fate::Unfit { expected } => assert_ne!(expected, security::UNKNOWN_SETTING_ADVICE, "{key}"),
             Fate::Ignored(_) if security::is_security_key(key) => {}
             Fate::Ignored(reason) => {
-                assert_ne!(reason, UNKNOWN, "{key}");
+                assert_ne!(reason, UNKNOWN_KEY_REASON, "{key}");
                 let refusal = Config::check_change(key, "1").expect_err(key);
                 assert!(refusal.contains(reason), "Klamm's own layers give the reason too: {refusal}");
             }

@@ -24,7 +24,7 @@ fn options_are_read_as_java_reads_them() {
         ("user_a=\"1\" // user_b=\"2\"\r /* user_c=\"3\" * \n **/ user_d=x/y\n", "a=1|d=x"),
         (r#"user_a="1" user_a="2" user_b="" user_="3""#, "a=2"),
     ] {
-        let text = format!("{PLAIN} REQUIRED {options};");
+        let text = format!("{PLAIN_LOGIN_MODULE} REQUIRED {options};");
         assert_eq!(format_users(entry(&text).and_then(|entry| plain_users(&[entry], false))), users);
         assert_eq!(users_in_file(&format!("KafkaServer{{{text}}};")), users);
     }
@@ -35,10 +35,10 @@ fn first_entry_with_a_user_wins() {
     let text = format!(
         r#"Client {{ com.example.Other required; }};
         "KafkaServer" {{
-            {SCRAM} required username="own" password="x" user_s="0";
-            {PLAIN} required user_a="1";
-            {PLAIN} optional user_a="2" user_b="3";
-            {OAUTHBEARER} required unsecuredLoginStringClaim_sub="own";
+            {SCRAM_LOGIN_MODULE} required username="own" password="x" user_s="0";
+            {PLAIN_LOGIN_MODULE} required user_a="1";
+            {PLAIN_LOGIN_MODULE} optional user_a="2" user_b="3";
+            {OAUTHBEARER_LOGIN_MODULE} required unsecuredLoginStringClaim_sub="own";
         }};"#
     );
     assert_eq!(users_in_file(&text), "a=1|b=3");
@@ -56,11 +56,11 @@ fn errors_name_the_line_and_no_token() {
         ("; };\nKafkaServer { };", 3, "each section once"),
         ("user_a=\"${hunter2}\"; };", 2, "not expanded"),
         (";\nhunter2.Krb5LoginModule required; };", 3, "PlainLoginModule"),
-        (&format!(";\n{OAUTHBEARER} required unsecuredValidatorRequiredScope=hunter2; }};"), 3, "validate"),
+        (&format!(";\n{OAUTHBEARER_LOGIN_MODULE} required unsecuredValidatorRequiredScope=hunter2; }};"), 3, "validate"),
     ] {
-        let error = users_in_file(&format!("KafkaServer {{\n{PLAIN} required {rest}"));
+        let error = users_in_file(&format!("KafkaServer {{\n{PLAIN_LOGIN_MODULE} required {rest}"));
         assert!(error.contains(expected) && error.contains(&format!("line {line} ")), "{rest}: {error}");
         assert!(!error.contains("hunter2"), "{error}");
     }
-    assert!(entry(&format!("{PLAIN} required; {SCRAM} required;")).is_err());
+    assert!(entry(&format!("{PLAIN_LOGIN_MODULE} required; {SCRAM_LOGIN_MODULE} required;")).is_err());
 }

@@ -3,7 +3,7 @@
 //!
 //! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS_CONFIG_KEY, JAAS_FILE, Sasl, Source, blocking, fate, join, normalize_name, users};
+use super::{Fate, JAAS_CONFIG_KEY, JAAS_FILE, SaslTranslator, Source, blocking, fate, join, normalize_name, users};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -13,7 +13,7 @@ const CLIENT_PASSWORDS_KEY: &str = "client.passwords";
 const BROKER_PASSWORD_KEY: &str = "inter.broker.password";
 const DEFAULT_USER: &str = "user";
 
-impl Sasl<'_> {
+impl SaslTranslator<'_> {
     pub(super) fn is_bitnami(&self) -> bool {
         let is_theirs =
             |source: &Source| matches!(source, Source::Environment(name) if name.starts_with("KAFKA_CFG_"));

@@ -27,7 +27,7 @@ fn load(file: &str, variables: &str) -> Result<Config, String> {
 
 /// Returns the values of `key` for the two SASL listeners.
 fn sasl_listener_values(config: &Config, key: &str) -> [String; 2] {
-    ["IN", "SASL_PLAINTEXT"].map(|name| config.effective_for_listener(name).get(key).unwrap())
+    ["IN", "SASL_PLAINTEXT"].map(|name| config.of_listener(name).get(key).unwrap())
 }
 
 fn translated(file: &str) -> String {
@@ -191,11 +191,11 @@ fn with_sasl_only_a_listeners_own_key_asks_for_certificates() {
     let config =
         load(file, "KLAMM_SSL_CERTIFICATE_LOCATION=a | KLAMM_SSL_KEY_LOCATION=a | KLAMM_SSL_CA_LOCATION=a")
             .unwrap();
-    let client_auth = ["SSL", "SASL_SSL", "BOTH"].map(|name| config.effective_for_listener(name).ssl_client_auth);
+    let client_auth = ["SSL", "SASL_SSL", "BOTH"].map(|name| config.of_listener(name).ssl_client_auth);
     assert_eq!(client_auth, ["required", "none", "requested"]);
     assert!(translated(file).contains("a SASL_SSL listener asks for certificates only by"));
     let own = "KLAMM_SSL_KEYSTORE_LOCATION=a | KLAMM_SSL_CA_LOCATION=a | KLAMM_SSL_CLIENT_AUTH=required";
-    assert_eq!(load(file, own).unwrap().effective_for_listener("SASL_SSL").ssl_client_auth, "required");
+    assert_eq!(load(file, own).unwrap().of_listener("SASL_SSL").ssl_client_auth, "required");
 }
 
 #[test]

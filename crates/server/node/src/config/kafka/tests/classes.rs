@@ -14,7 +14,7 @@ fn each_key_of_kafka_is_in_one_class() {
             let all = translate(&format!("{key}={value}"));
             assert!(all.iter().any(|one| one.key == key), "{key}={value}");
             for one in all {
-                assert_ne!(one.fate, Fate::Ignored(UNKNOWN), "{key}={value}");
+                assert_ne!(one.fate, Fate::Ignored(UNKNOWN_KEY_REASON), "{key}={value}");
                 assert_eq!(one.refusal().is_some(), matches!(one.fate, Fate::Unfit { .. }), "{key}={value}");
             }
         }
