@@ -145,7 +145,7 @@ async fn an_overtaking_request_reports_no_conflict() {
     assert!(is_waiting(&mut stream), "results are in order");
     follower.respond(0, AppendEntriesResponse::Success);
     assert_eq!(acknowledged(&mut stream).await, log_id(1));
-    assert!(matches!(stream.next().await, Some(Err(RPCError::RaftClientFactory(_)))));
+    assert!(matches!(stream.next().await, Some(Err(RPCError::Network(_)))));
     assert!(stream.next().await.is_none());
 }
 
