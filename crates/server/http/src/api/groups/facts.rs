@@ -7,7 +7,7 @@ use klamm_broker::{Operation, Resource};
 use klamm_client::{At, Client, GroupDetails, GroupType, TopicPartition};
 use klamm_security::{ANY, Quota, QuotaOwner};
 
-use super::summaries::progress;
+use super::summaries::fetch_group_offsets;
 use crate::{caller::Caller, problem::Problem};
 
 /// The facts about a group on which a diagnosis is based.
@@ -73,7 +73,7 @@ pub(super) async fn gather_facts(
     let is_share = group.group_type == GroupType::Share;
     let mut facts = GroupFacts { state: group.state, is_share, epoch: group.epoch, ..GroupFacts::default() };
     let mut used = BTreeMap::<TopicPartition, PartitionFacts>::new();
-    for one in progress(client, name, is_share).await? {
+    for one in fetch_group_offsets(client, name, is_share).await? {
         used.insert(one.of, PartitionFacts { committed: Some(one.offset), lag: one.lag, ..PartitionFacts::default() });
     }
     for member in group.members {
