@@ -10,7 +10,7 @@ use datafusion::{
     arrow::datatypes::{Schema, SchemaRef},
     common::ScalarValue,
 };
-use klamm_sql::{Answer, Description, Session, Statement};
+use klamm_sql::{Answer, StatementDescription, Session, Statement};
 use pgwire::{
     api::Type,
     error::{PgWireError, PgWireResult},
@@ -51,7 +51,7 @@ pub(crate) struct QueryHandler {
 
 struct PreparedStatement {
     command: Command,
-    description: Description,
+    description: StatementDescription,
     parameters: Vec<Type>,
     bytes: usize,
 }
@@ -287,7 +287,7 @@ impl QueryHandler {
                 .describe(statement.clone(), declared_arrow_types)
                 .await
                 .map_err(sql_to_wire_error)?,
-            _ => Description::default(),
+            _ => StatementDescription::default(),
         };
         let inferred = description.parameters.iter().enumerate();
         let parameters: Vec<_> = inferred

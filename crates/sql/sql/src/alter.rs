@@ -100,7 +100,7 @@ impl Scope {
             None if new.if_exists => return Ok(()),
             None => return Err(self.table_not_found_error(name).await),
         };
-        self.check(Access::Alter, name)?;
+        self.check_access(Access::Alter, name)?;
         match &entry {
             CatalogEntry::Table(definition) => {
                 let (delta, state) =

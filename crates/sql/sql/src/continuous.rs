@@ -184,8 +184,8 @@ impl MaterializedView {
     /// Checks that the owner may read the sources and write the outputs. The broker cannot enforce this: the view's producer also writes
     /// the state topic, so it has the process's own permissions.
     fn check_permissions(&self, owner: &Scope) -> Result<()> {
-        self.sources().try_for_each(|source| owner.check(Access::Read, &source.topic))?;
-        self.output_topics().try_for_each(|topic| owner.check(Access::Write, topic))
+        self.sources().try_for_each(|source| owner.check_access(Access::Read, &source.topic))?;
+        self.output_topics().try_for_each(|topic| owner.check_access(Access::Write, topic))
     }
 
     /// Returns a table with the view's results so far.

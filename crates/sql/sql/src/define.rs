@@ -33,25 +33,25 @@ impl Scope {
                 "{name:?} can't be a name: use up to {NAME_LENGTH_MAX} letters, digits, dots, dashes and underscores"
             );
         }
-        self.check(Access::Create, name)?;
+        self.check_access(Access::Create, name)?;
         let old = store.entry(name).await?;
-        if !may_create(name, if_exists, old.as_ref(), self.check(Access::Delete, name))? {
+        if !may_create(name, if_exists, old.as_ref(), self.check_access(Access::Delete, name))? {
             return Ok(());
         }
         // An entry hides the topic with the same name, so it is allowed only if it refers to that topic.
-        self.check(Access::Describe, name)?;
+        self.check_access(Access::Describe, name)?;
         if self.has_topic(name).await? {
             match &object {
                 NewCatalogObject::Topic { options, .. } | NewCatalogObject::Materialized { options, .. }
                     if options.text("topic").is_none_or(|topic| topic == name) =>
                 {
-                    self.check(Access::Alter, name)?;
+                    self.check_access(Access::Alter, name)?;
                 }
                 _ => return name_conflict_result(name, if_exists, "topic"),
             }
         }
         let (entry, staged) = self.build_entry(name, object).await?;
-        let may_delete = self.check(Access::Delete, name);
+        let may_delete = self.check_access(Access::Delete, name);
         let publish = write_entry(
             Arc::clone(&self.shared),
             self.caller.clone(),
@@ -120,7 +120,7 @@ impl Scope {
         for name in names {
             match self.entry(name).await? {
                 Some(_) if found.contains(&name) => {}
-                Some(_) => found.push(self.check(Access::Delete, name).map(|()| name)?),
+                Some(_) => found.push(self.check_access(Access::Delete, name).map(|()| name)?),
                 None if if_exists => {}
                 None if self.has_topic(name).await? => {
                     return plan_err!(
@@ -151,7 +151,7 @@ impl Scope {
 
     pub(crate) async fn pause(&self, name: &str, is_paused: bool) -> Result<()> {
         expect_materialized_view(name, self.entry(name).await?)?;
-        self.check(Access::Alter, name)?;
+        self.check_access(Access::Alter, name)?;
         let change = set_paused(Arc::clone(&self.shared), self.caller.clone(), name.to_owned(), is_paused);
         let view = with_lock(&self.shared, name, change).await?;
         if is_paused { view.fence(&self.shared).await } else { Ok(()) }

@@ -161,7 +161,7 @@ impl Scope {
                     return Err(ErrorKind::NotFound
                         .with_message(format!("there is no index {name}; SHOW INDEXES lists them")));
                 }
-                [one] => found.push(self.check(Access::Alter, &one.name).map(|()| one)?),
+                [one] => found.push(self.check_access(Access::Alter, &one.name).map(|()| one)?),
                 [first, second, ..] => {
                     let (first, second) = (&first.name, &second.name);
                     return plan_err!(
@@ -186,7 +186,7 @@ impl Scope {
         id: &str,
         change: impl Fn(&Schema, &mut Vec<Index>) -> Result<()> + Sync,
     ) -> Result<()> {
-        self.check(Access::Alter, name)?;
+        self.check_access(Access::Alter, name)?;
         let (state, change) = (&Arc::new(self.context.state()), &change);
         let attempt = |table: DeltaTable| async move {
             let (schema, old) = (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);

@@ -48,7 +48,7 @@ impl Scope {
         // Tables and topics check the `Read` permission only when they are scanned, because a caller that only inserts also needs their
         // columns.
         if matches!(entry, Some(CatalogEntry::View { .. } | CatalogEntry::External { .. } | CatalogEntry::Materialized(_))) {
-            self.check(Access::Read, name)?;
+            self.check_access(Access::Read, name)?;
         }
         Ok(Some(match entry {
             Some(CatalogEntry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),

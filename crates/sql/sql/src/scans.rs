@@ -48,7 +48,7 @@ impl ScanCorrectionRule {
             (Self::Readers(warnings), Some(source)) => {
                 let mut scan = scan.clone();
                 let source = nan::with_nan_safe_predicate(source, options)?;
-                scan.file_source = Arc::new(int96::with_warnings(source, warnings));
+                scan.file_source = Arc::new(int96::with_int96_warnings(source, warnings));
                 Some(scan)
             }
             (Self::Readers(_), None) => frames::with_multiframe_decompression(scan),

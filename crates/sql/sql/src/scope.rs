@@ -117,7 +117,7 @@ impl Scope {
         self.shared.host.allows(&self.caller, access, name)
     }
 
-    pub(crate) fn check(&self, access: Access, name: &str) -> Result<()> {
+    pub(crate) fn check_access(&self, access: Access, name: &str) -> Result<()> {
         let principal = self.caller.name();
         match self.is_allowed(access, name) {
             true => Ok(()),

@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use crate::{
-    Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared, start::Request,
+    Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared, start::SessionRequest,
 };
 
 /// If the caller reads no rows for this long, its statement releases its run permit so that another statement can run.
@@ -46,7 +46,7 @@ struct SessionInner {
 
 /// The parameter types and result columns of a statement.
 #[derive(Debug, Clone, Default)]
-pub struct Description {
+pub struct StatementDescription {
     /// The types of `$1`, `$2`, …. A type is `None` if it is neither given nor implied by the statement.
     pub parameters: Vec<Option<DataType>>,
     /// The result columns of a query. `None` for a statement that is not a query.
@@ -113,7 +113,7 @@ impl Session {
         &self,
         statement: Statement,
         given: Vec<Option<DataType>>,
-    ) -> BoxFuture<'_, Result<Description, Error>> {
+    ) -> BoxFuture<'_, Result<StatementDescription, Error>> {
         let mut task = self.spawn(async move |scope, _permit| {
             scope
                 .run_with_retries(|| {
@@ -134,7 +134,7 @@ impl Session {
         statement: Statement,
         parameters: Vec<ScalarValue>,
     ) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.submit(Request::Statement(statement, parameters)).boxed()
+        self.submit(SessionRequest::Statement(statement, parameters)).boxed()
     }
 
     /// Inserts JSON objects into a table or a topic, and returns the number of rows written.
@@ -142,7 +142,7 @@ impl Session {
     /// # Errors
     /// As for `INSERT`, and if an object does not fit the columns.
     pub fn insert(&self, table: String, rows: Vec<Value>) -> BoxFuture<'_, Result<u64, Error>> {
-        self.submit(Request::Insert(table, rows)).and_then(Answer::count).boxed()
+        self.submit(SessionRequest::Insert(table, rows)).and_then(Answer::count).boxed()
     }
 
     /// Inserts record batches into a table or a topic, in one statement. All batches must have the same columns, which are matched to the
@@ -155,10 +155,10 @@ impl Session {
         table: String,
         rows: Vec<RecordBatch>,
     ) -> BoxFuture<'_, Result<Answer, Error>> {
-        self.submit(Request::Batches(table, rows)).boxed()
+        self.submit(SessionRequest::Batches(table, rows)).boxed()
     }
 
-    async fn submit(&self, request: Request) -> Result<Answer, Error> {
+    async fn submit(&self, request: SessionRequest) -> Result<Answer, Error> {
         let ((started, schema), (sender, rows)) = (oneshot::channel(), mpsc::channel(1));
         let mut task = self.spawn(async move |scope, mut permit| {
             let (is_query, mut batches) = scope.run_with_retries(|| scope.start(&request).boxed()).await?;

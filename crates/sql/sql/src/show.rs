@@ -56,8 +56,8 @@ impl Show {
 
     pub(crate) async fn rows(self, scope: &Scope) -> Result<RecordBatch> {
         let rows = match self {
-            Self::Topics => topics(scope).await,
-            Self::Groups => groups(scope).await,
+            Self::Topics => topic_rows(scope).await,
+            Self::Groups => group_rows(scope).await,
             Self::Tables => table_rows(scope).await,
             Self::Indexes => scope.indexes().await,
             Self::Queries => query_rows(scope).await,
@@ -66,13 +66,13 @@ impl Show {
     }
 }
 
-async fn topics(scope: &Scope) -> Result<Vec<Value>> {
+async fn topic_rows(scope: &Scope) -> Result<Vec<Value>> {
     let topics = scope.client()?.topics().await.map_err(broker_error)?;
     let shown = topics.iter().filter(|topic| !topic.name.starts_with("__"));
     Ok(shown.map(|topic| json!({"topic": topic.name, "partitions": topic.partitions.len()})).collect())
 }
 
-async fn groups(scope: &Scope) -> Result<Vec<Value>> {
+async fn group_rows(scope: &Scope) -> Result<Vec<Value>> {
     let (client, mut rows) = (scope.client()?, Vec::new());
     for group in client.groups().await.map_err(broker_error)? {
         // The lag is NULL if it can't be fetched: a caller may be allowed to list a group but not to read its offsets.

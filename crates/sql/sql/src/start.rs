@@ -14,7 +14,7 @@ const BUFFERED_ROWS_MAX: usize = 100_000;
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 
 /// The work that a caller submits to a session.
-pub(crate) enum Request {
+pub(crate) enum SessionRequest {
     /// A SQL statement, with the values of its parameters.
     Statement(Statement, Vec<ScalarValue>),
     /// JSON objects to insert into the named table.
@@ -25,13 +25,13 @@ pub(crate) enum Request {
 
 impl Scope {
     /// Plans and starts a request. Returns whether it is a query, and the stream of its rows.
-    pub(crate) async fn start(&self, request: &Request) -> Result<(bool, SendableRecordBatchStream)> {
+    pub(crate) async fn start(&self, request: &SessionRequest) -> Result<(bool, SendableRecordBatchStream)> {
         let action = match request {
-            Request::Statement(statement, parameters) => {
+            SessionRequest::Statement(statement, parameters) => {
                 self.plan(statement).await?.bind(parameters.clone())?
             }
-            Request::Batches(table, rows) => self.plan_batch_insert(table, rows.clone()).await?,
-            Request::Insert(table, rows) => self.plan_json_insert(table, rows).await?,
+            SessionRequest::Batches(table, rows) => self.plan_batch_insert(table, rows.clone()).await?,
+            SessionRequest::Insert(table, rows) => self.plan_json_insert(table, rows).await?,
         };
         let guesses = &self.progress.guesses;
         if action.writes() {

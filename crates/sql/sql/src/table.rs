@@ -117,7 +117,7 @@ impl StoredTable {
             defaults: defaults.map(default).collect::<Result<_>>()?,
             delta,
             version,
-            may_read: scope.check(Access::Read, name).map_err(Error::from),
+            may_read: scope.check_access(Access::Read, name).map_err(Error::from),
             properties,
             used_indexes: Mutex::default(),
         })

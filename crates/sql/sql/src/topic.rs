@@ -92,7 +92,7 @@ impl TopicTable {
     /// Opens a topic that has no catalog entry.
     pub(crate) async fn open_undeclared(scope: &Scope, topic: &str) -> Result<Self> {
         let learner = LayoutLearner::new(scope, topic, topic).await?;
-        let layout = TopicLayout::of_topic(scope, topic, learner.known()).await?;
+        let layout = TopicLayout::of_topic(scope, topic, learner.cached_layout()).await?;
         Self::with_learner(scope, topic, layout, learner).await
     }
 
@@ -112,7 +112,7 @@ impl TopicTable {
             return Self::open_with_fixed_layout(scope, topic, layout).await;
         }
         let learner = LayoutLearner::new(scope, table, topic).await?;
-        let layout = learner.known().filter(|known| known.format == layout.format).unwrap_or(layout);
+        let layout = learner.cached_layout().filter(|known| known.format == layout.format).unwrap_or(layout);
         Self::with_learner(scope, topic, layout, learner).await
     }
 
@@ -179,7 +179,7 @@ impl TopicTable {
             inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty())
         };
         let reason =
-            |name: &String| match self.learner.as_ref().and_then(|learner| learner.contradiction(name)) {
+            |name: &String| match self.learner.as_ref().and_then(|learner| learner.last_type_mismatch(name)) {
                 Some(contradiction) => format!("{contradiction}, so it is text"),
                 None => {
                     format!("the column {name} of {} has values of several types, so it is text", self.name)
@@ -320,7 +320,7 @@ impl TableProvider for TopicTable {
             scan.verify().await?;
         }
         self.layout.dialect.warnings(&self.name).for_each(|remark| self.progress.warnings.note(&remark));
-        scan.decoder.remarks(&self.name).iter().for_each(|remark| self.progress.warnings.note(remark));
+        scan.decoder.mixed_type_warnings(&self.name).iter().for_each(|remark| self.progress.warnings.note(remark));
         Ok(DataSourceExec::from_data_source(scan))
     }
 

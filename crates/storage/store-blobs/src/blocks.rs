@@ -332,8 +332,8 @@ mod tests {
     async fn read_sequentially(readers: usize) -> (u64, u64) {
         const TOTAL: u64 = 64 << 20;
         const STEP: u64 = 1_000_000;
-        let (build_shard_store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
-        let blobs: Arc<dyn Blobs> = Arc::clone(&build_shard_store) as _;
+        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
+        let blobs: Arc<dyn Blobs> = Arc::clone(&store) as _;
         let names: Vec<_> = (0..readers).map(|name| Arc::<str>::from(name.to_string())).collect();
         for at in (0..TOTAL).step_by(STEP as usize) {
             for name in &names {
@@ -345,7 +345,7 @@ mod tests {
             }
         }
         let all = readers as u64 * (TOTAL >> 20);
-        (all / build_shard_store.gets.load(Relaxed), 100 * (build_shard_store.bytes.load(Relaxed) >> 20) / all)
+        (all / store.gets.load(Relaxed), 100 * (store.bytes.load(Relaxed) >> 20) / all)
     }
 
     #[tokio::test]
@@ -362,8 +362,8 @@ mod tests {
     #[tokio::test]
     async fn hits_and_misses_count_the_blocks_that_readers_ask_for() {
         const TOTAL: u64 = 4 * BLOCK_BYTES;
-        let (build_shard_store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
-        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&build_shard_store) as _, "value".into());
+        let (store, cache) = (Arc::new(CountingBlobs::default()), BlockCache::new(64 << 20));
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
         // The second block is read ahead, which does not count as a miss.
         for (at, expected) in [(0, (0, 1)), (100, (1, 1)), (BLOCK_BYTES, (2, 1))] {
             let request = ReadRequest { range: at..at + 100, within: 0..TOTAL, total: TOTAL };
@@ -378,9 +378,9 @@ mod tests {
     /// Reads these ranges of one blob from a slow store, block by block. Returns the MiB fetched, the number of gets, and the peak number
     /// of gets in flight.
     async fn read_parts(parts: impl Iterator<Item = Range<u64>>) -> (u64, u64, u64) {
-        let build_shard_store =
+        let store =
             Arc::new(CountingBlobs { latency: Some(Duration::from_millis(50)), ..CountingBlobs::default() });
-        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&build_shard_store) as _, "value".into());
+        let (blobs, name): (Arc<dyn Blobs>, Arc<str>) = (Arc::clone(&store) as _, "value".into());
         let cache = BlockCache::new(64 << 20);
         for part in parts {
             for at in part.clone().step_by(BLOCK_BYTES as usize) {
@@ -396,7 +396,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         }
-        (build_shard_store.bytes.load(Relaxed) >> 20, build_shard_store.gets.load(Relaxed), build_shard_store.in_flight_max.load(Relaxed))
+        (store.bytes.load(Relaxed) >> 20, store.gets.load(Relaxed), store.in_flight_max.load(Relaxed))
     }
 
     #[tokio::test(start_paused = true)]

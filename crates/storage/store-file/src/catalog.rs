@@ -90,7 +90,7 @@ impl Catalog {
     }
 
     /// Returns the slot ranges of the files that are complete but not sealed.
-    pub(crate) fn unsealed(&self) -> Vec<Range<Slot>> {
+    pub(crate) fn unsealed_slot_ranges(&self) -> Vec<Range<Slot>> {
         let files = self.iter().filter(|(_, file)| file.sealed.is_none());
         files.filter_map(|(first, file)| Some(first..file.slots_end?)).collect()
     }

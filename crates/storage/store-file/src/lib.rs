@@ -51,6 +51,6 @@ mod writer;
 
 pub use error::{FolderError, OpenError};
 pub use folder::DataFolder;
-pub use open::{Gap, OpenReport, OpenedStore};
+pub use open::{DamagedRange, OpenReport, OpenedStore};
 pub use space::{DiskSpace, SpaceMonitor};
 pub use store::{FatalHandler, FileStore, Options};

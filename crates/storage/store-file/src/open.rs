@@ -16,7 +16,7 @@ use klamm_store::{Carrier, Key, Pace, Segments, ShardStore, Snapshots};
 
 use self::{
     active::{create_active_file, resume_active_file},
-    candidates::{DiscoveredFile, candidates, check_slot_coverage, segment_ids},
+    candidates::{DiscoveredFile, check_slot_coverage, inspect_journal_files, segment_ids},
 };
 use crate::{
     FatalHandler, FileStore, OpenError, Options,
@@ -57,12 +57,12 @@ pub struct OpenReport {
     /// The number of bytes at the end of the journal that were not a valid entry: a write torn by a crash. Opening has zeroed them.
     pub torn_bytes: u64,
     /// Invalid byte ranges between entries. The journal's hash chain decides whether they are damage or a torn write.
-    pub gaps: Vec<Gap>,
+    pub gaps: Vec<DamagedRange>,
 }
 
 /// A range of a journal file that is not a valid entry, but is followed by valid entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Gap {
+pub struct DamagedRange {
     /// The journal file.
     pub path: PathBuf,
     /// The byte range in the file.
@@ -89,7 +89,7 @@ impl FileStore {
         let head = heads.last_key_value().map(|(slot, _)| *slot);
         let ids = segment_ids(&disk, &journal, shard).await?;
         let (merged, replaced) = open_merged(&disk, &journal, shard, head, &ids).await?;
-        let files = candidates(&disk, &journal, shard, ids.difference(&replaced)).await?;
+        let files = inspect_journal_files(&disk, &journal, shard, ids.difference(&replaced)).await?;
         check_slot_coverage(&files, head, &journal)?;
 
         let mut report = OpenReport {
@@ -122,7 +122,7 @@ impl FileStore {
                 "removed a broken entry from the end of the journal: a write that a crash cut off, or a defect of the disk"
             );
         }
-        for Gap { path, bytes } in &report.gaps {
+        for DamagedRange { path, bytes } in &report.gaps {
             let (file, from, to) = (path.display(), bytes.start, bytes.end);
             tracing::warn!(shard = shard.0, %file, from, to, "a journal file has invalid bytes between its entries");
         }
@@ -240,7 +240,7 @@ async fn scan_file(
 
 fn add_scan_to_report(report: &mut OpenReport, file: &DiscoveredFile, scan: &ScanResult, limit: u64) {
     report.entries += scan.entries;
-    let gap = |bytes| Gap { path: file.path.clone(), bytes };
+    let gap = |bytes| DamagedRange { path: file.path.clone(), bytes };
     report.gaps.extend(scan.gaps.iter().cloned().map(gap));
     if file.trailer.is_some() && scan.end < limit {
         report.gaps.push(gap(scan.end..limit));

@@ -62,7 +62,7 @@ impl Segments for FileStore {
     }
 
     fn unsealed(&self) -> Vec<Range<Slot>> {
-        self.shared.catalog.lock().unsealed()
+        self.shared.catalog.lock().unsealed_slot_ranges()
     }
 
     async fn seal(

@@ -10,14 +10,14 @@ use crate::error::UrlError;
 
 /// The kind of object store, as selected by the URL's scheme.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum StoreKind {
     S3,
     Gcs,
     Azure,
     Folder,
 }
 
-impl Kind {
+impl StoreKind {
     fn parameters(self) -> &'static [&'static str] {
         match self {
             Self::S3 => {
@@ -33,7 +33,7 @@ impl Kind {
 /// A parsed store URL: the bucket, the key prefix and the parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoreUrl {
-    pub(crate) kind: Kind,
+    pub(crate) kind: StoreKind,
     /// The bucket, the Azure container, or the local directory.
     pub(crate) bucket: String,
     /// The common prefix of all object names.
@@ -45,10 +45,10 @@ pub(crate) struct StoreUrl {
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = match self.kind {
-            Kind::S3 => "s3",
-            Kind::Gcs => "gs",
-            Kind::Azure => "az",
-            Kind::Folder => "file",
+            StoreKind::S3 => "s3",
+            StoreKind::Gcs => "gs",
+            StoreKind::Azure => "az",
+            StoreKind::Folder => "file",
         };
         let slash = if self.prefix.is_root() { "" } else { "/" };
         write!(f, "{scheme}://{}{slash}{}", self.bucket, self.prefix)
@@ -59,10 +59,10 @@ impl StoreUrl {
     pub(crate) fn parse(text: &str) -> Result<Self, UrlError> {
         let url = Url::parse(text).map_err(UrlError::Syntax)?;
         let kind = match url.scheme() {
-            "s3" => Kind::S3,
-            "gs" => Kind::Gcs,
-            "az" => Kind::Azure,
-            "file" => Kind::Folder,
+            "s3" => StoreKind::S3,
+            "gs" => StoreKind::Gcs,
+            "az" => StoreKind::Azure,
+            "file" => StoreKind::Folder,
             other => return Err(UrlError::UnknownScheme(other.to_owned())),
         };
         if !url.username().is_empty() || url.password().is_some() {
@@ -75,7 +75,7 @@ impl StoreUrl {
             }
             parameters.insert(name.into_owned(), value.into_owned());
         }
-        if kind == Kind::Folder {
+        if kind == StoreKind::Folder {
             let folder = url.to_file_path().ok().and_then(|folder| folder.to_str().map(str::to_owned));
             let bucket = folder.ok_or(UrlError::NoFolder)?;
             return Ok(Self { kind, bucket, prefix: Path::default(), parameters });

@@ -125,10 +125,10 @@ impl ProviderFactory<'_> {
             CredentialSource::AssumeRole { role, source } => {
                 let endpoint = self.sts_endpoint().parse().map_err(|_| ConfigError::InvalidStsEndpoint)?;
                 let (source, region) = (self.create(*source)?, self.region.to_owned());
-                Ok(self.temporary(Request::AssumeRole { role, source, endpoint, region }))
+                Ok(self.temporary_provider(Request::AssumeRole { role, source, endpoint, region }))
             }
             CredentialSource::Process { program, arguments } => {
-                Ok(self.temporary(Request::Process { program, arguments }))
+                Ok(self.temporary_provider(Request::Process { program, arguments }))
             }
             CredentialSource::Container => self.container_provider(),
             CredentialSource::Instance => {
@@ -156,7 +156,7 @@ impl ProviderFactory<'_> {
             // Without a token file, the library would ignore the URI and take the instance's role.
             None => {
                 let token = self.variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(str::to_owned);
-                Ok(self.temporary(Request::Container { endpoint, token }))
+                Ok(self.temporary_provider(Request::Container { endpoint, token }))
             }
         }
     }
@@ -170,7 +170,7 @@ impl ProviderFactory<'_> {
         self.variable("AWS_ENDPOINT_URL_STS").map_or_else(regional, str::to_owned)
     }
 
-    fn temporary(&self, request: Request) -> AwsCredentialProvider {
+    fn temporary_provider(&self, request: Request) -> AwsCredentialProvider {
         Arc::new(TemporaryCredentialProvider::new(request, self.http.clone()))
     }
 

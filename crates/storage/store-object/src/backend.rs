@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     ObjectDriver,
-    address::{StoreUrl, Kind},
+    address::{StoreUrl, StoreKind},
     blobs::ObjectBlobs,
     client::Client,
     cloud,
@@ -36,7 +36,7 @@ pub fn open(url: &str, options: &Options) -> Result<Arc<dyn Backend>, ConnectErr
 }
 
 /// Direct access to an object store, for a library that manages its own objects there.
-pub struct Objects {
+pub struct DirectStoreAccess {
     /// The same store as a backend, as [`open`] returns it.
     pub backend: Arc<dyn Backend>,
     /// The raw object store. Deletes and the parts of multipart uploads are retried; other calls have no deadline and are not retried.
@@ -50,12 +50,12 @@ pub struct Objects {
 }
 
 /// Opens the store at a URL for direct access. The arguments are as for [`open`].
-pub fn objects(url: &str, options: &Options) -> Result<Objects, ConnectError> {
+pub fn objects(url: &str, options: &Options) -> Result<DirectStoreAccess, ConnectError> {
     let backend = ObjectBackend::open(url, options)?;
     let (store, address) = (LibraryStore::wrap(&backend.client), &backend.address);
     let (prefix, place) = (address.prefix.clone(), address.to_string());
-    let is_folder = address.kind == Kind::Folder;
-    Ok(Objects { backend: Arc::new(backend), store, prefix, place, is_folder })
+    let is_folder = address.kind == StoreKind::Folder;
+    Ok(DirectStoreAccess { backend: Arc::new(backend), store, prefix, place, is_folder })
 }
 
 /// Returns an in-memory store that simulates a cloud store's latency, and counts requests as a cloud store would.
@@ -120,10 +120,10 @@ impl ObjectBackend {
         let named = |error: ConfigError| ConnectError::Refused(format!("{address}: {error}"));
         let usage = Arc::<Usage>::default();
         let opened = match address.kind {
-            Kind::S3 => cloud::s3(&address, options, &usage),
-            Kind::Gcs => cloud::gcs(&address, options, &usage),
-            Kind::Azure => cloud::azure(&address, options, &usage),
-            Kind::Folder => {
+            StoreKind::S3 => cloud::open_s3(&address, options, &usage),
+            StoreKind::Gcs => cloud::open_gcs(&address, options, &usage),
+            StoreKind::Azure => cloud::open_azure(&address, options, &usage),
+            StoreKind::Folder => {
                 let folder = LocalFileSystem::new_with_prefix(address.folder());
                 let folder = folder.map_err(|_| named(ConfigError::MissingFolder))?;
                 let client = Client::new(Arc::new(folder.with_fsync(true)));
@@ -144,7 +144,7 @@ impl ObjectBackend {
 #[async_trait]
 impl Backend for ObjectBackend {
     async fn check(&self) -> Result<(), ConnectError> {
-        if self.address.kind == Kind::Folder {
+        if self.address.kind == StoreKind::Folder {
             self.sweeper.get_or_init(|| {
                 let mut task = JoinSet::new();
                 task.spawn(staging::sweep_forever(self.address.folder()));

@@ -13,7 +13,7 @@ use object_store::path::Path;
 use tokio::time::sleep;
 
 use crate::{
-    address::Kind,
+    address::StoreKind,
     backend::ObjectBackend,
     client::backoff,
     failure::{Failure, advice},
@@ -149,10 +149,10 @@ impl ObjectBackend {
         let sent = self.has_sent_put();
         if !sent && !self.has_credentials && !failure.is_transient_response() {
             let variables = match self.address.kind {
-                Kind::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
-                Kind::Gcs => "GOOGLE_APPLICATION_CREDENTIALS",
-                Kind::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
-                Kind::Folder => unreachable!("a folder needs none"),
+                StoreKind::S3 => "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
+                StoreKind::Gcs => "GOOGLE_APPLICATION_CREDENTIALS",
+                StoreKind::Azure => "AZURE_STORAGE_ACCOUNT_KEY",
+                StoreKind::Folder => unreachable!("a folder needs none"),
             };
             let cause = failure.cause();
             return self

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The base timeout of one call to an object store. The transfer time for the call's bytes is added to it.
-pub const DEADLINE: Duration = Duration::from_secs(10);
+pub const BASE_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response body up to this size is copied, so that it does not pin the connection's read buffer.
 const COPIED_BODY_BYTES_MAX: usize = 64 << 10;
 /// The lowest transfer rate that timeouts allow for: 4 MiB/s.
@@ -80,7 +80,7 @@ where
 impl Client {
     /// Creates a client without hedging or multipart uploads.
     pub(crate) fn new(store: Arc<dyn ObjectStore>) -> Self {
-        Self { store, multipart: None, deadline: DEADLINE, hedges: None }
+        Self { store, multipart: None, deadline: BASE_CALL_TIMEOUT, hedges: None }
     }
 
     pub(crate) fn with_deadline(self, deadline: Duration) -> Self {

@@ -64,7 +64,7 @@ fn no_retries() -> RetryConfig {
 }
 
 /// Opens `s3://bucket/prefix`.
-pub(crate) fn s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
     let (source, profile) = aws::resolve_credential_source(options)?;
     let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
     let region = region.or(profile.get("region")).unwrap_or("us-east-1");
@@ -103,7 +103,7 @@ pub(crate) fn s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> R
 }
 
 /// Opens `gs://bucket/prefix`.
-pub(crate) fn gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
     let credentials = settings(options, &GCS_CREDENTIAL_VARIABLES);
     let emulator = variable(options, &["STORAGE_EMULATOR_HOST"]).map(|host| match host.contains("://") {
         true => host.to_owned(),
@@ -131,7 +131,7 @@ pub(crate) fn gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> 
 }
 
 /// Opens `az://container/prefix`.
-pub(crate) fn azure(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_azure(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
     let credentials = settings(options, &AZURE_CREDENTIAL_VARIABLES);
     let account = address
         .parameter("account")
@@ -181,9 +181,9 @@ mod tests {
     #[test]
     fn debug_output_has_no_secrets() {
         for cloud in [
-            open_with_secrets(s3, "s3://bucket"),
-            open_with_secrets(azure, "az://bucket"),
-            open_with_secrets(gcs, "gs://bucket"),
+            open_with_secrets(open_s3, "s3://bucket"),
+            open_with_secrets(open_azure, "az://bucket"),
+            open_with_secrets(open_gcs, "gs://bucket"),
         ] {
             let output = format!("{:?}", Client::new(cloud.store));
             assert!(output.contains("bucket") && !output.contains(SECRET), "{output}");

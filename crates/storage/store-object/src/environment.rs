@@ -30,7 +30,7 @@ pub(crate) fn variable<'a>(options: &'a Options, names: &[&str]) -> Option<&'a s
 }
 
 /// Parses a boolean variable. Returns false if it is not set.
-pub(crate) fn boolean_parameter(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
+pub(crate) fn flag(options: &Options, name: &'static str) -> Result<bool, ConfigError> {
     match variable(options, &[name]).map(str::to_ascii_lowercase).as_deref() {
         Some("true" | "1" | "on" | "yes" | "y") => Ok(true),
         Some("false" | "0" | "off" | "no" | "n") | None => Ok(false),

@@ -50,9 +50,9 @@ mod refresh;
 mod simulated;
 mod staging;
 
-pub use backend::{Objects, in_memory, objects, open, remove, simulated};
+pub use backend::{DirectStoreAccess, in_memory, objects, open, remove, simulated};
 pub use blobs::ObjectBlobs;
-pub use client::DEADLINE;
+pub use client::BASE_CALL_TIMEOUT;
 pub use driver::ObjectDriver;
 pub use environment::reads_variable;
 pub use staging::remove_interrupted_puts;

@@ -42,7 +42,7 @@ struct FallbackState<T> {
 
 impl<T> fmt::Debug for LastCredentialsFallback<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Fallback").finish_non_exhaustive()
+        f.debug_struct("LastCredentialsFallback").finish_non_exhaustive()
     }
 }
 

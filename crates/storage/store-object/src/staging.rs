@@ -12,8 +12,8 @@ use klamm_env::{Clock as _, Disk as _, FoundFile, OsClock, OsDisk, find_files};
 use tokio::time::sleep;
 
 use crate::{
-    address::{StoreUrl, Kind},
-    client::DEADLINE,
+    address::{StoreUrl, StoreKind},
+    client::BASE_CALL_TIMEOUT,
 };
 
 /// The subfolders of a store that brokers write to. Other files in the store's folder may belong to other programs.
@@ -27,7 +27,7 @@ const UNCHANGED_TIME_BEFORE_REMOVAL: Duration = Duration::from_secs(60);
 /// any time zone's offset.
 const ABANDONED_AGE_MS_MIN: i64 = 24 * 60 * 60 * 1000;
 
-const _: () = assert!(UNCHANGED_TIME_BEFORE_REMOVAL.as_secs() >= 6 * DEADLINE.as_secs());
+const _: () = assert!(UNCHANGED_TIME_BEFORE_REMOVAL.as_secs() >= 6 * BASE_CALL_TIMEOUT.as_secs());
 
 /// Returns whether `name` is a staging file, by the same rule that `LocalFileSystem` uses to hide such files.
 fn is_staging_file(name: &str) -> bool {
@@ -60,7 +60,7 @@ async fn sweep(folders: Vec<PathBuf>) -> io::Result<()> {
 /// that is a `file:` URL.
 pub async fn remove_interrupted_puts(url: &str, folder: &str) -> io::Result<()> {
     let address = StoreUrl::parse(url).map_err(io::Error::other)?;
-    if address.kind != Kind::Folder {
+    if address.kind != StoreKind::Folder {
         return Ok(());
     }
     let mut files = find_files(vec![address.folder().join(folder)], is_staging_file).await?;

@@ -9,7 +9,7 @@ use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, retry, with_deadline};
 use tokio_postgres::types::Type;
 
-use crate::{server::Server, session::Arguments};
+use crate::{server::ServerConnections, session::Arguments};
 
 const PART_BYTES: u64 = 1 << 20;
 /// The most blobs that one statement deletes. Blobs are large, and PostgreSQL visits every 2 KB chunk of a value that it deletes.
@@ -28,7 +28,7 @@ const LIST_BLOBS_SQL: &str = "SELECT name, bytes FROM blobs WHERE name >= $1 AND
 const DELETE_BLOBS_SQL: &str = "DELETE FROM blobs WHERE name = ANY($1)";
 
 /// The blob store, on the table `blobs`.
-pub(crate) struct PostgresBlobs(pub(crate) Arc<Server>);
+pub(crate) struct PostgresBlobs(pub(crate) Arc<ServerConnections>);
 
 impl PostgresBlobs {
     async fn put_once(&self, name: &str, value: &[u8]) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use klamm_store::{Driver, DriverError, Key, Listing, Name, PutError, Small, Valu
 use klamm_store_remote::{Failure, READ_AHEAD_ENTRIES, append_max, backoff, retry};
 use tokio_postgres::types::Type;
 
-use crate::{server::Server, session::Arguments};
+use crate::{server::ServerConnections, session::Arguments};
 
 const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
 /// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
@@ -33,7 +33,7 @@ const DELETE_BATCH_MAX: usize = 100;
 
 /// The journal driver of one shard, on the table `journal`.
 pub(crate) struct PostgresDriver {
-    server: Arc<Server>,
+    server: Arc<ServerConnections>,
     shard: i64,
 }
 
@@ -44,7 +44,7 @@ enum GetOutcome {
 }
 
 impl PostgresDriver {
-    pub(crate) fn new(server: Arc<Server>, shard: ShardId) -> Self {
+    pub(crate) fn new(server: Arc<ServerConnections>, shard: ShardId) -> Self {
         Self { server, shard: i64::from(shard.0) }
     }
 
@@ -57,7 +57,7 @@ impl PostgresDriver {
             (&slot, Type::INT8),
             (&value, Type::BYTEA),
         ];
-        Ok(!self.server.append(value.len() as u64, sql, arguments).await?.is_empty())
+        Ok(!self.server.query_on_append_connection(value.len() as u64, sql, arguments).await?.is_empty())
     }
 
     async fn get_once(&self, name: Name, bytes_max: u64) -> Result<GetOutcome, Failure> {

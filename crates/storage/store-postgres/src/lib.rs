@@ -24,15 +24,15 @@ use async_trait::async_trait;
 use klamm_model::ShardId;
 use klamm_store::{Backend, Blobs, ConnectError, Driver};
 
-use crate::{address::Address, blobs::PostgresBlobs, driver::PostgresDriver, server::Server};
+use crate::{address::Address, blobs::PostgresBlobs, driver::PostgresDriver, server::ServerConnections};
 
 /// Opens the store at a URL such as `postgres://user:password@host:port/database?schema=klamm&connections=16`, which may have the options
 /// of PostgreSQL's own clients. The store connects when it is first used.
 pub fn open(url: &str) -> Result<Arc<dyn Backend>, ConnectError> {
-    Ok(Arc::new(PostgresBackend(Arc::new(Server::new(Address::parse(url)?)))))
+    Ok(Arc::new(PostgresBackend(Arc::new(ServerConnections::new(Address::parse(url)?)))))
 }
 
-struct PostgresBackend(Arc<Server>);
+struct PostgresBackend(Arc<ServerConnections>);
 
 #[async_trait]
 impl Backend for PostgresBackend {

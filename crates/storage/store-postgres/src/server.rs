@@ -15,14 +15,14 @@ use crate::{
 
 /// The connections to one server, shared by all shards. Appends have dedicated connections, on which they are pipelined and never queue
 /// behind large blobs.
-pub(crate) struct Server {
+pub(crate) struct ServerConnections {
     pool: Pool<Connector>,
     appends: RoundRobinPool<Arc<Session>>,
     pub(crate) schema: String,
     display_url: String,
 }
 
-impl Server {
+impl ServerConnections {
     pub(crate) fn new(address: Address) -> Self {
         let (schema, display_url, connections) =
             (address.schema.clone(), address.display_url.clone(), address.connections);
@@ -63,7 +63,7 @@ impl Server {
     }
 
     /// Like `query`, but on one of the connections for appends.
-    pub(crate) async fn append(
+    pub(crate) async fn query_on_append_connection(
         &self,
         bytes: u64,
         sql: &str,

@@ -2,7 +2,7 @@
 
 use klamm_store_remote::{Failure, with_deadline};
 
-use crate::server::Server;
+use crate::server::ServerConnections;
 
 /// Queries whether the tables exist, and whether the schema exists and may be used.
 const TABLES_EXIST_SQL: &str = "SELECT to_regclass('journal') IS NOT NULL AND to_regclass('blobs') IS NOT NULL, \
@@ -26,7 +26,7 @@ ALTER TABLE blobs ALTER value SET STORAGE EXTERNAL;
 ";
 
 /// Creates the tables unless they exist. A user without permission to create them can use tables that another user created.
-pub(crate) async fn create(server: &Server) -> Result<(), Failure> {
+pub(crate) async fn create(server: &ServerConnections) -> Result<(), Failure> {
     let mut client = server.connect().await?;
     let created = with_deadline(0, async {
         let transaction = client.transaction().await?;

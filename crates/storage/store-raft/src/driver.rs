@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The number of entries that are fetched concurrently. Concurrent gets share one ReadIndex request to the leader.
-const GETS_AHEAD: usize = 32;
+const CONCURRENT_GETS_MAX: usize = 32;
 
 /// The journal driver of one shard.
 pub(crate) struct RaftDriver(pub(crate) Arc<Node>, pub(crate) Arc<Shard>);
@@ -110,7 +110,7 @@ impl Driver for RaftDriver {
     }
 
     fn gets_ahead(&self) -> usize {
-        GETS_AHEAD
+        CONCURRENT_GETS_MAX
     }
 
     fn append_max(&self, bytes: usize) -> Option<Duration> {

@@ -39,12 +39,12 @@ impl<'a> EarlyAck<'a> {
     ) -> F::Output {
         tokio::select! { biased;
             outcome = &mut proposal => outcome,
-            () = self.signal(written) => proposal.await,
+            () = self.signal_after_leader_write(written) => proposal.await,
         }
     }
 
     /// Waits for the leader's write. Then it signals `written` if the entry is safe to acknowledge, and otherwise drops it.
-    async fn signal(mut self, written: Written) {
+    async fn signal_after_leader_write(mut self, written: Written) {
         let is_logged = (&mut self.logged).await.is_ok();
         if is_logged && self.extends_journal() && self.group.is_leader() && self.group.is_in_contact() {
             written.tell();

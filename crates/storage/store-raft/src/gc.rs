@@ -82,14 +82,14 @@ impl GcRoots {
 }
 
 /// Returns how many files are retired from the shared log together, and how many kept files are emptied together, when values use
-/// `count_used_files` files. Each such batch takes a snapshot of the groups, whose size grows with that number.
-fn files_per_gc_batch(count_used_files: usize) -> usize {
-    1 + count_used_files / USED_FILES_PER_EXTRA_LOG_FILE
+/// `used_files` files. Each such batch takes a snapshot of the groups, whose size grows with that number.
+fn files_per_gc_batch(used_files: usize) -> usize {
+    1 + used_files / USED_FILES_PER_EXTRA_LOG_FILE
 }
 
-/// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `files_per_gc_batch`.
-fn files_to_retire(complete: usize, files_per_gc_batch: usize) -> Option<usize> {
-    complete.checked_sub(RETAINED_LOG_FILES_MAX).filter(|count| *count >= files_per_gc_batch)
+/// Returns how many of the `complete` files to retire from the shared log, or None while they would be fewer than `batch_files`.
+fn files_to_retire(complete: usize, batch_files: usize) -> Option<usize> {
+    complete.checked_sub(RETAINED_LOG_FILES_MAX).filter(|count| *count >= batch_files)
 }
 
 fn count_used_files(group: &Group) -> usize {
@@ -146,7 +146,7 @@ impl Node {
     /// entries at the last roll, so that the snapshots caused by one roll don't trigger another.
     async fn roll_if_much_garbage(&self, rolled_at: &mut u64) {
         let ((slots, bytes), groups) = (self.storage.log.active_file(), self.running_groups());
-        let garbage = bytes.saturating_sub(groups.iter().map(|group| group.bytes_in(&slots)).sum());
+        let garbage = bytes.saturating_sub(groups.iter().map(|group| group.value_bytes_in_slots(&slots)).sum());
         let applied = groups.iter().map(|group| group.last_applied()).sum();
         if let Some(group) = groups.first()
             && garbage > self.settings.file_bytes.min(self.copy_bytes_max()) / 4
@@ -217,19 +217,19 @@ impl Node {
         let mut horizon = erasure.below;
         // On a full disk, retain no entries for lagging followers, and don't wait for more files to accumulate.
         let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
-        let files_per_gc_batch = if is_full { 1 } else { files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum()) };
-        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), files_per_gc_batch) };
+        let batch_files = if is_full { 1 } else { files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum()) };
+        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), batch_files) };
         if let old @ [.., (last, _)] = &files[..retired_count.unwrap_or(0)] {
             horizon = horizon.max(last.end);
             let is_kept = |slots: &Range<Slot>| {
                 self.storage.relocation.lock().positions.range(slots.clone()).next().is_some()
             };
             for (slots, bytes) in old.iter().filter(|(slots, _)| !is_kept(slots)) {
-                let live: u64 = groups.iter().map(|group| group.bytes_in(slots)).sum();
+                let live: u64 = groups.iter().map(|group| group.value_bytes_in_slots(slots)).sum();
                 if live * 2 <= *bytes && live <= copy_bytes {
                     copy_bytes -= live;
                 } else {
-                    let positions = log.keep_file(slots.clone()).await?;
+                    let positions = log.seal_as_kept_file(slots.clone()).await?;
                     let positions = positions.into_iter().map(|(slot, at)| (slot, (slots.start, at)));
                     self.storage.relocation.lock().positions.extend(positions);
                 }
@@ -268,13 +268,13 @@ impl Node {
             group.staged.discard_if_obsolete(group.last_applied());
         }
         let (roots, erased) = (GcRoots::of(log.start(), &groups), self.next_file_to_erase(erasure));
-        let slack_bytes = (files_per_gc_batch as u64 - 1) * self.settings.file_bytes;
+        let slack_bytes = (batch_files as u64 - 1) * self.settings.file_bytes;
         if is_full
             || erased.is_some()
             || swept.as_ref().is_none_or(|swept| swept.differs(&roots, slack_bytes))
         {
             *swept = None;
-            if self.sweep(&groups, erased, files_per_gc_batch).await? {
+            if self.sweep(&groups, erased, batch_files).await? {
                 *swept = Some(roots);
             }
         }
@@ -287,7 +287,7 @@ impl Node {
         &self,
         groups: &[Arc<Group>],
         erased: Option<Slot>,
-        files_per_gc_batch: usize,
+        batch_files: usize,
     ) -> Result<bool, LogError> {
         let log = &self.storage.log;
         let (mut files, mut kept) = (BTreeSet::<u64>::new(), BTreeMap::<Slot, u64>::new());
@@ -311,7 +311,7 @@ impl Node {
                 Some(_) => {}
             }
         }
-        let mut copy_bytes = self.copy_bytes_max().min(files_per_gc_batch.max(SWEEP_BATCH_FILES_MIN) as u64 * live_max);
+        let mut copy_bytes = self.copy_bytes_max().min(batch_files.max(SWEEP_BATCH_FILES_MIN) as u64 * live_max);
         let mut to_empty = BTreeSet::new();
         for (bytes, file) in sparse {
             let Some(rest) = copy_bytes.checked_sub(bytes) else { break };
@@ -320,8 +320,8 @@ impl Node {
         }
         to_empty.extend(erased);
         self.storage.relocation.lock().files = to_empty.clone();
-        // Fewer than `files_per_gc_batch` files don't justify a snapshot, so they wait for the next one.
-        if erased.is_none() && to_empty.len() < files_per_gc_batch {
+        // Fewer than `batch_files` files don't justify a snapshot, so they wait for the next one.
+        if erased.is_none() && to_empty.len() < batch_files {
             return Ok(true);
         }
         for group in groups {

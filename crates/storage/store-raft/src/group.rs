@@ -31,7 +31,7 @@ use crate::{
     connections::Connections,
     error::{ReplicaError, closed},
     group_log::GroupLog,
-    machine::{Machine, ValueStorage},
+    machine::{GroupStateMachine, ValueStorage},
     network::RaftClientFactory,
     pieces::StoredValue,
     placement::{Membership, Nodes},
@@ -42,7 +42,7 @@ use crate::{
     values::DiskUsage,
 };
 
-type Raft = openraft::Raft<Types, Machine>;
+type Raft = openraft::Raft<Types, GroupStateMachine>;
 
 /// The delay before a request is retried while the group has no reachable leader.
 const NO_LEADER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
@@ -58,7 +58,7 @@ pub(crate) struct Group {
     pub(crate) id: u32,
     connections: Weak<Connections>,
     pub(crate) raft: Raft,
-    pub(crate) machine: Machine,
+    pub(crate) machine: GroupStateMachine,
     /// Serializes membership changes.
     pub(crate) membership_lock: tokio::sync::Mutex<()>,
     /// The cluster version at which this replica, as leader, last found the group's replicas correctly placed. None if they were not.
@@ -110,7 +110,7 @@ impl Group {
             ..Config::default()
         };
         let config = config.validate().map_err(|error| failed(error.to_string()))?;
-        let machine = Machine::new(log.clone(), storage);
+        let machine = GroupStateMachine::new(log.clone(), storage);
         let raft = Box::pin(Raft::new(disk, Arc::new(config), network, log, machine.clone())).await;
         let raft = raft.map_err(|error| failed(error.to_string()))?;
         Ok(Arc::new(Self {
@@ -393,7 +393,7 @@ impl Group {
     }
 
     /// Returns how many bytes of this replica's values are in the given slots of the shared log.
-    pub(crate) fn bytes_in(&self, slots: &Range<Slot>) -> u64 {
+    pub(crate) fn value_bytes_in_slots(&self, slots: &Range<Slot>) -> u64 {
         self.machine.applied.lock().state.values.usage().log.bytes_in(slots.clone())
     }
 

@@ -470,7 +470,7 @@ impl GroupLog {
                 _ => {
                     let read = self.log.read(indexed.slot).await;
                     read.inspect_err(|_| {
-                        self.index.lock().has_newer_entry |= self.log.is_newer(indexed.slot)
+                        self.index.lock().has_newer_entry |= self.log.is_from_newer_release(indexed.slot)
                     })?
                 }
             };

@@ -192,7 +192,7 @@ impl SharedLog {
     }
 
     /// Returns whether a slot can't be read because a newer release wrote it.
-    pub(crate) fn is_newer(&self, slot: Slot) -> bool {
+    pub(crate) fn is_from_newer_release(&self, slot: Slot) -> bool {
         self.store.journal.is_newer(slot)
     }
 
@@ -247,7 +247,7 @@ impl SharedLog {
     }
 
     /// Seals a complete file as a kept file, which survives a trim. Returns the position of each entry's payload in that file.
-    pub(crate) async fn keep_file(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
+    pub(crate) async fn seal_as_kept_file(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
         let partition = PartitionId { topic: TopicId([0; 16]), index: 0 };
         let entries: Vec<_> = {
             let end = self.end.lock();

@@ -69,13 +69,13 @@ pub(crate) struct RelocationPlan {
 
 /// A group's state machine.
 #[derive(Clone)]
-pub(crate) struct Machine {
+pub(crate) struct GroupStateMachine {
     pub(crate) log: GroupLog,
     pub(crate) storage: ValueStorage,
     pub(crate) applied: Arc<Mutex<AppliedState>>,
 }
 
-impl Machine {
+impl GroupStateMachine {
     /// Creates the state machine from the newest snapshot. Raft then applies the later entries again.
     pub(crate) fn new(log: GroupLog, storage: ValueStorage) -> Self {
         let saved = log.index.lock().saved_snapshot.clone();
@@ -114,7 +114,7 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for GroupStateMachine {
     type SnapshotData = State;
     type SnapshotBuilder = Self;
 
@@ -155,7 +155,7 @@ impl RaftStateMachine<Types> for Machine {
     }
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
+impl RaftSnapshotBuilder<Types> for GroupStateMachine {
     type SnapshotData = State;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {

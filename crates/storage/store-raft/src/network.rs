@@ -68,7 +68,7 @@ pub(crate) struct RaftClient {
 }
 
 impl RaftNetworkFactory<Types> for RaftClientFactory {
-    type RaftClientFactory = RaftClient;
+    type Network = RaftClient;
 
     async fn new_client(&mut self, to: u64, info: &NodeInfo) -> RaftClient {
         RaftClient {

@@ -13,7 +13,7 @@ use klamm_store::{Value, flatten, value_bytes};
 use crate::{
     Replicas,
     command::ValueName,
-    machine::{Machine, RelocationPlan},
+    machine::{GroupStateMachine, RelocationPlan},
     piece_table::{write_piece_table, needs_piece_table},
     pieces::{Location, Piece, StoredValue},
     state::State,
@@ -65,7 +65,7 @@ impl RelocationPlan {
     }
 }
 
-impl Machine {
+impl GroupStateMachine {
     /// Moves a snapshot's values out of the files that are being retired, and creates piece tables for the values that should have one.
     pub(crate) async fn move_values(&self, state: &mut State) -> io::Result<()> {
         let (old, has_tables): (Vec<(ValueName, StoredValue)>, bool) = {

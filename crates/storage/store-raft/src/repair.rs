@@ -83,7 +83,7 @@ impl Group {
             .collect()
     }
 
-    /// Fetches a value of `bytes` bytes from the first of `repair_source_disks` that has an intact copy.
+    /// Fetches a value of `bytes` bytes from the first of `sources` that has an intact copy.
     pub(crate) async fn fetch_intact_copy(
         &self,
         node: &Node,

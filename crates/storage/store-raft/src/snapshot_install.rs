@@ -87,7 +87,7 @@ impl Group {
         Ok(state)
     }
 
-    /// Copies values from the leader, which is the first of `repair_source_disks`. The other sources supply the values that the leader has lost or
+    /// Copies values from the leader, which is the first of `sources`. The other sources supply the values that the leader has lost or
     /// damaged.
     async fn fetch_and_stage_values(
         &self,
@@ -165,7 +165,7 @@ impl Group {
 
     /// Returns the best available copy of a value, or zeros if no replica can read it. Waiting forever would leave the group one replica
     /// short. A later read or scrub repairs the value once a disk with an intact copy is back. Sources that stay unresponsive for too long
-    /// are removed from `repair_source_disks`.
+    /// are removed from `sources`.
     async fn fetch_best_copy(
         &self,
         node: &Node,

@@ -23,7 +23,7 @@ use crate::{
     files::ValueFiles,
     group_log::{GroupIndex, GroupLog, split_group_id},
     log::{LogError, SharedLog, claim},
-    machine::{Machine, ValueStorage},
+    machine::{GroupStateMachine, ValueStorage},
     state::State,
     types::{Entry, LogId, SnapshotMeta, Types, Vote},
 };
@@ -39,8 +39,8 @@ async fn log(folder: &Path) -> OpenedStore {
 
 struct Builder;
 
-impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Builder {
-    async fn build(&self) -> Result<((TempDir, Arc<FileStore>), GroupLog, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<FileStore>)> for Builder {
+    async fn build(&self) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
         let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);
@@ -61,7 +61,7 @@ impl StoreBuilder<Types, GroupLog, Machine, (TempDir, Arc<FileStore>)> for Build
             relocation: Arc::default(),
             deletion_lock: Arc::default(),
         };
-        let machine = Machine::new(group.clone(), disk);
+        let machine = GroupStateMachine::new(group.clone(), disk);
         Ok(((folder, opened.files), group, machine))
     }
 }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
-use klamm_store_object::Objects;
+use klamm_store_object::DirectStoreAccess;
 use klamm_store_remote::Failure;
 use parking_lot::Mutex;
 use slatedb::{Db, WriteBatch};
@@ -17,7 +17,7 @@ use crate::database::Database;
 
 /// A blob store over the SlateDB databases under one prefix, with one database for each shard.
 pub(crate) struct SlateBlobs {
-    objects: Objects,
+    objects: DirectStoreAccess,
     databases: Mutex<BTreeMap<String, Arc<Database>>>,
 }
 
@@ -30,7 +30,7 @@ fn value_key(name: &str) -> String {
 }
 
 impl SlateBlobs {
-    pub(crate) fn new(objects: Objects) -> Self {
+    pub(crate) fn new(objects: DirectStoreAccess) -> Self {
         Self { objects, databases: Mutex::default() }
     }
 
@@ -38,7 +38,7 @@ impl SlateBlobs {
     fn database(&self, name: &str) -> Arc<Database> {
         let shard_name = name.split('/').next().unwrap_or_default();
         let create = || {
-            let Objects { store, prefix, place, is_folder, .. } = &self.objects;
+            let DirectStoreAccess { store, prefix, place, is_folder, .. } = &self.objects;
             let path = prefix.clone().join("slatedb").join(shard_name);
             Database::new(Arc::clone(store), path, format!("slatedb+{place} ({shard_name})"), !is_folder)
         };

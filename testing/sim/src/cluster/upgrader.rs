@@ -75,7 +75,7 @@ impl Upgrader {
     }
 }
 
-async fn raise_format(client: &mut Client, validate_only: bool) -> Result<ErrorCode, Lost> {
+async fn raise(client: &mut Client, validate_only: bool) -> Result<ErrorCode, Lost> {
     let update = FeatureUpdateKey {
         feature: FormatLevel::FEATURE.into(),
         max_version_level: FormatLevel::NEWEST.0,

@@ -50,7 +50,7 @@ async fn follow_format_level(stores: Weak<Stores>, parts: LocalShards, mut raise
 
 /// Records `level` in the data directories, and returns whether that succeeded. A failure is not fatal: a broker must be able to start on a
 /// full disk, and shard 0 has the level in any case.
-async fn raise_format(stores: &Stores, level: FormatLevel) -> bool {
+async fn raise(stores: &Stores, level: FormatLevel) -> bool {
     let raised = stores.raise_format_level(level).await;
     if let Err(error) = &raised {
         tracing::warn!(%error, "the format level is not recorded in the data folder; trying again");

@@ -25,7 +25,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use klamm_sql_core::{Warnings, excerpt};
 
 /// Wraps the source's readers, so that they warn when they open a file in which a scanned column is `INT96`.
-pub(super) fn with_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> ParquetSource {
+pub(super) fn with_int96_warnings(source: ParquetSource, warnings: &Arc<Warnings>) -> ParquetSource {
     let unit = source.table_parquet_options().global.coerce_int96.as_deref().map(str::to_lowercase);
     let (Some(unit), Some(inner)) = (unit, source.parquet_file_reader_factory().cloned()) else {
         return source;

@@ -44,9 +44,9 @@ struct WriteContext<'a> {
 impl StoredTable {
     /// Runs the statement, and returns the number of rows that it changed.
     pub(crate) async fn change(&self, scope: &Scope, statement: &DmlStatement) -> Result<u64> {
-        scope.check(Access::Write, &self.name)?;
+        scope.check_access(Access::Write, &self.name)?;
         if statement.op != WriteOp::Insert(InsertOp::Append) {
-            scope.check(Access::Read, &self.name)?;
+            scope.check_access(Access::Read, &self.name)?;
         }
         let context = WriteContext { scope, state: Arc::new(scope.context.state()), key: &self.primary_key };
         let change = match statement.op {

@@ -61,10 +61,10 @@ impl ScanBounds {
         }
         match condition {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match (&**left, &**right) {
-                (Expr::Column(column), Expr::Literal(value, _)) => self.compare(&column.name, *op, value),
+                (Expr::Column(column), Expr::Literal(value, _)) => self.narrow_by_comparison(&column.name, *op, value),
                 (Expr::Literal(value, _), Expr::Column(column)) => {
                     if let Some(op) = op.swap() {
-                        self.compare(&column.name, op, value);
+                        self.narrow_by_comparison(&column.name, op, value);
                     }
                 }
                 _ => {}
@@ -73,15 +73,15 @@ impl ScanBounds {
                 if let (Expr::Column(column), Expr::Literal(low, _), Expr::Literal(high, _)) =
                     (&**expr, &**low, &**high)
                 {
-                    self.compare(&column.name, Operator::GtEq, low);
-                    self.compare(&column.name, Operator::LtEq, high);
+                    self.narrow_by_comparison(&column.name, Operator::GtEq, low);
+                    self.narrow_by_comparison(&column.name, Operator::LtEq, high);
                 }
             }
             _ => {}
         }
     }
 
-    fn compare(&mut self, column: &str, op: Operator, value: &ScalarValue) {
+    fn narrow_by_comparison(&mut self, column: &str, op: Operator, value: &ScalarValue) {
         let at_least = |old: &mut Option<i64>, new| *old = Some(old.map_or(new, |old| old.max(new)));
         let at_most = |old: &mut Option<i64>, new| *old = Some(old.map_or(new, |old| old.min(new)));
         match (column, op) {

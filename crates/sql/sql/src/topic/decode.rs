@@ -93,7 +93,7 @@ impl Decoder {
     }
 
     /// Returns a warning for each projected column whose values have mixed types.
-    pub(crate) fn remarks(&self, topic: &str) -> Vec<String> {
+    pub(crate) fn mixed_type_warnings(&self, topic: &str) -> Vec<String> {
         let Some(inference) = &self.layout.inference else { return Vec::new() };
         let names = self
             .schema

@@ -73,24 +73,24 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
         let Some(tables) = self.wildcard_tables(&select.from).filter(|all| all.iter().any(|one| one.is_topic)) else {
             return ControlFlow::Continue(());
         };
-        let mut parse_array_items = Vec::new();
+        let mut items = Vec::new();
         for item in std::mem::take(&mut select.projection) {
             match item {
                 SelectItem::Wildcard(options)
                     if tables.len() == 1 || options == WildcardAdditionalOptions::default() =>
                 {
-                    parse_array_items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
+                    items.extend(tables.iter().map(|table| table.clone().wildcard(options.clone())));
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(name), options) => {
                     let is_topic = tables
                         .iter()
                         .any(|table| table.is_topic && last_name_part(&table.name) == last_name_part(&name));
-                    parse_array_items.push(FromClauseTable { name, is_topic, using_columns: vec![] }.wildcard(options));
+                    items.push(FromClauseTable { name, is_topic, using_columns: vec![] }.wildcard(options));
                 }
-                other => parse_array_items.push(other),
+                other => items.push(other),
             }
         }
-        select.projection = parse_array_items;
+        select.projection = items;
         ControlFlow::Continue(())
     }
 }

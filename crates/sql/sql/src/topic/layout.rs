@@ -29,7 +29,7 @@ use crate::{
 /// Inference samples about this many of the newest records, and the same number of the oldest.
 const SAMPLE_RECORDS: usize = 1000;
 /// The maximum number of inferred columns. Every column takes memory for every record, even an empty one.
-pub(super) const COLUMNS_MAX: usize = 256;
+pub(super) const INFERRED_COLUMNS_MAX: usize = 256;
 
 impl TopicLayout {
     fn new(format: ValueFormat, fields: &Fields) -> Self {
@@ -56,7 +56,7 @@ impl TopicLayout {
     pub(super) fn with_inferred_columns(&self, inference: Inference) -> Self {
         let fields = match self.format {
             ValueFormat::Csv => csv::fields(&inference),
-            _ => inference.fields(COLUMNS_MAX),
+            _ => inference.fields(INFERRED_COLUMNS_MAX),
         };
         Self {
             columns: Self::new(self.format.clone(), &fields).columns,
@@ -129,7 +129,7 @@ impl TopicLayout {
             ("text", _, true) => ValueFormat::Text,
             ("bytes", _, true) => ValueFormat::Bytes,
             ("auto" | "json" | "csv", _, true) => {
-                scope.check(Access::Read, topic)?;
+                scope.check_access(Access::Read, topic)?;
                 let sample = sample(scope.client()?, topic, SAMPLE_RECORDS).await?;
                 if format != "csv"
                     && let Some(layout) = Self::of_sample(scope, topic, &sample).await?
@@ -140,7 +140,7 @@ impl TopicLayout {
             }
             ("avro-confluent", None, false) => ValueFormat::Registry(Vec::new()),
             ("avro-confluent", None, true) => {
-                scope.check(Access::Read, topic)?;
+                scope.check_access(Access::Read, topic)?;
                 return match Self::of_registry(scope, topic).await? {
                     Some(layout) => Ok(layout),
                     None => plan_err!(

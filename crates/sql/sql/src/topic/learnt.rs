@@ -57,12 +57,12 @@ impl LayoutLearner {
         })
     }
 
-    pub(super) fn known(&self) -> Option<TopicLayout> {
+    pub(super) fn cached_layout(&self) -> Option<TopicLayout> {
         self.cache.0.lock().iter().find(|table| table.key == self.key).map(|table| table.layout.clone())
     }
 
     /// Returns a description of the last value that did not fit the column.
-    pub(super) fn contradiction(&self, column: &str) -> Option<String> {
+    pub(super) fn last_type_mismatch(&self, column: &str) -> Option<String> {
         self.cache.0.lock().iter().find(|table| table.key == self.key)?.contradictions.get(column).cloned()
     }
 

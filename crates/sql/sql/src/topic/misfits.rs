@@ -12,7 +12,7 @@ use klamm_sql_core::{ValueFault, quoted};
 
 use super::{
     DecodedRecords, hidden,
-    layout::COLUMNS_MAX,
+    layout::INFERRED_COLUMNS_MAX,
     record_location,
     scan::{Reader, Scan},
 };
@@ -93,7 +93,7 @@ impl Scan {
     fn widen_columns(&self, fetched: &Fetched, decoded: &DecodedRecords) -> Option<String> {
         let layout = self.decoder.layout();
         let accepts_new_fields =
-            self.progress.guesses.takes_all_fields() && layout.columns.len() < COLUMNS_MAX;
+            self.progress.guesses.takes_all_fields() && layout.columns.len() < INFERRED_COLUMNS_MAX;
         let can_be_added = |fault: &&ValueFault| accepts_new_fields && !hidden::ALL.contains(&&*fault.column);
         let faults = || decoded.misfits.iter().chain(decoded.new_fields.iter().filter(can_be_added));
         let first = faults().next()?;

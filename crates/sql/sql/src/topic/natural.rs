@@ -61,7 +61,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> VisitorMut for NaturalJoinRewriter<F
 }
 
 impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
-    fn named(&self, name: &Ident) -> Option<VisibleColumns> {
+    fn columns_by_table_name(&self, name: &Ident) -> Option<VisibleColumns> {
         (self.table)(&Some(normalized_name(name)).filter(|name| !self.cte_names.contains(name))?)
     }
 
@@ -70,7 +70,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
             TableFactor::Table { name, alias, args: None, .. }
                 if alias.iter().all(|alias| alias.columns.is_empty()) =>
             {
-                self.named(name.0.last()?.as_ident()?)
+                self.columns_by_table_name(name.0.last()?.as_ident()?)
             }
             _ => None,
         }
@@ -140,7 +140,7 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
                 }
                 _ => continue,
             };
-            let Some(own) = own.filter(|own| self.named(own).is_some_and(|(_, is_topic)| is_topic)) else {
+            let Some(own) = own.filter(|own| self.columns_by_table_name(own).is_some_and(|(_, is_topic)| is_topic)) else {
                 continue;
             };
             let text = format!("(SELECT * FROM {table}) AS {}", alias.map_or(own, |alias| alias.name));

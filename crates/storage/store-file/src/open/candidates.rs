@@ -54,7 +54,7 @@ pub(super) async fn segment_ids(
 }
 
 /// Inspects the journal files, and returns them in slot order, with the trailers of those that are sealed.
-pub(super) async fn candidates(
+pub(super) async fn inspect_journal_files(
     disk: &Arc<dyn Disk>,
     journal: &Path,
     shard: ShardId,

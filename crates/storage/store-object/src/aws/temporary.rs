@@ -158,7 +158,7 @@ fn assume_role_form(role: &Role) -> String {
 
 impl fmt::Debug for TemporaryCredentialProvider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Temporary").finish_non_exhaustive()
+        f.debug_struct("TemporaryCredentialProvider").finish_non_exhaustive()
     }
 }
 

@@ -22,7 +22,7 @@ use super::group;
 use crate::{
     command::ValueName,
     files::ValueFiles,
-    machine::{Machine, ValueStorage},
+    machine::{GroupStateMachine, ValueStorage},
     pieces::{ENCODED_PIECE_BYTES, Location, Piece, StoredValue},
 };
 
@@ -58,7 +58,7 @@ impl Journal for CountingJournal {
 
 /// A replica with one segment, whose batches lie in two complete files of the shared log.
 struct Replica {
-    machine: Machine,
+    machine: GroupStateMachine,
     /// The segment's bytes.
     expected: Bytes,
     entry_reads: Arc<AtomicUsize>,
@@ -97,7 +97,7 @@ impl Replica {
             relocation: Arc::default(),
             deletion_lock: Arc::default(),
         };
-        let machine = Machine::new(log, disk);
+        let machine = GroupStateMachine::new(log, disk);
         machine.applied.lock().state.values.insert(segment(), StoredValue::new(pieces));
         let expected = flatten(order.into_iter().map(batch).collect());
         Self { machine, expected, entry_reads, _store: store, folder }
@@ -111,7 +111,7 @@ impl Replica {
     async fn keep_file(&mut self, level: FormatLevel) -> Slot {
         let log = Arc::clone(&self.machine.storage.log);
         let (slots, _) = log.files().remove(0);
-        let positions = log.keep_file(slots.clone()).await.expect("it is sealed");
+        let positions = log.seal_as_kept_file(slots.clone()).await.expect("it is sealed");
         {
             let mut plan = self.machine.storage.relocation.lock();
             plan.positions.extend(positions.into_iter().map(|(slot, at)| (slot, (slots.start, at))));

@@ -103,20 +103,20 @@ fn enum_symbols(field: &Field) -> Option<Vec<String>> {
 
 /// Converts the strings of an enum column to a dictionary of the enum's symbols. Returns any other column unchanged.
 fn encode_enum(field: &Field, column: &ArrayRef) -> Result<ArrayRef, ArrowError> {
-    let Some(enum_symbols) = enum_symbols(field) else { return Ok(Arc::clone(column)) };
+    let Some(symbols) = enum_symbols(field) else { return Ok(Arc::clone(column)) };
     let number = |text: &str| {
-        let number = enum_symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);
+        let number = symbols.iter().position(|symbol| symbol == text).map(|number| number as i32);
         number.ok_or_else(|| {
             ArrowError::AvroError(format!(
                 "{} is '{text}'; expected one of {}",
                 field.name(),
-                enum_symbols.join(", ")
+                symbols.join(", ")
             ))
         })
     };
     let numbers: Result<Int32Array, _> =
         column.as_string::<i32>().iter().map(|text| text.map(number).transpose()).collect();
-    Ok(Arc::new(DictionaryArray::try_new(numbers?, Arc::new(StringArray::from(enum_symbols)))?))
+    Ok(Arc::new(DictionaryArray::try_new(numbers?, Arc::new(StringArray::from(symbols)))?))
 }
 
 fn decoder(schema: &str, rows: usize) -> Result<Decoder, ArrowError> {

@@ -44,7 +44,7 @@ pub(in crate::topic) fn observe<'a>(
 ) {
     let count = inference.field_count();
     for text in values.filter_map(|value| dialect.text(value)) {
-        let cells = cells(dialect, Some(&text), count, &[]).unwrap_or_default();
+        let cells = parse_cells(dialect, Some(&text), count, &[]).unwrap_or_default();
         for (index, cell) in cells.iter().enumerate().filter(|(_, cell)| !cell.is_empty()) {
             inference.field_mut(&name(index)).observe_cell(&dialect.normalize(cell));
         }
@@ -69,7 +69,7 @@ enum LineError {
     Malformed { field_count: usize },
 }
 
-fn cells<'a>(
+fn parse_cells<'a>(
     dialect: &TopicCsvDialect,
     text: Option<&'a str>,
     count: usize,
@@ -99,7 +99,7 @@ pub(super) fn decode<'a>(
     let mut decoded = DecodedColumns::default();
     for (row, value) in values.enumerate() {
         let text = value.and_then(|value| dialect.text(value));
-        let cells = cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {
+        let cells = parse_cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {
             decoded.errors.extend(value.map(|_| (row, error.to_string())));
             Vec::new()
         });

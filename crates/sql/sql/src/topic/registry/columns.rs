@@ -8,7 +8,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Fields, TimeUnit};
 use klamm_schema::Shape;
 
 /// The name of the only column of a schema that has no fields, such as a primitive type.
-pub(super) const VALUE: &str = "value";
+pub(super) const VALUE_COLUMN_NAME: &str = "value";
 /// The maximum nesting depth of a column's type. Deeper values remain JSON text.
 const TYPE_DEPTH_MAX: usize = 12;
 /// The maximum total number of nested fields, each of which takes memory even for an empty record. Nested records beyond this limit remain
@@ -38,7 +38,7 @@ pub(super) fn union_of_shapes(shapes: &[Shape]) -> Fields {
     for shape in shapes {
         let fields = match fields_of(shape) {
             Some(fields) => fields.iter().map(|field| (&*field.name, &field.shape)).collect(),
-            None => vec![(VALUE, shape)],
+            None => vec![(VALUE_COLUMN_NAME, shape)],
         };
         for (name, shape) in fields {
             let field_type = data_type(shape, 0, &mut field_budget);
@@ -108,7 +108,7 @@ pub(super) fn describe_mismatch(reader: &Shape, writer: &Shape, wanted: &Fields)
             let mut read = fields.iter().filter(|field| wanted.find(&field.name).is_some());
             read.find_map(|field| field_incompatibility(field, writer))
         }
-        None => first_incompatibility(reader, writer).map(|(path, problem)| (format!("{VALUE}{path}"), problem)),
+        None => first_incompatibility(reader, writer).map(|(path, problem)| (format!("{VALUE_COLUMN_NAME}{path}"), problem)),
     }?;
     Some(format!("field {path:.200} {problem}"))
 }

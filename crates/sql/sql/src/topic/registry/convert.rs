@@ -55,10 +55,10 @@ pub(super) fn may_have_imprecise_number(json: &str, is_json_schema: bool) -> boo
 /// Converts a JSON object of the given shape, keeping only the members that have a column in `fields`. Returns `None` if the JSON is not an
 /// object.
 pub(super) fn object(json: &str, shape: &Shape, fields: &Fields) -> Option<String> {
-    let parse_object_members = parse_object_members(json)?;
+    let members = parse_object_members(json)?;
     let taken = fields.iter().filter_map(|field| {
-        let alike = || parse_object_members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
-        let (name, member) = parse_object_members.get_key_value(field.name()).or_else(alike)?;
+        let alike = || members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
+        let (name, member) = members.get_key_value(field.name()).or_else(alike)?;
         let member = match needs_conversion(field.data_type()) || may_have_imprecise_number(member.get(), true) {
             true => {
                 let shape = field_named(shape, name).map_or(&Shape::Json, |field| &field.shape);
@@ -76,7 +76,7 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
         Shape::List(inner) | Shape::Map(inner) => inner,
         _ => &Shape::Json,
     };
-    let list = |parse_array_items: Vec<String>| format!("[{}]", parse_array_items.join(","));
+    let list = |items: Vec<String>| format!("[{}]", items.join(","));
     let converted = match data_type {
         DataType::Binary if *shape == Shape::Bytes => serde_json::from_str::<String>(json)
             .ok()
@@ -94,15 +94,15 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
         }
         DataType::Struct(fields) => object(json, shape, fields),
         DataType::List(item) => parse_array_items(json)
-            .map(|parse_array_items| list(parse_array_items.iter().map(|one| value(one.get(), inner, item.data_type())).collect())),
+            .map(|items| list(items.iter().map(|one| value(one.get(), inner, item.data_type())).collect())),
         // Reject an array here, because the reader would mistake it for the map's list of entries.
         DataType::Map(..) if json.starts_with('[') => Some(TYPE_MISMATCH_JSON.to_owned()),
-        DataType::Map(entries, _) => parse_object_members(json).map(|parse_object_members| {
+        DataType::Map(entries, _) => parse_object_members(json).map(|members| {
             let entry = |(key, member): (String, &RawValue)| {
                 let member = value(member.get(), inner, map_value_type(entries));
                 format!(r#"{{"keys":{},"values":{member}}}"#, Value::from(key))
             };
-            list(parse_object_members.into_iter().map(entry).collect())
+            list(members.into_iter().map(entry).collect())
         }),
         _ => None,
     };

@@ -64,12 +64,12 @@ pub(in crate::topic) async fn discover(
         Err(error) if is_absent_or_denied(&error) => None,
         latest => latest.map_err(registry_error)?,
     };
-    let (sampled_writer_schemas, decodable) = sampled_writer_schemas(registry, &subject, sample, warnings).await?;
+    let (writers, decodable) = sampled_writer_schemas(registry, &subject, sample, warnings).await?;
     let mut readers = Vec::new();
     match latest {
         Some(latest) => {
             let (id, schema) = (SchemaId::Id(latest.id), latest.schema);
-            let names = sampled_writer_schemas.iter().filter_map(|writer| writer.name.as_ref());
+            let names = writers.iter().filter_map(|writer| writer.name.as_ref());
             let mut messages: Vec<_> = names
                 .filter(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok())
                 .map(|name| Some(name.clone()))
@@ -87,7 +87,7 @@ pub(in crate::topic) async fn discover(
         None => {}
     }
     let mut distinct: Vec<DiscoveredSchema> = Vec::new();
-    for next in readers.into_iter().chain(sampled_writer_schemas) {
+    for next in readers.into_iter().chain(writers) {
         if !distinct.iter().any(|reader| reader.record_type().can_read(next.record_type())) {
             distinct.push(next);
         }
@@ -110,7 +110,7 @@ async fn sampled_writer_schemas(
     let mut newest_first: Vec<_> = sample.iter().collect();
     newest_first.sort_by_key(|record| Reverse((record.timestamp_ms, record.offset)));
     let (mut schemas, mut unknown_ids) = (HashMap::new(), HashSet::new());
-    let (mut seen, mut sampled_writer_schemas, mut decodable) = (HashSet::new(), Vec::new(), 0);
+    let (mut seen, mut writers, mut decodable) = (HashSet::new(), Vec::new(), 0);
     for record in newest_first {
         let Some(Ok(framed)) = framed(record) else { continue };
         let id = framed.id;
@@ -132,16 +132,16 @@ async fn sampled_writer_schemas(
         if seen.contains(&key) || schema.decode(&body, None).is_ok() {
             decodable += 1;
             if seen.insert(key.clone()) {
-                sampled_writer_schemas.push(DiscoveredSchema { id, schema: Arc::clone(schema), name: key.1 });
+                writers.push(DiscoveredSchema { id, schema: Arc::clone(schema), name: key.1 });
             }
         }
     }
     // Sort by schema id, because a producer with an old schema may have written the newest record. GUIDs have no order, and come first.
-    sampled_writer_schemas.sort_by_key(|writer| match writer.id {
+    writers.sort_by_key(|writer| match writer.id {
         SchemaId::Id(id) => Reverse(id),
         SchemaId::Guid(_) => Reverse(i32::MAX),
     });
-    Ok((sampled_writer_schemas, decodable))
+    Ok((writers, decodable))
 }
 
 /// Returns true if the topic has schemas, so that plain JSON must not be written to it. It uses the host program's permissions, since a

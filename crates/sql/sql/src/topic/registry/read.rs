@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use super::{
-    columns::{self, VALUE},
+    columns::{self, VALUE_COLUMN_NAME},
     convert,
     framing::{RecordType, framed, has_schema_id_prefix, is_framed},
 };
@@ -253,7 +253,7 @@ impl Resolver {
         };
         let is_declared = !matches!(&self.format, ValueFormat::Registry(readers) if !readers.is_empty());
         let is_single = columns::fields_of(shape).is_none() && !(is_declared && json.starts_with('{'));
-        let wrap_in_object = |json: String| if is_single { format!(r#"{{"{VALUE}":{json}}}"#) } else { json };
+        let wrap_in_object = |json: String| if is_single { format!(r#"{{"{VALUE_COLUMN_NAME}":{json}}}"#) } else { json };
         json = wrap_in_object(json);
         // If the writer schema is the reader schema, only JSON Schema allows a record to have fields without a column.
         let may_have_unmapped =
@@ -266,7 +266,7 @@ impl Resolver {
         };
         if needs_conversion || convert::may_have_imprecise_number(&json, writer.kind() == SchemaType::Json) {
             let single = is_single.then(|| {
-                Shape::Record(vec![klamm_schema::Field { name: VALUE.to_owned(), shape: shape.clone() }])
+                Shape::Record(vec![klamm_schema::Field { name: VALUE_COLUMN_NAME.to_owned(), shape: shape.clone() }])
             });
             json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.projected_columns)
                 .unwrap_or(json);

@@ -21,7 +21,7 @@ use klamm_sql_core::{bytes::to_text, json};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    columns::{VALUE, field_named, fields_of},
+    columns::{VALUE_COLUMN_NAME, field_named, fields_of},
     convert::{parse_array_items, parse_object_members, map_value_type},
 };
 use crate::{
@@ -36,7 +36,7 @@ pub(in crate::topic) struct Encoder {
     version: Version,
     message: Option<String>,
     shape: Shape,
-    /// Whether the column [`VALUE`] holds the entire record, instead of one column for each field.
+    /// Whether the column [`VALUE_COLUMN_NAME`] holds the entire record, instead of one column for each field.
     is_single_column: bool,
     /// The fields for which the schema has rejected `null`, as `FieldLocation::schema_path`. Their NULLs are omitted.
     omitted_fields: HashSet<String>,
@@ -133,13 +133,13 @@ struct JsonRewriter<'a> {
 
 impl JsonRewriter<'_> {
     fn rewrite_single_column(&mut self, row: &str, shape: &Shape, fields: &Fields) -> Result<String, Mismatch> {
-        let parse_object_members = parse_object_members(row).unwrap_or_default();
-        let mut non_null = parse_object_members.iter().filter(|(_, member)| member.get() != "null");
-        match (non_null.next(), non_null.next(), fields.find(VALUE)) {
-            (Some((name, member)), None, Some((_, field))) if name == VALUE => {
+        let members = parse_object_members(row).unwrap_or_default();
+        let mut non_null = members.iter().filter(|(_, member)| member.get() != "null");
+        match (non_null.next(), non_null.next(), fields.find(VALUE_COLUMN_NAME)) {
+            (Some((name, member)), None, Some((_, field))) if name == VALUE_COLUMN_NAME => {
                 Ok(self.value(member.get(), shape, field.data_type(), &FieldLocation::default))
             }
-            _ => Err(Mismatch::new(format!("the schema has no fields, and takes only the column {VALUE}"))),
+            _ => Err(Mismatch::new(format!("the schema has no fields, and takes only the column {VALUE_COLUMN_NAME}"))),
         }
     }
 
@@ -150,13 +150,13 @@ impl JsonRewriter<'_> {
         fields: &Fields,
         location: &FieldLocation,
     ) -> Option<String> {
-        let (parse_object_members, mut written) = (parse_object_members(json)?, Vec::new());
+        let (members, mut written) = (parse_object_members(json)?, Vec::new());
         // Omit the NULL branches of a union. Otherwise the object could be mistaken for the contents of its `map` branch.
         let is_union = !location.path.is_empty()
             && field_named(shape, "map").is_some_and(|field| matches!(field.shape, Shape::Map(_)))
-            && parse_object_members.values().filter(|member| member.get() != "null").count() == 1;
+            && members.values().filter(|member| member.get() != "null").count() == 1;
         for column in fields {
-            let (member, field) = (parse_object_members.get(column.name())?.get(), field_named(shape, column.name()));
+            let (member, field) = (members.get(column.name())?.get(), field_named(shape, column.name()));
             let (name, shape) =
                 field.map_or((column.name(), &Shape::Json), |field| (&field.name, &field.shape));
             let location = || location.member(name, true);
@@ -191,25 +191,25 @@ impl JsonRewriter<'_> {
         let text = || serde_json::from_str::<String>(json).ok();
         let converted = match (data_type, shape) {
             (DataType::Struct(fields), _) => self.rewrite_object(json, shape, fields, &location()),
-            (DataType::List(item), _) => parse_array_items(json).map(|parse_array_items| {
+            (DataType::List(item), _) => parse_array_items(json).map(|items| {
                 let list = location();
-                let parse_array_items = parse_array_items.iter().enumerate().map(|(index, element)| {
+                let items = items.iter().enumerate().map(|(index, element)| {
                     let location = || FieldLocation {
                         path: format!("{}[{index}]", list.path),
                         schema_path: list.schema_path.clone(),
                     };
                     self.value(element.get(), inner, item.data_type(), &location)
                 });
-                format!("[{}]", parse_array_items.collect::<Vec<_>>().join(","))
+                format!("[{}]", items.collect::<Vec<_>>().join(","))
             }),
-            (DataType::Map(entries, _), _) => parse_object_members(json).map(|parse_object_members| {
+            (DataType::Map(entries, _), _) => parse_object_members(json).map(|members| {
                 let map = location();
-                let parse_object_members = parse_object_members.iter().map(|(key, member)| {
+                let members = members.iter().map(|(key, member)| {
                     let member =
                         self.value(member.get(), inner, map_value_type(entries), &|| map.member(key, false));
                     format!("{}:{member}", Value::from(&**key))
                 });
-                format!("{{{}}}", parse_object_members.collect::<Vec<_>>().join(","))
+                format!("{{{}}}", members.collect::<Vec<_>>().join(","))
             }),
             (DataType::Binary | DataType::FixedSizeBinary(_), _) => {
                 text().and_then(|hex| from_hex(&hex)).map(|bytes| {
