@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_broker::{
-    NoAclAuthorizer, Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig,
+    Broker, BrokerConfig, GroupShard, Listeners, LocalShards, LogConfig, LoginConfig, NoAclAuthorizer,
     PartitionShard, ResponseAction, Session, Tunables,
 };
 use klamm_cluster::{Cluster, Command, ShardRole};

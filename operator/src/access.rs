@@ -28,7 +28,8 @@ pub trait PrincipalResource: ManagedResource {
     fn managed_names(ledger: &mut ManagedNamesLedger) -> &mut BTreeSet<String>;
 
     /// Reads all principals of this kind from the cluster. `format_level` comes from the KlammCluster's status.
-    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason>;
+    async fn load(rest: &RestClient, format_level: Option<i32>)
+    -> Result<ObservedPrincipals, NotReadyReason>;
 
     /// Applies the resource to the cluster and updates its status. If `target` is an error, only reports that error in the status. Returns
     /// the problem that keeps the resource from being ready, if any.
@@ -39,7 +40,8 @@ pub trait PrincipalResource: ManagedResource {
     ) -> kube::Result<Option<NotReadyReason>>;
 
     /// Removes a principal from the cluster after its resource was deleted.
-    async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason>;
+    async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str)
+    -> Result<(), NotReadyReason>;
 }
 
 /// A user or a role, by name. It is displayed in the form that ACLs use, such as `User:alice`.

@@ -68,7 +68,8 @@ impl Context {
             secondary: None,
         };
         // Use a new recorder for each event. A long-lived one would merge events with the same reason into a series, and drop their notes.
-        let reporter = Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(self.identity.clone()) };
+        let reporter =
+            Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(self.identity.clone()) };
         let recorder = Recorder::new(self.client.clone(), reporter);
         if let Err(error) = recorder.publish(&event, &object.object_ref(&())).await {
             tracing::debug!("{name}: the event was not recorded: {error}");

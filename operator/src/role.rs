@@ -10,7 +10,7 @@ use http::Method;
 pub use self::spec::RoleSpec;
 pub use self::spec::{KlammRole, definition};
 use crate::access::{
-    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, execute_step, plan,
+    ObservedPrincipals, PasswordAction, Principal, PrincipalResource, PrincipalSettings, execute_step, plan,
 };
 use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
 use crate::rest::{RestClient, RestError};
@@ -26,7 +26,10 @@ impl PrincipalResource for KlammRole {
         &mut ledger.roles
     }
 
-    async fn load(rest: &RestClient, format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason> {
+    async fn load(
+        rest: &RestClient,
+        format_level: Option<i32>,
+    ) -> Result<ObservedPrincipals, NotReadyReason> {
         // If the status has no format level yet, leave the check to the brokers, which reject role members below that level.
         if let Some(level) = format_level.filter(|level| *level < FORMAT_LEVEL_MIN) {
             let message = format!(
@@ -59,7 +62,11 @@ impl PrincipalResource for KlammRole {
         Ok(result.err())
     }
 
-    async fn remove(rest: &RestClient, _access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason> {
+    async fn remove(
+        rest: &RestClient,
+        _access: &ObservedPrincipals,
+        name: &str,
+    ) -> Result<(), NotReadyReason> {
         match rest.send(Method::DELETE, &Principal::Role(name).path(), None).await {
             Ok(_) | Err(RestError::Refused { status: 404, .. }) => Ok(()),
             Err(error) => Err(error.into()),

@@ -57,7 +57,9 @@ async fn apply(
                 (Method::POST, "/api/v1/topics".to_owned(), body)
             }
             Step::Configure(changes) => (Method::PATCH, topic_api_path(name), json!({ "configs": changes })),
-            Step::GrowPartitions(count) => (Method::PATCH, topic_api_path(name), json!({ "partitions": count })),
+            Step::GrowPartitions(count) => {
+                (Method::PATCH, topic_api_path(name), json!({ "partitions": count }))
+            }
         };
         rest.send(method, &path, Some(&body)).await?;
         status.managed_config = spec.config.keys().cloned().collect();
@@ -71,7 +73,8 @@ async fn apply(
     if !initial_plan.steps.is_empty() {
         observed = fetch_topic_state(rest, name).await?;
     }
-    let observed = observed.ok_or_else(|| NotReadyReason::unavailable("not all brokers know the topic yet"))?;
+    let observed =
+        observed.ok_or_else(|| NotReadyReason::unavailable("not all brokers know the topic yet"))?;
     (status.partitions, status.replicas) = (Some(observed.partitions), Some(observed.replicas));
     let remaining_plan = plan(spec, &status.managed_config, Some(&observed));
     if let Some(problem) = remaining_plan.problem {

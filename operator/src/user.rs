@@ -10,7 +10,8 @@ use serde::Deserialize;
 use self::spec::UserStatus;
 pub use self::spec::{KlammUser, definition};
 use crate::access::{
-    PrincipalResource, ObservedPrincipals, PasswordAction, Principal, PrincipalSettings, Step, execute_step, plan,
+    ObservedPrincipals, PasswordAction, Principal, PrincipalResource, PrincipalSettings, Step, execute_step,
+    plan,
 };
 use crate::cluster::connection::ADMIN_USER;
 use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter};
@@ -27,7 +28,10 @@ impl PrincipalResource for KlammUser {
         &mut ledger.users
     }
 
-    async fn load(rest: &RestClient, _format_level: Option<i32>) -> Result<ObservedPrincipals, NotReadyReason> {
+    async fn load(
+        rest: &RestClient,
+        _format_level: Option<i32>,
+    ) -> Result<ObservedPrincipals, NotReadyReason> {
         Ok(ObservedPrincipals::load_users(rest).await?)
     }
 
@@ -50,7 +54,11 @@ impl PrincipalResource for KlammUser {
         Ok(result.err())
     }
 
-    async fn remove(rest: &RestClient, access: &ObservedPrincipals, name: &str) -> Result<(), NotReadyReason> {
+    async fn remove(
+        rest: &RestClient,
+        access: &ObservedPrincipals,
+        name: &str,
+    ) -> Result<(), NotReadyReason> {
         // The name comes from the ledger, which users can edit, so protect the admin user and the wildcard.
         if name == ADMIN_USER || name == "*" {
             return Ok(());

@@ -13,11 +13,14 @@ use serde::de::IgnoredAny;
 use tokio::time::Instant;
 
 use super::triggers::{ClusterKey, ReconcileTrigger};
-use crate::access::{PrincipalResource, ObservedPrincipals};
+use crate::access::{ObservedPrincipals, PrincipalResource};
 use crate::cluster::KlammCluster;
 use crate::cluster::connection::connect;
 use crate::context::Context;
-use crate::managed::{ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter, is_namespace_deleted, managing_resource_by_name};
+use crate::managed::{
+    ManagedNamesLedger, ManagedResource, NotReadyReason, StatusReporter, is_namespace_deleted,
+    managing_resource_by_name,
+};
 use crate::rest::RestClient;
 use crate::role::KlammRole;
 use crate::topic::{self, DeleteOutcome, DeletionDecision, DeletionPolicy, KlammTopic};
@@ -146,7 +149,10 @@ async fn ping(rest: &RestClient) -> Result<(), NotReadyReason> {
     Ok(())
 }
 
-fn check_name_conflict<K: ManagedResource>(resource: &K, managers: &BTreeMap<&str, &K>) -> Result<(), NotReadyReason> {
+fn check_name_conflict<K: ManagedResource>(
+    resource: &K,
+    managers: &BTreeMap<&str, &K>,
+) -> Result<(), NotReadyReason> {
     let (name, kind) = (resource.claimed_name(), K::kind(&()));
     let manager = managers[name].name_any();
     if manager == resource.name_any() {
@@ -258,8 +264,8 @@ impl ReconcilePass<'_> {
         drop(self.ledger.save().await);
         let due: Vec<_> = topics.iter().filter(|topic| self.work.should_reconcile(*topic)).collect();
         for resource in due {
-            let rest =
-                check_name_conflict(resource, &managers).and_then(|()| self.rest.as_ref().map_err(Clone::clone));
+            let rest = check_name_conflict(resource, &managers)
+                .and_then(|()| self.rest.as_ref().map_err(Clone::clone));
             let problem = topic::reconcile(self.context, resource, rest).await?;
             self.handle_problem(problem).await;
         }

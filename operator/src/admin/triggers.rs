@@ -46,8 +46,12 @@ pub fn watch(context: &Context) -> impl Stream<Item = WatchEvent> + use<> {
         watch_resource_kind(context, |event| Some(WatchEvent::Topic(Box::new(event)))),
         watch_resource_kind(context, |event| Some(WatchEvent::User(Box::new(event)))),
         watch_resource_kind(context, |event| Some(WatchEvent::Role(Box::new(event)))),
-        watch_resource_kind::<PartialObjectMeta<KlammCluster>>(context, |event| metadata(event).map(WatchEvent::Cluster)),
-        watch_resource_kind::<PartialObjectMeta<Secret>>(context, |event| metadata(event).map(WatchEvent::Secret)),
+        watch_resource_kind::<PartialObjectMeta<KlammCluster>>(context, |event| {
+            metadata(event).map(WatchEvent::Cluster)
+        }),
+        watch_resource_kind::<PartialObjectMeta<Secret>>(context, |event| {
+            metadata(event).map(WatchEvent::Secret)
+        }),
     ])
 }
 
@@ -93,9 +97,12 @@ pub struct TriggerTracker {
 impl TriggerTracker {
     pub fn on_event(&mut self, change: WatchEvent) -> Vec<(ClusterKey, ReconcileTrigger)> {
         match change {
-            WatchEvent::Topic(event) => {
-                track(&mut self.topics, *event, |_| None, |topic| ReconcileTrigger::TopicDeleted(Box::new(topic)))
-            }
+            WatchEvent::Topic(event) => track(
+                &mut self.topics,
+                *event,
+                |_| None,
+                |topic| ReconcileTrigger::TopicDeleted(Box::new(topic)),
+            ),
             WatchEvent::User(event) => {
                 track(&mut self.users, *event, KlammUser::secret_name, |_| ReconcileTrigger::Other)
             }
@@ -110,7 +117,9 @@ impl TriggerTracker {
                     seen.secret == secret.name && Some(&seen.cluster.namespace) == secret.namespace.as_ref()
                 };
                 let users = self.users.iter().filter(|(_, seen)| uses_secret(seen));
-                users.map(|(uid, seen)| (seen.cluster.clone(), ReconcileTrigger::Changed(uid.clone()))).collect()
+                users
+                    .map(|(uid, seen)| (seen.cluster.clone(), ReconcileTrigger::Changed(uid.clone())))
+                    .collect()
             }
         }
     }
@@ -128,9 +137,10 @@ fn track<K: ManagedResource>(
     };
     match event {
         // The watch is restarting with a full list, and may have missed deletions.
-        Event::Init => {
-            std::mem::take(tracked).into_values().map(|seen| (seen.cluster, ReconcileTrigger::Other)).collect()
-        }
+        Event::Init => std::mem::take(tracked)
+            .into_values()
+            .map(|seen| (seen.cluster, ReconcileTrigger::Other))
+            .collect(),
         Event::InitDone => Vec::new(),
         Event::Delete(resource) => {
             tracked.remove(&resource.uid().unwrap_or_default());

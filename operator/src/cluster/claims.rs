@@ -38,7 +38,12 @@ impl Membership {
 }
 
 /// Returns the manifest of a new claim. It has no owner reference yet: see [`owner_reference_patch`].
-pub fn desired_volume_claim(names: &ClusterNames, storage: &Storage, id: BrokerId, membership: Membership) -> Value {
+pub fn desired_volume_claim(
+    names: &ClusterNames,
+    storage: &Storage,
+    id: BrokerId,
+    membership: Membership,
+) -> Value {
     let annotations = membership.annotation().map(|text| json!({ MEMBERSHIP_ANNOTATION: text }));
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim",

@@ -95,7 +95,10 @@ fn has_inline_password(value: &str) -> bool {
 }
 
 /// Returns the environment variables for `spec.config` and `spec.store`. `secret_keys` are the keys of the `spec.envSecret` Secret.
-pub fn config_env_vars(spec: &ClusterSpec, secret_keys: &[&str]) -> Result<BTreeMap<String, String>, ConfigError> {
+pub fn config_env_vars(
+    spec: &ClusterSpec,
+    secret_keys: &[&str],
+) -> Result<BTreeMap<String, String>, ConfigError> {
     if let Some((key, advice)) = secret_keys.iter().find_map(|key| Some((key, reserved_key_advice(key)?))) {
         return Err(ConfigError::ReservedSecretKey { key: (*key).to_owned(), advice });
     }

@@ -25,7 +25,8 @@ impl ClusterApi<'_> {
     }
 
     pub async fn list<K: Namespaced>(&self) -> kube::Result<Vec<K>> {
-        let labels = format!("app.kubernetes.io/managed-by={FIELD_MANAGER},{CLUSTER_LABEL}={}", self.names.cluster);
+        let labels =
+            format!("app.kubernetes.io/managed-by={FIELD_MANAGER},{CLUSTER_LABEL}={}", self.names.cluster);
         Ok(self.api().list(&ListParams::default().labels(&labels)).await?.items)
     }
 

@@ -188,7 +188,10 @@ fn resize_needs_restart(claim: &PersistentVolumeClaim, pod: &core::Pod, now: Tim
     conditions
         .filter(|one| one.type_ == "FileSystemResizePending" && one.status == "True")
         .map(|one| seconds_since(one.last_transition_time.as_ref(), now))
-        .any(|age| age > VOLUME_RESIZE_TIMEOUT_S && age < seconds_since(pod.metadata.creation_timestamp.as_ref(), now))
+        .any(|age| {
+            age > VOLUME_RESIZE_TIMEOUT_S
+                && age < seconds_since(pod.metadata.creation_timestamp.as_ref(), now)
+        })
 }
 
 fn condition<'a>(pod: &'a core::Pod, kind: &str) -> Option<&'a core::PodCondition> {

@@ -13,7 +13,7 @@ use super::connection::connect;
 use super::error::ObserveError;
 use super::names::{CLUSTER_LABEL, ClusterNames};
 use super::objects::ClusterApi;
-use super::observed::{ObservedBroker, BrokerObjects, ObservedCluster, Overview};
+use super::observed::{BrokerObjects, ObservedBroker, ObservedCluster, Overview};
 use super::plan::{Decision, plan};
 use super::program::KlammCli;
 use super::spec::{BrokerId, ClusterSpec, ClusterStatus, KlammCluster};
@@ -34,7 +34,8 @@ pub async fn run(
     let (names, spec, now) = (&ClusterNames::of(cluster), &cluster.spec, Timestamp::now());
     let objects = &ClusterApi { context, names };
     let mut found = objects.brokers(spec.replicas, spec.storage.is_some()).await?;
-    let is_ready = |one: &&BrokerObjects| ObservedBroker::from_objects(one, spec, &names.uid, None, now).is_ready();
+    let is_ready =
+        |one: &&BrokerObjects| ObservedBroker::from_objects(one, spec, &names.uid, None, now).is_ready();
     status.ready_replicas = found.values().filter(is_ready).count() as i32;
     status.bootstrap = Some(names.bootstrap_address());
     if spec.paused {

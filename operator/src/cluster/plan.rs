@@ -174,7 +174,8 @@ impl Planner<'_> {
         // evidence is weak, so keep waiting for brokers that may regain their majority with the old spec.
         let lacks_majority =
             self.has_disks() && self.filter_brokers(|_, broker| broker.is_ready()).len() * 2 <= running.len();
-        let may_recover = self.is_bootstrapped() && broken.iter().any(|id| !self.broker(*id).needs_intervention());
+        let may_recover =
+            self.is_bootstrapped() && broken.iter().any(|id| !self.broker(*id).needs_intervention());
         let new_spec_works =
             self.observed.brokers.values().any(|broker| broker.is_current() && broker.is_alive());
         (canaries.is_empty() || (lacks_majority && new_spec_works && !may_recover)).then(|| self.restart(id))
@@ -247,8 +248,9 @@ impl Planner<'_> {
         if let Some(id) = self.find_broker(|_, broker| broker.membership() == Some(Membership::Leaving)) {
             return Some(Take(Step::Drain(id)));
         }
-        let is_departing =
-            |id, broker: &ObservedBroker| !self.is_in_spec(id) && broker.set.is_none() && broker.pod.is_some();
+        let is_departing = |id, broker: &ObservedBroker| {
+            !self.is_in_spec(id) && broker.set.is_none() && broker.pod.is_some()
+        };
         if let Some(id) = self.find_broker(is_departing) {
             return Some(Wait("ScalingIn", format!("broker {id} is shutting down")));
         }

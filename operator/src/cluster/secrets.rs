@@ -74,7 +74,8 @@ pub async fn load(
     }
     if let Some(name) = &spec.env_secret {
         let values = read_referenced_secret(api, name, "spec.envSecret").await?.values;
-        secrets.env_hash = Some(short_sha256(serde_json::json!([secrets.cluster, values]).to_string().as_bytes()));
+        secrets.env_hash =
+            Some(short_sha256(serde_json::json!([secrets.cluster, values]).to_string().as_bytes()));
         secrets.env_keys = values.into_keys().collect();
     }
     Ok(secrets)

@@ -87,7 +87,9 @@ impl StatefulSetBuilder<'_> {
             false => json!({ "requiredDuringSchedulingIgnoredDuringExecution": [affinity_term] }),
         };
         let mut volumes = vec![match spec.storage {
-            Some(_) => json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.volume_claim_name(id) } }),
+            Some(_) => {
+                json!({ "name": "data", "persistentVolumeClaim": { "claimName": names.volume_claim_name(id) } })
+            }
             None => json!({ "name": "data", "emptyDir": {} }),
         }];
         volumes.extend(
@@ -238,8 +240,12 @@ mod tests {
         spec.as_object_mut().unwrap().extend(changes.as_object().unwrap().clone());
         let names = ClusterNames { cluster: "demo".into(), namespace: "prod".into(), uid: "1".into() };
         let spec = serde_json::from_value(spec).unwrap();
-        let workload =
-            StatefulSetBuilder { names: &names, spec: &spec, variables: BTreeMap::new(), env_secret_hash: None };
+        let workload = StatefulSetBuilder {
+            names: &names,
+            spec: &spec,
+            variables: BTreeMap::new(),
+            env_secret_hash: None,
+        };
         workload.stateful_set_for(3, &[]).revision
     }
 

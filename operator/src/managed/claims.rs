@@ -67,7 +67,8 @@ mod tests {
         ];
         for (rows, expected) in cases {
             let resources: Vec<_> = rows.iter().map(topic).collect();
-            let names: Vec<_> = managing_resource_by_name(&resources).values().map(|resource| resource.name_any()).collect();
+            let names: Vec<_> =
+                managing_resource_by_name(&resources).values().map(|resource| resource.name_any()).collect();
             assert_eq!(names, expected, "{rows:?}");
         }
     }

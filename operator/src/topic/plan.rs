@@ -58,8 +58,9 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
         }
     }
     // Never reset the storage class or the replication factor, because that would move the topic's data.
-    let is_extra =
-        |key: &&String| !desired.contains_key(*key) && *key != STORAGE_CLASS_KEY && *key != REPLICATION_FACTOR_KEY;
+    let is_extra = |key: &&String| {
+        !desired.contains_key(*key) && *key != STORAGE_CLASS_KEY && *key != REPLICATION_FACTOR_KEY
+    };
     let (dropped, foreign): (Vec<_>, Vec<_>) =
         observed.config.keys().filter(is_extra).cloned().partition(|key| managed_keys.contains(key));
     changes.extend(dropped.into_iter().map(|key| (key, None)));
@@ -68,7 +69,8 @@ pub fn plan(spec: &TopicSpec, managed_keys: &[String], observed: Option<&Observe
     }
     if let Some(replicas) = spec.replicas {
         let class = desired.get(STORAGE_CLASS_KEY).unwrap_or(&observed.storage_class).trim();
-        let factor = observed.config.get(REPLICATION_FACTOR_KEY).and_then(|text| text.parse().ok()).unwrap_or(3);
+        let factor =
+            observed.config.get(REPLICATION_FACTOR_KEY).and_then(|text| text.parse().ok()).unwrap_or(3);
         if !matches!(class, "replicated" | "tiered") {
             plan.notes.push(format!("spec.replicas has no effect in the storage class {class}"));
         } else if effective_replicas(factor) != effective_replicas(replicas) {

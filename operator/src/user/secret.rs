@@ -36,7 +36,10 @@ pub async fn load_password(
     if let Some(key_ref) = user.spec.password.as_ref().and_then(|password| password.secret_key_ref.as_ref()) {
         let message =
             format!("there is no Secret {name} in this namespace; create it with the key {}", key_ref.key);
-        return read_password(&found.ok_or_else(|| NotReadyReason::new("SecretNotFound", message))?, &key_ref.key);
+        return read_password(
+            &found.ok_or_else(|| NotReadyReason::new("SecretNotFound", message))?,
+            &key_ref.key,
+        );
     }
     let new_password = generate_password();
     let desired = desired_secret(user, name, found.as_ref(), &new_password)?;
@@ -63,7 +66,10 @@ fn generate_password() -> String {
 
 fn read_password(secret: &Secret, key: &str) -> Result<StoredPassword, NotReadyReason> {
     let invalid = |detail: &str| {
-        NotReadyReason::new("InvalidSecret", format!("the key {key} of the Secret {} {detail}", secret.name_any()))
+        NotReadyReason::new(
+            "InvalidSecret",
+            format!("the key {key} of the Secret {} {detail}", secret.name_any()),
+        )
     };
     let bytes =
         secret.data.as_ref().and_then(|data| data.get(key)).ok_or_else(|| invalid("is missing; add it"))?;

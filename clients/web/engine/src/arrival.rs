@@ -38,8 +38,8 @@ impl Engine {
         let values = || values.iter().map(|value| Some(value.as_bytes()));
         if let Some(old) = old {
             let fields = old.schema.fields();
-            let decoded =
-                ObjectDecoder { all: fields, wanted: fields, inference: inference.as_ref() }.decode(values())?;
+            let decoded = ObjectDecoder { all: fields, wanted: fields, inference: inference.as_ref() }
+                .decode(values())?;
             let widens = |known: &Inference| {
                 let mut wider = known.clone();
                 values().flatten().for_each(|value| _ = wider.observe_json(value));
@@ -64,7 +64,8 @@ impl Engine {
         if schema.fields().is_empty() {
             return exec_err!("the records show no columns; create the table {table} first");
         }
-        let reader = ObjectDecoder { all: schema.fields(), wanted: schema.fields(), inference: Some(&inference) };
+        let reader =
+            ObjectDecoder { all: schema.fields(), wanted: schema.fields(), inference: Some(&inference) };
         let mut rows = Rows { schema: Arc::clone(&schema), batches: Vec::new() };
         for (before, text) in batches.iter().zip(&texts) {
             let lines: Vec<_> = lines(text).map(Some).collect();

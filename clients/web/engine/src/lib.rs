@@ -102,7 +102,9 @@ impl Engine {
         let (warnings, widening) = (Arc::default(), OverflowRetry::default());
         let state =
             SessionStateBuilder::new_with_default_features().with_config(config).with_runtime_env(limits);
-        let context = SessionContext::new_with_state(exact::add_exact_number_rules(state, &warnings, &widening).build());
+        let context = SessionContext::new_with_state(
+            exact::add_exact_number_rules(state, &warnings, &widening).build(),
+        );
         functions::register(&context, &warnings);
         let runtime = Builder::new_current_thread().build()?;
         Ok(Self { runtime, context, tables: BTreeMap::new(), warnings, widening })

@@ -167,7 +167,8 @@ pub async fn check_page(
     after: Option<&str>,
 ) -> Result<CheckPage, CheckError> {
     let (client, mut page) = (client.with_id(CLIENT_ID), CheckPage::default());
-    let mut request = after.map_or(Ok(CheckCursor(Check { end: i64::MAX, ..Check::default() })), str::parse)?.0;
+    let mut request =
+        after.map_or(Ok(CheckCursor(Check { end: i64::MAX, ..Check::default() })), str::parse)?.0;
     let topics = match topic {
         Some(name) => vec![client.topic(name, false).await?],
         None => client.topics().await?,

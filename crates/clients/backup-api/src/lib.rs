@@ -24,13 +24,14 @@ pub use contents::{
     PartitionKey, SharePartition, ShareTopic, Subscription, Topic,
 };
 pub use export::{
-    Batches, Coordinators, ExportCatalog, ExportRegistry, File, FileChunk, Files, Groups, HoldCommits,
-    ListFiles, LogEnds, Probe, ReadBatches, ReadFile, ReadGroups, ReadLogEnds, ExportRegistryReply,
+    Batches, Coordinators, ExportCatalog, ExportRegistry, ExportRegistryReply, File, FileChunk, Files,
+    Groups, HoldCommits, ListFiles, LogEnds, Probe, ReadBatches, ReadFile, ReadGroups, ReadLogEnds,
     ReleaseCommits, Status,
 };
 pub use import::{
-    BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic, FinishRestore,
-    ImportBatches, ImportProgress, ImportRegistry, RestoreWarnings, OpenTopics, FinalPartitionState, WriteFile,
+    BeginRestore, ClosedTopic, CommitGroups, CommittedGroups, CreateClosedTopic, CreateTopic,
+    FinalPartitionState, FinishRestore, ImportBatches, ImportProgress, ImportRegistry, OpenTopics,
+    RestoreWarnings, WriteFile,
 };
 
 /// The API key. It is the bytes `KL`, far outside the range of Kafka's keys.

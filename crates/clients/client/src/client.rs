@@ -208,7 +208,12 @@ impl Client {
 
     /// Sleeps before the next retry of the operation `what`. Fails if `error` is not retriable, or if the delay would exceed the deadline.
     #[klamm_env::boxed]
-    pub(crate) async fn sleep_before_retry(&self, backoff: &mut Backoff, what: &str, error: Error) -> Result<()> {
+    pub(crate) async fn sleep_before_retry(
+        &self,
+        backoff: &mut Backoff,
+        what: &str,
+        error: Error,
+    ) -> Result<()> {
         if !error.is_retriable() {
             return Err(error);
         }

@@ -29,10 +29,10 @@ use tokio::{
     time::timeout,
 };
 
-use self::sasl::{Credentials, SendPermit, SaslSession};
+use self::sasl::{Credentials, SaslSession, SendPermit};
 use crate::{
     Error, Options, Result, TokenSource,
-    versions::{API_VERSIONS_VERSION_MAX, Unsupported, BrokerApiVersions},
+    versions::{API_VERSIONS_VERSION_MAX, BrokerApiVersions, Unsupported},
 };
 
 /// The timeout for each step of opening a connection.
@@ -355,10 +355,15 @@ async fn connect(env: &Env, address: &str, options: &Options) -> io::Result<Boxe
     Ok(stream)
 }
 
-async fn run_io_loop(stream: BoxedConnection, mut queue: mpsc::Receiver<QueuedRequest>, close_reason: Arc<OnceLock<String>>) {
+async fn run_io_loop(
+    stream: BoxedConnection,
+    mut queue: mpsc::Receiver<QueuedRequest>,
+    close_reason: Arc<OnceLock<String>>,
+) {
     let (reader, mut writer) = tokio::io::split(stream);
     let mut reader = BufReader::new(reader);
-    let (in_flight_sender, mut in_flight) = mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(QUEUED_REQUESTS_MAX);
+    let (in_flight_sender, mut in_flight) =
+        mpsc::channel::<(i32, oneshot::Sender<Bytes>)>(QUEUED_REQUESTS_MAX);
     // The reason must be stored before a reply channel is dropped, because the drop wakes the caller that reads the reason.
     let record_error = |error: &io::Error| {
         let _ = close_reason.set(match error.kind() {

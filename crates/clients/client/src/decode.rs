@@ -128,8 +128,14 @@ mod tests {
             .iter()
             .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
             .collect();
-        let decoded =
-            records(&Bytes::copy_from_slice(bytes), position, Some(&aborted), None, UNCOMPRESSED_BATCH_BYTES_MAX).unwrap();
+        let decoded = records(
+            &Bytes::copy_from_slice(bytes),
+            position,
+            Some(&aborted),
+            None,
+            UNCOMPRESSED_BATCH_BYTES_MAX,
+        )
+        .unwrap();
         let show =
             |r: &Record| format!("{}={}", r.offset, String::from_utf8_lossy(r.value.as_deref().unwrap()));
         let got: Vec<_> = decoded.records.iter().map(show).collect();

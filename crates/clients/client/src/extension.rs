@@ -92,7 +92,8 @@ impl Client {
         request: &R,
         wait_max: Duration,
     ) -> std::result::Result<T, R::Error> {
-        let response = self.call_extension(broker, R::API, vec![encode_json_request(request)], wait_max).await?;
+        let response =
+            self.call_extension(broker, R::API, vec![encode_json_request(request)], wait_max).await?;
         decode_json_response::<R, T>(self, broker, response)
     }
 
@@ -105,7 +106,12 @@ impl Client {
         wait_max: Duration,
     ) -> std::result::Result<T, R::Error> {
         let (broker, response) = self
-            .call_controller_extension(R::API, encode_json_request(request), wait_max, is_retriable_response::<R>)
+            .call_controller_extension(
+                R::API,
+                encode_json_request(request),
+                wait_max,
+                is_retriable_response::<R>,
+            )
             .await?;
         decode_json_response::<R, T>(self, broker, response)
     }

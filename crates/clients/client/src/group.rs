@@ -16,7 +16,10 @@ use tokio::sync::watch;
 
 use crate::{
     At, Client, Error, Fetched, Fetcher, Filter, Isolation, Result, TopicPartition,
-    heartbeats::{ConsumerHeartbeatFields, HeartbeatTask, HeartbeatMembership, MemberStatus, HeartbeatSender, new_member_id},
+    heartbeats::{
+        ConsumerHeartbeatFields, HeartbeatMembership, HeartbeatSender, HeartbeatTask, MemberStatus,
+        new_member_id,
+    },
     membership::{JoinOutcome, Member},
 };
 
@@ -410,7 +413,8 @@ impl GroupConsumer {
     /// Takes the newest assignment of the consumer protocol. Joins first if the consumer is not a member.
     async fn take_assignment(&mut self) -> Result<NewAssignment> {
         loop {
-            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
+            if let Some((assignment, health)) =
+                self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
             {
                 return Ok(NewAssignment {
                     partitions: assignment.into_keys().collect(),

@@ -121,17 +121,26 @@ fn decode_base64_field(name: FieldName, json: &str) -> Result<Option<Bytes>, Par
     decoded.transpose().map_err(|error| ParseError::NotBase64(name, error))
 }
 
-fn read_bytes_field(object: &RawJsonObject<'_>, text: FieldName, base64: FieldName) -> Result<Option<Bytes>, ParseError> {
+fn read_bytes_field(
+    object: &RawJsonObject<'_>,
+    text: FieldName,
+    base64: FieldName,
+) -> Result<Option<Bytes>, ParseError> {
     match (object.get(text), object.get(base64)) {
         (None, None) => Ok(None),
         (Some(json), None) => decode_text_field(text, json),
-        (None, Some(json)) => decode_base64_field(base64, json)?.map(Some).ok_or(ParseError::NotString(base64)),
+        (None, Some(json)) => {
+            decode_base64_field(base64, json)?.map(Some).ok_or(ParseError::NotString(base64))
+        }
         (Some(_), Some(_)) => Err(ParseError::Exclusive(text, base64)),
     }
 }
 
 fn read_headers(object: &RawJsonObject<'_>) -> Result<Vec<Header>, ParseError> {
-    match (read_header_pairs(object, "headers", decode_text_field)?, read_header_pairs(object, "headers_base64", decode_base64_field)?) {
+    match (
+        read_header_pairs(object, "headers", decode_text_field)?,
+        read_header_pairs(object, "headers_base64", decode_base64_field)?,
+    ) {
         (Some(text), Some(exact)) => Ok(restore_exact_headers(text, exact)),
         (text, exact) => Ok(exact.or(text).unwrap_or_default()),
     }
@@ -154,7 +163,11 @@ fn restore_exact_headers(mut headers: Vec<Header>, exact: Vec<Header>) -> Vec<He
     headers
 }
 
-fn read_header_pairs(object: &RawJsonObject<'_>, name: FieldName, decode: FieldDecoder) -> Result<Option<Vec<Header>>, ParseError> {
+fn read_header_pairs(
+    object: &RawJsonObject<'_>,
+    name: FieldName,
+    decode: FieldDecoder,
+) -> Result<Option<Vec<Header>>, ParseError> {
     let pairs = match object.get(name) {
         None | Some("null") => return Ok(None),
         Some(json) if json.starts_with('{') => {

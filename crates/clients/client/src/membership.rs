@@ -84,7 +84,8 @@ impl Client {
         (member.id, member.generation) = (response.member_id.to_string(), response.generation_id);
         // A static leader that rejoins skips the assignment, because the existing one stays in place (KIP-814).
         let assigns = response.leader == response.member_id && !response.skip_assignment;
-        let assignments = if assigns { self.compute_assignments(&response.members).await? } else { Vec::new() };
+        let assignments =
+            if assigns { self.compute_assignments(&response.members).await? } else { Vec::new() };
         let protocol = response.protocol_name.as_deref().unwrap_or(ASSIGNOR_NAME);
         let joined = self.sync_group(&options.group, member, protocol, assignments).await?;
         // A static member inherits its predecessor's assignment even if the subscription has changed since, so check that it still fits.
@@ -242,7 +243,8 @@ impl Client {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION if member.is_some() => ErrorCode::NONE,
             code => code,
         };
-        let raw_response = self.send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, retry_code).await?;
+        let raw_response =
+            self.send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, retry_code).await?;
         Error::check(first_error(&raw_response.get()?), None, || {
             format!("committing offsets of group {group}")
         })

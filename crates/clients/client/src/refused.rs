@@ -113,10 +113,15 @@ mod tests {
             split.failed.iter().map(|(origin, reason)| format!("{}: {reason}", origin.line)).collect();
         assert_eq!(failures.join("; "), failed);
         let sent = split.retry.into_iter().map(|batch| {
-            let records =
-                decode::records(&batch.builder.build().unwrap(), 0, None, None, decode::UNCOMPRESSED_BATCH_BYTES_MAX)
-                    .unwrap()
-                    .records;
+            let records = decode::records(
+                &batch.builder.build().unwrap(),
+                0,
+                None,
+                None,
+                decode::UNCOMPRESSED_BATCH_BYTES_MAX,
+            )
+            .unwrap()
+            .records;
             let lines: Vec<_> = batch.origins.iter().map(|origin| origin.line.to_string()).collect();
             let values = records.iter().map(|record| record.value.clone().unwrap());
             assert!(values.eq(lines.iter().map(|line| line.as_bytes())), "a record keeps its line");

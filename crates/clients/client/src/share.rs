@@ -28,12 +28,14 @@ pub use self::{
 };
 use self::{
     inbox::ShareResults,
-    session::{ShareSession, SessionRequest, SessionResponse},
+    session::{SessionRequest, SessionResponse, ShareSession},
 };
 use crate::{
     Client, Error, Result,
     backoff::FETCH_BACKOFF,
-    heartbeats::{Assignment, HeartbeatMembership, MemberStatus, PartitionId, HeartbeatSender, new_member_id},
+    heartbeats::{
+        Assignment, HeartbeatMembership, HeartbeatSender, MemberStatus, PartitionId, new_member_id,
+    },
 };
 
 /// The highest version of ShareFetch and ShareAcknowledge that this client implements.
@@ -225,7 +227,12 @@ impl ShareConsumer {
         let mut closing = Vec::new();
         for (broker, session) in &mut self.sessions {
             if let Some(call) = session.close(&mut self.inbox) {
-                closing.push(send_session_request(self.fetch_client.clone(), *broker, call, self.client.timeout()));
+                closing.push(send_session_request(
+                    self.fetch_client.clone(),
+                    *broker,
+                    call,
+                    self.client.timeout(),
+                ));
             }
         }
         // Errors are ignored: a broker that misses the close request releases the records when their locks expire, at the latest.
@@ -261,7 +268,8 @@ impl ShareConsumer {
             return Err(Error::Other(reason));
         }
         loop {
-            if let Some((assignment, health)) = self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
+            if let Some((assignment, health)) =
+                self.heartbeats.as_ref().and_then(HeartbeatMembership::take_assignment)
             {
                 self.inbox.topic_names.extend(assignment.iter().map(|(tp, id)| (*id, tp.topic.clone())));
                 (self.assignment, self.health) = (assignment, Some(health));

@@ -114,13 +114,16 @@ fn parse_key(jwk: &Value, is_private: bool) -> Result<VerificationKey, BadKey> {
             if !(256..=1024).contains(&modulus.len()) {
                 return Err(BadKey::Size);
             }
-            let material = DecodingKey::from_rsa_raw_components(&modulus, &decode_integer_parameter(jwk, "e")?);
+            let material =
+                DecodingKey::from_rsa_raw_components(&modulus, &decode_integer_parameter(jwk, "e")?);
             key(&["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"], material)
         }
         ("EC", Some("P-256")) => key(&["ES256"], ec_public_key(jwk, 32)?),
         ("EC", Some("P-384")) => key(&["ES384"], ec_public_key(jwk, 48)?),
         ("EC", Some("P-521")) => key(&["ES512"], ec_public_key(jwk, 66)?),
-        ("OKP", Some("Ed25519")) => key(&["EdDSA"], DecodingKey::from_ed_der(&decode_bytes_parameter(jwk, "x")?)),
+        ("OKP", Some("Ed25519")) => {
+            key(&["EdDSA"], DecodingKey::from_ed_der(&decode_bytes_parameter(jwk, "x")?))
+        }
         ("oct", _) if is_private => {
             let secret = decode_bytes_parameter(jwk, "k")?;
             let material = DecodingKey::from_secret(&secret).map_err(|_| BadKey::Size)?;

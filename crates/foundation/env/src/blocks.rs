@@ -24,8 +24,9 @@ const WRITE_WINDOW_BYTES_MIN: usize = 16 << 10;
 const SMALL_APPEND_BYTES: usize = 64 << 10;
 /// How far zeros are written ahead when a small append passes the end of the space written so far.
 const ZERO_FILL_AHEAD_BYTES: usize = 256 << 10;
-const _: () =
-    assert!(WRITE_WINDOW_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && WRITE_WINDOW_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
+const _: () = assert!(
+    WRITE_WINDOW_BYTES_MIN.is_multiple_of(BLOCK_BYTES) && WRITE_WINDOW_BYTES_MAX.is_multiple_of(BLOCK_BYTES)
+);
 const _: () = assert!(
     ZERO_FILL_AHEAD_BYTES.is_multiple_of(BLOCK_BYTES)
         && SMALL_APPEND_BYTES + ZERO_FILL_AHEAD_BYTES + 2 * BLOCK_BYTES <= WRITE_WINDOW_BYTES_MAX
@@ -185,7 +186,9 @@ mod tests {
         |position, bytes| {
             let at = position as usize;
             assert!(at.is_multiple_of(BLOCK_BYTES) && bytes.len().is_multiple_of(BLOCK_BYTES));
-            assert!(bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES) && bytes.len() <= WRITE_WINDOW_BYTES_MAX);
+            assert!(
+                bytes.as_ptr().addr().is_multiple_of(BLOCK_BYTES) && bytes.len() <= WRITE_WINDOW_BYTES_MAX
+            );
             file.resize(file.len().max(at + bytes.len()), 0xee);
             file[at..at + bytes.len()].copy_from_slice(bytes);
             Ok(())
@@ -194,7 +197,8 @@ mod tests {
 
     #[test]
     fn appended_bytes_are_written_and_padded_with_zeros() {
-        let sizes = [32, 4064, 1, 4095, 4096, 100_000, 0, 7, 3 << 20, 5, WRITE_WINDOW_BYTES_MAX, 4095, 1 << 20];
+        let sizes =
+            [32, 4064, 1, 4095, 4096, 100_000, 0, 7, 3 << 20, 5, WRITE_WINDOW_BYTES_MAX, 4095, 1 << 20];
         let (mut file, mut expected) = (Vec::new(), Vec::new());
         let mut blocks = Blocks::new(Gate::default(), 0, &[]);
         for (number, size) in sizes.into_iter().enumerate() {

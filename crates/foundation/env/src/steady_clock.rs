@@ -65,7 +65,9 @@ impl ClockOffsets {
         }
         let known = self.step.filter(|(known, _)| known.abs_diff(offset) <= CLOCK_STEP_MIN_MS);
         let (_, since) = *self.step.insert(known.unwrap_or((offset, now)));
-        if now.saturating_sub(since) >= STEP_IGNORE_TIME_MIN.max(Duration::from_millis(size_ms / STEP_IGNORE_TIME_DIVISOR)) {
+        if now.saturating_sub(since)
+            >= STEP_IGNORE_TIME_MIN.max(Duration::from_millis(size_ms / STEP_IGNORE_TIME_DIVISOR))
+        {
             (self.own_offset, self.step) = (offset, None);
         }
     }

@@ -132,7 +132,9 @@ impl LikeMatcher<'_> {
     pub(crate) fn resume(&mut self, bytes: usize) -> Option<bool> {
         let Self { like, mut text, mut states } = *self;
         let (ends_with_any, pause_at) = (like.looping.contains(like.end), text.len().saturating_sub(bytes));
-        while !text.is_empty() && states != StateSet::default() && !(ends_with_any && states.contains(like.end))
+        while !text.is_empty()
+            && states != StateSet::default()
+            && !(ends_with_any && states.contains(like.end))
         {
             if text.len() <= pause_at {
                 (self.text, self.states) = (text, states);

@@ -20,7 +20,7 @@ use crate::{
     field::Field,
     like::PATTERN_BYTES_MAX,
     predicate::{ExactString, Predicate},
-    token::{TokenKind, Token, tokenize},
+    token::{Token, TokenKind, tokenize},
 };
 
 /// The deepest nesting of parentheses and NOT. It bounds the stack of parsing and of evaluation.
@@ -115,7 +115,8 @@ impl<'a> Parser<'a> {
             "key" => Ok(Field::Key),
             "value" => Ok(Field::Value),
             "header" if self.accept(".") => {
-                let kinds = [TokenKind::Word, TokenKind::QuotedIdentifier, TokenKind::String, TokenKind::Placeholder];
+                let kinds =
+                    [TokenKind::Word, TokenKind::QuotedIdentifier, TokenKind::String, TokenKind::Placeholder];
                 Ok(Field::Header(self.take(&kinds, "the name of a header")?.value()))
             }
             _ => {

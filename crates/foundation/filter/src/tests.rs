@@ -37,8 +37,9 @@ fn picked(text: &str, bytes: &Bytes) -> Vec<i64> {
     let all = filter.pick(&header, &plain, 0).unwrap();
     assert_eq!(filter.is_in(&header, &plain, 0), Ok(all != Picked::Nothing));
     for step_bytes in [1, 20, steps::STEP_BYTES] {
-        let in_steps =
-            |whole| finish(IncrementalFilter::new(&filter.condition, (&header, &plain), 0, whole, step_bytes)).0;
+        let in_steps = |whole| {
+            finish(IncrementalFilter::new(&filter.condition, (&header, &plain), 0, whole, step_bytes)).0
+        };
         assert_eq!(in_steps(false), all, "{text}");
         assert_eq!(
             in_steps(true),
@@ -68,7 +69,8 @@ fn steps_end_inside_a_record_and_between_records() {
         records.push((None, Some(b"a-b"), vec![]));
         let bytes = batch(Codec::None, &records);
         let (header, plain) = (*single(&bytes).unwrap().header(), &bytes[HEAD_BYTES..]);
-        let (picked, steps) = finish(IncrementalFilter::new(&filter.condition, (&header, plain), 0, false, 1000));
+        let (picked, steps) =
+            finish(IncrementalFilter::new(&filter.condition, (&header, plain), 0, false, 1000));
         assert_eq!(picked, filter.pick(&header, plain, 0).unwrap());
         assert!(matches!(picked, Picked::Some(_)) && steps > 80, "{steps}");
     }

@@ -206,8 +206,11 @@ impl Client {
         }
         let tls = if server.scheme() == "https" { Some(self.tls()?) } else { None };
         let proxy = self.options.proxies.select(server);
-        with_timeout(self.options.connect_timeout, Box::pin(Connection::open(&*self.env.net, server, proxy, tls)))
-            .await
+        with_timeout(
+            self.options.connect_timeout,
+            Box::pin(Connection::open(&*self.env.net, server, proxy, tls)),
+        )
+        .await
     }
 
     fn tls(&self) -> Result<&Connector, Error> {

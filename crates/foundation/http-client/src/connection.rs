@@ -37,7 +37,9 @@ impl Connection {
         let host = server.host_str().unwrap_or_default();
         let address = format!("{host}:{}", server.port_or_known_default().unwrap_or_default());
         let mut stream = match &proxy {
-            Some(proxy) => net.connect(&proxy.address).await.map_err(|cause| proxy_connect_error(proxy, cause))?,
+            Some(proxy) => {
+                net.connect(&proxy.address).await.map_err(|cause| proxy_connect_error(proxy, cause))?
+            }
             None => net.connect(&address).await.map_err(Error::Connect)?,
         };
         if let Some(tls) = tls {
@@ -74,7 +76,11 @@ impl Connection {
     }
 
     /// Adds the standard headers. For a forwarding proxy, it also makes the target absolute and adds the proxy's credentials.
-    fn add_standard_headers(&self, server: &Url, mut request: Request<Bytes>) -> http::Result<Request<Full<Bytes>>> {
+    fn add_standard_headers(
+        &self,
+        server: &Url,
+        mut request: Request<Bytes>,
+    ) -> http::Result<Request<Full<Bytes>>> {
         let authority = &server[Position::BeforeHost..Position::AfterPort];
         request.headers_mut().insert(header::HOST, HeaderValue::from_str(authority)?);
         request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
@@ -90,7 +96,11 @@ impl Connection {
 }
 
 /// Asks the proxy at the other end of `stream` for a tunnel to `address`, and returns the stream once the tunnel is open.
-async fn open_tunnel(stream: BoxedConnection, proxy: &Proxy, address: &str) -> Result<BoxedConnection, Error> {
+async fn open_tunnel(
+    stream: BoxedConnection,
+    proxy: &Proxy,
+    address: &str,
+) -> Result<BoxedConnection, Error> {
     let mut request =
         Request::connect(address).header(header::HOST, address).header(header::USER_AGENT, USER_AGENT);
     if let Some(authorization) = &proxy.authorization {

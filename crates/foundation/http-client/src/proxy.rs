@@ -126,7 +126,10 @@ mod tests {
         ] {
             assert_eq!(selected(&proxies, &format!("https://{host}:8443")), None, "{host}");
         }
-        assert_eq!(selected(&ProxySettings { no_proxy: "*".to_owned(), ..proxies }, "http://192.0.2.7"), None);
+        assert_eq!(
+            selected(&ProxySettings { no_proxy: "*".to_owned(), ..proxies }, "http://192.0.2.7"),
+            None
+        );
     }
 
     #[test]

@@ -7,7 +7,7 @@ mod payload;
 use bytes::Bytes;
 use klamm_model::{Epoch, Slot};
 
-pub use payload::{Corrupt, WritePosition, PayloadReader, PayloadWriter, SHARED_BYTES_MIN};
+pub use payload::{Corrupt, PayloadReader, PayloadWriter, SHARED_BYTES_MIN, WritePosition};
 
 /// The epoch and the time at which a state machine decides a command. The machine has no other access to either.
 #[derive(Debug, Clone, Copy)]

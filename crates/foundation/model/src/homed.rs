@@ -27,7 +27,8 @@ impl ShardId {
     pub fn homed(replicas: usize, home: BrokerId) -> impl Iterator<Item = Self> {
         assert!((1..=Self::REPLICAS_MAX).contains(&replicas), "the count has one digit");
         let first = replicas as u32 * ID_REPLICAS_MULTIPLIER + home.unsigned_abs() % HOME_BROKER_MODULUS;
-        (0..ID_REPLICAS_MULTIPLIER / ID_SERIAL_MULTIPLIER).map(move |serial| Self(first + serial * ID_SERIAL_MULTIPLIER))
+        (0..ID_REPLICAS_MULTIPLIER / ID_SERIAL_MULTIPLIER)
+            .map(move |serial| Self(first + serial * ID_SERIAL_MULTIPLIER))
     }
 
     /// Whether this is the id of a homed shard, as [`Self::homed`] produces them.

@@ -11,10 +11,11 @@ pub use format_level::{FormatLevel, LevelTooLow, NEWER_RELEASE_PHRASE};
 pub use ids::{BrokerId, Epoch, Offset, PartitionId, ProducerEpoch, ProducerId, ShardId, Slot, TopicId};
 pub use name::{InvalidTopicName, TOPIC_NAME_BYTES_MAX, TopicName};
 pub use planted::{
-    Bug, UnknownBug, early_segment_combining_enabled, highest_format_level_used, planted, duplicate_calls_enabled, record_format_level_use,
+    Bug, UnknownBug, duplicate_calls_enabled, early_segment_combining_enabled, highest_format_level_used,
+    planted, record_format_level_use,
 };
 #[cfg(feature = "planted")]
-pub use planted::{enable_early_segment_combining, plant, enable_duplicate_calls};
+pub use planted::{enable_duplicate_calls, enable_early_segment_combining, plant};
 pub use replica::Replica;
 
 /// Where a topic's records are stored, which determines the guarantee of `acks=all` (topic config `klamm.storage.class`).

@@ -322,9 +322,11 @@ mod tests {
 
     #[test]
     fn responses_round_trip() {
-        for outcome in
-            [CallOutcome::Done(b"yes".as_slice().into()), CallOutcome::Refused("no".into()), CallOutcome::TimedOut]
-        {
+        for outcome in [
+            CallOutcome::Done(b"yes".as_slice().into()),
+            CallOutcome::Refused("no".into()),
+            CallOutcome::TimedOut,
+        ] {
             let response = ResponseFrame { call: 7, outcome };
             let frames = frames(&join_parts(response.clone().encode()), &[5]).0;
             assert_eq!(frames.into_iter().map(ResponseFrame::decode).collect::<Vec<_>>(), [Ok(response)]);

@@ -196,7 +196,8 @@ pub(crate) async fn authenticate(
     let mut welcome = &mut transcript.welcome[..];
     welcome.put_u16(version);
     welcome.put_slice(&nonce(entropy));
-    let bytes = [&[WELCOME_TAG][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
+    let bytes =
+        [&[WELCOME_TAG][..], &transcript.welcome, &transcript.prove(&me.secret, Side::Server)].concat();
     connection.write_all(&bytes).await?;
     connection.flush().await?;
     let mut proof = [0; PROOF_BYTES];

@@ -143,7 +143,8 @@ impl ConnectionTask {
     async fn connect(&self) -> Result<(Box<dyn Connection>, u16), ConnectionError> {
         let mut connection = self.env.net.connect(&self.peer.address).await?;
         let version =
-            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, PROTOCOL_VERSIONS).await;
+            client_handshake(&mut *connection, &self.me, self.peer.id, &*self.env.entropy, PROTOCOL_VERSIONS)
+                .await;
         Ok((connection, version.map_err(ConnectionError::Handshake)?))
     }
 }

@@ -135,7 +135,9 @@ impl Peers {
             }
         }
         let has_recent_failure = |connection: &PeerConnection| {
-            connection.failure().is_some_and(|failure| now < failure.reconnect_at + FAILED_CONNECTION_RETENTION)
+            connection
+                .failure()
+                .is_some_and(|failure| now < failure.reconnect_at + FAILED_CONNECTION_RETENTION)
         };
         connections.retain(|_, connection| !connection.calls.is_closed() || has_recent_failure(connection));
         let connection = PeerConnection::open(self.env.clone(), self.me.clone(), peer.clone(), failures);

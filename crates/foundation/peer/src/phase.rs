@@ -45,7 +45,11 @@ mod tests {
     fn next_phase_is_within_one_period_at_any_wall_time() {
         let cases = [(0, 400), (1, 399), (399, 1), (4003, 397), (-1, 1), (i64::MAX, 193), (i64::MIN, 208)];
         for (wall_ms, wait_ms) in cases {
-            assert_eq!(until_next_tick(&FixedClock(wall_ms)), Duration::from_millis(wait_ms), "at {wall_ms} ms");
+            assert_eq!(
+                until_next_tick(&FixedClock(wall_ms)),
+                Duration::from_millis(wait_ms),
+                "at {wall_ms} ms"
+            );
         }
     }
 

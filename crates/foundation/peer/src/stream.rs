@@ -86,8 +86,11 @@ impl FrameWriter {
 
     /// Queues a frame. It is written at the next [`FrameWriter::flush`], or as soon as enough bytes are queued.
     pub(crate) async fn put(&mut self, head: &[u8], body: &[Bytes]) -> Result<(), ConnectionError> {
-        let shared_min =
-            if self.stream.is_write_vectored() { ZERO_COPY_BYTES_MIN } else { UNVECTORED_ZERO_COPY_BYTES_MIN };
+        let shared_min = if self.stream.is_write_vectored() {
+            ZERO_COPY_BYTES_MIN
+        } else {
+            UNVECTORED_ZERO_COPY_BYTES_MIN
+        };
         self.copy_to_gather_buffer(head);
         for piece in body {
             if piece.len() < shared_min {

@@ -149,8 +149,10 @@ impl BatchBuilder {
         assert!(offset_delta > self.header.last_offset_delta, "offset deltas increase");
         let base_timestamp = *self.base_timestamp.get_or_insert(timestamp_ms);
         let timestamp_delta = timestamp_ms.wrapping_sub(base_timestamp);
-        let headers_bytes: usize =
-            headers.clone().map(|(key, value)| nullable_field_bytes(Some(key)) + nullable_field_bytes(value)).sum();
+        let headers_bytes: usize = headers
+            .clone()
+            .map(|(key, value)| nullable_field_bytes(Some(key)) + nullable_field_bytes(value))
+            .sum();
         let body_bytes = 1
             + size_bytes(timestamp_delta)
             + size_bytes(i64::from(offset_delta))

@@ -175,7 +175,12 @@ pub(crate) enum CodecFault {
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), CodecFault>;
 
 /// Decompresses a payload into a sink. Codecs allocate no block above `limit_bytes`; the sink must limit the total.
-pub(crate) fn stream(codec: Codec, payload: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result<(), CodecFault> {
+pub(crate) fn stream(
+    codec: Codec,
+    payload: &[u8],
+    limit_bytes: usize,
+    sink: Sink<'_>,
+) -> Result<(), CodecFault> {
     match codec {
         Codec::None => sink(payload),
         Codec::Gzip => gzip::stream(payload, sink),
@@ -231,7 +236,12 @@ pub fn compress(compression: Compression, payload: &[u8]) -> Result<Vec<u8>, Bat
     result.map_err(|fault| fault_to_batch_error(codec, fault, payload.len(), usize::MAX))
 }
 
-pub(crate) fn fault_to_batch_error(codec: Codec, fault: CodecFault, bytes: usize, bytes_max: usize) -> BatchError {
+pub(crate) fn fault_to_batch_error(
+    codec: Codec,
+    fault: CodecFault,
+    bytes: usize,
+    bytes_max: usize,
+) -> BatchError {
     match fault {
         CodecFault::LimitExceeded => BatchError::Inflated { codec, bytes, bytes_max },
         CodecFault::Bad(what) => BatchError::Payload { codec, what },

@@ -59,7 +59,11 @@ impl PatchedHead {
     fn with_timestamp_fields(mut self, timestamp_type: TimestampType, max_timestamp_ms: i64) -> PatchedHead {
         let old = self.0;
         let attributes = Attributes(i16::from_be_bytes(read_field(&old, field::ATTRIBUTES)));
-        write_field(&mut self.0, field::ATTRIBUTES, attributes.with_timestamp_type(timestamp_type).0.to_be_bytes());
+        write_field(
+            &mut self.0,
+            field::ATTRIBUTES,
+            attributes.with_timestamp_type(timestamp_type).0.to_be_bytes(),
+        );
         write_field(&mut self.0, field::MAX_TIMESTAMP, max_timestamp_ms.to_be_bytes());
         let crc = u32::from_be_bytes(read_field(&old, field::CRC));
         let batch_length = i32::from_be_bytes(read_field(&old, field::BATCH_LENGTH)) as usize;

@@ -2,7 +2,9 @@
 //!
 //! Contract: the records stay the same. Of the header, only the codec, the length and the CRC change.
 
-use crate::{BatchError, Codec, Compression, Limits, ValidBatch, builder::assemble_batch, compress, single, validate};
+use crate::{
+    BatchError, Codec, Compression, Limits, ValidBatch, builder::assemble_batch, compress, single, validate,
+};
 
 /// Returns the batch compressed with another codec. If it already has that codec, it is returned unchanged. `plain` is the batch's
 /// decompressed payload.

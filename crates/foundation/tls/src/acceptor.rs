@@ -9,8 +9,8 @@ use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
 use crate::{
-    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::HandshakeFailureLog, trust_store::TrustStore,
-    verifier::ClientVerifier,
+    BadPem, CipherSuites, connection::TlsConnection, pem, refusal::HandshakeFailureLog,
+    trust_store::TrustStore, verifier::ClientVerifier,
 };
 
 /// A certificate chain and its private key, both in PEM.

@@ -44,7 +44,10 @@ impl TlsConnection {
     }
 
     /// Drives the handshake to completion, and then returns the TLS stream.
-    fn poll_stream(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<InnerConnection>>>> {
+    fn poll_stream(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Pin<&mut TlsStream<InnerConnection>>>> {
         if let HandshakeState::Accepting(accept, refusals) = &mut self.state {
             match ready!(Pin::new(&mut **accept).poll(cx)) {
                 Ok(stream) => self.state = HandshakeState::Open(Box::new(stream.into())),

@@ -7,7 +7,8 @@ use rustls::{ClientConfig, RootCertStore, pki_types::ServerName};
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    BadPem, Identity, connection::TlsConnection, pem, provider::provider, refusal::with_remedy, server_verifier,
+    BadPem, Identity, connection::TlsConnection, pem, provider::provider, refusal::with_remedy,
+    server_verifier,
 };
 
 /// The certificates that a client trusts when it verifies a server.

@@ -93,7 +93,11 @@ pub fn open_key_store(bytes: &[u8], passwords: Passwords<'_>, role: Role) -> Res
         return Ok(KeyPair { certificates: text::certificates(bytes), key, selected_alias: None });
     };
     // `max_by_key` returns the last maximum, so reverse the keys to select the first of equal rank.
-    let entry = keys.iter().rev().max_by_key(|entry| certificate_preference(&entry.chain[0], role)).ok_or(StoreError::NoKey)?;
+    let entry = keys
+        .iter()
+        .rev()
+        .max_by_key(|entry| certificate_preference(&entry.chain[0], role))
+        .ok_or(StoreError::NoKey)?;
     Ok(KeyPair {
         certificates: text::encode("CERTIFICATE", &entry.chain),
         key: entry.key.to_pem(key_password, &mut budget)?,

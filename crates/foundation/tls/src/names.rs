@@ -47,7 +47,9 @@ pub(crate) fn subject(certificate: &[u8]) -> Option<String> {
 fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     Some(match ATTRIBUTE_KEYWORDS.iter().find(|(known, _)| *known == id) {
-        Some((_, name)) => format!("{name}={}", escaped_string_value(value).or_else(|| hex_der_value(value))?),
+        Some((_, name)) => {
+            format!("{name}={}", escaped_string_value(value).or_else(|| hex_der_value(value))?)
+        }
         None => format!("{id}={}", hex_der_value(value)?),
     })
 }

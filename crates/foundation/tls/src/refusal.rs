@@ -96,7 +96,9 @@ fn tls_error(error: &io::Error) -> Option<&Error> {
 pub(crate) fn with_remedy(error: io::Error) -> io::Error {
     let remedy = match tls_error(&error) {
         None => return error,
-        Some(Error::InvalidCertificate(CertificateError::Other(other))) if other.0.is::<CertificateRejection>() => {
+        Some(Error::InvalidCertificate(CertificateError::Other(other)))
+            if other.0.is::<CertificateRejection>() =>
+        {
             return io::Error::new(error.kind(), other.0.to_string());
         }
         Some(Error::InvalidCertificate(_)) => "check the peer's certificate, and trust its CA",

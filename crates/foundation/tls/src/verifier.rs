@@ -46,7 +46,10 @@ pub fn server_verifier(
 }
 
 /// Parses a certificate and runs `verify` on it. An error includes the certificate's subject.
-fn parse_and_verify<T>(der: &[u8], verify: impl FnOnce(&LeafCertificate<'_>) -> Result<T, RejectionCause>) -> Result<T, Error> {
+fn parse_and_verify<T>(
+    der: &[u8],
+    verify: impl FnOnce(&LeafCertificate<'_>) -> Result<T, RejectionCause>,
+) -> Result<T, Error> {
     LeafCertificate::parse(der)
         .map_err(RejectionCause::from)
         .and_then(|leaf| verify(&leaf))

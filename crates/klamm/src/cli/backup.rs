@@ -19,8 +19,8 @@ use rustix::{fs::Mode, process::umask};
 use serde_json::{Value, json};
 
 use super::{
-    CliError, InvalidValue, ConnectionArgs, datetime,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    CliError, ConnectionArgs, InvalidValue, datetime,
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::{plural, print_stderr},
     text, units,
 };
@@ -213,8 +213,11 @@ pub(super) async fn run(command: BackupCommand, remote: &ConnectionArgs) -> Resu
             let archive = args.location.open_or_create(&env).await?;
             let work = Box::pin(klamm_backup::create(env, options, token, &archive, &progress));
             let summary = await_with_progress(work, &progress, args.quiet).await?;
-            let line =
-                format!("created {}, of which {} were copied", format_summary(&summary), format_mib(summary.copied_bytes));
+            let line = format!(
+                "created {}, of which {} were copied",
+                format_summary(&summary),
+                format_mib(summary.copied_bytes)
+            );
             print_summary(&line, &summary, &progress, &args.list)
         }
         BackupCommand::List { location, list: args } => list(&location.open(&env).await?, &args).await,
@@ -332,7 +335,12 @@ async fn await_with_progress(
     }
 }
 
-fn print_summary(line: &str, summary: &Summary, progress: &Progress, args: &OutputArgs) -> Result<(), CliError> {
+fn print_summary(
+    line: &str,
+    summary: &Summary,
+    progress: &Progress,
+    args: &OutputArgs,
+) -> Result<(), CliError> {
     if args.output == OutputFormat::Table {
         return print(&format!("{line}\n"));
     }

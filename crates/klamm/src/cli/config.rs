@@ -12,8 +12,9 @@ use klamm_client::{ConfigChange, ConfigOwner};
 use serde_json::json;
 
 use super::{
-    CliError, ConnectionArgs, ServeArgs, parse_key_value,
+    CliError, ConnectionArgs, ServeArgs,
     listing::{OutputArgs, OutputTable, print},
+    parse_key_value,
     say::{plural, print_stderr},
 };
 
@@ -163,7 +164,11 @@ impl ResourceArgs {
     }
 }
 
-async fn alter(remote: &ConnectionArgs, resource: &ResourceArgs, changes: Vec<ConfigChange>) -> Result<(), CliError> {
+async fn alter(
+    remote: &ConnectionArgs,
+    resource: &ResourceArgs,
+    changes: Vec<ConfigChange>,
+) -> Result<(), CliError> {
     let (owner, resource) = resource.owner();
     remote.client().await?.alter_configs(&owner, &changes).await?;
     print(&format!("{resource}: {} changed\n", plural(changes.len(), "configuration")))

@@ -18,7 +18,7 @@ use super::{
     CliError, ConnectionArgs,
     escape::Delimiter,
     format::Format,
-    registry::{RegistryArgs, RecordPartsArg},
+    registry::{RecordPartsArg, RegistryArgs},
     say::plural,
     signals::Signals,
 };
@@ -170,7 +170,11 @@ pub(super) async fn run(args: ConsumeArgs, remote: &ConnectionArgs) -> Result<()
     }
 }
 
-async fn consume_without_group(args: ConsumeArgs, client: Client, printer: &mut Printer) -> Result<(), CliError> {
+async fn consume_without_group(
+    args: ConsumeArgs,
+    client: Client,
+    printer: &mut Printer,
+) -> Result<(), CliError> {
     if let Some(name) = &args.group {
         return group::run(&args, client, name, printer).await;
     }

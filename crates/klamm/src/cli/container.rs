@@ -78,7 +78,8 @@ async fn with_mounted_jaas(disk: &dyn Disk, environment: &[(String, String)]) ->
 }
 
 fn is_container(environment: &[(String, String)]) -> bool {
-    find_env_variable(environment, KAFKA_ENV_VARIABLE).is_some_and(|value| !value.eq_ignore_ascii_case("false"))
+    find_env_variable(environment, KAFKA_ENV_VARIABLE)
+        .is_some_and(|value| !value.eq_ignore_ascii_case("false"))
 }
 
 /// Loads the configuration. If Kafka's settings apply, Klamm's own settings override them.
@@ -104,8 +105,10 @@ pub(super) async fn load(disk: &dyn Disk, mut inputs: Inputs) -> Result<Config, 
         }
     }
     if container.get("data").is_none()
-        && let Some((_, klamm_dir)) =
-            inputs.environment.iter_mut().find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DEFAULT_DATA_DIR)
+        && let Some((_, klamm_dir)) = inputs
+            .environment
+            .iter_mut()
+            .find(|(name, value)| name == "KLAMM_DATA" && value == IMAGE_DEFAULT_DATA_DIR)
         && !has_data(disk, IMAGE_DEFAULT_DATA_DIR).await
         && let Ok(mounts) = disk.read(Path::new("/proc/self/mounts")).await
         && let Some(kafka_dir) = kafka_data_dir_on_volume(&String::from_utf8_lossy(&mounts))
@@ -126,7 +129,11 @@ fn kafka_data_dir_on_volume(mounts: &str) -> Option<&'static str> {
 }
 
 /// Returns Kafka's settings that have no effect, as keys with the reason. The values are omitted because they may be secret.
-pub(super) async fn ignored_kafka_settings(disk: &dyn Disk, mut inputs: Inputs, config: &Config) -> Vec<(String, String)> {
+pub(super) async fn ignored_kafka_settings(
+    disk: &dyn Disk,
+    mut inputs: Inputs,
+    config: &Config,
+) -> Vec<(String, String)> {
     let Ok(Some(container)) = read(disk, &mut inputs).await else { return Vec::new() };
     // Drop `KLAMM_DATA` if `load` has overridden it.
     let data = config.sources.of("data");
@@ -175,7 +182,9 @@ fn picks_the_data_directory_on_a_volume() {
 #[test]
 fn image_defaults_match_the_dockerfile() {
     let words: Vec<_> = include_str!("../../../../deploy/Dockerfile").split_whitespace().collect();
-    for variable in [format!("KLAMM_LISTEN={IMAGE_DEFAULT_LISTEN}"), format!("KLAMM_DATA={IMAGE_DEFAULT_DATA_DIR}")] {
+    for variable in
+        [format!("KLAMM_LISTEN={IMAGE_DEFAULT_LISTEN}"), format!("KLAMM_DATA={IMAGE_DEFAULT_DATA_DIR}")]
+    {
         assert!(words.contains(&variable.as_str()), "{variable}");
     }
 }

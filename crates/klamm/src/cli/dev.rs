@@ -12,7 +12,7 @@ use klamm::{
 use rustix::process::{Pid, getppid, test_kill_process};
 
 use super::{
-    CliError, InvalidValue, ServeArgs, parse_key_value, log, serve,
+    CliError, InvalidValue, ServeArgs, log, parse_key_value, serve,
     signals::{SIGHUP_NAME, Signals},
 };
 
@@ -75,7 +75,8 @@ fn parse_new_topic(text: &str) -> Result<NewTopic, InvalidValue> {
 
 impl DevArgs {
     fn serve_args(&self) -> ServeArgs {
-        let defaults = DEV_DEFAULT_SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let defaults =
+            DEV_DEFAULT_SETTINGS.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let listen = ("listen", if self.json { EPHEMERAL_LOOPBACK_ADDRESS } else { "127.0.0.1:9092" });
         let addresses = [listen].into_iter().chain(self.json.then_some(("http", EPHEMERAL_LOOPBACK_ADDRESS)));
         let addresses = addresses.map(|(key, value)| (key.to_owned(), value.to_owned()));

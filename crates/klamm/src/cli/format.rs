@@ -76,7 +76,8 @@ impl Format {
     /// Creates the default format: the value and a delimiter, preceded by the key if there is a key separator.
     pub(super) fn plain(key_separator: Option<Vec<u8>>, delimiter: Vec<u8>, null: &'static str) -> Self {
         let key = key_separator.map(|separator| [FormatPart::Key, FormatPart::Text(separator)]);
-        let parts = key.into_iter().flatten().chain([FormatPart::Value, FormatPart::Text(delimiter)]).collect();
+        let parts =
+            key.into_iter().flatten().chain([FormatPart::Value, FormatPart::Text(delimiter)]).collect();
         Self { parts, null }
     }
 
@@ -95,7 +96,9 @@ impl Format {
                 FormatPart::KeyLength => write!(out, "{}", length(&record.key))?,
                 FormatPart::Value => out.write_all(&or_null(&record.value))?,
                 FormatPart::ValueLength => write!(out, "{}", length(&record.value))?,
-                FormatPart::ValueLengthBinary => out.write_all(&(length(&record.value) as i32).to_be_bytes())?,
+                FormatPart::ValueLengthBinary => {
+                    out.write_all(&(length(&record.value) as i32).to_be_bytes())?
+                }
                 FormatPart::Timestamp => write!(out, "{}", record.timestamp_ms)?,
                 FormatPart::Headers => write_headers(out, record)?,
             }

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 
 use self::config::GroupConfigCommand;
 use super::{
-    CliError, InvalidValue, ConnectionArgs,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    CliError, ConnectionArgs, InvalidValue,
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     reset::{self, ResetArgs},
     say::plural,
 };

@@ -126,8 +126,10 @@ impl LineFormat {
 
     fn read_plain(&self, line: &Bytes, now_ms: i64) -> Record {
         let field = |bytes: Bytes| (!bytes.is_empty() || !self.empty_is_null).then_some(bytes);
-        let at =
-            self.key_separator.as_ref().and_then(|separator| Some((find_subslice(line, separator)?, separator.len())));
+        let at = self
+            .key_separator
+            .as_ref()
+            .and_then(|separator| Some((find_subslice(line, separator)?, separator.len())));
         let (key, value) = match at {
             Some((at, length)) => (field(line.slice(..at)), field(line.slice(at + length..))),
             None => (None, field(line.clone())),

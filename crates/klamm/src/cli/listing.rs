@@ -59,7 +59,8 @@ impl OutputTable {
 
     pub(super) fn table(&self) -> String {
         let header: Vec<String> = self.columns.iter().map(|name| name.to_uppercase()).collect();
-        let rows: Vec<Vec<String>> = self.rows.iter().map(|row| row.iter().map(format_cell).collect()).collect();
+        let rows: Vec<Vec<String>> =
+            self.rows.iter().map(|row| row.iter().map(format_cell).collect()).collect();
         let width = |column: usize| {
             let cells = rows.iter().map(|row| row[column].chars().count());
             let cells = cells.filter(|chars| *chars <= COLUMN_CHARS_MAX);

@@ -11,7 +11,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use klamm::Env;
-use klamm_mirror_api::{DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name};
+use klamm_mirror_api::{
+    DEFAULT_NAME, Error, FailureKind, InvalidName, MirrorClient, Verification, check_name,
+};
 use serde_json::{Value, json};
 
 use self::{progress::ProgressPoller, report::printable};
@@ -163,7 +165,11 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
         }
         MirrorCommand::Stop => {
             let topics = mirrors.stop(name).await?;
-            print_json_or_text(&list, &json!({ "read_only_topics": topics }), &report::format_stop_result(name, &topics))?;
+            print_json_or_text(
+                &list,
+                &json!({ "read_only_topics": topics }),
+                &report::format_stop_result(name, &topics),
+            )?;
             if !topics.is_empty() {
                 print_next_step(&list, &report::advice_after_stop(name));
             }

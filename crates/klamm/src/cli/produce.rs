@@ -11,7 +11,7 @@ use klamm_client::{Acks, Codec, Compression, Header, Producer, ProducerOptions, 
 
 use self::{encode::EncodeArgs, failures::FailureReporter, feed::InputFeeder};
 use super::{
-    CliError, InvalidValue, ConnectionArgs,
+    CliError, ConnectionArgs, InvalidValue,
     escape::Delimiter,
     say::{plural, print_stderr},
     signals::Signals,

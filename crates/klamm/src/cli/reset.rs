@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     CliError, datetime,
-    listing::{OutputArgs, OutputTable, OutputFormat},
+    listing::{OutputArgs, OutputFormat, OutputTable},
     say::print_stderr,
 };
 

@@ -96,7 +96,9 @@ pub(super) async fn run(args: SchemaArgs, remote: &ConnectionArgs) -> Result<(),
         SchemaCommand::Register { file, normalize, list } => {
             register(&file, normalize, &list, &registry).await
         }
-        SchemaCommand::Check { file, version, list } => check_compatibility(&file, version, &list, &registry).await,
+        SchemaCommand::Check { file, version, list } => {
+            check_compatibility(&file, version, &list, &registry).await
+        }
         SchemaCommand::Delete { subject, version, permanent } => {
             let target = version.map_or(format!("subject {subject}"), |version| {
                 format!("version {version} of subject {subject}")
@@ -127,7 +129,8 @@ async fn register(
 ) -> Result<(), CliError> {
     let subject = &file.subject;
     let registered = registry.api().register(subject, &file.read().await?, normalize).await;
-    let registered = registered.map_err(|error| registry_failure(&format!("register {}", file.name()), error))?;
+    let registered =
+        registered.map_err(|error| registry_failure(&format!("register {}", file.name()), error))?;
     let id = registered.id;
     match (list.output, registered.version) {
         (OutputFormat::Json, version) => {

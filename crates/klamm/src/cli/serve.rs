@@ -10,7 +10,7 @@ use klamm::{
 use klamm_env::Disk;
 
 use super::{
-    CliError, parse_key_value, container, log,
+    CliError, container, log, parse_key_value,
     signals::{SIGHUP_NAME, Signals},
 };
 
@@ -108,7 +108,11 @@ impl ServeArgs {
     }
 
     /// Returns the keys of Kafka's settings that have no effect in this process's environment, each with the reason.
-    pub(super) async fn ignored_kafka_settings(&self, disk: &dyn Disk, config: &Config) -> Vec<(String, String)> {
+    pub(super) async fn ignored_kafka_settings(
+        &self,
+        disk: &dyn Disk,
+        config: &Config,
+    ) -> Vec<(String, String)> {
         let inputs = self.inputs(disk, std::env::vars_os()).await.unwrap_or_default();
         container::ignored_kafka_settings(disk, inputs, config).await
     }
@@ -243,8 +247,11 @@ async fn run_broker(env: Env, args: &ServeArgs, config: Config, fit: Fit) -> Res
     if config.cluster_seed_only {
         return run_seed(&config, &env).await;
     }
-    let (klamm, mut signals) =
-        Signals::run_interruptible_startup(Box::pin(Klamm::start(with_machine_defaults(config), env.clone()))).await?;
+    let (klamm, mut signals) = Signals::run_interruptible_startup(Box::pin(Klamm::start(
+        with_machine_defaults(config),
+        env.clone(),
+    )))
+    .await?;
     let klamm = klamm.map_err(CliError::failed)?;
     if let Fit::GaveWay(message) = &fit {
         tracing::info!("{message}"); // Logged only after a successful start, to keep startup errors free of noise.

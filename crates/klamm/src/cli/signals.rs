@@ -44,7 +44,9 @@ impl Signals {
 
     /// Runs a broker's startup, which SIGINT aborts immediately and SIGTERM after `STARTUP_GRACE_PERIOD`. Clients are already served near the end of
     /// the startup, so the returned listeners retain the signals that arrived during it.
-    pub(super) async fn run_interruptible_startup<T>(start: impl Future<Output = T>) -> Result<(T, Self), CliError> {
+    pub(super) async fn run_interruptible_startup<T>(
+        start: impl Future<Output = T>,
+    ) -> Result<(T, Self), CliError> {
         let (retained, mut watched) = (Self::new()?, Self::new()?);
         let aborted = async {
             tokio::select! { biased;

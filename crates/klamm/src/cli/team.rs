@@ -50,7 +50,10 @@ pub(crate) struct Team {
 }
 
 /// Runs `klamm team`.
-pub(super) async fn run(TeamCommand::Create(team): TeamCommand, remote: &ConnectionArgs) -> Result<(), CliError> {
+pub(super) async fn run(
+    TeamCommand::Create(team): TeamCommand,
+    remote: &ConnectionArgs,
+) -> Result<(), CliError> {
     let role = role_principal(&team.name).map_err(CliError::failed)?;
     let prefix = team.prefix.unwrap_or_else(|| format!("{}.", team.name));
     if prefix.is_empty() || !prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))

@@ -33,7 +33,8 @@ impl PasswordVariables {
     /// Reads a trust store, and returns its certificates as PEM.
     pub(super) async fn roots(&self, env: &Env, file: Option<&Path>) -> Result<Option<Vec<u8>>, CliError> {
         let Some(file) = file else { return Ok(None) };
-        let roots = open_trust_store(&read_nonempty_file(env, file).await?, &password_from_env(self.trust_store));
+        let roots =
+            open_trust_store(&read_nonempty_file(env, file).await?, &password_from_env(self.trust_store));
         roots.map(Some).map_err(|error| self.store_error(file, &error, self.trust_store))
     }
 
@@ -46,13 +47,11 @@ impl PasswordVariables {
     ) -> Result<Option<KeyPair>, CliError> {
         let Some(certificate) = certificate else { return Ok(None) };
         let bytes = read_nonempty_file(env, certificate).await?;
-        let passwords = Passwords { store: &password_from_env(self.key_store), key: &password_from_env(self.key) };
+        let passwords =
+            Passwords { store: &password_from_env(self.key_store), key: &password_from_env(self.key) };
         let opened = match key {
-            Some(file) => decrypt_key(&read_nonempty_file(env, file).await?, passwords.key).map(|key| KeyPair {
-                certificates: bytes,
-                key,
-                selected_alias: None,
-            }),
+            Some(file) => decrypt_key(&read_nonempty_file(env, file).await?, passwords.key)
+                .map(|key| KeyPair { certificates: bytes, key, selected_alias: None }),
             None => open_key_store(&bytes, passwords, Role::Client),
         };
         opened.map(Some).map_err(|error| self.store_error(key.unwrap_or(certificate), &error, self.key_store))

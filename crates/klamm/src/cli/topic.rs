@@ -10,8 +10,9 @@ use klamm_client::{
 use serde_json::{Value, json};
 
 use super::{
-    CliError, ConnectionArgs, parse_key_value,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    CliError, ConnectionArgs,
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
+    parse_key_value,
     say::plural,
 };
 

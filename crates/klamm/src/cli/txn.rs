@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{
     CliError, ConnectionArgs,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
 };
 
 /// The subcommands of `klamm txn`.

@@ -140,8 +140,8 @@ impl<'a> Plan<'a> {
         };
         let mut items: Vec<_> = shards.iter().map(item).collect();
         items.sort_by_key(|item| item.shard.id);
-        let slack =
-            items.iter().map(|item| item.weight).sum::<i128>() / (nodes.len() as i128 * LOAD_TOLERANCE_DIVISOR);
+        let slack = items.iter().map(|item| item.weight).sum::<i128>()
+            / (nodes.len() as i128 * LOAD_TOLERANCE_DIVISOR);
         let mut plan = Self { nodes, racks, items, slack };
         for item in 0..plan.items.len() {
             let owner = plan.items[item].shard.owner;

@@ -78,7 +78,8 @@ fn capacity(cluster: &Cluster) -> BTreeSet<CapacityUnit> {
     let (mut capacity, mut owners) = (BTreeSet::new(), BTreeSet::new());
     for (id, shard) in cluster.shards().filter(|(id, shard)| is_durable(shard.role) && !id.is_homed()) {
         owners.insert(shard.owner);
-        capacity.extend(cluster.eligible_owners(id).into_iter().map(|broker| CapacityUnit::Replica(id, broker)));
+        capacity
+            .extend(cluster.eligible_owners(id).into_iter().map(|broker| CapacityUnit::Replica(id, broker)));
     }
     for broker in accepting_brokers(cluster) {
         capacity.insert(CapacityUnit::Broker(broker));

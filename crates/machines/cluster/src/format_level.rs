@@ -191,7 +191,8 @@ impl Cluster {
         // depends on its disk.
         let voters = self.replicas(ShardId::CLUSTER).iter().map(|replica| replica.broker);
         let unregistered = voters.filter(|broker| self.broker(*broker).is_none());
-        let unregistered = unregistered.map(|broker| BlockingBroker { broker, is_live: false, level_max: None });
+        let unregistered =
+            unregistered.map(|broker| BlockingBroker { broker, is_live: false, level_max: None });
         let blockers: Vec<_> = outdated.chain(unregistered).collect();
         if blockers.is_empty() { Ok(()) } else { Err(RaiseError::Blocked(blockers)) }
     }

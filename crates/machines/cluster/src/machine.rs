@@ -130,7 +130,8 @@ impl Cluster {
         }
         let topic = &self.topics[&id];
         let added = total - topic.partitions.len() as i32;
-        let partitions = self.place_partitions_in_chosen_shards(topic.pool(), added, &assigned.unwrap_or_default());
+        let partitions =
+            self.place_partitions_in_chosen_shards(topic.pool(), added, &assigned.unwrap_or_default());
         Decision::record(
             ClusterRecord::PartitionsAdded { topic: id, partitions },
             Reply::PartitionsAdded(Ok(())),

@@ -161,12 +161,16 @@ impl Mirror {
     pub(crate) fn changes(&self) -> impl Iterator<Item = (Vec<u8>, MirrorChange)> {
         let key = |kind: u8, name: &str| [&[kind], name.as_bytes()].concat();
         let topics = self.topics.iter();
-        let topics = topics
-            .map(move |(name, topic)| (key(MIRRORED_TOPIC_TAG, name), MirrorChange::Topic(name.clone(), topic.clone())));
+        let topics = topics.map(move |(name, topic)| {
+            (key(MIRRORED_TOPIC_TAG, name), MirrorChange::Topic(name.clone(), topic.clone()))
+        });
         let imported = self.imported.iter();
         let imported =
             imported.map(move |name| (key(IMPORTED_TAG, name), MirrorChange::Imported(name.clone(), true)));
-        [(vec![SET_MIRROR_TAG], MirrorChange::Set(self.settings.clone()))].into_iter().chain(topics).chain(imported)
+        [(vec![SET_MIRROR_TAG], MirrorChange::Set(self.settings.clone()))]
+            .into_iter()
+            .chain(topics)
+            .chain(imported)
     }
 }
 

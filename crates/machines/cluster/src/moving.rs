@@ -98,7 +98,8 @@ impl Cluster {
         let Some(topic) = self.topics.get(&id.topic) else { return };
         let is_misplaced = |index: i32| {
             let partition = topic.partitions.get(index as usize);
-            partition.is_some_and(|partition| self.must_move_if_misplaced(topic, index, partition.shard).is_some())
+            partition
+                .is_some_and(|partition| self.must_move_if_misplaced(topic, index, partition.shard).is_some())
         };
         if is_misplaced(id.index) || is_misplaced(id.index + 1) {
             self.misplaced.insert(id.topic);

@@ -74,8 +74,10 @@ impl Cluster {
     /// Returns the command that sets a new cluster's features, or None if the cluster is already initialized. Submit it before
     /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
-        let change =
-            ConfigsChange::Incremental(vec![(AUDIENCE_CHECK_FEATURE.to_owned(), ConfigChange::Set("1".to_owned()))]);
+        let change = ConfigsChange::Incremental(vec![(
+            AUDIENCE_CHECK_FEATURE.to_owned(),
+            ConfigChange::Set("1".to_owned()),
+        )]);
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 

@@ -475,7 +475,9 @@ impl Record for ClusterRecord {
                 let changes = (0..input.count(5)?).map(|_| SecurityChange::decode(input));
                 Ok(Self::SecurityChanged(changes.collect::<Result<_, _>>()?))
             }
-            CONTROLLER_SET_TAG => Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? }),
+            CONTROLLER_SET_TAG => {
+                Ok(Self::ControllerSet { controller: input.i32()?, secret: input.array()? })
+            }
             BROKER_STATUS_SET_TAG => {
                 Ok(Self::BrokerStatusSet(input.i32()?, brokers::broker_status_from_tag(input.u8()?)?))
             }
@@ -492,7 +494,9 @@ impl Record for ClusterRecord {
                 Ok(Self::ReplicasSet(shards.collect::<Result<_, Corrupt>>()?))
             }
             REGISTRY_CHANGED_TAG => klamm_registry::Change::decode(input).map(Self::Registry),
-            MIRROR_CHANGED_TAG => MirrorChange::decode(input).map(|(name, change)| Self::Mirror(name, change)),
+            MIRROR_CHANGED_TAG => {
+                MirrorChange::decode(input).map(|(name, change)| Self::Mirror(name, change))
+            }
             CONTROLLER_HEARTBEAT_TAG => Ok(Self::ControllerHeartbeat),
             TOPIC_CREATED_TAG => decode_topic(input).map(Self::TopicCreated),
             TOPIC_DELETED_TAG => Ok(Self::TopicDeleted(TopicId(input.array()?))),

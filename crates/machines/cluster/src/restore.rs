@@ -32,7 +32,8 @@ impl Cluster {
         let others = self.topics().filter(|topic| !topics.contains(&topic.id));
         let kept: BTreeSet<String> = others.map(|topic| restoring_topic_feature(topic.id)).collect();
         let features = self.configs_of(&ConfigOwner::Features);
-        let keys = features.keys().filter(|key| key.starts_with(RESTORING_TOPIC_PREFIX) && !kept.contains(*key));
+        let keys =
+            features.keys().filter(|key| key.starts_with(RESTORING_TOPIC_PREFIX) && !kept.contains(*key));
         let change =
             ConfigsChange::Incremental(keys.map(|key| (key.clone(), ConfigChange::Delete)).collect());
         Command::Configure { owner: ConfigOwner::Features, change }
@@ -52,8 +53,10 @@ impl Cluster {
 impl Command {
     /// Returns the command that marks a topic, which is about to be created, as belonging to this restore.
     pub fn mark_topic_restoring(topic: TopicId, restore: &str) -> Self {
-        let change =
-            ConfigsChange::Incremental(vec![(restoring_topic_feature(topic), ConfigChange::Set(restore.to_owned()))]);
+        let change = ConfigsChange::Incremental(vec![(
+            restoring_topic_feature(topic),
+            ConfigChange::Set(restore.to_owned()),
+        )]);
         Self::Configure { owner: ConfigOwner::Features, change }
     }
 

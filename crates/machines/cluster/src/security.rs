@@ -241,9 +241,10 @@ impl SecurityChange {
                 let credential = Credential { salt, iterations, stored_key, server_key };
                 Ok(Self::SetCredential { user, mechanism, credential })
             }
-            CREDENTIAL_REMOVED_TAG => {
-                Ok(Self::RemoveCredential { user: input.text()?, mechanism: mechanism_from_code(input.u8()?)? })
-            }
+            CREDENTIAL_REMOVED_TAG => Ok(Self::RemoveCredential {
+                user: input.text()?,
+                mechanism: mechanism_from_code(input.u8()?)?,
+            }),
             TOKEN_SET_TAG => {
                 let (id, owner, requester) = (input.text()?, input.text()?, input.text()?);
                 let renewers = (0..input.count(4)?).map(|_| input.text()).collect::<Result<_, _>>()?;
@@ -256,7 +257,9 @@ impl SecurityChange {
             TOKEN_REMOVED_TAG => input.text().map(Self::RemoveToken),
             QUOTA_SET_TAG => {
                 let owner = match input.u8()? {
-                    IP_QUOTA_OWNER_TAG => QuotaOwner { address: decode_quota_entity_name(input)?, ..QuotaOwner::default() },
+                    IP_QUOTA_OWNER_TAG => {
+                        QuotaOwner { address: decode_quota_entity_name(input)?, ..QuotaOwner::default() }
+                    }
                     kind => QuotaOwner {
                         user: decode_entity_name_of_kind(kind, input)?,
                         client: decode_quota_entity_name(input)?,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, SnapshotPair};
-use klamm_model::{Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, record_format_level_use};
+use klamm_model::{
+    Epoch, FormatLevel, Offset, PartitionId, ShardId, TopicId, TopicName, record_format_level_use,
+};
 
 use crate::{
     Broker, Cluster, ConfigOwner, Effect, EffectKind, MirrorChange, PartitionMove, Registration,
@@ -98,7 +100,9 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     for (id, broker) in cluster.brokers.iter().filter(|(_, broker)| !broker.registration.listeners.is_empty())
     {
         let listeners = &broker.registration.listeners;
-        pairs.push(pair(LISTENERS_KEY_TAG, &id.to_be_bytes(), |out| brokers::encode_listeners(out, listeners)));
+        pairs.push(pair(LISTENERS_KEY_TAG, &id.to_be_bytes(), |out| {
+            brokers::encode_listeners(out, listeners)
+        }));
     }
     for acl in cluster.acls.iter() {
         let mut key = PayloadWriter::default();
@@ -147,7 +151,9 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
         }));
     }
     for (shard, replicas) in &cluster.replicas {
-        pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), |out| record::encode_replicas(out, replicas)));
+        pairs.push(pair(REPLICAS_KEY_TAG, &shard.0.to_be_bytes(), |out| {
+            record::encode_replicas(out, replicas)
+        }));
     }
     if !cluster.pins.is_empty() {
         let all: Vec<_> = cluster.pins.iter().map(|(shard, broker)| (*shard, Some(*broker))).collect();
@@ -167,11 +173,16 @@ pub(crate) fn encode(cluster: &Cluster) -> Vec<SnapshotPair> {
     }
     for (key, value) in cluster.registry.snapshot() {
         record_format_level_use(FormatLevel::SCHEMA_REGISTRY);
-        pairs.push(([&[REGISTRY_KEY_TAG], &key[..]].concat().into(), [&[VALUE_VERSION], &value[..]].concat().into()));
+        pairs.push((
+            [&[REGISTRY_KEY_TAG], &key[..]].concat().into(),
+            [&[VALUE_VERSION], &value[..]].concat().into(),
+        ));
     }
     for (name, mirror) in &cluster.mirrors {
         for (key, change) in mirror.changes() {
-            pairs.push(pair(MIRROR_KEY_TAG, &[name.as_bytes(), &[0], &key].concat(), |out| change.encode(name, out)));
+            pairs.push(pair(MIRROR_KEY_TAG, &[name.as_bytes(), &[0], &key].concat(), |out| {
+                change.encode(name, out)
+            }));
         }
     }
     for membership in cluster.roles.iter() {
@@ -269,7 +280,9 @@ pub(crate) fn restore(cluster: &mut Cluster, key: Bytes, value: Bytes) -> Result
         REMOVED_SHARD_KEY_TAG => {
             cluster.removed.insert(ShardId(key.u32()?), Epoch(input.u32()?));
         }
-        REGISTRY_KEY_TAG => cluster.registry.restore(key.take(key.remaining())?, input.take(input.remaining())?)?,
+        REGISTRY_KEY_TAG => {
+            cluster.registry.restore(key.take(key.remaining())?, input.take(input.remaining())?)?
+        }
         MIRROR_KEY_TAG => {
             let (name, change) = MirrorChange::decode(&mut input)?;
             cluster.replay_mirror(&name, &change);

@@ -12,7 +12,9 @@ use klamm_model::{
 use klamm_registry::Registry;
 use klamm_security::{Acls, DelegationToken, Quotas, Roles, session::EndedSessions};
 
-use crate::{Broker, ConfigOwner, Mirror, PartitionMove, security::ScramCredentials, snapshot, topic_config::Configs};
+use crate::{
+    Broker, ConfigOwner, Mirror, PartitionMove, security::ScramCredentials, snapshot, topic_config::Configs,
+};
 
 /// The kind of state that a shard holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -96,7 +96,8 @@ pub fn check(configs: &Configs) -> Result<Configs, InvalidConfigs> {
         return Err(InvalidConfigs::TieredStorage);
     }
     let number = |name: &str| canonical.get(name).and_then(|value| value.parse::<i64>().ok());
-    if let (Some(min_ms), Some(max_ms)) = (number(MIN_COMPACTION_LAG_CONFIG), number(MAX_COMPACTION_LAG_CONFIG))
+    if let (Some(min_ms), Some(max_ms)) =
+        (number(MIN_COMPACTION_LAG_CONFIG), number(MAX_COMPACTION_LAG_CONFIG))
         && min_ms > max_ms
     {
         return Err(InvalidConfigs::CompactionLags { min_ms, max_ms });

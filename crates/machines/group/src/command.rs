@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use klamm_model::{Epoch, Offset, TopicId, TopicName};
 
 use crate::{
-    ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, DeliveryRequest, Generation, GroupError, GroupId,
-    ShareReply, ShareRequest, Transaction,
+    ConsumerCommitter, ConsumerReply, ConsumerRequest, Delivered, DeliveryRequest, Generation, GroupError,
+    GroupId, ShareReply, ShareRequest, Transaction,
 };
 
 /// The identity under which offsets are committed.

@@ -25,11 +25,11 @@ pub use assignor::Assignor;
 pub use commit::ConsumerCommitter;
 pub use config::{ConsumerConfig, MigrationPolicy};
 pub use request::{
-    ConsumerHeartbeat, HeartbeatResponse, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, Refusal,
+    ConsumerHeartbeat, ConsumerReply, ConsumerRequest, HeartbeatResponse, LEAVE_EPOCH, Refusal,
     STATIC_LEAVE_EPOCH, TopicLookup, Topics,
 };
 pub(crate) use request::{Operation, Outcome, Upgrade};
-pub(crate) use state::{ClassicMember, GroupHeader, MemberChange, CLASSIC_PROTOCOLS_MAX};
+pub(crate) use state::{CLASSIC_PROTOCOLS_MAX, ClassicMember, GroupHeader, MemberChange};
 pub use state::{
     ConsumerChange, ConsumerGroup, ConsumerMember, MemberProfile, MemberProgress, MemberState,
     PartitionEpochs, Partitions, Pattern, TOPICS_MAX, TopicNames,

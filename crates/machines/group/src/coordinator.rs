@@ -31,7 +31,7 @@ use klamm_model::Epoch;
 
 use crate::{GroupError, GroupId, Groups, MemberId, ShareOperation, Topics, consumer::Operation};
 use consumers::ConsumerGroupEntry;
-use context::{Context, ClassicGroupHandle};
+use context::{ClassicGroupHandle, Context};
 use group::ClassicGroup;
 use shares::ShareGroupEntry;
 use timers::Timer;
@@ -39,11 +39,14 @@ use timers::Timer;
 pub use config::GroupConfig;
 pub use describe::{ClassicGroupDescription, DescribedMember, GroupListing, GroupType};
 pub use event::{
-    Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, LeavingMember, Protocol, Sync, CommandId, RequestToken,
+    CommandId, Commit, DeleteOffsets, Event, Heartbeat, Join, Leave, LeavingMember, Protocol, RequestToken,
+    Sync,
 };
 pub use group::GroupState;
 pub use notice::{Notice, RemovalReason};
-pub use output::{GroupResponse, JoinErrorResponse, JoinResponse, JoinedMember, LeaveResult, Output, SyncResponse};
+pub use output::{
+    GroupResponse, JoinErrorResponse, JoinResponse, JoinedMember, LeaveResult, Output, SyncResponse,
+};
 
 /// The coordinator of a shard's groups, for one epoch of the shard.
 #[derive(Debug)]
@@ -109,7 +112,11 @@ impl Coordinator {
                 self.forward_to_machine(&sync.group.clone(), token, Operation::ClassicSync(sync));
             }
             Event::Heartbeat(token, heartbeat) if self.consumers.contains_key(&heartbeat.group) => {
-                self.forward_to_machine(&heartbeat.group.clone(), token, Operation::ClassicHeartbeat(heartbeat));
+                self.forward_to_machine(
+                    &heartbeat.group.clone(),
+                    token,
+                    Operation::ClassicHeartbeat(heartbeat),
+                );
             }
             Event::Leave(token, leave) if self.consumers.contains_key(&leave.group) => {
                 self.forward_to_machine(&leave.group, token, Operation::Leave(leave.members));
@@ -119,8 +126,9 @@ impl Coordinator {
                 Ok(mut handle) => handle.sync(token, sync),
             },
             Event::Heartbeat(token, heartbeat) => {
-                let result =
-                    self.classic_group_handle(&heartbeat.group).and_then(|mut handle| handle.heartbeat(&heartbeat));
+                let result = self
+                    .classic_group_handle(&heartbeat.group)
+                    .and_then(|mut handle| handle.heartbeat(&heartbeat));
                 self.context.respond(token, GroupResponse::Heartbeat(result));
             }
             Event::Leave(token, leave) => {

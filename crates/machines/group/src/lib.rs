@@ -38,22 +38,23 @@ pub use changes::GroupChange;
 pub use command::{Command, Committer, ExpiryScope, NewOffset, Reply, Request};
 pub use consumer::{
     Assignor, ConsumerChange, ConsumerCommitter, ConsumerConfig, ConsumerGroup, ConsumerHeartbeat,
-    ConsumerMember, HeartbeatResponse, ConsumerReply, ConsumerRequest, LEAVE_EPOCH, MemberProfile,
+    ConsumerMember, ConsumerReply, ConsumerRequest, HeartbeatResponse, LEAVE_EPOCH, MemberProfile,
     MemberProgress, MemberState, MigrationPolicy, PartitionEpochs, Partitions, Pattern, Refusal,
     STATIC_LEAVE_EPOCH, TOPICS_MAX, TopicLookup, TopicNames, Topics,
 };
 pub use coordinator::{
-    ClassicGroupDescription, Commit, Coordinator, DeleteOffsets, DescribedMember, Event, GroupConfig,
-    GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse, JoinResponse, JoinedMember,
-    Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason, Sync, SyncResponse, CommandId, RequestToken,
+    ClassicGroupDescription, CommandId, Commit, Coordinator, DeleteOffsets, DescribedMember, Event,
+    GroupConfig, GroupListing, GroupResponse, GroupState, GroupType, Heartbeat, Join, JoinErrorResponse,
+    JoinResponse, JoinedMember, Leave, LeaveResult, LeavingMember, Notice, Output, Protocol, RemovalReason,
+    RequestToken, Sync, SyncResponse,
 };
 pub use error::GroupError;
 pub use ids::{GroupId, InstanceId, MemberId};
 pub use record::GroupRecord;
 pub use share::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest,
-    DeliveryRules, PartitionDelivery, ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation,
-    ShareReply, ShareRequest, ShareTopic, DeliveryWindow, WindowSummary,
+    AcknowledgeError, Acknowledgement, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest,
+    DeliveryRules, DeliveryWindow, PartitionAvailability, PartitionDelivery, ShareChange, ShareGroup,
+    ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest, ShareTopic, WindowSummary,
 };
 pub use state::{CommittedOffset, Generation, GenerationMember, Group, Groups};
 pub use transactional::Transaction;

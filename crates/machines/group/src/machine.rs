@@ -6,7 +6,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use klamm_machine::{
-    Corrupt, DecideContext, Decision, Machine, ReplayContext, SPACE_BYTES_FROM_ENCODING, SnapshotPair, SpaceError,
+    Corrupt, DecideContext, Decision, Machine, ReplayContext, SPACE_BYTES_FROM_ENCODING, SnapshotPair,
+    SpaceError,
 };
 use klamm_model::{Bug, TopicId, TopicName, planted};
 
@@ -227,7 +228,9 @@ impl Machine for Groups {
                         return Decision::reply(Reply::Done);
                     }
                 }
-                self.commit(group, committer, transaction, || to_committed_offsets(offsets, now.wall_ms, retention_ms))
+                self.commit(group, committer, transaction, || {
+                    to_committed_offsets(offsets, now.wall_ms, retention_ms)
+                })
             }
             Request::EndTransaction { group, transaction, commit } => {
                 match self.transactional.has_ended(&group, transaction) {
@@ -294,8 +297,12 @@ impl Machine for Groups {
                 let offset = |offset: &NewOffset| 80 + offset.topic.as_str().len() + offset.metadata.len();
                 Some(512 + (group.as_str().len() + offsets.iter().map(offset).sum::<usize>()) as u64)
             }
-            Request::Consumer(request) => (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING),
-            Request::Share(request) => (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING),
+            Request::Consumer(request) => {
+                (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING)
+            }
+            Request::Share(request) => {
+                (!request.operation.only_removes()).then_some(SPACE_BYTES_FROM_ENCODING)
+            }
             Request::Deliver(_) => Some(SPACE_BYTES_FROM_ENCODING),
             // Ending a transaction and deleting state must be possible on a full disk.
             Request::EndTransaction { .. }

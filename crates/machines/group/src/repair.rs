@@ -2,7 +2,7 @@
 
 use klamm_model::{Offset, PartitionId, TopicId};
 
-use crate::{ShareChange, ShareGroup, ShareTopic, DeliveryWindow};
+use crate::{DeliveryWindow, ShareChange, ShareGroup, ShareTopic};
 
 impl ShareTopic {
     /// Returns the topic's partition count at the time that the group first subscribed. The group consumes partitions that were added later

@@ -17,8 +17,8 @@ mod window;
 mod wire;
 
 pub use delivery::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
-    PartitionDelivery, WindowSummary,
+    AcknowledgeError, Acknowledgement, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
+    PartitionAvailability, PartitionDelivery, WindowSummary,
 };
 pub use request::{ShareHeartbeat, ShareOperation, ShareReply, ShareRequest};
 pub use state::{ShareChange, ShareGroup, ShareMember, ShareTopic};

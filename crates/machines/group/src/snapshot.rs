@@ -99,7 +99,12 @@ fn encode_consumer(id: &GroupId, group: &ConsumerGroup, pairs: &mut Vec<Snapshot
         ));
     }
     for (pattern, names) in &group.matches {
-        pairs.push(pair(PATTERN_MATCHES_KEY_TAG, id, |key| put_pattern(key, pattern), |out| put_names(out, names)));
+        pairs.push(pair(
+            PATTERN_MATCHES_KEY_TAG,
+            id,
+            |key| put_pattern(key, pattern),
+            |out| put_names(out, names),
+        ));
     }
 }
 
@@ -124,7 +129,12 @@ fn encode_share(id: &GroupId, group: &ShareGroup, pairs: &mut Vec<SnapshotPair>)
         ));
         for (index, window) in state.windows() {
             let partition = PartitionId { topic, index }.to_bytes();
-            pairs.push(pair(SHARE_WINDOW_KEY_TAG, id, |key| key.raw(&partition), |out| put_window(out, window)));
+            pairs.push(pair(
+                SHARE_WINDOW_KEY_TAG,
+                id,
+                |key| key.raw(&partition),
+                |out| put_window(out, window),
+            ));
         }
     }
 }
@@ -167,11 +177,18 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
         MUST_REBALANCE_KEY_TAG => group(groups, id).must_rebalance = true,
         SHARE_GROUP_KEY_TAG => groups.share_group_mut(id).epoch = input.i32()?,
         SHARE_MEMBER_KEY_TAG => {
-            groups.share_group_mut(id).members.insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
+            groups
+                .share_group_mut(id)
+                .members
+                .insert(codec::text(&mut key)?, share::codec::member(&mut input)?);
         }
         SHARE_TOPIC_KEY_TAG => {
-            groups.share_group_mut(id).topics.entry(TopicId(key.array()?)).or_default().initial_partition_count =
-                input.i32()?
+            groups
+                .share_group_mut(id)
+                .topics
+                .entry(TopicId(key.array()?))
+                .or_default()
+                .initial_partition_count = input.i32()?
         }
         SHARE_WINDOW_KEY_TAG => {
             let PartitionId { topic, index } = PartitionId::from_bytes(key.array()?);

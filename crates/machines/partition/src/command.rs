@@ -4,7 +4,8 @@ use klamm_model::{Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 use klamm_records::ValidBatch;
 
 use crate::{
-    EndTransactionError, Fork, MirrorError, MirrorProgress, MirrorStep, Move, MoveState, SequenceError, TransactionEnd,
+    EndTransactionError, Fork, MirrorError, MirrorProgress, MirrorStep, Move, MoveState, SequenceError,
+    TransactionEnd,
 };
 
 /// A command to append one batch to a partition.

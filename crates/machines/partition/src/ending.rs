@@ -103,12 +103,16 @@ impl Partitions {
             }
             Some(_) => {}
             None if producer_state.is_some_and(|producer_state| producer_state.epoch > producer_epoch) => {
-                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndTransactionError::StaleEpoch)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(
+                    EndTransactionError::StaleEpoch,
+                )));
             }
             None if producer_state
                 .is_some_and(|producer_state| producer_state.coordinator_epoch > coordinator_epoch) =>
             {
-                return Decision::reply_after_ownership_proof(Reply::Ended(Err(EndTransactionError::StaleCoordinator)));
+                return Decision::reply_after_ownership_proof(Reply::Ended(Err(
+                    EndTransactionError::StaleCoordinator,
+                )));
             }
             None => {}
         }

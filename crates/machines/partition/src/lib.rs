@@ -34,7 +34,7 @@ pub use layers::Layer;
 pub use machine::Partitions;
 pub use mirroring::{MirrorError, MirrorProgress, MirrorStep};
 pub use moving::{Move, MovePhase, MoveState, MoveStep};
-pub use producer::{SequenceError, DEDUPLICATION_BATCHES_MAX};
+pub use producer::{DEDUPLICATION_BATCHES_MAX, SequenceError};
 pub use record::{PartitionRecord, StoredBatch};
 pub use state::Partition;
 pub use transactions::{AbortedTransaction, OpenTransaction, Transactions};

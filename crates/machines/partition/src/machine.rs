@@ -12,7 +12,7 @@ use klamm_records::PatchedHead;
 use crate::{
     Command, MirrorStep, Move, MoveLogStartError, MovePhase, MoveStep, Partition, PartitionRecord, Produce,
     ProduceError, Produced, Reply, StoredBatch, epochs,
-    producer::{SequenceOutcome, BatchMetadata, Producer},
+    producer::{BatchMetadata, Producer, SequenceOutcome},
     snapshot,
 };
 
@@ -84,7 +84,9 @@ impl Partitions {
             match Producer::check_sequence(producer.filter(|p| !expired(p)), may_be_forgotten, header) {
                 // A sequence error is fatal for the client, so an owner with stale state must not report it.
                 Err(error) => {
-                    return Decision::reply_after_ownership_proof(Reply::Produced(Err(ProduceError::Sequence(error))));
+                    return Decision::reply_after_ownership_proof(Reply::Produced(Err(
+                        ProduceError::Sequence(error),
+                    )));
                 }
                 Ok(SequenceOutcome::Duplicate(first)) => {
                     return Decision::reply(success(

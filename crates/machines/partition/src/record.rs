@@ -186,7 +186,11 @@ impl Record for PartitionRecord {
                 out.shared(&batch.rest);
             }
             Self::Created { topic, partitions, forgotten_below } => {
-                out.u8(if *forgotten_below == ProducerId::MAX { CREATED_TAG } else { CREATED_WITH_PRODUCER_BOUND_TAG });
+                out.u8(if *forgotten_below == ProducerId::MAX {
+                    CREATED_TAG
+                } else {
+                    CREATED_WITH_PRODUCER_BOUND_TAG
+                });
                 out.raw(&topic.0);
                 if *forgotten_below != ProducerId::MAX {
                     out.i64(*forgotten_below);
@@ -265,7 +269,11 @@ impl Record for PartitionRecord {
 
     fn decode(input: &mut PayloadReader) -> Result<Self, Corrupt> {
         match input.u8()? {
-            tag @ (BATCH_TAG | FOREIGN_BATCH_TAG | TRANSACTIONAL_BATCH_TAG | MIRRORED_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG) => {
+            tag @ (BATCH_TAG
+            | FOREIGN_BATCH_TAG
+            | TRANSACTIONAL_BATCH_TAG
+            | MIRRORED_BATCH_TAG
+            | MIRRORED_ABORTED_BATCH_TAG) => {
                 let partition = PartitionId::from_bytes(input.array()?);
                 let producer_expiration_ms = input.i64()?;
                 let is_numbered = matches!(tag, TRANSACTIONAL_BATCH_TAG | MIRRORED_ABORTED_BATCH_TAG);

@@ -99,7 +99,9 @@ impl Partition {
 
     /// Calls [`Partition::expire_producers`] if the check interval, or a shorter `expiration_ms`, has elapsed since the last check.
     pub(crate) fn expire_producers_if_due(&mut self, now_ms: i64, expiration_ms: i64) {
-        if now_ms.saturating_sub(self.last_expiry_check_ms) >= PRODUCER_EXPIRY_CHECK_INTERVAL_MS.min(expiration_ms) {
+        if now_ms.saturating_sub(self.last_expiry_check_ms)
+            >= PRODUCER_EXPIRY_CHECK_INTERVAL_MS.min(expiration_ms)
+        {
             self.last_expiry_check_ms = now_ms;
             self.expire_producers(now_ms, expiration_ms);
         }

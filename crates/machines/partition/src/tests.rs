@@ -6,7 +6,8 @@ use klamm_model::{Epoch, PartitionId, Slot, TopicId};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, ValidBatch, single, validate};
 
 use crate::{
-    Command, EpochStart, MoveLogStartError, PartitionRecord, Partitions, Produce, ProduceError, Reply, SequenceError,
+    Command, EpochStart, MoveLogStartError, PartitionRecord, Partitions, Produce, ProduceError, Reply,
+    SequenceError,
 };
 
 mod compaction;

@@ -131,7 +131,8 @@ fn is_chunk_boundary_key(key: &[u8]) -> bool {
 fn chunks(pairs: Vec<SnapshotPair>) -> Vec<Bytes> {
     let (mut chunks, mut current) = (Vec::new(), BytesMut::new());
     for (key, value) in pairs {
-        if !current.is_empty() && current.len() + key.len() + value.len() + PAIR_LENGTH_PREFIXES_BYTES > CHUNK_BYTES_MAX
+        if !current.is_empty()
+            && current.len() + key.len() + value.len() + PAIR_LENGTH_PREFIXES_BYTES > CHUNK_BYTES_MAX
         {
             chunks.push(current.split().freeze());
         }

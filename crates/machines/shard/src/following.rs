@@ -134,7 +134,11 @@ impl<M: Machine> Follower<M> {
 
     async fn read(&mut self) -> Result<(), RecoverError> {
         // Stop after a short read, which has reached the end. On a slow store, a busy owner could keep a read from ever being empty.
-        while self.replay_next_entries(JOURNAL_READ_BYTES).await?.is_some_and(|bytes| bytes >= JOURNAL_READ_BYTES) {}
+        while self
+            .replay_next_entries(JOURNAL_READ_BYTES)
+            .await?
+            .is_some_and(|bytes| bytes >= JOURNAL_READ_BYTES)
+        {}
         Ok(())
     }
 

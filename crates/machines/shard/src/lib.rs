@@ -35,9 +35,9 @@ pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
-    DamageCheckStep, Compacted, CompactionPlan, DirtyStats, EraseError, Fetched, PartitionRead, PartitionView,
-    Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory, SegmentMetrics, TimestampQuery, Waiter,
-    Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
+    Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, PartitionRead,
+    PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory, SegmentMetrics,
+    TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use runtime::{RecentWrites, ShardConfig};

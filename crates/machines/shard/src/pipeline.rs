@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use klamm_machine::{Machine, WritePosition, PayloadWriter, Record};
+use klamm_machine::{Machine, PayloadWriter, Record, WritePosition};
 use klamm_store::Key;
 use tokio::sync::oneshot;
 

@@ -121,8 +121,8 @@ impl ReadReplica {
         let (hash, state) = (entry.header.hash(), ShardState::Serving(entry.header.epoch));
         let checkpoint = replay(entry, &mut self.machine, &mut self.view, &BTreeMap::new())?;
         if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.slot > self.sealed) {
-            let is_updated =
-                self.sealed > Slot(0) && checkpoint.update_segment_store(&self.store, &mut self.chunks).await??;
+            let is_updated = self.sealed > Slot(0)
+                && checkpoint.update_segment_store(&self.store, &mut self.chunks).await??;
             let segments = if is_updated {
                 self.store.segments.list_compressed().await?
             } else {

@@ -14,7 +14,7 @@ use klamm_store::{
 
 use crate::{
     PositionedRecord, PublishedEntry, ServedBytes, TakeoverPermit, View,
-    checkpoint::{RollPoint, Checkpoint, LoadError},
+    checkpoint::{Checkpoint, LoadError, RollPoint},
 };
 
 /// The number of bytes of the journal that one read requests.

@@ -33,7 +33,7 @@ use self::{
 };
 use crate::{
     Shard, ShardState, TakeoverPermit, View,
-    checkpoint::{RollPoint, Checkpoint, ChunkHashCache},
+    checkpoint::{Checkpoint, ChunkHashCache, RollPoint},
     cleaning::SegmentCleaner,
     halt::Halt,
     handle::{QUEUED_REQUESTS_MAX, Request, ShardProgress},

@@ -59,7 +59,9 @@ impl Transaction {
                 let refused = Reply::Refused(TransactionError::ConcurrentTransactions);
                 Decision::record(self.abort(id, None), refused)
             }
-            _ if is_retry && self.producer.can_write() => Decision::reply_after_ownership_proof(Reply::Producer(self.producer)),
+            _ if is_retry && self.producer.can_write() => {
+                Decision::reply_after_ownership_proof(Reply::Producer(self.producer))
+            }
             _ => {
                 match self.producer.with_next_epoch().or(new_producer_id.map(|id| Producer { id, epoch: 0 }))
                 {
@@ -138,7 +140,9 @@ impl Transaction {
         }
         if self.is_end_retry(producer, raises_epoch) {
             return match new_producer_id {
-                _ if self.producer.can_write() => Decision::reply_after_ownership_proof(Reply::Producer(self.producer)),
+                _ if self.producer.can_write() => {
+                    Decision::reply_after_ownership_proof(Reply::Producer(self.producer))
+                }
                 // The transaction timed out, and its abort exhausted the epochs.
                 None => Decision::reply(Reply::NeedsProducerId),
                 Some(new_producer_id) => {
@@ -222,7 +226,9 @@ impl Machine for Transactions {
             Request::End { producer, commit, raises_epoch, new_producer_id } => {
                 transaction.end(id, producer, commit, raises_epoch, new_producer_id)
             }
-            Request::Complete { number } if transaction.number == number && transaction.stage.awaits_markers() => {
+            Request::Complete { number }
+                if transaction.number == number && transaction.stage.awaits_markers() =>
+            {
                 Decision::record(TransactionRecord::Completed(id), Reply::Done)
             }
             Request::TimeOut { number }

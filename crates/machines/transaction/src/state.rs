@@ -192,7 +192,10 @@ impl Transactions {
     }
 
     /// Returns the ids that are ending in this state, but were not in `earlier`. The cost is proportional to the changes between the two.
-    pub fn newly_awaiting_markers<'a>(&'a self, earlier: &'a Self) -> impl Iterator<Item = &'a TransactionalId> {
+    pub fn newly_awaiting_markers<'a>(
+        &'a self,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = &'a TransactionalId> {
         earlier.ending.diff(&self.ending).filter_map(|change| match change {
             DiffItem::Add(id) => Some(id),
             DiffItem::Remove(_) => None,

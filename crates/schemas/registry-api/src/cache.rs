@@ -29,8 +29,9 @@ struct TextSizeWeighter;
 
 impl Weighter<[u8; 32], CacheEntry> for TextSizeWeighter {
     fn weight(&self, _: &[u8; 32], (schema, text_bytes): &CacheEntry) -> u64 {
-        let bytes =
-            ENTRY_OVERHEAD_BYTES + *text_bytes as u64 * MEMORY_BYTES_PER_TEXT_BYTE + schema.pattern_bytes() as u64;
+        let bytes = ENTRY_OVERHEAD_BYTES
+            + *text_bytes as u64 * MEMORY_BYTES_PER_TEXT_BYTE
+            + schema.pattern_bytes() as u64;
         // Cap the weight: the cache would not admit a heavier entry, so the schema would be parsed on every use.
         bytes.min(CAPACITY_BYTES * 3 / 4)
     }

@@ -80,7 +80,8 @@ impl RequestContext<'_> {
     ) -> Result<()> {
         match self.host.submit(command).await? {
             Outcome::Done => {
-                self.host.audit(description, if scope.is_empty() { names::DEFAULT_CONTEXT_PREFIX } else { scope });
+                self.host
+                    .audit(description, if scope.is_empty() { names::DEFAULT_CONTEXT_PREFIX } else { scope });
                 Ok(())
             }
             other => Err(outcome_error(other, scope)),
@@ -88,7 +89,11 @@ impl RequestContext<'_> {
     }
 
     /// Denies the request unless the caller may read every schema that `references` lead to, directly or indirectly.
-    pub(crate) fn require_readable_references(&self, registry: &Registry, references: &[Reference]) -> Result<()> {
+    pub(crate) fn require_readable_references(
+        &self,
+        registry: &Registry,
+        references: &[Reference],
+    ) -> Result<()> {
         let may_read = |subject: &str| self.may_read(subject);
         let Some(hidden) = find_unreadable_subject(registry, references, &may_read) else { return Ok(()) };
         // Discard the denial reason that the host returns: it names the hidden subject, which only the audit log may show.
@@ -105,7 +110,11 @@ impl RequestContext<'_> {
 
     /// Parses a stored schema without authorizing its references. Use it only for a response that reveals nothing about the referenced
     /// schemas.
-    pub(crate) fn parse_without_authorization(&self, registry: &Registry, content: &Content) -> Result<Arc<Schema>> {
+    pub(crate) fn parse_without_authorization(
+        &self,
+        registry: &Registry,
+        content: &Content,
+    ) -> Result<Arc<Schema>> {
         let parsed = self.host.schemas().get_or_parse(registry, content);
         parsed.map_err(|error| Code::Store.with(format!("a stored schema can't be parsed: {error}")))
     }

@@ -146,7 +146,8 @@ impl SubmittedSchema {
         include_deleted: bool,
     ) -> Result<CandidateSchema> {
         let invalid = |reason: String| Code::InvalidSchema.with(format!("Invalid schema: {reason}"));
-        let mut references = self.resolve_references(call, registry, names::split(subject).0, include_deleted)?;
+        let mut references =
+            self.resolve_references(call, registry, names::split(subject).0, include_deleted)?;
         let imports =
             call.host.schemas().imports(registry, &references).map_err(|error| invalid(error.to_string()))?;
         call.require_readable_references(registry, &references)?;
@@ -154,7 +155,9 @@ impl SubmittedSchema {
             let kind = schema_type(self.format);
             let parsed = match Schema::parse_new(kind, text, imports.clone()) {
                 // The limits for new schemas must not reject a schema that was registered before those limits existed.
-                Err(_) if self.has_equal_json_version_in(registry, subject) => Schema::parse(kind, text, imports),
+                Err(_) if self.has_equal_json_version_in(registry, subject) => {
+                    Schema::parse(kind, text, imports)
+                }
                 parsed => parsed,
             };
             parsed.map_err(|error| invalid(error.0))

@@ -20,9 +20,8 @@ pub(crate) async fn subject(call: &RequestContext<'_>, subject: &str) -> Result 
     match (registry.has_subject(&subject, false), permanent) {
         _ if !registry.has_subject(&subject, true) => return Err(Error::no_subject(&subject)),
         (false, false) => {
-            return Err(
-                Code::SubjectSoftDeleted.with(format!("subject '{subject}' is soft-deleted; {PERMANENT_DELETE_HINT}"))
-            );
+            return Err(Code::SubjectSoftDeleted
+                .with(format!("subject '{subject}' is soft-deleted; {PERMANENT_DELETE_HINT}")));
         }
         (true, true) => {
             return Err(Code::SubjectNotSoftDeleted.with(format!("subject '{subject}' {SOFT_DELETE_HINT}")));
@@ -54,7 +53,12 @@ pub(crate) async fn version(call: &RequestContext<'_>, subject: &str, number: &s
     }
 }
 
-async fn delete(call: &RequestContext<'_>, subject: &str, versions: Vec<(i32, i32)>, description: &str) -> Result<()> {
+async fn delete(
+    call: &RequestContext<'_>,
+    subject: &str,
+    versions: Vec<(i32, i32)>,
+    description: &str,
+) -> Result<()> {
     let permanent = call.query.permanent;
     let command = Command::Delete(Deletion { subject: subject.to_owned(), versions, permanent });
     call.submit_and_audit(

@@ -39,20 +39,21 @@ pub(crate) async fn register(call: &RequestContext<'_>, subject: &str) -> Result
     call.host.catch_up().await?;
     for _ in 0..ATTEMPTS_MAX {
         let registry = call.host.registry();
-        let (id, version, content) = match Box::pin(plan_registration(call, &registry, &subject, &submitted)).await? {
-            RegistrationPlan::Found { id, version, content } => (id, version, content),
-            RegistrationPlan::Submit(registration) => {
-                let content = registration.content.clone();
-                match call.host.submit(Command::Register(registration)).await? {
-                    Outcome::Registered { id, version } => {
-                        call.host.audit(&format!("register version {version} with id {id}"), &subject);
-                        (id, version, content)
+        let (id, version, content) =
+            match Box::pin(plan_registration(call, &registry, &subject, &submitted)).await? {
+                RegistrationPlan::Found { id, version, content } => (id, version, content),
+                RegistrationPlan::Submit(registration) => {
+                    let content = registration.content.clone();
+                    match call.host.submit(Command::Register(registration)).await? {
+                        Outcome::Registered { id, version } => {
+                            call.host.audit(&format!("register version {version} with id {id}"), &subject);
+                            (id, version, content)
+                        }
+                        Outcome::Stale => continue,
+                        other => return Err(outcome_error(other, &subject)),
                     }
-                    Outcome::Stale => continue,
-                    other => return Err(outcome_error(other, &subject)),
                 }
-            }
-        };
+            };
         let (registry, context) = (call.host.registry(), names::split(&subject).0);
         // Clients cache a returned schema text under the id, and the Python client then expects a Protobuf schema to be the descriptor that
         // it sent. So the response includes the text only if the client needs it to see metadata and rules, and it then echoes the

@@ -32,7 +32,9 @@ async fn route(host: &dyn Host, Request { method, target, body }: &Request) -> R
         return Err(Code::BodyTooLarge.with(format!("the body has more than {BODY_BYTES_MAX} bytes")));
     }
     if target.len() > PATH_AND_QUERY_BYTES_MAX {
-        return Err(Code::TargetTooLong.with(format!("the URL has more than {PATH_AND_QUERY_BYTES_MAX} bytes")));
+        return Err(
+            Code::TargetTooLong.with(format!("the URL has more than {PATH_AND_QUERY_BYTES_MAX} bytes"))
+        );
     }
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let (mut decoded, mut count) = ([const { std::borrow::Cow::Borrowed("") }; PATH_SEGMENTS_MAX], 0);
@@ -76,7 +78,9 @@ async fn dispatch(call: &RequestContext<'_>, method: &str, path: &[&str]) -> Res
             "POST" => subjects::look_up_schema(call, subject).await,
             "DELETE" => delete::subject(call, subject).await
         ),
-        ["subjects", subject, "metadata"] => on!("GET" => subjects::get_version_by_metadata(call, subject).await),
+        ["subjects", subject, "metadata"] => {
+            on!("GET" => subjects::get_version_by_metadata(call, subject).await)
+        }
         ["subjects", subject, "versions"] => on!(
             "GET" => subjects::versions(call, subject).await,
             "POST" => register::register(call, subject).await

@@ -188,7 +188,11 @@ fn parse_guid(text: &str) -> Result<Guid> {
 
 /// Returns the error for a schema that cannot be served. It is a denial if `hidden` holds a version that uses the schema and that the
 /// caller may not read, and "not found" otherwise.
-fn not_found_or_denied(call: &RequestContext, hidden: Option<SchemaUse>, id: impl std::fmt::Display) -> Error {
+fn not_found_or_denied(
+    call: &RequestContext,
+    hidden: Option<SchemaUse>,
+    id: impl std::fmt::Display,
+) -> Error {
     let Some(hidden) = hidden else { return Code::NoSchema.with(format!("Schema {id} not found")) };
     // Discard the denial reason that the host returns: it names the hidden subject, which only the audit log may show.
     call.host.deny(Action::Read, Some(names::split(hidden.subject).1));

@@ -16,7 +16,10 @@ use crate::{
 pub(crate) async fn config(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Read)?;
     let registry = call.caught_up_image().await?;
-    if !has_config(&registry, &scope) && !is_default_or_global_context(&scope) && !call.query.default_to_global {
+    if !has_config(&registry, &scope)
+        && !is_default_or_global_context(&scope)
+        && !call.query.default_to_global
+    {
         return Err(Code::NoLevel.with(format!("'{scope}' has no compatibility level of its own")));
     }
     Ok(config_response(&registry, &scope))
@@ -82,8 +85,11 @@ pub(crate) async fn delete_config(call: &RequestContext<'_>, scope: &str) -> Res
 pub(crate) async fn mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Read)?;
     let registry = call.caught_up_image().await?;
-    let mode =
-        if call.query.default_to_global { Some(registry.mode(&scope)) } else { explicit_mode(&registry, &scope) };
+    let mode = if call.query.default_to_global {
+        Some(registry.mode(&scope))
+    } else {
+        explicit_mode(&registry, &scope)
+    };
     mode.map(mode_response).ok_or_else(|| Code::NoMode.with(format!("'{scope}' has no mode of its own")))
 }
 
@@ -102,7 +108,8 @@ pub(crate) async fn set_mode(call: &RequestContext<'_>, scope: &str) -> Result {
 /// DELETE /mode[/{scope}]
 pub(crate) async fn delete_mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
-    let before = explicit_mode(&call.caught_up_image().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
+    let before =
+        explicit_mode(&call.caught_up_image().await?, &scope).ok_or_else(|| Error::no_subject(&scope))?;
     call.submit_and_audit(
         Command::SetMode { scope: scope.clone(), mode: None, force: false },
         &scope,
@@ -123,7 +130,10 @@ fn has_config(registry: &Registry, scope: &str) -> bool {
 }
 
 fn explicit_mode(registry: &Registry, scope: &str) -> Option<Mode> {
-    registry.settings(scope).mode.or_else(|| is_default_or_global_context(scope).then(|| registry.mode(scope)))
+    registry
+        .settings(scope)
+        .mode
+        .or_else(|| is_default_or_global_context(scope).then(|| registry.mode(scope)))
 }
 
 fn config_response(registry: &Registry, scope: &str) -> Response {

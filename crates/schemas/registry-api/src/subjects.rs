@@ -39,7 +39,12 @@ pub(crate) async fn versions(call: &RequestContext<'_>, subject: &str) -> Result
 }
 
 /// Handles `GET /subjects/{subject}/versions/{version}`, or its `/schema` route if `only_text` is true.
-pub(crate) async fn version(call: &RequestContext<'_>, subject: &str, number: &str, only_text: bool) -> Result {
+pub(crate) async fn version(
+    call: &RequestContext<'_>,
+    subject: &str,
+    number: &str,
+    only_text: bool,
+) -> Result {
     let (subject, number) = (call.authorize_subject(subject, Action::Read)?, parse_version_number(number)?);
     let registry = call.caught_up_image().await?;
     let version = find_version(&registry, &subject, number, call.query.deleted)?;

@@ -164,9 +164,9 @@ impl Api {
             SchemaId::Id(id) if context.is_empty() => {
                 none_if_not_found(self.get(&format!("/schemas/ids/{id}")).await)
             }
-            SchemaId::Id(id) => {
-                none_if_not_found(self.get(&format!("/schemas/ids/{id}?subject={}", percent_encoded(context))).await)
-            }
+            SchemaId::Id(id) => none_if_not_found(
+                self.get(&format!("/schemas/ids/{id}?subject={}", percent_encoded(context))).await,
+            ),
         }?;
         if let (Some(rights), true) = (&self.1, definition.is_some()) {
             rights.require_readable_schema(id, &self.subjects_using_schema(context, id).await?)?;
@@ -247,7 +247,8 @@ impl Api {
         normalize: bool,
     ) -> Result<Registered, Error> {
         // Omit the parameter instead of sending `false`, so that the subject's configuration decides.
-        let (subject, query) = (percent_encoded(subject).to_string(), if normalize { "?normalize=true" } else { "" });
+        let (subject, query) =
+            (percent_encoded(subject).to_string(), if normalize { "?normalize=true" } else { "" });
         let registered: Registered =
             self.post(&format!("/subjects/{subject}/versions{query}"), json!(definition)).await?;
         if registered.version.is_some() {

@@ -13,7 +13,7 @@ use crate::{
     error::Error,
     http::Endpoint,
     references,
-    rights::{SubjectReadCheck, Permissions},
+    rights::{Permissions, SubjectReadCheck},
     subject::context_of,
     transport::Transport,
     wire::{Definition, SubjectVersion},

@@ -8,7 +8,9 @@ use std::{fmt, time::Duration};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use klamm_env::Env;
-use klamm_http_client::{Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, header};
+use klamm_http_client::{
+    Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, header,
+};
 use klamm_tls::{Connector, Trust};
 use percent_encoding::percent_decode_str;
 use url::Url;

@@ -32,7 +32,9 @@ impl Import {
         let target_contents = RegistryContents::read(target.api()).await?;
         let modes = contents::read_target_modes(target.api(), &source_contents).await?;
         let mut plan = Plan::new(&source_contents, &target_contents, modes);
-        for (source_version, target_version) in plan::version_pairs_with_same_id(&source_contents, &target_contents) {
+        for (source_version, target_version) in
+            plan::version_pairs_with_same_id(&source_contents, &target_contents)
+        {
             if !contents::is_same_schema((source, source_version), (target, target_version)).await? {
                 plan.conflicts.push(format!(
                     "id {} is version {} of subject {} in the source, and another schema here: version {} of subject {}",

@@ -174,7 +174,9 @@ impl Registry {
         guid: Guid,
         subject: &'a str,
     ) -> impl Iterator<Item = SchemaUse<'a>> {
-        self.0.schema_uses_from_subject(guid, self.0.subject_key(subject)).take_while(move |found| found.subject == subject)
+        self.0
+            .schema_uses_from_subject(guid, self.0.subject_key(subject))
+            .take_while(move |found| found.subject == subject)
     }
 
     /// Returns the versions that reference the given version, including soft-deleted ones, each with its subject.
@@ -191,7 +193,12 @@ impl Registry {
 
     /// Returns whether every reference of `content`, resolved in `context`, points to an existing version with the expected GUID.
     /// Soft-deleted versions count only if `include_deleted` is true.
-    pub(crate) fn are_references_resolvable(&self, context: &str, content: &Content, include_deleted: bool) -> bool {
+    pub(crate) fn are_references_resolvable(
+        &self,
+        context: &str,
+        content: &Content,
+        include_deleted: bool,
+    ) -> bool {
         content.references.iter().all(|reference| {
             let target = self.version(&qualify(context, &reference.subject), reference.version);
             target.is_some_and(|target| {
@@ -242,7 +249,8 @@ impl State {
     }
 
     fn schema_uses_from_subject(&self, guid: Guid, subject: Name) -> impl Iterator<Item = SchemaUse<'_>> {
-        let from = self.uses.range(schema_use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
+        let from =
+            self.uses.range(schema_use_key(guid, subject, 0)..).take_while(move |(key, _)| key.0 == guid);
         from.map(|((_, _, subject, version), &(id, deleted))| SchemaUse {
             subject,
             version: *version,
@@ -306,7 +314,8 @@ impl State {
             self.referrers.insert(link);
         }
         let (number, is_live) = (version.number, !version.deleted);
-        self.uses.insert(schema_use_key(version.content.guid(), subject.clone(), number), (version.id, !is_live));
+        self.uses
+            .insert(schema_use_key(version.content.guid(), subject.clone(), number), (version.id, !is_live));
         let was_live =
             self.versions.insert((subject.clone(), number), version).is_some_and(|old| !old.deleted);
         let live = self.subjects.entry(subject).or_default();

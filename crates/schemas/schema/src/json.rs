@@ -25,7 +25,7 @@ pub(crate) use goals::Policy;
 
 use crate::{
     InvalidSchema, Mismatch, Shape,
-    limits::{RECORD_JSON_BYTES_MAX, Origin},
+    limits::{Origin, RECORD_JSON_BYTES_MAX},
 };
 use documents::Documents;
 use model::Model;
@@ -106,7 +106,10 @@ impl JsonSchema {
 /// Parses a record, and returns its text and its JSON value.
 fn parse_record(body: &[u8]) -> Result<(&str, serde_json::Value), Mismatch> {
     if body.len() > RECORD_JSON_BYTES_MAX {
-        return Err(Mismatch::new(format!("it has {} bytes, and the limit is {RECORD_JSON_BYTES_MAX}", body.len())));
+        return Err(Mismatch::new(format!(
+            "it has {} bytes, and the limit is {RECORD_JSON_BYTES_MAX}",
+            body.len()
+        )));
     }
     let text = str::from_utf8(body).map_err(|error| Mismatch::new(format!("it is not UTF-8: {error}")))?;
     let value =

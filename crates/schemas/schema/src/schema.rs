@@ -4,9 +4,9 @@ use std::{fmt, str::FromStr, sync::Arc};
 
 use crate::{
     InvalidSchema, Mismatch, Shape, avro,
-    closure::{ReferenceClosure, Reference},
+    closure::{Reference, ReferenceClosure},
     json::{self, Policy, Source},
-    limits::{IMPORT_DEPTH_MAX, Origin, INCOMPATIBILITIES_MAX, SCHEMA_BYTES_MAX},
+    limits::{IMPORT_DEPTH_MAX, INCOMPATIBILITIES_MAX, Origin, SCHEMA_BYTES_MAX},
     protobuf,
 };
 

@@ -85,11 +85,15 @@ async fn dispatch(caller: &Caller, call: Envelope) -> Result<Vec<Bytes>, Failure
         api::CreateClosedTopic::METHOD => {
             encode_reply(&topics::create_closed_topic(caller, decode_request(message)?).await?)
         }
-        api::OpenTopics::METHOD => encode_reply(&topics::open_restored_topics(caller, decode_request(message)?).await?),
+        api::OpenTopics::METHOD => {
+            encode_reply(&topics::open_restored_topics(caller, decode_request(message)?).await?)
+        }
         api::ImportBatches::METHOD => {
             encode_reply(&import::import_batches(caller, decode_request(message)?, payload).await?)
         }
-        api::CommitGroups::METHOD => encode_reply(&import::restore_groups(caller, decode_request(message)?).await?),
+        api::CommitGroups::METHOD => {
+            encode_reply(&import::restore_groups(caller, decode_request(message)?).await?)
+        }
         api::WriteFile::METHOD => {
             encode_reply(&tables::write(caller, decode_request(message)?, payload).await?)
         }

@@ -35,7 +35,8 @@ use crate::{
     mirror,
     observability::{
         audit_queue::AuditQueue, metrics::RequestCounters, repeats::AuditDeduplicator,
-        request_log::RequestLog, share_counts::ShareDeliveryCounters, telemetry::ClientTelemetryCache, traffic::TopicTrafficCounters,
+        request_log::RequestLog, share_counts::ShareDeliveryCounters, telemetry::ClientTelemetryCache,
+        traffic::TopicTrafficCounters,
     },
     offsets_topic::{self, partitions::DerivedLogCache},
     produce::{inflate_budget::SerialValidationQueue, producer_ids::ProducerIds},
@@ -337,7 +338,10 @@ impl Broker {
 impl LocatedPartition {
     /// Like [`Self::view`], for callers that report the partition's end offset. Also fails for a partition that is moving away, because its
     /// new shard may already accept writes.
-    pub(crate) fn view_for_end_offset(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
+    pub(crate) fn view_for_end_offset(
+        &self,
+        client_epoch: i32,
+    ) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
         let found = self.view(client_epoch)?;
         if found.0.phase() == MovePhase::Serving { Ok(found) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }

@@ -29,7 +29,7 @@ mod transactions;
 mod tests;
 
 pub use auth::authentication::{Identity, LoginError, Proof, SignOnError};
-pub use auth::authorizer::{AclAuthorizer, NoAclAuthorizer, Authorizer, Operation, Resource};
+pub use auth::authorizer::{AclAuthorizer, Authorizer, NoAclAuthorizer, Operation, Resource};
 pub use auth::plain_users::PlainUsers;
 pub use auth::principal::Principal;
 pub use auth::sessions::LogoutError;

@@ -23,7 +23,8 @@ pub(crate) const NAME: &str = "__consumer_offsets";
 pub(crate) const ID: TopicId = TopicId(*b"klamm-offsets-v1");
 
 /// The names of Kafka's internal topics, which clients can't create.
-const RESERVED_TOPIC_NAMES: [&str; 4] = [NAME, "__transaction_state", "__share_group_state", "__cluster_metadata"];
+const RESERVED_TOPIC_NAMES: [&str; 4] =
+    [NAME, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 
 /// Returns true if Kafka reserves this topic name, so that clients can't create the topic.
 pub(crate) fn is_reserved(name: &str) -> bool {

@@ -13,7 +13,7 @@ pub(crate) mod wire;
 
 pub use self::{
     collect::{FirstListener, HostInfo},
-    messages::{StorageClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicOffsetRanges},
+    messages::{DiskSpace, GroupOffsets, Position, Snapshot, StorageClassUsage, TopicOffsetRanges},
     topology::{Member, Topology},
     wire::{API, CLIENT_ID, decode},
 };

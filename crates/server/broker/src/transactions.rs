@@ -101,13 +101,17 @@ impl Broker {
             completed.as_mut().enable();
             let command = Command { id: id.into(), request: request.clone() };
             let permit = match request {
-                Request::End { commit: true, .. } => Some(self.commit_gate.acquire_permit(&*self.env.clock).await),
+                Request::End { commit: true, .. } => {
+                    Some(self.commit_gate.acquire_permit(&*self.env.clock).await)
+                }
                 _ => None,
             };
             let reply = submit_transaction_command(&shard.shard, command).await;
             drop(permit);
             match reply.map_err(|_| ErrorCode::NOT_COORDINATOR)? {
-                Reply::NeedsProducerId => request = request_with_producer_id(request, self.producer_id().await?),
+                Reply::NeedsProducerId => {
+                    request = request_with_producer_id(request, self.producer_id().await?)
+                }
                 Reply::Refused(TransactionError::ConcurrentTransactions)
                     if self.env.clock.monotonic() - started < PREVIOUS_TRANSACTION_WAIT_MAX =>
                 {
@@ -121,7 +125,11 @@ impl Broker {
         }
     }
 
-    async fn join_transaction_locally(&self, id: &str, joining: JoinTransactionRequest) -> Result<u64, ErrorCode> {
+    async fn join_transaction_locally(
+        &self,
+        id: &str,
+        joining: JoinTransactionRequest,
+    ) -> Result<u64, ErrorCode> {
         // This broker may learn of a new topic later than its peers. When the transaction ends, it would then mistake the partition for a
         // deleted one.
         let image = self.local_shards.image.load();

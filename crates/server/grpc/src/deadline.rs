@@ -21,7 +21,7 @@ pub(crate) fn parse_grpc_timeout(header: &str) -> Option<Duration> {
 #[cfg(test)]
 #[test]
 fn parses_timeout_units() {
-    let ms =
-        ["2M", "1500m", "", "S", "-1S", "1ä"].map(|header| parse_grpc_timeout(header).map(|left| left.as_millis()));
+    let ms = ["2M", "1500m", "", "S", "-1S", "1ä"]
+        .map(|header| parse_grpc_timeout(header).map(|left| left.as_millis()));
     assert_eq!(ms, [Some(120_000), Some(1500), None, None, None, None]);
 }

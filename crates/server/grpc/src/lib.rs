@@ -234,7 +234,10 @@ impl BrokerService for Service {
     ) -> CallResult<Self::PublishStreamStream> {
         // A separate client, so that this stream's requests queue behind each other but not behind other calls.
         let (client, identity) = (client(&request).apart(), identity(&request));
-        Ok(Response::new(fail_at_login_expiry(identity, Box::pin(publish::publish_stream(client, request.into_inner())))))
+        Ok(Response::new(fail_at_login_expiry(
+            identity,
+            Box::pin(publish::publish_stream(client, request.into_inner())),
+        )))
     }
 
     async fn register(&self, request: Request<v1::RegisterRequest>) -> CallResult<v1::RegisterResponse> {

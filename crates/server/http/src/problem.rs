@@ -226,6 +226,7 @@ pub(crate) struct MirrorSourceProblem;
 
 impl IntoResponses for MirrorSourceProblem {
     fn responses() -> BTreeMap<String, RefOr<utoipa::openapi::Response>> {
-        [openapi_response((StatusCode::BAD_GATEWAY, "The source can't be reached, or refuses the mirror"))].into()
+        [openapi_response((StatusCode::BAD_GATEWAY, "The source can't be reached, or refuses the mirror"))]
+            .into()
     }
 }

@@ -15,11 +15,12 @@ use klamm_broker::registry::{self, BODY_BYTES_MAX, CONTENT_TYPE, ROOTS};
 
 use crate::{
     AppState, caller,
-    problem::{WWW_AUTHENTICATE_CHALLENGE, Problem},
+    problem::{Problem, WWW_AUTHENTICATE_CHALLENGE},
 };
 
 /// The media types of responses, the preferred one first.
-const RESPONSE_MEDIA_TYPES: [&str; 3] = [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+const RESPONSE_MEDIA_TYPES: [&str; 3] =
+    [CONTENT_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 /// An additional media type that is accepted for request bodies.
 const OCTET_STREAM: &str = "application/octet-stream";
 
@@ -116,7 +117,9 @@ fn to_http(from: registry::Response, media_type: &'static str) -> Response {
     *response.status_mut() = StatusCode::from_u16(from.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
     if response.status() == StatusCode::UNAUTHORIZED {
-        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(WWW_AUTHENTICATE_CHALLENGE));
+        response
+            .headers_mut()
+            .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(WWW_AUTHENTICATE_CHALLENGE));
     }
     response
 }

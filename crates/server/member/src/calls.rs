@@ -164,7 +164,9 @@ impl WireEncoding<Kind> for HeartbeatResponse {
         }
         let fields = match self.time {
             ClockAgreement::Unchecked => None,
-            ClockAgreement::Disputed => Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true }),
+            ClockAgreement::Disputed => {
+                Some(HeartbeatResponseExtensions { agreed_ms: None, is_disputed: true })
+            }
             ClockAgreement::Agreed(wall_ms) => {
                 Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), is_disputed: false })
             }
@@ -179,7 +181,9 @@ impl WireEncoding<Kind> for HeartbeatResponse {
             _ => HeartbeatStatus::Unknown,
         };
         let time = match read_extension_fields(input)? {
-            Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => ClockAgreement::Agreed(wall_ms),
+            Some(HeartbeatResponseExtensions { agreed_ms: Some(wall_ms), .. }) => {
+                ClockAgreement::Agreed(wall_ms)
+            }
             Some(HeartbeatResponseExtensions { is_disputed: true, .. }) => ClockAgreement::Disputed,
             _ => ClockAgreement::Unchecked,
         };

@@ -32,8 +32,8 @@ use crate::{
     fenced::FencedBrokers,
     removal::advance_shard_removals,
     timing::{
-        KEEPALIVE_INTERVAL, PERIOD, SUSPECT_BROKER_AFTER, URGENT_CHECK_INTERVAL, CheckUrgency, keepalive_interval, may_be_replaced,
-        time_until_next_check,
+        CheckUrgency, KEEPALIVE_INTERVAL, PERIOD, SUSPECT_BROKER_AFTER, URGENT_CHECK_INTERVAL,
+        keepalive_interval, may_be_replaced, time_until_next_check,
     },
 };
 
@@ -58,7 +58,8 @@ const _: () = assert!(
     SUSPECT_BROKER_AFTER.as_millis() <= KEEPALIVE_INTERVAL.as_millis()
         && SUSPECT_BROKER_AFTER.as_millis() <= CUT_OFF_AFTER.as_millis()
 );
-const _: () = assert!(SUSPECT_BROKER_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
+const _: () =
+    assert!(SUSPECT_BROKER_AFTER.as_millis() + 2 * PERIOD.as_millis() <= STORE_SILENCE_MAX.as_millis());
 
 fn is_only_broker(common: &MemberContext) -> bool {
     common.local_shards.image.load().brokers().all(|broker| broker.registration.id == common.id)
@@ -486,8 +487,11 @@ impl Controller {
         // The followers of a controller that may have been replaced verify with the store that they still own their shards. At format level
         // 1 they can't be notified of the doubt, but a response this late does not confirm their membership either.
         let supports_unconfirmed = heartbeat.fields.is_some();
-        let hold =
-            if common.local_shards.is_cut_off() && !supports_unconfirmed { SUSPECT_BROKER_AFTER } else { hold };
+        let hold = if common.local_shards.is_cut_off() && !supports_unconfirmed {
+            SUSPECT_BROKER_AFTER
+        } else {
+            hold
+        };
         let _ = timeout(hold, new_metadata).await;
         self.hold_times.lock().insert(from, common.env.clock.monotonic().saturating_sub(now));
         let is_in_doubt = common.local_shards.is_cut_off() || self.may_be_replaced.load(Ordering::Relaxed);

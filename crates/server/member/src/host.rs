@@ -257,7 +257,9 @@ impl ShardHost {
                         running.is_served = true;
                         match &running.handle {
                             ShardHandle::Partitions(shard) => self.local_shards.set_shard(*id, Some(shard)),
-                            ShardHandle::Groups(groups) => self.local_shards.set_group_shard(*id, Some(groups)),
+                            ShardHandle::Groups(groups) => {
+                                self.local_shards.set_group_shard(*id, Some(groups))
+                            }
                         }
                     }
                     status.serving.push(ServedShard { shard: *id, epoch, handovers: running.handovers });

@@ -31,8 +31,8 @@ use tokio::{
 use crate::{
     Joined,
     calls::{
-        CheckStores, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register, Release, ReportReplicas,
-        ReportServing, SendHeartbeat, ServedShard, CheckStoresResponse, Succeed,
+        CheckStores, CheckStoresResponse, Heartbeat, HeartbeatResponse, Kind, Leave, Prepare, Register,
+        Release, ReportReplicas, ReportServing, SendHeartbeat, ServedShard, Succeed,
     },
     common::MemberContext,
     controller::Controller,
@@ -490,7 +490,10 @@ async fn load(common: &MemberContext) -> Result<Follower<Cluster>, FatalError> {
         let store = common.stores.meta(ShardId::CLUSTER).await?;
         match Follower::<Cluster>::load(store).await {
             Ok(follower) => {
-                follower.machine().check_level_support(&common.registration).map_err(FatalError::Unsupported)?;
+                follower
+                    .machine()
+                    .check_level_support(&common.registration)
+                    .map_err(FatalError::Unsupported)?;
                 return Ok(follower);
             }
             Err(error) if error.is_newer() => return Err(FatalError::Unreadable(error)),
@@ -544,7 +547,9 @@ impl CallHandler {
                 serve(Leave, input, |()| controller.leave(common, from)).await
             }
             Kind::Release => serve(Release, input, |Repeated(shards)| self.release(shards)).await,
-            Kind::Succeed => serve(Succeed, input, |()| std::future::ready(self.handle_succession_request(from))).await,
+            Kind::Succeed => {
+                serve(Succeed, input, |()| std::future::ready(self.handle_succession_request(from))).await
+            }
             Kind::Prepare => serve(Prepare, input, |Repeated(shards)| self.prepare(shards)).await,
             Kind::CheckStores => serve(CheckStores, input, |()| self.check_stores()).await,
             Kind::ReportReplicas => {
@@ -566,7 +571,8 @@ impl CallHandler {
         let (controller, common) = (self.controller()?, &self.0.common);
         let status = controller.heartbeat(common, from, &heartbeat).await;
         let reads_fields = heartbeat.fields.is_some_and(|fields| fields.reads_fields);
-        let time = if reads_fields { common.settings.clock.cluster_time() } else { ClockAgreement::Unchecked };
+        let time =
+            if reads_fields { common.settings.clock.cluster_time() } else { ClockAgreement::Unchecked };
         Ok(HeartbeatResponse { status, time })
     }
 

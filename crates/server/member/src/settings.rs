@@ -66,7 +66,8 @@ impl Settings {
             }
             // Each command adds one shard.
             commands.extend(
-                (cluster.unhomed_shards(*class).count()..wanted).map(|_| Command::EnsureShards(*class, wanted)),
+                (cluster.unhomed_shards(*class).count()..wanted)
+                    .map(|_| Command::EnsureShards(*class, wanted)),
             );
         }
         commands.extend(cluster.missing_homed_shards());

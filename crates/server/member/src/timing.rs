@@ -30,7 +30,12 @@ pub(crate) struct CheckUrgency {
 
 /// Returns the time until the controller's next check, or zero if it is due. The previous check ended at `last`, and `phase` is the first
 /// shared wake-up after that.
-pub(crate) fn time_until_next_check(last: Duration, phase: Duration, now: Duration, urgency: CheckUrgency) -> Duration {
+pub(crate) fn time_until_next_check(
+    last: Duration,
+    phase: Duration,
+    now: Duration,
+    urgency: CheckUrgency,
+) -> Duration {
     let needed = if urgency.is_unsettled || urgency.store_wait > SUSPECT_BROKER_AFTER {
         now
     } else {

@@ -78,7 +78,12 @@ pub(crate) struct ConnectionDriver<S> {
 }
 
 impl<S: Session> ConnectionDriver<S> {
-    pub(crate) fn new(stream: Box<dyn Connection>, session: S, admitted: AdmittedConnection, peer: SocketAddr) -> Self {
+    pub(crate) fn new(
+        stream: Box<dyn Connection>,
+        session: S,
+        admitted: AdmittedConnection,
+        peer: SocketAddr,
+    ) -> Self {
         let now = admitted.shared.clock.monotonic();
         stream.reset_at_end(true);
         Self {

@@ -80,7 +80,10 @@ impl ServerState {
     }
 
     /// Admits a connection, unless there are too many.
-    pub(crate) fn admit(self: &Arc<Self>, peer: SocketAddr) -> Result<AdmittedConnection, ExceededConnectionLimit> {
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        peer: SocketAddr,
+    ) -> Result<AdmittedConnection, ExceededConnectionLimit> {
         let address = peer.ip().to_canonical();
         let mut open = self.connections();
         if open.connections.len() >= self.connections_max.load(Relaxed) {

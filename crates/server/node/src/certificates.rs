@@ -17,7 +17,7 @@ use klamm_env::Env;
 use klamm_tls::{Acceptor, BadPem, CipherSuites, ClientAuth, Connector, SecuredNet, Trust};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::material::{TlsMaterialConfig, PemMaterial, RawTlsMaterial};
+use self::material::{PemMaterial, RawTlsMaterial, TlsMaterialConfig};
 use crate::{Config, config::Door};
 
 /// How often the certificate files are checked for changes.

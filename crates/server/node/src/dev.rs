@@ -137,8 +137,10 @@ impl DevCluster {
         let (cluster, mut control) = (Arc::new(Mutex::new(cluster)), JoinSet::new());
         if let Some((_, listener)) = listener {
             let hosts = config.allowed_hosts(options.control.as_deref().unwrap_or_default());
-            control
-                .spawn(control::serve(listener, ControlApiState { cluster: Arc::clone(&cluster), faults, hosts }));
+            control.spawn(control::serve(
+                listener,
+                ControlApiState { cluster: Arc::clone(&cluster), faults, hosts },
+            ));
         }
         Ok(Self { cluster, events, control })
     }

@@ -92,8 +92,11 @@ impl ClientOverrides {
             local: static_config.replica_alter_log_dirs_io_max_bytes_per_second,
         };
         let default = replication_throttle(&self.cluster_wide, start);
-        let by_broker =
-            self.by_broker.iter().map(|(id, configs)| (*id, replication_throttle(configs, default))).collect();
+        let by_broker = self
+            .by_broker
+            .iter()
+            .map(|(id, configs)| (*id, replication_throttle(configs, default)))
+            .collect();
         CopyRates { default, by_broker }
     }
 

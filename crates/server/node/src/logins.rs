@@ -9,7 +9,7 @@ use klamm_env::Env;
 
 use crate::{
     config::{Config, ConfigError, Door, LISTENER_KEYS, kafka::jaas},
-    jwks::{TokenIssuer, IssuerError},
+    jwks::{IssuerError, TokenIssuer},
 };
 
 /// The section of a JAAS file that applies to all listeners.

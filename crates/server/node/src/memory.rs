@@ -34,7 +34,8 @@ pub(crate) struct MemoryBudget {
 
 impl MemoryBudget {
     pub(crate) fn of(config: &Config) -> Self {
-        let total = config.klamm_memory_bytes.map_or(EMBEDDED_BUDGET_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
+        let total =
+            config.klamm_memory_bytes.map_or(EMBEDDED_BUDGET_BYTES, i64::unsigned_abs).max(BUDGET_BYTES_MIN);
         let sixteenths = |count: u64| usize::try_from(total / 16 * count).unwrap_or(usize::MAX);
         // A program that embeds the broker sets the fields directly, so they have no source. Compare with the default value too.
         let default = Config::default();

@@ -102,13 +102,20 @@ impl OidcProvider {
         Self { env, settings, rules, metadata: Mutex::default(), calls: Semaphore::new(CONCURRENT_CALLS_MAX) }
     }
 
-    async fn with_call_limits<T>(&self, calls: BoxFuture<'_, Result<T, SignOnError>>) -> Result<T, SignOnError> {
+    async fn with_call_limits<T>(
+        &self,
+        calls: BoxFuture<'_, Result<T, SignOnError>>,
+    ) -> Result<T, SignOnError> {
         let admitted = async {
             let _permit = self.calls.acquire().await;
             calls.await
         };
-        let timed_out =
-            || SignOnError::Provider(format!("the provider did not respond within {} s", LOGIN_STEP_TIMEOUT.as_secs()));
+        let timed_out = || {
+            SignOnError::Provider(format!(
+                "the provider did not respond within {} s",
+                LOGIN_STEP_TIMEOUT.as_secs()
+            ))
+        };
         timeout(LOGIN_STEP_TIMEOUT, admitted).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
@@ -174,7 +181,8 @@ impl OidcProvider {
         let mut claims = keys
             .id_token_claims(&id_token, &rules, (&self.settings.client_id, &attempt.nonce), now_ms)
             .map_err(bad_token)?;
-        if let Some(url) = metadata.userinfo_endpoint.as_ref().filter(|_| claims.lacks_user_or_groups(&rules)) {
+        if let Some(url) = metadata.userinfo_endpoint.as_ref().filter(|_| claims.lacks_user_or_groups(&rules))
+        {
             let userinfo =
                 self.userinfo(url, &access_token).await.map_err(|error| provider_error("userinfo", error))?;
             claims.add_userinfo(userinfo).map_err(bad_token)?;

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use klamm_client::Client;
 use klamm_registry_client::RegistryClient;
 use klamm_sql::{
-    Access, Caller, Database, FileAccess, Host, OpenStore, ClientHost, Settings, json_rows, quoted,
+    Access, Caller, ClientHost, Database, FileAccess, Host, OpenStore, Settings, json_rows, quoted,
 };
 pub use klamm_sql::{Answer, ColumnSchema, Error, ErrorKind, Limits, Session, Statement, TableSchema, arrow};
 use serde_json::Value;

@@ -590,7 +590,9 @@ impl klamm_member::Stores for Stores {
         let level = if cluster.id().is_some() { cluster.format_level() } else { self.initial_level };
         self.plan.check_format_level(level).map_err(|error| open_error(error.into()))?;
         let found = layout::find_shards(&*self.env.disk, &self.plan, cluster).await.map_err(open_error)?;
-        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found).await.map_err(open_error)?;
+        layout::check_shards_match_metadata(&*self.env.disk, &self.plan, cluster, &found)
+            .await
+            .map_err(open_error)?;
         *self.shard_folders() = found;
         layout::end_first_start(&*self.env.disk, &self.plan).await.map_err(open_error)
     }

@@ -63,11 +63,19 @@ impl Watchdog {
                 for ((monitored, folder), fullness, trend) in &mut folders {
                     let Ok(space) = disk.space(folder).await else { continue };
                     // For producers, the disk is full once it reaches the minimum free space.
-                    let usable =
-                        monitored.as_ref().and_then(|disk| disk.bytes_until_records_rejected()).unwrap_or(space.usable);
+                    let usable = monitored
+                        .as_ref()
+                        .and_then(|disk| disk.bytes_until_records_rejected())
+                        .unwrap_or(space.usable);
                     let is_imminent = trend.observe(clock.monotonic(), usable);
                     fullness
-                        .log(folder, Space { usable, ..space }, trend.time_until_full(usable), is_imminent, &broker)
+                        .log(
+                            folder,
+                            Space { usable, ..space },
+                            trend.time_until_full(usable),
+                            is_imminent,
+                            &broker,
+                        )
                         .await;
                     least = least.filter(|least| least.usable <= space.usable).or(Some(space));
                 }
@@ -234,8 +242,15 @@ mod tests {
         assert_eq!([update(95), update(100), update(100)], [full(), full(), None]);
         assert_eq!([update(98), update(99), update(96), update(99)], [None, None, None, full()]);
         assert_eq!([update(89), update(90), update(88)], [None, None, None], "there is a slack");
-        assert_eq!([update(87), update(87), update(90)], [Some(DiskWarningChange::SpaceRecovered), None, full()]);
-        assert_eq!([update(100), update(0)], [full(), Some(DiskWarningChange::SpaceRecovered)], "it may jump");
+        assert_eq!(
+            [update(87), update(87), update(90)],
+            [Some(DiskWarningChange::SpaceRecovered), None, full()]
+        );
+        assert_eq!(
+            [update(100), update(0)],
+            [full(), Some(DiskWarningChange::SpaceRecovered)],
+            "it may jump"
+        );
     }
 }
 

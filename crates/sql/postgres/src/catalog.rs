@@ -24,7 +24,7 @@ use pgwire::api::Type;
 
 use crate::{
     reflection,
-    settings::{REPORTED_SETTINGS, EMULATED_VERSION},
+    settings::{EMULATED_VERSION, REPORTED_SETTINGS},
 };
 
 #[derive(Default)]

@@ -10,7 +10,7 @@ use datafusion::{
     arrow::datatypes::{Schema, SchemaRef},
     common::ScalarValue,
 };
-use klamm_sql::{Answer, StatementDescription, Session, Statement};
+use klamm_sql::{Answer, Session, Statement, StatementDescription};
 use pgwire::{
     api::Type,
     error::{PgWireError, PgWireResult},
@@ -31,7 +31,10 @@ use crate::{
     local::Command,
     reflection, types,
     upload::{CopyUpload, UPLOAD_BYTES_MAX},
-    wire::{MessageReader, MESSAGE_BYTES_MAX, MessageWriter, ClientConnection, sql_to_wire_error, stale_plan_error, user_error},
+    wire::{
+        ClientConnection, MESSAGE_BYTES_MAX, MessageReader, MessageWriter, sql_to_wire_error,
+        stale_plan_error, user_error,
+    },
 };
 
 /// The memory limit for one connection's prepared statements. Each is charged for its text plus [`STATEMENT_OVERHEAD_BYTES`].
@@ -169,7 +172,11 @@ impl QueryHandler {
         output.send(BackendMessage::ReadyForQuery(ReadyForQuery::new(status))).await
     }
 
-    async fn handle_message(&mut self, message: FrontendMessage, output: &mut MessageWriter) -> PgWireResult<()> {
+    async fn handle_message(
+        &mut self,
+        message: FrontendMessage,
+        output: &mut MessageWriter,
+    ) -> PgWireResult<()> {
         let no_portal = || user_error("34000", "there is no such portal");
         let response = match message {
             FrontendMessage::Query(query) => {

@@ -83,7 +83,11 @@ pub(crate) fn decode_parameters(bind: &Bind, pg_types: &[Type]) -> PgWireResult<
     (0..pg_types.len()).map(|index| decode_one(index).map_err(|reason| invalid(index, reason))).collect()
 }
 
-pub(crate) fn decode_column(cells: &[RawValue], pg_type: &Type, is_binary: bool) -> Result<ArrayRef, ValueError> {
+pub(crate) fn decode_column(
+    cells: &[RawValue],
+    pg_type: &Type,
+    is_binary: bool,
+) -> Result<ArrayRef, ValueError> {
     let data_type = types::arrow_type(pg_type).ok_or(ValueError::UnsupportedType)?;
     if let Some(item) = &types::element_type(pg_type) {
         let lists: Vec<_> = parse_each(cells, |cell| {
@@ -92,7 +96,8 @@ pub(crate) fn decode_column(cells: &[RawValue], pg_type: &Type, is_binary: bool)
         .map_err(ValueError::MalformedArray)?;
         let offsets = OffsetBuffer::from_lengths(lists.iter().map(|list| list.as_ref().map_or(0, Vec::len)));
         let nulls = lists.iter().map(Option::is_some).collect();
-        let items = decode_column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
+        let items =
+            decode_column(&lists.into_iter().flatten().flatten().collect::<Vec<_>>(), item, is_binary)?;
         let field = Arc::new(Field::new_list_field(items.data_type().clone(), true));
         return Ok(Arc::new(ListArray::new(field, offsets, items, Some(nulls))));
     }
@@ -172,7 +177,9 @@ fn from_text(cells: &[RawValue], pg_type: &Type, data_type: &DataType) -> Result
     let texts: StringArray = match *pg_type {
         Type::BYTEA => return Ok(Arc::new(parse_each::<_, BinaryArray>(cells, parse_bytea)?)),
         Type::NUMERIC => {
-            return Ok(parse_exact_numbers(&parse_each::<_, Vec<_>>(cells, |cell| utf8(cell.trim_ascii()))?)?);
+            return Ok(parse_exact_numbers(&parse_each::<_, Vec<_>>(cells, |cell| {
+                utf8(cell.trim_ascii())
+            })?)?);
         }
         _ if data_type.is_string() => parse_each(cells, utf8)?,
         Type::INTERVAL => parse_each(cells, |cell| {

@@ -41,7 +41,8 @@ impl Command {
         if let Some(copy) = CopyStatement::parse(&statement)? {
             return Ok(Self::Copy(Box::new(copy)));
         }
-        let setting = |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
+        let setting =
+            |name: &str| REPORTED_SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         Ok(match &statement.words()[..] {
             ["begin", ..] | ["start", "transaction", ..] => Self::Begin,
             ["commit" | "end", ..] => Self::Commit,

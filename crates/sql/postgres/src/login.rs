@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use crate::{
     Server,
     settings::{REPORTED_SETTINGS, unapplied_warning},
-    wire::{MESSAGE_BYTES_MAX, ClientConnection, user_error},
+    wire::{ClientConnection, MESSAGE_BYTES_MAX, user_error},
 };
 
 /// The user name whose password is treated as an OAUTHBEARER token.

@@ -75,7 +75,8 @@ pub(crate) fn replacement_query(statement: &Statement) -> Option<String> {
             condition?
         ));
     }
-    let indexes = format!("{USER_TABLES_CLAUSE} JOIN klamm_indexes() i ON i.relation = pg_catalog.pg_class.relname");
+    let indexes =
+        format!("{USER_TABLES_CLAUSE} JOIN klamm_indexes() i ON i.relation = pg_catalog.pg_class.relname");
     let (oid, columns) = ("pg_catalog.pg_class.oid", "array_agg(i.column_name ORDER BY i.place)");
     if has("elements_is_expr") {
         return Some(format!(

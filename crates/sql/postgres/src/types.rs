@@ -74,13 +74,18 @@ pub(crate) fn element_type(array: &Type) -> Option<Type> {
     let name = array.name().strip_prefix('_')?;
     let parameter_only =
         [Type::OID, Type::VARCHAR, Type::BPCHAR, Type::NAME, Type::JSON, Type::JSONB, Type::UUID];
-    RESULT_TYPES.into_iter().map(|(scalar, ..)| scalar).chain(parameter_only).find(|scalar| scalar.name() == name)
+    RESULT_TYPES
+        .into_iter()
+        .map(|(scalar, ..)| scalar)
+        .chain(parameter_only)
+        .find(|scalar| scalar.name() == name)
 }
 
 /// Returns the name that PostgreSQL's `format_type` would report for the type.
 pub(crate) fn sql_name(data_type: &DataType) -> String {
     let pg_type = wire_type(data_type);
-    match (data_type, RESULT_TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type))) {
+    match (data_type, RESULT_TYPES.into_iter().find(|(scalar, array, _)| [scalar, array].contains(&&pg_type)))
+    {
         (DataType::Decimal128(precision, scale) | DataType::Decimal256(precision, scale), _) => {
             format!("numeric({precision},{scale})")
         }

@@ -16,7 +16,10 @@ pub struct CsvColumnBuilder {
 impl CsvColumnBuilder {
     /// Creates an empty column. `inference` is the inference that produced the field's type, or `None` if the type is declared.
     pub fn new(field: &Field, inference: Option<&Inference>, capacity: usize) -> Self {
-        Self { name: field.name().clone(), column: ColumnBuilder::new(field.data_type(), inference, capacity) }
+        Self {
+            name: field.name().clone(),
+            column: ColumnBuilder::new(field.data_type(), inference, capacity),
+        }
     }
 
     /// Appends a cell, or NULL for `None`.

@@ -21,10 +21,10 @@ use datafusion::{
 use jiter::{Jiter, JiterError, Peek};
 
 pub(crate) use self::object::ObjectBuilder;
-use self::scalar::{ValueFit, ScalarBuilder};
+use self::scalar::{ScalarBuilder, ValueFit};
 use crate::{
     excerpt,
-    infer::{ValueCategory, Inference},
+    infer::{Inference, ValueCategory},
 };
 
 /// A value that could not be stored exactly: it does not fit its column's type, was rounded, or has no column.
@@ -76,8 +76,14 @@ impl ColumnBuilder {
                 let inference = inference.map(|list| list.item().unwrap_or(&unknown));
                 Values::Lists(vec![0], Box::new(Self::new(item.data_type(), inference, capacity)))
             }
-            DataType::Struct(fields) => Values::Objects(ObjectBuilder::new(fields, fields, inference, capacity)),
-            _ => Values::Scalars(ScalarBuilder::new(data_type, inference.map(Inference::class).as_ref(), capacity)),
+            DataType::Struct(fields) => {
+                Values::Objects(ObjectBuilder::new(fields, fields, inference, capacity))
+            }
+            _ => Values::Scalars(ScalarBuilder::new(
+                data_type,
+                inference.map(Inference::class).as_ref(),
+                capacity,
+            )),
         };
         Self {
             data_type: data_type.clone(),
@@ -150,9 +156,15 @@ impl ColumnBuilder {
 
     #[cold]
     fn add_fault(&mut self, fit: ValueFit, value: &[u8]) {
-        let kind =
-            if fit == ValueFit::Rejected { ValueFaultKind::Misfit } else { ValueFaultKind::Rounded }(self.data_type.clone());
-        self.faults.push(ValueFault { row: self.len() - 1, column: String::new(), value: excerpt(value), kind });
+        let kind = if fit == ValueFit::Rejected { ValueFaultKind::Misfit } else { ValueFaultKind::Rounded }(
+            self.data_type.clone(),
+        );
+        self.faults.push(ValueFault {
+            row: self.len() - 1,
+            column: String::new(),
+            value: excerpt(value),
+            kind,
+        });
         self.resize(self.len());
     }
 

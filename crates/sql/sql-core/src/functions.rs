@@ -45,12 +45,18 @@ pub fn register(context: &SessionContext, warnings: &Arc<Warnings>) {
         ))
     });
     let custom = [time, has_event_time_udf(Arc::clone(warnings)), raw, quantified::equals_any()];
-    for function in
-        custom.into_iter().chain(geography::geography_functions()).chain(learning::predictors()).chain(bounded::size_limited_functions(context))
+    for function in custom
+        .into_iter()
+        .chain(geography::geography_functions())
+        .chain(learning::predictors())
+        .chain(bounded::size_limited_functions(context))
     {
         context.register_udf(function);
     }
-    json::json_functions().into_iter().chain(patterns::pattern_functions(context)).for_each(|function| context.register_udf(function));
+    json::json_functions()
+        .into_iter()
+        .chain(patterns::pattern_functions(context))
+        .for_each(|function| context.register_udf(function));
     learning::trainers().into_iter().for_each(|trainer| context.register_udaf(trainer));
 }
 

@@ -155,8 +155,11 @@ impl Inference {
             Peek::Null => json.known_null()?,
             Peek::True | Peek::False => self.flags |= json.known_bool(next).map(|_| flag::BOOLEAN)?,
             Peek::String => self.observe_text(json.known_str()?, flag::QUOTED_NUMBER),
-            Peek::Array | Peek::Object if depth >= DEPTH_MAX || depth > 0 && self.has(flag::TOO_WIDE_OR_DEEP) => {
-                self.flags |= flag::TOO_WIDE_OR_DEEP | if next == Peek::Array { flag::LIST } else { flag::OBJECT };
+            Peek::Array | Peek::Object
+                if depth >= DEPTH_MAX || depth > 0 && self.has(flag::TOO_WIDE_OR_DEEP) =>
+            {
+                self.flags |=
+                    flag::TOO_WIDE_OR_DEEP | if next == Peek::Array { flag::LIST } else { flag::OBJECT };
                 json.known_skip(next)?;
             }
             Peek::Array => {

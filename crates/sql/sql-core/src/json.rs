@@ -51,9 +51,13 @@ impl<'a> ObjectDecoder<'a> {
     ///
     /// # Errors
     /// If a column has a type to which JSON can't be converted.
-    pub fn decode<'v>(&self, values: impl ExactSizeIterator<Item = Option<&'v [u8]>>) -> Result<DecodedColumns> {
+    pub fn decode<'v>(
+        &self,
+        values: impl ExactSizeIterator<Item = Option<&'v [u8]>>,
+    ) -> Result<DecodedColumns> {
         let rows = values.len();
-        let (mut object, mut errors) = (ObjectBuilder::new(self.all, self.wanted, self.inference, rows), Vec::new());
+        let (mut object, mut errors) =
+            (ObjectBuilder::new(self.all, self.wanted, self.inference, rows), Vec::new());
         for (row, value) in values.enumerate() {
             let Some(value) = value.filter(|value| !object.read_with_template(value, row)) else { continue };
             let mut json = parser(value);
@@ -88,7 +92,8 @@ pub fn rows(schema: &SchemaRef, rows: &[Value]) -> Result<RecordBatch> {
         }
     }
     let texts: Vec<_> = rows.iter().map(Value::to_string).collect();
-    let decoded = ObjectDecoder::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
+    let decoded =
+        ObjectDecoder::declared(schema.fields()).decode(texts.iter().map(|text| Some(text.as_bytes())))?;
     let misfits = decoded.faults.iter().filter(|fault| matches!(fault.kind, ValueFaultKind::Misfit(_)));
     match misfits.map(|fault| (fault.row, fault.reason())).chain(decoded.errors).min() {
         Some((row, reason)) => exec_err!("row {row}: {reason}"),
@@ -106,8 +111,9 @@ mod tests {
     /// expected.
     fn check(data_type: &str, cases: &[(&str, &str)]) {
         let fields = vec![Field::new("a", data_type.parse().unwrap(), true)].into();
-        let decoded =
-            ObjectDecoder::declared(&fields).decode(cases.iter().map(|(value, _)| Some(value.as_bytes()))).unwrap();
+        let decoded = ObjectDecoder::declared(&fields)
+            .decode(cases.iter().map(|(value, _)| Some(value.as_bytes())))
+            .unwrap();
         for (row, (value, expected)) in cases.iter().enumerate() {
             let faults = decoded.faults.iter().map(|fault| fault.row);
             let error = if faults.chain(decoded.errors.iter().map(|(at, _)| *at)).any(|at| at == row) {

@@ -36,7 +36,7 @@ pub mod windows;
 pub use change::UpdateOrDelete;
 pub use column::{ValueFault, ValueFaultKind};
 pub use quantified::EQUALS_ANY;
-pub use render::{Renderer, ResultFormat, UnknownResultFormat, unsupported_columns_as_text, terminal};
+pub use render::{Renderer, ResultFormat, UnknownResultFormat, terminal, unsupported_columns_as_text};
 pub use schema::{ColumnSchema, TableSchema, quoted};
 pub use statement::{Statement, join_constraint, normalized_name, visit};
 pub use warnings::{Warnings, excerpt};

@@ -25,7 +25,10 @@ use crate::{join_constraint, normalized_name, visit};
 ///
 /// # Errors
 /// If the statement is invalid.
-pub async fn plan_with_case_correction(state: &SessionState, mut statement: Statement) -> Result<LogicalPlan> {
+pub async fn plan_with_case_correction(
+    state: &SessionState,
+    mut statement: Statement,
+) -> Result<LogicalPlan> {
     loop {
         match state.statement_to_plan(statement.clone()).await {
             // Each iteration quotes at least one identifier, so the loop terminates.

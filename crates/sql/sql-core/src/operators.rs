@@ -72,7 +72,8 @@ impl VisitorMut for JsonOperatorRewriter {
             } => ("::".to_owned(), vec![take(value)]),
             _ => return ControlFlow::Continue(()),
         };
-        let (_, name) = JSON_OPERATOR_FUNCTIONS.iter().find(|(known, _)| *known == symbol).expect("it was found above");
+        let (_, name) =
+            JSON_OPERATOR_FUNCTIONS.iter().find(|(known, _)| *known == symbol).expect("it was found above");
         *expr = call(name, arguments);
         ControlFlow::Continue(())
     }

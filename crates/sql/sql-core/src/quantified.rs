@@ -85,7 +85,8 @@ pub(crate) fn in_list(needle: Expr, mut items: Vec<Expr>, is_negated: bool) -> E
 /// Inserts a neutral operand between two list tests of the same `x` in an `AND` or an `OR`, and returns whether it did. DataFusion would
 /// intersect the lists, and simplify an empty result to true or false even where `x` is NULL.
 pub(crate) fn prevent_in_list_merge(BinaryExpr { left, op, right }: &mut BinaryExpr) -> bool {
-    let (Some((needle, is_negated)), Some((other, is_other_negated))) = (in_list_candidate(left), in_list_candidate(right))
+    let (Some((needle, is_negated)), Some((other, is_other_negated))) =
+        (in_list_candidate(left), in_list_candidate(right))
     else {
         return false;
     };

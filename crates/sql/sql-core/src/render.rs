@@ -126,7 +126,9 @@ impl Renderer {
                 (FormatWriter::Json { has_rows: false }, head.into())
             }
             _ if names.is_empty() => (FormatWriter::Nothing, Vec::new()),
-            ResultFormat::Table => (FormatWriter::TextTable(TextTable::new("-|++++++++++", names)), Vec::new()),
+            ResultFormat::Table => {
+                (FormatWriter::TextTable(TextTable::new("-|++++++++++", names)), Vec::new())
+            }
             ResultFormat::Box => (FormatWriter::TextTable(TextTable::new("─│┌┬┐├┼┤└┴┘↵", names)), Vec::new()),
             ResultFormat::Csv => (FormatWriter::Csv(Csv::Exact), Csv::Exact.header(&names).into()),
             ResultFormat::SafeCsv => (FormatWriter::Csv(Csv::Safe), Csv::Safe.header(&names).into()),

@@ -25,7 +25,7 @@ use datafusion::{arrow::array::RecordBatch, error::Result};
 
 pub use self::{
     columns::InferredColumns,
-    decode::{PieceDecoder, DecodedRows},
+    decode::{DecodedRows, PieceDecoder},
     encoding::describe_unsupported_format,
     line::TopicCsvDialect,
     options::{ReadOptions, TextFormat},

@@ -138,8 +138,8 @@ impl WindowExpander {
         });
         for table in tables {
             let Some(window) = WindowCall::from_table(table)? else { continue };
-            let assigns_after_filter =
-                self.assigner == WindowAssigner::Caller || matches!(window.shape, WindowShape::Session { .. });
+            let assigns_after_filter = self.assigner == WindowAssigner::Caller
+                || matches!(window.shape, WindowShape::Session { .. });
             if assigns_after_filter
                 && (mentions_window_column(&select.selection) || mentions_window_column(&select.from))
             {
@@ -219,15 +219,20 @@ impl WindowCall {
         let interval = |ms: i64| format!("INTERVAL '{ms} milliseconds'");
         match (assigner, *shape) {
             (WindowAssigner::Caller, _) => {
-                format!("SELECT *, {time} AS {WINDOW_START_COLUMN}, {time} AS {WINDOW_END_COLUMN} FROM {table} AS {alias}")
+                format!(
+                    "SELECT *, {time} AS {WINDOW_START_COLUMN}, {time} AS {WINDOW_END_COLUMN} FROM {table} AS {alias}"
+                )
             }
             (WindowAssigner::Query, WindowShape::Fixed { slide_ms, size_ms }) => {
                 let (last, size) = (format!("date_bin({}, {time})", interval(slide_ms)), interval(size_ms));
                 if slide_ms == size_ms {
-                    return format!("SELECT *, {last} AS {WINDOW_START_COLUMN}, {last} + {size} AS {WINDOW_END_COLUMN} FROM {rows}");
+                    return format!(
+                        "SELECT *, {last} AS {WINDOW_START_COLUMN}, {last} + {size} AS {WINDOW_END_COLUMN} FROM {rows}"
+                    );
                 }
-                let hops: Vec<_> =
-                    (0..shape.windows_per_row()).map(|hop| format!("({})", interval(hop * slide_ms))).collect();
+                let hops: Vec<_> = (0..shape.windows_per_row())
+                    .map(|hop| format!("({})", interval(hop * slide_ms)))
+                    .collect();
                 let (hops, start) = (hops.join(", "), format!("{last} - __back"));
                 format!(
                     "SELECT {alias}.*, {start} AS {WINDOW_START_COLUMN}, {start} + {size} AS {WINDOW_END_COLUMN} \

@@ -22,7 +22,7 @@ use futures_util::FutureExt as _;
 use crate::{
     Access, ErrorKind,
     delta::{self, TableProperties},
-    entry::{CatalogEntry, ValueFormat, TopicLayout},
+    entry::{CatalogEntry, TopicLayout, ValueFormat},
     lock::with_lock,
     scope::Scope,
     syntax::{column_defaults, unqualified_table_name},
@@ -115,7 +115,8 @@ impl Scope {
     }
 
     async fn add_to_table(&self, table: DeltaTable, new: &NewColumns) -> Result<()> {
-        let (old, mut properties) = (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
+        let (old, mut properties) =
+            (table.snapshot()?.snapshot().arrow_schema(), TableProperties::of(&table)?);
         let added = new.missing_from(old.fields().iter().map(|field| &**field.name()))?;
         if added.is_empty() {
             return Ok(());
@@ -164,16 +165,18 @@ impl Scope {
         let (shared, name) = (Arc::clone(&self.shared), new.table.clone());
         let change = async move {
             let (store, name) = (shared.store()?, &new.table);
-            let Some(CatalogEntry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await? else {
-                return Err(
-                    ErrorKind::NotFound.with_message(format!("another statement has dropped or replaced {name}"))
-                );
+            let Some(CatalogEntry::Topic { topic, mut layout, mut debezium }) = store.entry(name).await?
+            else {
+                return Err(ErrorKind::NotFound
+                    .with_message(format!("another statement has dropped or replaced {name}")));
             };
             let (is_debezium, width) = (debezium.is_some(), layout.columns.len());
             let columns = match &mut debezium {
                 Some(debezium) if !debezium.columns.is_empty() => &mut debezium.columns,
-                None if matches!(layout.format, ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_))
-                    && layout.inference.is_none()
+                None if matches!(
+                    layout.format,
+                    ValueFormat::Json | ValueFormat::Csv | ValueFormat::Registry(_)
+                ) && layout.inference.is_none()
                     && !layout.has_reader_schemas() =>
                 {
                     &mut layout.columns

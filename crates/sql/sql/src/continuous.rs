@@ -38,7 +38,7 @@ use self::pipeline::Pipeline;
 pub(crate) use self::{status::status_columns, supervisor::supervise_views};
 use crate::{
     Access,
-    entry::{EmitMode, ViewSource, VIEW_RESOURCE_PREFIX, MaterializedView},
+    entry::{EmitMode, MaterializedView, VIEW_RESOURCE_PREFIX, ViewSource},
     error::broker_error,
     gc::{CatalogEntryData, StagedDataGuard},
     options::Options,
@@ -118,7 +118,8 @@ impl MaterializedView {
         }
         let compact = || ("cleanup.policy".to_owned(), "compact".to_owned());
         for topic in view.output_topics() {
-            let configs = (emit == EmitMode::Changes && *topic == view.topic).then(compact).into_iter().collect();
+            let configs =
+                (emit == EmitMode::Changes && *topic == view.topic).then(compact).into_iter().collect();
             scope
                 .ensure_topic(NewTopic {
                     name: topic.clone(),
@@ -129,7 +130,8 @@ impl MaterializedView {
                 .await?;
         }
         let staged =
-            StagedDataGuard::start(&scope.shared, CatalogEntryData { id: view.id.clone(), is_view: true }).await?;
+            StagedDataGuard::start(&scope.shared, CatalogEntryData { id: view.id.clone(), is_view: true })
+                .await?;
         results::create(&scope.shared.store()?.table(&view.id), &pipeline.schema, emit).await?;
         let configs = vec![
             compact(),

@@ -40,7 +40,7 @@ use self::{
 };
 use crate::{
     ErrorKind, Progress,
-    entry::{DebeziumOptions, CatalogEntry, TopicLayout},
+    entry::{CatalogEntry, DebeziumOptions, TopicLayout},
     error::broker_error,
     options::Options,
     scope::Scope,
@@ -78,7 +78,12 @@ impl ObservedSchemaCache {
 }
 
 /// Validates a `CREATE TABLE` with the format `debezium`, and returns its catalog entry.
-pub(crate) async fn define_debezium_table(scope: &Scope, name: &str, columns: &Fields, options: &Options) -> Result<CatalogEntry> {
+pub(crate) async fn define_debezium_table(
+    scope: &Scope,
+    name: &str,
+    columns: &Fields,
+    options: &Options,
+) -> Result<CatalogEntry> {
     if let Some(other) =
         ["schema", "schema_id", "partitions"].iter().find(|name| options.text(name).is_some())
     {
@@ -153,7 +158,8 @@ impl DebeziumTable {
             shapes: scope.shared.caches.get(),
             progress: Arc::clone(&scope.progress),
         });
-        let mut fields: Fields = source.declared.iter().map(|field| with_microsecond_timestamps(field)).collect();
+        let mut fields: Fields =
+            source.declared.iter().map(|field| with_microsecond_timestamps(field)).collect();
         if fields.is_empty() {
             let mut shape = source.sample(scope).await?;
             if shape.fields(false).is_empty() {

@@ -10,7 +10,7 @@ use klamm_client::{ErrorCode, NewTopic};
 
 use crate::{
     Access, Caller, ErrorKind, debezium,
-    entry::{CatalogEntry, ValueFormat, TopicLayout, MaterializedView},
+    entry::{CatalogEntry, MaterializedView, TopicLayout, ValueFormat},
     error::broker_error,
     gc::{self, CatalogEntryData, StagedDataGuard},
     lock::with_lock,
@@ -26,7 +26,12 @@ use crate::{
 const NAME_LENGTH_MAX: usize = 200;
 
 impl Scope {
-    pub(crate) async fn create(&self, name: &str, if_exists: IfExists, object: NewCatalogObject) -> Result<()> {
+    pub(crate) async fn create(
+        &self,
+        name: &str,
+        if_exists: IfExists,
+        object: NewCatalogObject,
+    ) -> Result<()> {
         let store = self.shared.store()?;
         if !is_valid_name(name) || name.len() > NAME_LENGTH_MAX {
             return plan_err!(
@@ -65,7 +70,11 @@ impl Scope {
         self.delete_unreferenced_data(replaced).await
     }
 
-    async fn build_entry(&self, name: &str, object: NewCatalogObject) -> Result<(CatalogEntry, Option<StagedDataGuard>)> {
+    async fn build_entry(
+        &self,
+        name: &str,
+        object: NewCatalogObject,
+    ) -> Result<(CatalogEntry, Option<StagedDataGuard>)> {
         Ok(match object {
             NewCatalogObject::CatalogEntry(entry) => (entry, None),
             NewCatalogObject::Table { plan, defaults } => {
@@ -77,18 +86,25 @@ impl Scope {
                 let (view, staged) = Box::pin(MaterializedView::create(self, name, query, &options)).await?;
                 (CatalogEntry::Materialized(Box::new(view)), Some(staged))
             }
-            NewCatalogObject::Topic { columns, options } if options.text("format") == Some("debezium") => {
-                (Box::pin(debezium::define_debezium_table(self, name, columns.schema().fields(), &options)).await?, None)
-            }
+            NewCatalogObject::Topic { columns, options } if options.text("format") == Some("debezium") => (
+                Box::pin(debezium::define_debezium_table(self, name, columns.schema().fields(), &options))
+                    .await?,
+                None,
+            ),
             NewCatalogObject::Topic { options, .. } if options.text("decimal_handling_mode").is_some() => {
                 return plan_err!("only the format debezium has a decimal_handling_mode");
             }
             NewCatalogObject::Topic { columns, options } => {
                 let topic = options.text("topic").unwrap_or(name).to_owned();
                 let format = options.text("format").unwrap_or("json");
-                let mut layout =
-                    TopicLayout::declared(self, &topic, format, options.text("schema"), columns.schema().fields())
-                        .await?;
+                let mut layout = TopicLayout::declared(
+                    self,
+                    &topic,
+                    format,
+                    options.text("schema"),
+                    columns.schema().fields(),
+                )
+                .await?;
                 layout.schema_id = options.number("schema_id")?.map(i32::cast_unsigned);
                 if layout.schema_id.is_some() && !matches!(layout.format, ValueFormat::AvroConfluent(_)) {
                     return plan_err!("only the format avro-confluent has a schema_id, beside its schema");
@@ -167,7 +183,12 @@ fn name_conflict_result(name: &str, if_exists: IfExists, kind: &str) -> Result<(
 }
 
 /// Returns true if a `CREATE` may proceed, given the existing entry `old`, and false if it must succeed without effect.
-fn may_create(name: &str, if_exists: IfExists, old: Option<&CatalogEntry>, may_delete: Result<()>) -> Result<bool> {
+fn may_create(
+    name: &str,
+    if_exists: IfExists,
+    old: Option<&CatalogEntry>,
+    may_delete: Result<()>,
+) -> Result<bool> {
     match old {
         None => Ok(true),
         Some(old) if if_exists != IfExists::Replace => {
@@ -232,7 +253,12 @@ async fn remove_entry(
 }
 
 /// Pauses or resumes a view in its catalog entry. The caller must hold the lock of the name.
-async fn set_paused(shared: Arc<Shared>, caller: Caller, name: String, is_paused: bool) -> Result<Box<MaterializedView>> {
+async fn set_paused(
+    shared: Arc<Shared>,
+    caller: Caller,
+    name: String,
+    is_paused: bool,
+) -> Result<Box<MaterializedView>> {
     let store = shared.store()?;
     let mut view = expect_materialized_view(&name, store.entry(&name).await?)?;
     view.is_paused = is_paused;

@@ -96,9 +96,8 @@ impl DeltaTableHandle {
         let mut retries = 0;
         loop {
             let table = self.load().await?;
-            let is_compaction_due = table
-                .version()
-                .is_some_and(|version| (version + 1).is_multiple_of(COMMITS_PER_COMPACTION));
+            let is_compaction_due =
+                table.version().is_some_and(|version| (version + 1).is_multiple_of(COMMITS_PER_COMPACTION));
             match write(table).await {
                 Err(error) if is_commit_conflict(&error) && retries < WRITE_RETRIES_MAX => retries += 1,
                 written => {

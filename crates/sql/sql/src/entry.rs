@@ -80,6 +80,9 @@ fn entry_json_round_trips() {
         r#"{"kind":"topic","topic":"t","layout":{"format":{"registry":[{"id":"7","name":"a.B"}]},"columns":[]}}"#,
         r#"{"kind":"view","query":"SELECT 1"}"#,
     ] {
-        assert_eq!(serde_json::to_string(&serde_json::from_str::<CatalogEntry>(text).unwrap()).unwrap(), text);
+        assert_eq!(
+            serde_json::to_string(&serde_json::from_str::<CatalogEntry>(text).unwrap()).unwrap(),
+            text
+        );
     }
 }

@@ -17,7 +17,9 @@ use datafusion::{
 };
 use futures_util::stream;
 
-use crate::{Access, Caller, lossless, plan::PlannedStatement, scope::Scope, table::StoredTable, topic::TopicTable};
+use crate::{
+    Access, Caller, lossless, plan::PlannedStatement, scope::Scope, table::StoredTable, topic::TopicTable,
+};
 
 impl Scope {
     pub(crate) async fn execute(&self, action: PlannedStatement) -> Result<SendableRecordBatchStream> {

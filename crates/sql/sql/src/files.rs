@@ -57,7 +57,8 @@ impl Scope {
         if DataFileFormat::of_name(name).is_some() || name.contains(['/', '*']) {
             return self.open_requested_files(request).await.map(Some);
         }
-        if !name.contains('.') || self.shared.authorize_file_access(&self.caller, Access::Read, name).is_err() {
+        if !name.contains('.') || self.shared.authorize_file_access(&self.caller, Access::Read, name).is_err()
+        {
             return Ok(None);
         }
         Box::pin(FileTable::open(self, request)).await
@@ -95,7 +96,9 @@ impl Scope {
 
     async fn open_requested_files(&self, request: FileReadRequest) -> Result<Arc<dyn TableProvider>> {
         let missing = format!("there is no file {}", request.locations.join(", "));
-        Box::pin(FileTable::open(self, request)).await?.ok_or_else(|| ErrorKind::NotFound.with_message(missing))
+        Box::pin(FileTable::open(self, request))
+            .await?
+            .ok_or_else(|| ErrorKind::NotFound.with_message(missing))
     }
 }
 
@@ -126,5 +129,11 @@ fn external_table_request(table: &CreateExternalTable) -> Result<Option<FileRead
         }
     }
     let declared = (!fields.is_empty()).then(|| fields.clone());
-    Ok(Some(FileReadRequest { locations: table.locations.clone(), format, options, is_external: true, declared }))
+    Ok(Some(FileReadRequest {
+        locations: table.locations.clone(),
+        format,
+        options,
+        is_external: true,
+        declared,
+    }))
 }

@@ -60,7 +60,8 @@ impl CatalogEntryData {
     }
 
     fn marker(&self, state: &str) -> Path {
-        format!("{MARKERS_DIRECTORY}/{state}/{}.{}", self.id, if self.is_view { "view" } else { "table" }).into()
+        format!("{MARKERS_DIRECTORY}/{state}/{}.{}", self.id, if self.is_view { "view" } else { "table" })
+            .into()
     }
 
     /// Writes the `dropped` marker for an entry that the caller is about to remove or replace. Returns `None` if the entry owns no data.

@@ -87,7 +87,9 @@ impl NewIndex {
             Some(name) if !is_taken(name) => name.clone(),
             Some(_) if self.if_not_exists => return Ok(None),
             Some(name) => {
-                return Err(ErrorKind::Exists.with_message(format!("{} has an index {name} already", self.table)));
+                return Err(
+                    ErrorKind::Exists.with_message(format!("{} has an index {name} already", self.table))
+                );
             }
             None => {
                 let plain = format!("{}_{}_idx", self.table, columns.join("_"));
@@ -218,9 +220,9 @@ impl Scope {
         for (name, entry) in self.entries().await? {
             let CatalogEntry::Table(definition) = entry else { continue };
             let loaded = self.shared.store()?.table(&definition.id).load().await;
-            match loaded
-                .and_then(|table| Ok((TableProperties::of(&table)?, table.snapshot()?.snapshot().arrow_schema())))
-            {
+            match loaded.and_then(|table| {
+                Ok((TableProperties::of(&table)?, table.snapshot()?.snapshot().arrow_schema()))
+            }) {
                 Ok((properties, _)) if properties.indexes.is_empty() => {}
                 Ok((properties, schema)) => {
                     all.push(IndexedTable { name, id: definition.id, schema, properties })

@@ -42,9 +42,8 @@ pub fn raw_parameter(value: &RawValue) -> Result<ScalarValue, ParameterError> {
     let json = value.get();
     match json.as_bytes() {
         [b'[' | b'{', ..] => Ok(strip_whitespace(json).into()),
-        [b'-' | b'0'..=b'9', ..] => {
-            parse_number(json).ok_or_else(|| ParameterError::NumberOutOfRange { excerpt: excerpt(json.as_bytes()) })
-        }
+        [b'-' | b'0'..=b'9', ..] => parse_number(json)
+            .ok_or_else(|| ParameterError::NumberOutOfRange { excerpt: excerpt(json.as_bytes()) }),
         _ => serde_json::from_str(json).map(|value| parameter(&value)).map_err(ParameterError::Json),
     }
 }

@@ -68,16 +68,16 @@ pub use datafusion::arrow;
 pub use dialect::{Dialect, Relation};
 pub use error::{Error, ErrorKind};
 pub use file_access::FileAccess;
-pub use host::{Access, Caller, Host, ClientHost};
+pub use host::{Access, Caller, ClientHost, Host};
 pub use json_parameter::{ParameterError, parameter, raw_parameter};
 pub use klamm_sql_core::{
-    ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat, unsupported_columns_as_text,
-    json::values as json_rows, quoted, terminal,
+    ColumnSchema, Renderer, ResultFormat, Statement, TableSchema, UnknownResultFormat,
+    json::values as json_rows, quoted, terminal, unsupported_columns_as_text,
 };
 pub use parameters::{InexactNumber, parse_exact_numbers};
 pub use progress::Progress;
 pub use scope::CATALOG;
-pub use session::{Answer, StatementDescription, Session};
+pub use session::{Answer, Session, StatementDescription};
 pub use shared::Limits;
 pub use store::{OpenStore, StoreFiles};
 pub use view_metrics::ViewMetrics;

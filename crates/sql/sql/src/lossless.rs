@@ -73,7 +73,11 @@ fn count_truncated_times(values: &ArrayRef, to: &DataType, column: &str, warning
 
 /// Adds checks to the input of an `INSERT` into a topic with inferred `columns`. They fail if a cast that the planner added would change a
 /// number.
-pub(crate) fn add_topic_insert_checks(rows: &mut Arc<LogicalPlan>, topic: &str, columns: &Schema) -> Result<()> {
+pub(crate) fn add_topic_insert_checks(
+    rows: &mut Arc<LogicalPlan>,
+    topic: &str,
+    columns: &Schema,
+) -> Result<()> {
     let LogicalPlan::Projection(projection) = Arc::make_mut(rows) else { return Ok(()) };
     let names =
         |schema: &Schema| schema.fields().iter().map(|field| field.name().clone()).collect::<Vec<_>>();
@@ -169,7 +173,9 @@ fn check_leaves(
             let inner = values.as_struct().column_by_name(field.name());
             inner.map_or(Ok(()), |inner| check_leaves(inner, field.data_type(), check))
         }),
-        (from, to) if cast_may_lose_precision(from) && !to.is_nested() && !to.is_string() => check(values, to),
+        (from, to) if cast_may_lose_precision(from) && !to.is_nested() && !to.is_string() => {
+            check(values, to)
+        }
         _ => Ok(()),
     }
 }

@@ -86,7 +86,10 @@ impl PlannedStatement {
             parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
         let plan = substitute_parameters(plan, nulls.collect::<Result<Vec<_>>>()?)?;
         let plan = klamm_sql_core::exact::analyze(state, plan)?;
-        Ok(StatementDescription { parameters, columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())) })
+        Ok(StatementDescription {
+            parameters,
+            columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())),
+        })
     }
 }
 

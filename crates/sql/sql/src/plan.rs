@@ -147,7 +147,8 @@ impl Scope {
         )?;
         // Plan under a placeholder name, so that an existing object with the real name, which may be broken, is not opened.
         plain.name = ast::Ident::new("new table").into();
-        let (plan, defaults) = (self.plan_table_without_options(plain).await?, column_defaults(&table.columns));
+        let (plan, defaults) =
+            (self.plan_table_without_options(plain).await?, column_defaults(&table.columns));
         let object = if options.is_empty() {
             NewCatalogObject::Table { plan, defaults }
         } else if table.query.is_none() && defaults.is_empty() && plan.constraints.is_empty() {
@@ -159,7 +160,10 @@ impl Scope {
     }
 
     /// Plans a `CREATE TABLE` without options.
-    pub(crate) async fn plan_table_without_options(&self, table: ast::CreateTable) -> Result<CreateMemoryTable> {
+    pub(crate) async fn plan_table_without_options(
+        &self,
+        table: ast::CreateTable,
+    ) -> Result<CreateMemoryTable> {
         let parsed = Parsed::Statement(Box::new(Ansi::CreateTable(table)));
         match Box::pin(self.plan_parsed(parsed, WindowAssigner::Query)).await?.0 {
             LogicalPlan::Ddl(DdlStatement::CreateMemoryTable(plan)) => Ok(plan),
@@ -202,7 +206,11 @@ impl Scope {
     }
 
     /// Plans an `INSERT` of record batches, whose columns are matched to the table's by name.
-    pub(crate) async fn plan_batch_insert(&self, name: &str, rows: Vec<RecordBatch>) -> Result<PlannedStatement> {
+    pub(crate) async fn plan_batch_insert(
+        &self,
+        name: &str,
+        rows: Vec<RecordBatch>,
+    ) -> Result<PlannedStatement> {
         let Some(schema) = rows.first().map(RecordBatch::schema) else {
             return plan_err!("there is no batch");
         };

@@ -28,7 +28,7 @@ use klamm_sql_core::{
 use crate::{
     Statement,
     scope::{Scope, unqualified_name},
-    size::{check_plan_size, check_cte_expansion},
+    size::{check_cte_expansion, check_plan_size},
     topic::{TopicTable, hidden, natural},
     usage,
 };

@@ -47,11 +47,16 @@ impl Scope {
         let entry = self.entry(name).await?;
         // Tables and topics check the `Read` permission only when they are scanned, because a caller that only inserts also needs their
         // columns.
-        if matches!(entry, Some(CatalogEntry::View { .. } | CatalogEntry::External { .. } | CatalogEntry::Materialized(_))) {
+        if matches!(
+            entry,
+            Some(CatalogEntry::View { .. } | CatalogEntry::External { .. } | CatalogEntry::Materialized(_))
+        ) {
             self.check_access(Access::Read, name)?;
         }
         Ok(Some(match entry {
-            Some(CatalogEntry::Table(definition)) => Arc::new(StoredTable::open(self, name, definition).await?),
+            Some(CatalogEntry::Table(definition)) => {
+                Arc::new(StoredTable::open(self, name, definition).await?)
+            }
             Some(CatalogEntry::Topic { topic, layout, debezium: Some(debezium) }) => {
                 Arc::new(Box::pin(DebeziumTable::open(self, name, &topic, layout, &debezium)).await?)
             }

@@ -24,7 +24,10 @@ use datafusion::{
 use klamm_sql_core::Warnings;
 
 /// Adds this module's physical optimizer rules to a session.
-pub(crate) fn add_scan_rules(mut builder: SessionStateBuilder, warnings: &Arc<Warnings>) -> SessionStateBuilder {
+pub(crate) fn add_scan_rules(
+    mut builder: SessionStateBuilder,
+    warnings: &Arc<Warnings>,
+) -> SessionStateBuilder {
     let rules = &mut builder.physical_optimizers().get_or_insert_with(PhysicalOptimizer::new).rules;
     rules.insert(0, Arc::new(ScanCorrectionRule::Statistics));
     rules.push(Arc::new(ScanCorrectionRule::Readers(Arc::clone(warnings))));
@@ -41,7 +44,11 @@ enum ScanCorrectionRule {
 
 impl ScanCorrectionRule {
     /// Returns the corrected scan, or `None` if the scan needs no change.
-    fn corrected_scan(&self, scan: &FileScanConfig, options: &ConfigOptions) -> Result<Option<FileScanConfig>> {
+    fn corrected_scan(
+        &self,
+        scan: &FileScanConfig,
+        options: &ConfigOptions,
+    ) -> Result<Option<FileScanConfig>> {
         Ok(match (self, scan.file_source.downcast_ref::<ParquetSource>()) {
             (Self::Statistics, Some(_)) => nan::without_float_bounds(scan),
             (Self::Statistics, None) => None,

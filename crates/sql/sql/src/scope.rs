@@ -19,8 +19,8 @@ use klamm_registry_client::RegistryClient;
 use parking_lot::Mutex;
 
 use crate::{
-    Access, Caller, Dialect, ErrorKind, Progress, entry::CatalogEntry, error::broker_error, framed::DecodeContext,
-    shared::Shared, store::is_valid_name,
+    Access, Caller, Dialect, ErrorKind, Progress, entry::CatalogEntry, error::broker_error,
+    framed::DecodeContext, shared::Shared, store::is_valid_name,
 };
 
 /// The name of the only database.
@@ -63,7 +63,11 @@ impl Scope {
         let state = SessionStateBuilder::new_with_default_features()
             .with_config(config)
             .with_runtime_env(Arc::clone(runtime));
-        let state = klamm_sql_core::exact::add_exact_number_rules(state, &progress.warnings, progress.guesses.overflow_retry());
+        let state = klamm_sql_core::exact::add_exact_number_rules(
+            state,
+            &progress.warnings,
+            progress.guesses.overflow_retry(),
+        );
         let state = crate::scans::add_scan_rules(state, &progress.warnings);
         let context = SessionContext::new_with_state(state.with_query_planner(DeltaPlanner::new()).build());
         klamm_sql_core::functions::register(&context, &progress.warnings);
@@ -121,8 +125,9 @@ impl Scope {
         let principal = self.caller.name();
         match self.is_allowed(access, name) {
             true => Ok(()),
-            false => Err(ErrorKind::Denied
-                .with_message(format!("{principal} lacks the right {access:?} for the topic or table {name}"))),
+            false => Err(ErrorKind::Denied.with_message(format!(
+                "{principal} lacks the right {access:?} for the topic or table {name}"
+            ))),
         }
     }
 

@@ -22,7 +22,8 @@ use tokio::{
 };
 
 use crate::{
-    Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared, start::SessionRequest,
+    Caller, Dialect, Error, ErrorKind, Progress, Statement, scope::Scope, shared::Shared,
+    start::SessionRequest,
 };
 
 /// If the caller reads no rows for this long, its statement releases its run permit so that another statement can run.
@@ -264,7 +265,11 @@ impl Answer {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        Ok(self.threads.spawn(async { work() }).await.map_err(|error| ErrorKind::Internal.with_message(error))?)
+        Ok(self
+            .threads
+            .spawn(async { work() })
+            .await
+            .map_err(|error| ErrorKind::Internal.with_message(error))?)
     }
 
     /// Reads all remaining rows into memory.

@@ -92,8 +92,9 @@ impl Shared {
     ) -> Result<ListingTableUrl> {
         if !self.host.allows(caller, access, FILE_ACL_TOPIC) {
             let principal = caller.name();
-            let message =
-                format!("{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}");
+            let message = format!(
+                "{principal} lacks the right {access:?} for files: allow it on topic:{FILE_ACL_TOPIC}"
+            );
             return Err(ErrorKind::Denied.with_message(message));
         }
         self.files.check_and_register(location)

@@ -51,13 +51,17 @@ impl VisitorMut for CteScanCounter {
 }
 
 fn plan_too_large_error<T>() -> Result<T> {
-    plan_err!("the statement has more than {PLAN_NODES_MAX} steps once its views and WITH queries are written out")
+    plan_err!(
+        "the statement has more than {PLAN_NODES_MAX} steps once its views and WITH queries are written out"
+    )
 }
 
 /// Rejects a plan with too many nodes or an oversized result type. Each use of a view counts with all of the view's nodes.
 pub(crate) fn check_plan_size(plan: &LogicalPlan) -> Result<()> {
     let mut nodes = 0..PLAN_NODES_MAX;
-    plan.apply_with_subqueries(|_| nodes.next().map_or_else(plan_too_large_error, |_| Ok(TreeNodeRecursion::Continue)))?;
+    plan.apply_with_subqueries(|_| {
+        nodes.next().map_or_else(plan_too_large_error, |_| Ok(TreeNodeRecursion::Continue))
+    })?;
     check_type_sizes(plan.schema().fields())
 }
 
@@ -67,7 +71,9 @@ pub(crate) fn check_type_sizes(fields: &Fields) -> Result<()> {
 
 fn check_type_size(field: &Field, depth: usize) -> Result<()> {
     match field.data_type() {
-        _ if depth > TYPE_NESTING_MAX => plan_err!("a type is nested more than {TYPE_NESTING_MAX} levels deep"),
+        _ if depth > TYPE_NESTING_MAX => {
+            plan_err!("a type is nested more than {TYPE_NESTING_MAX} levels deep")
+        }
         DataType::FixedSizeBinary(bytes) if *bytes > FIXED_SIZE_BINARY_BYTES_MAX => {
             plan_err!("{} has a fixed size above {FIXED_SIZE_BINARY_BYTES_MAX} bytes", field.name())
         }
@@ -76,7 +82,9 @@ fn check_type_size(field: &Field, depth: usize) -> Result<()> {
         | DataType::FixedSizeList(item, _)
         | DataType::Map(item, _) => check_type_size(item, depth + 1),
         DataType::Struct(fields) => fields.iter().try_for_each(|field| check_type_size(field, depth + 1)),
-        DataType::Union(fields, _) => fields.iter().try_for_each(|(_, field)| check_type_size(field, depth + 1)),
+        DataType::Union(fields, _) => {
+            fields.iter().try_for_each(|(_, field)| check_type_size(field, depth + 1))
+        }
         _ => Ok(()),
     }
 }

@@ -41,7 +41,9 @@ impl Scope {
         }
         let mut batches = self.execute(action).await?;
         let (schema, mut buffered, mut rows, mut bytes) = (batches.schema(), Vec::new(), 0, 0);
-        while rows == 0 || guesses.has_inferred_columns() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX {
+        while rows == 0
+            || guesses.has_inferred_columns() && rows < BUFFERED_ROWS_MAX && bytes < BUFFERED_BYTES_MAX
+        {
             let Some(batch) = batches.try_next().await? else {
                 return Ok((true, Box::pin(RecordBatchStreamAdapter::new(schema, stream::iter(buffered)))));
             };

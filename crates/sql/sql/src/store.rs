@@ -78,8 +78,8 @@ impl Store {
             Some("memory:") => ((Arc::new(InMemory::new()), Path::default()), None),
             Some(folder) => {
                 let folder = resolve_parent_components(&std::path::absolute(folder)?);
-                let prefix =
-                    Path::from_absolute_path(&folder).map_err(|error| ErrorKind::Invalid.with_message(error))?;
+                let prefix = Path::from_absolute_path(&folder)
+                    .map_err(|error| ErrorKind::Invalid.with_message(error))?;
                 (
                     (Arc::new(LocalFileSystem::new().with_fsync(true)), prefix),
                     Some(folder.display().to_string()),
@@ -91,7 +91,8 @@ impl Store {
             ),
         };
         let objects: Arc<dyn ObjectStore> = Arc::new(CompatStore(Arc::new(PrefixStore::new(bucket, prefix))));
-        runtime.register_object_store(&Url::parse(STORE_ROOT_URL).expect("it is a URL"), Arc::clone(&objects));
+        runtime
+            .register_object_store(&Url::parse(STORE_ROOT_URL).expect("it is a URL"), Arc::clone(&objects));
         Ok(Self {
             objects,
             is_folder: folder.is_some() && root_location.is_some(),
@@ -120,8 +121,13 @@ impl Store {
         };
         let unreadable = |error: serde_json::Error| {
             let message = match is_unknown_variant(&error) {
-                true => format!("{} was written by a newer Klamm: {error}; use a newer release", catalog_entry_path(name)),
-                false => format!("{} is damaged, or a newer Klamm wrote it: {error}", catalog_entry_path(name)),
+                true => format!(
+                    "{} was written by a newer Klamm: {error}; use a newer release",
+                    catalog_entry_path(name)
+                ),
+                false => {
+                    format!("{} is damaged, or a newer Klamm wrote it: {error}", catalog_entry_path(name))
+                }
             };
             ErrorKind::Internal.with_message(message)
         };

@@ -71,7 +71,8 @@ pub(crate) async fn create(
     let schema = Schema::new(fields.iter().map(column).collect::<Vec<_>>());
     let id = scope.shared.new_table_id(name);
     let table = scope.shared.store()?.table(&id);
-    let staged = StagedDataGuard::start(&scope.shared, CatalogEntryData { id: id.clone(), is_view: false }).await?;
+    let staged =
+        StagedDataGuard::start(&scope.shared, CatalogEntryData { id: id.clone(), is_view: false }).await?;
     table.create(&schema, None, HISTORY_RETENTION).await?;
     if !is_declared {
         let written = delta::append(table.load().await?, rows, delta::fail_on_conflict()).await?;
@@ -108,7 +109,8 @@ impl StoredTable {
     pub(crate) async fn open(scope: &Scope, name: &str, definition: TableDefinition) -> Result<Self> {
         let (state, delta) = (Arc::new(scope.context.state()), scope.shared.store()?.table(&definition.id));
         let table = delta.load().await?;
-        let (version, properties) = (delta::table_provider(&table, &state).await?, TableProperties::of(&table)?);
+        let (version, properties) =
+            (delta::table_provider(&table, &state).await?, TableProperties::of(&table)?);
         let defaults = definition.defaults.iter().chain(&properties.defaults);
         let default = |(column, sql): (&String, &String)| Ok((column.clone(), scope.default_value(sql)?));
         Ok(Self {

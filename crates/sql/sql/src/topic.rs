@@ -53,7 +53,7 @@ pub(crate) use self::{
 };
 use crate::{
     Access,
-    entry::{ValueFormat, TopicLayout},
+    entry::{TopicLayout, ValueFormat},
     error::broker_error,
     progress::Progress,
     scope::Scope,
@@ -98,7 +98,12 @@ impl TopicTable {
 
     /// Opens a topic table that has a catalog entry. If it was created without columns, they continue to be inferred, or to follow the
     /// registry.
-    pub(crate) async fn declared(scope: &Scope, table: &str, topic: &str, layout: TopicLayout) -> Result<Self> {
+    pub(crate) async fn declared(
+        scope: &Scope,
+        table: &str,
+        topic: &str,
+        layout: TopicLayout,
+    ) -> Result<Self> {
         if layout.has_reader_schemas() && scope.is_allowed(Access::Read, topic) {
             let now = Box::pin(TopicLayout::of_registry(scope, topic)).await?;
             return Self::open_with_fixed_layout(scope, topic, now.unwrap_or(layout)).await;
@@ -116,8 +121,15 @@ impl TopicTable {
         Self::with_learner(scope, topic, layout, learner).await
     }
 
-    async fn with_learner(scope: &Scope, topic: &str, layout: TopicLayout, learner: LayoutLearner) -> Result<Self> {
-        let Some(inference) = &layout.inference else { return Self::open_with_fixed_layout(scope, topic, layout).await };
+    async fn with_learner(
+        scope: &Scope,
+        topic: &str,
+        layout: TopicLayout,
+        learner: LayoutLearner,
+    ) -> Result<Self> {
+        let Some(inference) = &layout.inference else {
+            return Self::open_with_fixed_layout(scope, topic, layout).await;
+        };
         let (guesses, mut inference) = (&scope.progress.guesses, Inference::clone(inference));
         guesses.record_inferred_columns(inference.has_times());
         // Give the learner the layout before its timestamps become text, so that the cached layout keeps them for other statements.
@@ -133,7 +145,11 @@ impl TopicTable {
 
     /// Opens a topic with exactly the columns of `layout`, which are never widened. Code that decodes with them has to handle misfits
     /// itself.
-    pub(crate) async fn open_with_fixed_layout(scope: &Scope, name: &str, layout: TopicLayout) -> Result<Self> {
+    pub(crate) async fn open_with_fixed_layout(
+        scope: &Scope,
+        name: &str,
+        layout: TopicLayout,
+    ) -> Result<Self> {
         let layout = layout.with_schema_id(scope, name).await?;
         let schema = schema_of(&layout)?;
         let (client, progress) = (scope.client()?.clone(), Arc::clone(&scope.progress));
@@ -178,13 +194,16 @@ impl TopicTable {
         let is_mixed = |name: &&String| {
             inference.field(name).is_some_and(|field| !field.text_fallback_warnings(name).is_empty())
         };
-        let reason =
-            |name: &String| match self.learner.as_ref().and_then(|learner| learner.last_type_mismatch(name)) {
-                Some(contradiction) => format!("{contradiction}, so it is text"),
-                None => {
-                    format!("the column {name} of {} has values of several types, so it is text", self.name)
-                }
-            };
+        let reason = |name: &String| match self
+            .learner
+            .as_ref()
+            .and_then(|learner| learner.last_type_mismatch(name))
+        {
+            Some(contradiction) => format!("{contradiction}, so it is text"),
+            None => {
+                format!("the column {name} of {} has values of several types, so it is text", self.name)
+            }
+        };
         self.layout.columns.iter().map(|(name, _)| name).filter(is_mixed).map(reason).collect()
     }
 
@@ -320,7 +339,10 @@ impl TableProvider for TopicTable {
             scan.verify().await?;
         }
         self.layout.dialect.warnings(&self.name).for_each(|remark| self.progress.warnings.note(&remark));
-        scan.decoder.mixed_type_warnings(&self.name).iter().for_each(|remark| self.progress.warnings.note(remark));
+        scan.decoder
+            .mixed_type_warnings(&self.name)
+            .iter()
+            .for_each(|remark| self.progress.warnings.note(remark));
         Ok(DataSourceExec::from_data_source(scan))
     }
 

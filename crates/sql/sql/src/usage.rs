@@ -43,7 +43,8 @@ pub(crate) fn uses_timestamps_as_text(plan: &LogicalPlan) -> Result<bool> {
 fn is_table_field(expr: &Expr) -> bool {
     match expr {
         Expr::Column(column) => {
-            !column.name.contains('(') && ![hidden::TIMESTAMP, WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name)
+            !column.name.contains('(')
+                && ![hidden::TIMESTAMP, WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name)
         }
         Expr::ScalarFunction(call) => {
             call.name() == "get_field" && call.args.first().is_some_and(is_table_field)

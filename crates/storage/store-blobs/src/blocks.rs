@@ -116,7 +116,8 @@ impl BlockCache {
         let (first, last) = (range.start / BLOCK_BYTES, range.end.saturating_sub(1) / BLOCK_BYTES);
         // The reader may be sequential if it starts at the beginning of its range, or if the previous block is cached.
         if range.start == within.start || first > 0 && self.is_cached(name, first - 1) {
-            let is_scan = range.start == within.start && self.is_small_range_after_cached_blocks(name, &within);
+            let is_scan =
+                range.start == within.start && self.is_small_range_after_cached_blocks(name, &within);
             let end = if is_scan { total } else { within.end };
             self.read_ahead(blobs, name, last + 1..end.div_ceil(BLOCK_BYTES), total);
         }
@@ -174,7 +175,12 @@ impl BlockCache {
             let is_unclaimed =
                 |block: &u64| !self.is_cached(name, *block) && !self.is_in_flight(name, *block);
             if let Some(first) = (first..limit).find(is_unclaimed) {
-                self.spawn_background_load(blobs, name, first..next.end.min(first + BLOCKS_PER_REQUEST), total);
+                self.spawn_background_load(
+                    blobs,
+                    name,
+                    first..next.end.min(first + BLOCKS_PER_REQUEST),
+                    total,
+                );
             }
             return;
         }

@@ -177,7 +177,10 @@ impl RemoteShard {
             for (part, batches) in stored.parts.iter().zip(by_part) {
                 check_offset_order(stored.info.id, &batches, &mut last_offsets)?;
                 let changed = match self.replacement_batches(merge, stored, part, &batches, &ends).await {
-                    Err(error) if error.is_damage(self) && self.repair_index_and_part(stored, Some(part)).await? => {
+                    Err(error)
+                        if error.is_damage(self)
+                            && self.repair_index_and_part(stored, Some(part)).await? =>
+                    {
                         self.replacement_batches(merge, stored, part, &batches, &ends).await?
                     }
                     changed => changed?,

@@ -120,8 +120,9 @@ pub(crate) fn decode(input: &mut Bytes, data_bytes: u64) -> Result<Option<Vec<Pa
     }
     input.advance(MAGIC.len());
     let count = input.try_get_u32().ok().map(|count| count as usize);
-    let count =
-        count.filter(|count| *count <= input.len() / ENCODED_PART_BYTES).ok_or(IndexError("they are cut short"))?;
+    let count = count
+        .filter(|count| *count <= input.len() / ENCODED_PART_BYTES)
+        .ok_or(IndexError("they are cut short"))?;
     let (mut parts, mut start) = (Vec::with_capacity(count), 0);
     for _ in 0..count {
         let (first, end) = (input.get_u64(), input.get_u64());

@@ -48,7 +48,12 @@ impl RemoteShard {
     }
 
     /// Converts an error in the index `name` to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index_error(&self, id: SegmentId, name: &str, error: &IndexError) -> SegmentError {
+    pub(crate) fn unreadable_index_error(
+        &self,
+        id: SegmentId,
+        name: &str,
+        error: &IndexError,
+    ) -> SegmentError {
         if error.is_newer() {
             self.newer.insert(id);
         }
@@ -190,7 +195,8 @@ impl RemoteShard {
         });
         let run = &batches[..run.count()];
         let range = position - part.start..end - part.start;
-        let request = ReadRequest { within: stored.partition_range_around(part, &range), range, total: part.bytes };
+        let request =
+            ReadRequest { within: stored.partition_range_around(part, &range), range, total: part.bytes };
         let pieces = self.read_cached(&self.log, id, &self.segment_name(&part.blob_name), request).await?;
         let mut at = 0;
         let values = run.iter().map(|batch| {

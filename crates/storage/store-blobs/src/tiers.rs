@@ -223,7 +223,10 @@ impl RemoteShard {
         let names: Vec<_> = segments.iter().map(names_of).collect();
         let parts = segments.iter().flat_map(|stored| &stored.parts);
         let bytes = names.iter().flatten().zip(parts).map(|(name, part)| (&**name, part.bytes)).collect();
-        tiers.ensure_listed(tiering.cluster, &format!("{}/segments", self.folder), &bytes).await.map_err(io)?;
+        tiers
+            .ensure_listed(tiering.cluster, &format!("{}/segments", self.folder), &bytes)
+            .await
+            .map_err(io)?;
         tiers.flush_pending_deletes().await.map_err(io)?;
         let mut result = Ok(());
         for (names, stored) in names.iter().zip(&segments) {

@@ -105,7 +105,11 @@ mod tests {
         let lengths: Vec<_> =
             lengths(&mut ahead, 64 << 20, 4096).into_iter().map(|bytes| bytes >> 10).collect();
         assert_eq!(lengths, [512, 1280, 2816, 5888, 12032, 24320, 48896, 65536, 82176]);
-        assert_eq!(ahead.length_to_allocate(32), (80 << 20) + (256 << 10), "the next one is long enough at once");
+        assert_eq!(
+            ahead.length_to_allocate(32),
+            (80 << 20) + (256 << 10),
+            "the next one is long enough at once"
+        );
     }
 
     #[test]

@@ -37,8 +37,10 @@ pub(crate) struct CoalescedRead {
 impl CoalescedRead {
     /// Adds a batch that starts at or after all earlier ones. It may be a duplicate, because a forked topic shares batches with its source.
     fn push(&mut self, location: BatchLocation) {
-        let (end, gap) =
-            (location.position + location.bytes, location.bytes.clamp(ALWAYS_READ_GAP_BYTES, COALESCED_GAP_BYTES_MAX));
+        let (end, gap) = (
+            location.position + location.bytes,
+            location.bytes.clamp(ALWAYS_READ_GAP_BYTES, COALESCED_GAP_BYTES_MAX),
+        );
         match self.ranges.last_mut() {
             Some(last) if location.position <= last.end + gap => {
                 self.bytes += end.saturating_sub(last.end);
@@ -62,7 +64,12 @@ pub(crate) fn coalesce(mut locations: Vec<BatchLocation>) -> Vec<CoalescedRead> 
             .last()
             .is_none_or(|read| read.id != location.id || read.bytes + location.bytes > READ_BYTES_MAX)
         {
-            reads.push(CoalescedRead { id: location.id, ranges: Vec::new(), locations: Vec::new(), bytes: 0 });
+            reads.push(CoalescedRead {
+                id: location.id,
+                ranges: Vec::new(),
+                locations: Vec::new(),
+                bytes: 0,
+            });
         }
         reads.last_mut().expect("there is one now").push(location);
     }

@@ -109,8 +109,12 @@ async fn flush(
     let mut blocks = match tail.take() {
         Some((first, blocks)) if first == staged.first => blocks,
         _ => {
-            staged::load_tail_block(shared.gate.clone(), &shared.unsealed_handle(staged.first)?, staged.position)
-                .await?
+            staged::load_tail_block(
+                shared.gate.clone(),
+                &shared.unsealed_handle(staged.first)?,
+                staged.position,
+            )
+            .await?
         }
     };
     assert_eq!(blocks.end(), staged.position, "entries lie back to back");

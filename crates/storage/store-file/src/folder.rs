@@ -47,9 +47,15 @@ impl DataFolder {
             let bytes = disk.read(&format).await.map_err(failed("read the format of"))?;
             match decode_format(&bytes) {
                 Ok(found @ INITIAL_FORMAT_VERSION..=READABLE_FORMAT_VERSION_MAX) => current = found,
-                Ok(1..INITIAL_FORMAT_VERSION) => write_format(disk, &format).await.map_err(failed("raise the format of"))?,
+                Ok(1..INITIAL_FORMAT_VERSION) => {
+                    write_format(disk, &format).await.map_err(failed("raise the format of"))?
+                }
                 Ok(found) => {
-                    return Err(FolderError::Newer { path: path.to_owned(), found, known: READABLE_FORMAT_VERSION_MAX });
+                    return Err(FolderError::Newer {
+                        path: path.to_owned(),
+                        found,
+                        known: READABLE_FORMAT_VERSION_MAX,
+                    });
                 }
                 Err(error) => return Err(FolderError::Format { path: format, what: error.to_string() }),
             }
@@ -139,7 +145,10 @@ mod tests {
 
     #[test]
     fn format_round_trip() {
-        assert_eq!(decode_format(encode_format(INITIAL_FORMAT_VERSION).as_bytes()), Ok(INITIAL_FORMAT_VERSION));
+        assert_eq!(
+            decode_format(encode_format(INITIAL_FORMAT_VERSION).as_bytes()),
+            Ok(INITIAL_FORMAT_VERSION)
+        );
         assert_eq!(decode_format(b"klamm data format 12"), Ok(12));
         for bad in [&b""[..], b"klamm data format ", b"klamm data format 0", b"klamm data format x", b"\xff"]
         {

@@ -193,7 +193,11 @@ impl FileStore {
             SegmentError::Io(format!("cannot read {} at byte {}: {error}", path.display(), extent.index_at))
         })?;
         index::check_block(extent, &block, directory_at).map_err(|error| {
-            self.shared.unreadable_index_error(id, &format!("its index block at byte {}", extent.index_at), &error)
+            self.shared.unreadable_index_error(
+                id,
+                &format!("its index block at byte {}", extent.index_at),
+                &error,
+            )
         })?;
         self.reader.blocks.insert(name, block.clone());
         Ok(block)
@@ -201,8 +205,10 @@ impl FileStore {
 
     /// Reads batches, and returns their bytes in the given order.
     pub(crate) async fn read_batches(&self, batches: &[BatchAt]) -> Result<Vec<Value>, SegmentError> {
-        let reads: Vec<_> =
-            coalesce(self.locate_batches(batches)?).into_iter().map(|read| self.read_coalesced(read)).collect();
+        let reads: Vec<_> = coalesce(self.locate_batches(batches)?)
+            .into_iter()
+            .map(|read| self.read_coalesced(read))
+            .collect();
         let groups: Vec<Vec<(usize, Bytes)>> =
             futures_util::stream::iter(reads).buffered(CONCURRENT_READS_MAX).try_collect().await?;
         let mut values = vec![Value::new(); batches.len()];

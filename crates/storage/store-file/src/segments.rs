@@ -110,7 +110,8 @@ impl Segments for FileStore {
         // Wait for a merge that is committing: it holds this lock until its segment is in the catalog, even if its caller was canceled.
         let _guard = self.merge_lock.lock().await;
         let segments = self.shared.catalog.lock().segments();
-        let reads: Vec<_> = segments.into_iter().map(|(id, trailer)| self.read_segment_info(id, trailer)).collect();
+        let reads: Vec<_> =
+            segments.into_iter().map(|(id, trailer)| self.read_segment_info(id, trailer)).collect();
         let infos: Vec<Option<SegmentInfo>> =
             futures_util::stream::iter(reads).buffered(CONCURRENT_DIRECTORY_READS_MAX).try_collect().await?;
         Ok(infos.into_iter().flatten().collect())

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, oneshot};
 use crate::{
     FatalHandler, Options,
     catalog::Catalog,
-    error::{is_resource_exhausted, exhaustion_advice},
+    error::{exhaustion_advice, is_resource_exhausted},
     format::{file_header::FILE_HEADER_BYTES, head::Heads, name::file_name},
     writer::{SyncResponse, SyncWaiter, Writer},
 };
@@ -78,7 +78,12 @@ impl Shared {
     }
 
     /// Converts an error in `part` of a segment's index to the released error, and records whether a later release wrote the index.
-    pub(crate) fn unreadable_index_error(&self, id: SegmentId, part: &str, error: &IndexError) -> SegmentError {
+    pub(crate) fn unreadable_index_error(
+        &self,
+        id: SegmentId,
+        part: &str,
+        error: &IndexError,
+    ) -> SegmentError {
         if error.is_newer() {
             self.newer_segments.insert(id);
         }

@@ -195,7 +195,8 @@ impl MonitorTask {
                 return Err(error);
             }
         }
-        Ok(MEASUREMENT_INTERVALS[if self.space.pressure().is_some() { 0 } else { 1 + usize::from(has_ample_space) }])
+        Ok(MEASUREMENT_INTERVALS
+            [if self.space.pressure().is_some() { 0 } else { 1 + usize::from(has_ample_space) }])
     }
 
     /// Publishes the available bytes and the threshold, and returns both. Deletes the reserve file if its space is needed.

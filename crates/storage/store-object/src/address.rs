@@ -116,7 +116,9 @@ impl StoreUrl {
         }
         match url.scheme() {
             "https" => Ok(Some(url)),
-            "http" if is_loopback_url(&url) || self.boolean_parameter("allow_http")?.unwrap_or(allow_http) => {
+            "http"
+                if is_loopback_url(&url) || self.boolean_parameter("allow_http")?.unwrap_or(allow_http) =>
+            {
                 Ok(Some(url))
             }
             "http" => Err(UrlError::UnencryptedEndpoint),

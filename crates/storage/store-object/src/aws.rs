@@ -51,12 +51,18 @@ pub(crate) fn dns_domain_of_region(region: &str) -> &'static str {
 }
 
 /// Returns the credential source that the environment selects, and the profile in use. The profile is empty if none is used.
-pub(crate) fn resolve_credential_source(options: &Options) -> Result<(CredentialSource, Profile), ConfigError> {
+pub(crate) fn resolve_credential_source(
+    options: &Options,
+) -> Result<(CredentialSource, Profile), ConfigError> {
     if let Some(source) = source_from_environment(options)? {
         return Ok((source, Profile::default()));
     }
     let container = ["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI"];
-    let machine = if variable(options, &container).is_some() { CredentialSource::Container } else { CredentialSource::Instance };
+    let machine = if variable(options, &container).is_some() {
+        CredentialSource::Container
+    } else {
+        CredentialSource::Instance
+    };
     if let Some(name) = variable(options, &["AWS_PROFILE", "AWS_DEFAULT_PROFILE"]) {
         let profiles = Profiles::load(options)?;
         return Ok((profiles.source(name)?.unwrap_or(machine), profiles.get(name)?.clone()));
@@ -94,7 +100,11 @@ fn source_from_environment(options: &Options) -> Result<Option<CredentialSource>
         }
     }
     if let Some((key_id, secret_key)) = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY")) {
-        return Ok(Some(CredentialSource::Keys(AwsCredential { key_id, secret_key, token: get("AWS_SESSION_TOKEN") })));
+        return Ok(Some(CredentialSource::Keys(AwsCredential {
+            key_id,
+            secret_key,
+            token: get("AWS_SESSION_TOKEN"),
+        })));
     }
     Ok(get("AWS_ROLE_ARN").zip(get("AWS_WEB_IDENTITY_TOKEN_FILE")).map(|(arn, token_file)| {
         let role = Role { arn, session_name: get("AWS_ROLE_SESSION_NAME"), ..Role::default() };
@@ -136,7 +146,10 @@ impl ProviderFactory<'_> {
                     return Err(ConfigError::NoCredentials);
                 }
                 let endpoint = self.variable("AWS_EC2_METADATA_SERVICE_ENDPOINT");
-                self.built_in_provider(&[(Key::MetadataEndpoint, endpoint.map(|url| url.trim_end_matches('/')))])
+                self.built_in_provider(&[(
+                    Key::MetadataEndpoint,
+                    endpoint.map(|url| url.trim_end_matches('/')),
+                )])
             }
         }
     }
@@ -174,7 +187,10 @@ impl ProviderFactory<'_> {
         Arc::new(TemporaryCredentialProvider::new(request, self.http.clone()))
     }
 
-    fn built_in_provider(&self, settings: &[(Key, Option<&str>)]) -> Result<AwsCredentialProvider, ConfigError> {
+    fn built_in_provider(
+        &self,
+        settings: &[(Key, Option<&str>)],
+    ) -> Result<AwsCredentialProvider, ConfigError> {
         let given = settings.iter().filter_map(|(key, value)| Some((*key, (*value)?)));
         let builder =
             given.fold(self.builder.clone(), |builder, (key, value)| builder.with_config(key, value));

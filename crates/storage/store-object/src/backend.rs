@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     ObjectDriver,
-    address::{StoreUrl, StoreKind},
+    address::{StoreKind, StoreUrl},
     blobs::ObjectBlobs,
     client::Client,
     cloud,

@@ -66,7 +66,12 @@ impl ObjectBackend {
 
     /// Checks that exactly one of several conditional puts of a name succeeds, and that its object can be read and listed and is not
     /// overwritten. `first` must already exist.
-    async fn verify_conditional_puts(&self, folder: &Path, first: &Path, raced: &Path) -> Result<(), ConnectError> {
+    async fn verify_conditional_puts(
+        &self,
+        folder: &Path,
+        first: &Path,
+        raced: &Path,
+    ) -> Result<(), ConnectError> {
         let (overwrote, winners) = join(self.create(first, 1), self.race_conditional_puts(raced)).await;
         let winners = winners?;
         let mut overwrites = overwrote? || winners.len() > 1;
@@ -119,7 +124,9 @@ impl ObjectBackend {
             };
             failed += 1;
             let awaits_credentials = !self.has_sent_put() && (failed == 1 || clock.monotonic() < deadline);
-            if failed == PUT_ATTEMPTS_MAX || failure.refused() || !(failure.is_contended() || awaits_credentials)
+            if failed == PUT_ATTEMPTS_MAX
+                || failure.refused()
+                || !(failure.is_contended() || awaits_credentials)
             {
                 return Err(self.advice(&failure));
             }

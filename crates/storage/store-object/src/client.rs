@@ -57,7 +57,8 @@ pub(crate) fn transfer_time_max(bytes: u64) -> Duration {
 
 /// The delay after `failures` consecutive failures. It is longer if the last one was a rate limit.
 pub(crate) fn backoff(last: &Failure, failures: u32) -> Duration {
-    Backoff::STORE.delay(failures) + if last.is_rate_limited() { SAME_NAME_WRITE_INTERVAL } else { Duration::ZERO }
+    Backoff::STORE.delay(failures)
+        + if last.is_rate_limited() { SAME_NAME_WRITE_INTERVAL } else { Duration::ZERO }
 }
 
 /// Makes an idempotent call, and retries it with backoff unless the store refuses it.
@@ -89,7 +90,10 @@ impl Client {
 
     /// Enables hedging: a put or get that takes much longer than usual is sent a second time. `clock` measures the latencies.
     pub(crate) fn with_clock(self, clock: Arc<dyn Clock>) -> Self {
-        let hedges = PutAndGetHedgers { puts: RequestHedger::new(Arc::clone(&clock)), gets: RequestHedger::new(clock) };
+        let hedges = PutAndGetHedgers {
+            puts: RequestHedger::new(Arc::clone(&clock)),
+            gets: RequestHedger::new(clock),
+        };
         Self { hedges: Some(Arc::new(hedges)), ..self }
     }
 

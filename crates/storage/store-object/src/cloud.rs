@@ -15,7 +15,7 @@ use url::Url;
 
 use crate::{
     address::{StoreUrl, is_loopback_url},
-    aws::{self, ProviderFactory, CredentialSource},
+    aws::{self, CredentialSource, ProviderFactory},
     environment::{Options, flag, settings, variable},
     error::ConfigError,
     failure::error_summary,
@@ -64,7 +64,11 @@ fn no_retries() -> RetryConfig {
 }
 
 /// Opens `s3://bucket/prefix`.
-pub(crate) fn open_s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_s3(
+    address: &StoreUrl,
+    options: &Options,
+    usage: &Arc<Usage>,
+) -> Result<CloudStore, ConfigError> {
     let (source, profile) = aws::resolve_credential_source(options)?;
     let region = address.parameter("region").or(variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]));
     let region = region.or(profile.get("region")).unwrap_or("us-east-1");
@@ -74,8 +78,9 @@ pub(crate) fn open_s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>)
     let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
     let connections = HttpConnectionPool::new(bundle, &address.bucket, options, Arc::clone(usage))?;
     // AWS expects the bucket in the host name. Other S3-compatible stores seldom have a DNS name for each bucket.
-    let path_style =
-        address.boolean_parameter("path_style")?.unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
+    let path_style = address
+        .boolean_parameter("path_style")?
+        .unwrap_or(endpoint.is_some() || address.bucket.contains('.'));
     let regional = || format!("https://s3.{region}.{}", aws::dns_domain_of_region(region)).parse::<Url>();
     let mut endpoint = endpoint.map_or_else(regional, Ok).map_err(|_| ConfigError::InvalidRegion)?;
     if !path_style {
@@ -99,11 +104,18 @@ pub(crate) fn open_s3(address: &StoreUrl, options: &Options, usage: &Arc<Usage>)
         ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
     let provider = with_fallback(&providers.create(source)?);
     let store = builder.with_credentials(provider).build();
-    Ok(CloudStore::new(store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?, has_credentials))
+    Ok(CloudStore::new(
+        store.map_err(|error| ConfigError::S3Library(error_summary(&error)))?,
+        has_credentials,
+    ))
 }
 
 /// Opens `gs://bucket/prefix`.
-pub(crate) fn open_gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_gcs(
+    address: &StoreUrl,
+    options: &Options,
+    usage: &Arc<Usage>,
+) -> Result<CloudStore, ConfigError> {
     let credentials = settings(options, &GCS_CREDENTIAL_VARIABLES);
     let emulator = variable(options, &["STORAGE_EMULATOR_HOST"]).map(|host| match host.contains("://") {
         true => host.to_owned(),
@@ -131,7 +143,11 @@ pub(crate) fn open_gcs(address: &StoreUrl, options: &Options, usage: &Arc<Usage>
 }
 
 /// Opens `az://container/prefix`.
-pub(crate) fn open_azure(address: &StoreUrl, options: &Options, usage: &Arc<Usage>) -> Result<CloudStore, ConfigError> {
+pub(crate) fn open_azure(
+    address: &StoreUrl,
+    options: &Options,
+    usage: &Arc<Usage>,
+) -> Result<CloudStore, ConfigError> {
     let credentials = settings(options, &AZURE_CREDENTIAL_VARIABLES);
     let account = address
         .parameter("account")

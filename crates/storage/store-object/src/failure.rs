@@ -102,7 +102,8 @@ struct ErrorResponse {
 impl ErrorResponse {
     /// Extracts the store's error code and message from an XML or JSON body.
     fn new(status: u16, status_line: String, body: &str) -> Self {
-        let code = substring_between(body, "<Code>", "</Code>").or_else(|| substring_between(body, "\"error\":\"", "\""));
+        let code = substring_between(body, "<Code>", "</Code>")
+            .or_else(|| substring_between(body, "\"error\":\"", "\""));
         let message = substring_between(body, "<Message>", "</Message>")
             .or_else(|| substring_between(body, "\"error_description\":\"", "\""));
         let (code, message) = (first_line(code.unwrap_or_default()), first_line(message.unwrap_or_default()));

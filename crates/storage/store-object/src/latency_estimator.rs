@@ -54,8 +54,9 @@ impl LatencyEstimator {
     pub(crate) fn hedge_delay(&self, bytes: u64) -> Option<Duration> {
         let stats = &self.size_classes[size_class(bytes)];
         let deviation = stats.deviation.max(RELATIVE_DEVIATION_MIN * stats.mean);
-        (stats.samples >= SAMPLES_BEFORE_HEDGING_MIN)
-            .then(|| Duration::from_secs_f64(stats.mean + HEDGE_DELAY_DEVIATIONS * deviation).max(HEDGE_DELAY_MIN))
+        (stats.samples >= SAMPLES_BEFORE_HEDGING_MIN).then(|| {
+            Duration::from_secs_f64(stats.mean + HEDGE_DELAY_DEVIATIONS * deviation).max(HEDGE_DELAY_MIN)
+        })
     }
 
     /// Records that a call of `bytes` bytes got its response after `latency`.

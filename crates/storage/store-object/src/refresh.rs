@@ -24,7 +24,8 @@ type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// Wraps `provider` so that its last credentials are used while a refresh fails or hangs.
 pub(crate) fn with_fallback<T: Send + Sync + 'static>(provider: &Provider<T>) -> Provider<T> {
-    let state = Mutex::new(FallbackState { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
+    let state =
+        Mutex::new(FallbackState { last: None, valid_until: Duration::ZERO, retry_at: Duration::ZERO });
     Arc::new(LastCredentialsFallback { provider: Arc::clone(provider), clock: OsClock::new(), state })
 }
 
@@ -65,7 +66,9 @@ impl<T: Send + Sync + 'static> CredentialProvider for LastCredentialsFallback<T>
             let state = self.state.lock();
             (state.last.clone().filter(|_| now < state.valid_until), state.retry_at)
         };
-        let Some(last) = last else { return Ok(self.cache_credentials(self.provider.get_credential().await?)) };
+        let Some(last) = last else {
+            return Ok(self.cache_credentials(self.provider.get_credential().await?));
+        };
         if now < retry_at {
             return Ok(last);
         }

@@ -12,7 +12,7 @@ use klamm_env::{Clock as _, Disk as _, FoundFile, OsClock, OsDisk, find_files};
 use tokio::time::sleep;
 
 use crate::{
-    address::{StoreUrl, StoreKind},
+    address::{StoreKind, StoreUrl},
     client::BASE_CALL_TIMEOUT,
 };
 

@@ -70,7 +70,9 @@ impl Address {
 }
 
 fn malformed_url_error(reason: &str) -> ConnectError {
-    refused_url_error(&format!("{reason}; it looks like postgres://user:password@host:5432/database?schema=klamm"))
+    refused_url_error(&format!(
+        "{reason}; it looks like postgres://user:password@host:5432/database?schema=klamm"
+    ))
 }
 
 fn config(url: &str) -> Result<Config, ConnectError> {
@@ -93,7 +95,9 @@ fn configs_per_host(common: &Config, mut listed: Config) -> Result<Vec<Config>, 
         return Err(refused_url_error("it names no host"));
     }
     if ![0, 1, hosts.len()].contains(&ports.len()) || ![0, hosts.len()].contains(&addresses.len()) {
-        return Err(refused_url_error("its hosts, ports and hostaddr differ in number; write each host as host:port"));
+        return Err(refused_url_error(
+            "its hosts, ports and hostaddr differ in number; write each host as host:port",
+        ));
     }
     let configs = hosts.iter().enumerate().map(|(index, host)| {
         let mut config = common.clone();

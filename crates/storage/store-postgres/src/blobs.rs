@@ -24,7 +24,8 @@ const SELECT_RANGE_SQL: &str = "SELECT substring(value, least(greatest($2 - part
         greatest(least($3 - part * $4, $4) - greatest($2 - part * $4, 0), 0)::int) \
     FROM blobs WHERE name = $1 AND (part = 0 OR part BETWEEN $2 / $4 AND ($3 - 1) / $4) ORDER BY part";
 const SELECT_SIZE_SQL: &str = "SELECT bytes FROM blobs WHERE name = $1 AND part = 0";
-const LIST_BLOBS_SQL: &str = "SELECT name, bytes FROM blobs WHERE name >= $1 AND name < $2 AND part = 0 ORDER BY name";
+const LIST_BLOBS_SQL: &str =
+    "SELECT name, bytes FROM blobs WHERE name >= $1 AND name < $2 AND part = 0 ORDER BY name";
 const DELETE_BLOBS_SQL: &str = "DELETE FROM blobs WHERE name = ANY($1)";
 
 /// The blob store, on the table `blobs`.

@@ -40,7 +40,8 @@ impl Connector {
             connected.map_err(|error| failure(&self.address.display_url, &error))?;
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-                if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated_commit_warning(notice)) {
+                if matches!(&message, AsyncMessage::Notice(notice) if is_unreplicated_commit_warning(notice))
+                {
                     // The server reports success next. Closing the connection makes the outcome unknown instead.
                     break;
                 }

@@ -12,7 +12,8 @@ use tokio_postgres::types::Type;
 
 use crate::{server::ServerConnections, session::Arguments};
 
-const INSERT_ROW_SQL: &str = "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
+const INSERT_ROW_SQL: &str =
+    "INSERT INTO journal VALUES ($1, $2, $3, $4) ON CONFLICT DO NOTHING RETURNING true";
 /// Confirms that a row is durable by locking it. The lock is written to the WAL, so the commit waits until the synchronous standbys have it
 /// and everything before it.
 const CONFIRM_DURABLE_SQL: &str = "SELECT true FROM journal WHERE shard = $1 AND key_epoch = $2 AND slot = $3 \
@@ -90,7 +91,8 @@ impl PostgresDriver {
     }
 
     async fn delete_once(&self, names: &[Name]) -> Result<(), Failure> {
-        let (epochs, slots): (Vec<i64>, Vec<i64>) = names.iter().map(|name| name_to_key_columns(*name)).unzip();
+        let (epochs, slots): (Vec<i64>, Vec<i64>) =
+            names.iter().map(|name| name_to_key_columns(*name)).unzip();
         let arguments: &Arguments<'_> =
             &[(&self.shard, Type::INT8), (&epochs, Type::INT8_ARRAY), (&slots, Type::INT8_ARRAY)];
         self.server.query(0, DELETE_ROWS_SQL, arguments).await.map(drop)
@@ -120,7 +122,11 @@ fn name(key_epoch: i64, slot: i64) -> Name {
 #[async_trait]
 impl Driver for PostgresDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
-        if self.write_once(INSERT_ROW_SQL, name, &flatten(value)).await? { Ok(()) } else { Err(PutError::Exists) }
+        if self.write_once(INSERT_ROW_SQL, name, &flatten(value)).await? {
+            Ok(())
+        } else {
+            Err(PutError::Exists)
+        }
     }
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {

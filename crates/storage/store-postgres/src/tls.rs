@@ -90,9 +90,8 @@ impl TlsOptions {
             .dangerous()
             .with_custom_certificate_verifier(self.verifier(mode, &provider)?);
         let mut config = match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                builder.with_client_cert_resolver(Arc::new(load_client_identity(&provider, certificate, key)?))
-            }
+            (Some(certificate), Some(key)) => builder
+                .with_client_cert_resolver(Arc::new(load_client_identity(&provider, certificate, key)?)),
             (None, None) => builder.with_no_client_auth(),
             _ => return Err(TlsError::IncompleteIdentity),
         };
@@ -168,9 +167,14 @@ fn read_pem_items<T: PemObject>(parameter: &'static str, path: &str) -> Result<V
 }
 
 /// Loads the client's certificate and private key.
-fn load_client_identity(provider: &CryptoProvider, certificate: &str, key: &str) -> Result<SingleCertAndKey, TlsError> {
-    let signer =
-        provider.key_provider.load_private_key(read_pem_items::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
+fn load_client_identity(
+    provider: &CryptoProvider,
+    certificate: &str,
+    key: &str,
+) -> Result<SingleCertAndKey, TlsError> {
+    let signer = provider
+        .key_provider
+        .load_private_key(read_pem_items::<PrivateKeyDer<'static>>("sslkey", key)?.remove(0));
     let signer = signer.map_err(|error| TlsError::InvalidKey { key: key.to_owned(), error })?;
     let certified = CertifiedKey::new(read_pem_items("sslcert", certificate)?, signer);
     // Other errors are left to the server: it accepts X.509 version 1 certificates, which rustls can't parse.

@@ -54,7 +54,8 @@ fn split(value: &Value, find: impl Fn(&Bytes) -> Option<Part>) -> Vec<BlobPartSo
         }
         let mut rest = bytes.clone();
         while !rest.is_empty() {
-            if !matches!(sources.last(), Some(BlobPartSource::New(last)) if value_bytes(last) < PROPOSAL_PIECE_BYTES) {
+            if !matches!(sources.last(), Some(BlobPartSource::New(last)) if value_bytes(last) < PROPOSAL_PIECE_BYTES)
+            {
                 sources.push(BlobPartSource::New(Value::new()));
             }
             let Some(BlobPartSource::New(last)) = sources.last_mut() else { unreachable!("it was pushed") };
@@ -226,8 +227,14 @@ fn splits_values_into_existing_parts_and_new_pieces() {
         Some(part(offset as u64, bytes.len() as u64))
     };
     let new = |bytes| Bytes::from(vec![2; bytes]);
-    let value =
-        vec![known.slice(..10), known.slice(10..30), new(5), new(PROPOSAL_PIECE_BYTES), new(7), known.slice(50..60)];
+    let value = vec![
+        known.slice(..10),
+        known.slice(10..30),
+        new(5),
+        new(PROPOSAL_PIECE_BYTES),
+        new(7),
+        known.slice(50..60),
+    ];
     let sizes = split(&value, find).into_iter().map(|source| match source {
         BlobPartSource::Existing(part) => (part.offset, part.bytes),
         BlobPartSource::New(value) => (u64::MAX, value_bytes(&value) as u64),

@@ -102,10 +102,12 @@ impl Node {
     pub(crate) fn founded_shards(&self) -> Vec<ShardId> {
         let Some(metadata) = self.running_group(ShardId::CLUSTER.0) else { return Vec::new() };
         // ':' is the character after '9'.
-        let range =
-            ValueName::Blob(FOUNDERS_BLOB_PREFIX.into())..ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}:").into());
+        let range = ValueName::Blob(FOUNDERS_BLOB_PREFIX.into())
+            ..ValueName::Blob(format!("{FOUNDERS_BLOB_PREFIX}:").into());
         let shards = metadata.list(range).into_iter().filter_map(|(name, _)| match name {
-            ValueName::Blob(name) => name.strip_prefix(FOUNDERS_BLOB_PREFIX)?.parse::<u32>().ok().map(ShardId),
+            ValueName::Blob(name) => {
+                name.strip_prefix(FOUNDERS_BLOB_PREFIX)?.parse::<u32>().ok().map(ShardId)
+            }
             ValueName::Journal(_) => None,
         });
         shards.collect()

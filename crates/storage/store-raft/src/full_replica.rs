@@ -48,7 +48,11 @@ impl Node {
     pub(crate) async fn transfer_leadership_of_paused_replicas(self: Arc<Self>) {
         let led: Vec<_> = self.paused_replicas().filter(|group| group.is_leader()).collect();
         // A timeout is harmless: the caller retries while the disk is full.
-        let _ = timeout(TRANSFER_OR_CLEANUP_TIMEOUT, join_all(led.iter().map(|group| group.transfer_leadership()))).await;
+        let _ = timeout(
+            TRANSFER_OR_CLEANUP_TIMEOUT,
+            join_all(led.iter().map(|group| group.transfer_leadership())),
+        )
+        .await;
     }
 
     /// Drops the blobs that their groups have deleted from this disk's paused replicas.

@@ -123,9 +123,11 @@ impl Node {
             match collected {
                 Ok(true) if is_quiet && !self.is_disk_full() => {
                     // Both a new write and the timeout lead to the next pass.
-                    let _ =
-                        timeout(next_erasure.min(IDLE_GC_INTERVAL_MAX), self.storage.log.wait_durable(durable))
-                            .await;
+                    let _ = timeout(
+                        next_erasure.min(IDLE_GC_INTERVAL_MAX),
+                        self.storage.log.wait_durable(durable),
+                    )
+                    .await;
                 }
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "can't free space of the replicas' log; trying again"),
@@ -146,7 +148,8 @@ impl Node {
     /// entries at the last roll, so that the snapshots caused by one roll don't trigger another.
     async fn roll_if_much_garbage(&self, rolled_at: &mut u64) {
         let ((slots, bytes), groups) = (self.storage.log.active_file(), self.running_groups());
-        let garbage = bytes.saturating_sub(groups.iter().map(|group| group.value_bytes_in_slots(&slots)).sum());
+        let garbage =
+            bytes.saturating_sub(groups.iter().map(|group| group.value_bytes_in_slots(&slots)).sum());
         let applied = groups.iter().map(|group| group.last_applied()).sum();
         if let Some(group) = groups.first()
             && garbage > self.settings.file_bytes.min(self.copy_bytes_max()) / 4
@@ -217,8 +220,13 @@ impl Node {
         let mut horizon = erasure.below;
         // On a full disk, retain no entries for lagging followers, and don't wait for more files to accumulate.
         let (is_full, mut copy_bytes) = (self.is_disk_full(), self.copy_bytes_max());
-        let batch_files = if is_full { 1 } else { files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum()) };
-        let retired_count = if is_full { Some(files.len()) } else { files_to_retire(files.len(), batch_files) };
+        let batch_files = if is_full {
+            1
+        } else {
+            files_per_gc_batch(groups.iter().map(|group| count_used_files(group)).sum())
+        };
+        let retired_count =
+            if is_full { Some(files.len()) } else { files_to_retire(files.len(), batch_files) };
         if let old @ [.., (last, _)] = &files[..retired_count.unwrap_or(0)] {
             horizon = horizon.max(last.end);
             let is_kept = |slots: &Range<Slot>| {
@@ -311,7 +319,8 @@ impl Node {
                 Some(_) => {}
             }
         }
-        let mut copy_bytes = self.copy_bytes_max().min(batch_files.max(SWEEP_BATCH_FILES_MIN) as u64 * live_max);
+        let mut copy_bytes =
+            self.copy_bytes_max().min(batch_files.max(SWEEP_BATCH_FILES_MIN) as u64 * live_max);
         let mut to_empty = BTreeSet::new();
         for (bytes, file) in sparse {
             let Some(rest) = copy_bytes.checked_sub(bytes) else { break };

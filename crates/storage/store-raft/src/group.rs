@@ -35,7 +35,7 @@ use crate::{
     network::RaftClientFactory,
     pieces::StoredValue,
     placement::{Membership, Nodes},
-    rpc::{GroupHeader, ReadIndex, RequestLeadership, DoneOrRedirect},
+    rpc::{DoneOrRedirect, GroupHeader, ReadIndex, RequestLeadership},
     staged_snapshot::StagedSnapshot,
     timing::{ELECTION_TIMEOUT_MS, HEARTBEAT_MS},
     types::Types,
@@ -234,8 +234,9 @@ impl Group {
     /// Returns the group's commit index, as confirmed by a leader with a quorum (ReadIndex).
     pub(crate) async fn commit_index(&self) -> Result<u64, Failure> {
         let connections = self.connections()?;
-        let forward =
-            |leader| connections.call_group(ReadIndex, self.header_for(leader), None, &(), LEADER_CALL_TIMEOUT);
+        let forward = |leader| {
+            connections.call_group(ReadIndex, self.header_for(leader), None, &(), LEADER_CALL_TIMEOUT)
+        };
         self.run_on_leader(|| self.read_index(), forward).await
     }
 
@@ -336,7 +337,9 @@ impl Group {
                 Ok(value) => return Ok(Some(value)),
                 // The value may have been relocated during the read, so look it up again.
                 Err(_) if failed_layout.as_ref() != Some(&stored) => failed_layout = Some(stored),
-                Err(error) => return Err(indeterminate_failure(format!("a replica of shard {}: {error}", self.id))),
+                Err(error) => {
+                    return Err(indeterminate_failure(format!("a replica of shard {}: {error}", self.id)));
+                }
             }
         }
     }

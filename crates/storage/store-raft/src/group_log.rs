@@ -427,8 +427,10 @@ impl GroupLog {
         let slot = {
             // Hold the lock until the record has its slot, so that no newer vote can be logged before it.
             let index = self.index.lock();
-            let mut out =
-                record(self.group, if first_slot.is_some() { SNAPSHOT_END_RECORD_TAG } else { SNAPSHOT_RECORD_TAG });
+            let mut out = record(
+                self.group,
+                if first_slot.is_some() { SNAPSHOT_END_RECORD_TAG } else { SNAPSHOT_RECORD_TAG },
+            );
             out.u8(index.vote.is_some().into());
             if let Some(vote) = &index.vote {
                 wire::write_vote(&mut out, vote);
@@ -605,5 +607,8 @@ fn bytes_after_measures_lag_unless_entries_are_purged() {
         });
     }
     index.purge(Some(LogId::new_term_index(1, 2)));
-    assert_eq!([1, 2, 3, 4].map(|matched| index.entry_bytes_after(matched)), [None, Some(200), Some(100), Some(0)]);
+    assert_eq!(
+        [1, 2, 3, 4].map(|matched| index.entry_bytes_after(matched)),
+        [None, Some(200), Some(100), Some(0)]
+    );
 }

@@ -23,7 +23,10 @@ const ROUND_TRIP_MAX_MS: u64 = 300;
 const FIRST_TICK_DELAY_MAX_MS: u64 = 60;
 
 const _: () = assert!(HEARTBEAT_INTERVAL_MS + ROUND_TRIP_MAX_MS < ELECTION_TIMEOUT_MS.end);
-const _: () = assert!(RESUME_TICKS_AFTER_SILENCE_MS + HEARTBEAT_INTERVAL_MS + FIRST_TICK_DELAY_MAX_MS < ELECTION_TIMEOUT_MS.end + ELECTION_TIMEOUT_MS.start);
+const _: () = assert!(
+    RESUME_TICKS_AFTER_SILENCE_MS + HEARTBEAT_INTERVAL_MS + FIRST_TICK_DELAY_MAX_MS
+        < ELECTION_TIMEOUT_MS.end + ELECTION_TIMEOUT_MS.start
+);
 
 impl Node {
     /// Runs the shared timer for as long as the node lives.

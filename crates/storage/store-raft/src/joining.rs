@@ -81,7 +81,8 @@ impl Node {
         let own = self.introduction();
         let peers = own.known_addresses.iter().filter(|address| **address != own.info.address);
         let requests = peers.map(|address| async {
-            let status = self.connections.call_address(Introduce, address, &own, DISCOVERY_CALL_TIMEOUT).await.ok()?;
+            let status =
+                self.connections.call_address(Introduce, address, &own, DISCOVERY_CALL_TIMEOUT).await.ok()?;
             Some((address.clone(), status))
         });
         let (mut responded, mut reported): (BTreeSet<_>, Vec<_>) =
@@ -96,7 +97,10 @@ impl Node {
 
     /// Returns the status of the broker at `address`, if one responds. This broker does not introduce itself.
     async fn status_at(&self, address: &str) -> Option<PeerStatus> {
-        self.connections.call_address(Introduce, address, &Introduction::default(), DISCOVERY_CALL_TIMEOUT).await.ok()
+        self.connections
+            .call_address(Introduce, address, &Introduction::default(), DISCOVERY_CALL_TIMEOUT)
+            .await
+            .ok()
     }
 
     /// Adds the addresses in a peer's introduction to the known addresses.
@@ -122,7 +126,8 @@ impl Node {
             };
         }
         self.learn_addresses(&other);
-        let refusal = if other.disk == 0 { String::new() } else { self.check_disk_not_stale_or_cloned(&other).await };
+        let refusal =
+            if other.disk == 0 { String::new() } else { self.check_disk_not_stale_or_cloned(&other).await };
         if other.disk != 0 && refusal.is_empty() {
             self.connections.reported_addresses.lock().insert(other.disk, other.info.address.clone());
         }
@@ -208,7 +213,8 @@ impl Node {
         let requests = peers.map(|(_, info)| {
             self.connections.call_address(Promise, &info.address, &self.disk, DISCOVERY_CALL_TIMEOUT)
         });
-        let is_agreed = self.promise_to_join(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
+        let is_agreed =
+            self.promise_to_join(self.disk).is_ok() && join_all(requests).await.iter().all(Result::is_ok);
         if !is_agreed || clock.monotonic() > until {
             // Withdraw only the promise that this broker made to itself. A promise to another founder still holds.
             self.promised.lock().take_if(|(founder, _)| *founder == self.disk);
@@ -253,8 +259,11 @@ impl Node {
     /// Writes the disk's identity file, which this broker needs after a restart.
     pub(crate) async fn save_identity(&self, cluster: Option<&Arc<Cluster>>) -> std::io::Result<()> {
         let cluster = cluster.map(|cluster| (**cluster).clone());
-        let identity =
-            DiskIdentity { disk: self.disk, cluster, peer_durable_slots: self.peer_durable_slots.lock().clone() };
+        let identity = DiskIdentity {
+            disk: self.disk,
+            cluster,
+            peer_durable_slots: self.peer_durable_slots.lock().clone(),
+        };
         identity.save(&self.env, &self.folder).await
     }
 
@@ -303,7 +312,8 @@ impl Node {
             }
             (self.settings.on_fatal)(reason);
         }
-        phase::until_last_tick_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX).unwrap_or(ANNOUNCE_INTERVAL_MAX)
+        phase::until_last_tick_within(&*self.env.clock, ANNOUNCE_INTERVAL_MAX)
+            .unwrap_or(ANNOUNCE_INTERVAL_MAX)
     }
 
     /// Marks a disk as leaving, so that its replicas move to other disks. A disk that has left can't return. If it `is_lost`, shards that

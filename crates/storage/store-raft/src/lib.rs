@@ -232,7 +232,8 @@ pub async fn open(
     };
     let peer_identity = rpc::peer_identity(&settings.secret);
     let node = Node::new(env.clone(), folder.to_owned(), settings, identity, storage, found);
-    let server = PeerServer::start_with_shared_port(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
+    let server =
+        PeerServer::start_with_shared_port(&env, listener, peer_identity, RpcHandler(Arc::downgrade(&node)));
     let (server, port) = server.map_err(refused(context()))?;
     let server = Mutex::new(Some(server));
     let tasks = vec![

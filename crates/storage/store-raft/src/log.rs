@@ -247,7 +247,10 @@ impl SharedLog {
     }
 
     /// Seals a complete file as a kept file, which survives a trim. Returns the position of each entry's payload in that file.
-    pub(crate) async fn seal_as_kept_file(&self, slots: Range<Slot>) -> Result<BTreeMap<Slot, u64>, LogError> {
+    pub(crate) async fn seal_as_kept_file(
+        &self,
+        slots: Range<Slot>,
+    ) -> Result<BTreeMap<Slot, u64>, LogError> {
         let partition = PartitionId { topic: TopicId([0; 16]), index: 0 };
         let entries: Vec<_> = {
             let end = self.end.lock();

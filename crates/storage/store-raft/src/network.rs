@@ -171,8 +171,9 @@ impl Transport for RaftClient {
         let body = self.to.encode_with(AppendEntries, request);
         let peers = if self.is_for_heartbeats { &connections.control } else { &connections.bulk };
         let queued = peers.send(&peer_at(&address), AppendEntries::KIND, body, time_limit).await;
-        let call =
-            queued.inspect_err(|error| connections.forget_unreachable_address(disk, &address, error)).map_err(rpc_error)?;
+        let call = queued
+            .inspect_err(|error| connections.forget_unreachable_address(disk, &address, error))
+            .map_err(rpc_error)?;
         let call: Box<dyn Call> = Box::new(AppendCall {
             call,
             connections: self.connections.clone(),
@@ -217,7 +218,8 @@ impl RaftNetworkV2<Types> for RaftClient {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         // Don't delay the metadata's commit index, because every broker reads the metadata from its own replica.
-        let commit_delay = if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_PIGGYBACK_DELAY };
+        let commit_delay =
+            if self.to.group == ShardId::CLUSTER.0 { Duration::ZERO } else { COMMIT_PIGGYBACK_DELAY };
         let client: &'s RaftClient = self;
         Box::pin(std::future::ready(Ok(replicate(client, input, commit_delay))))
     }

@@ -214,7 +214,11 @@ impl Node {
     /// Transfers leadership to other brokers, and stops all groups.
     pub(crate) async fn close(&self) {
         let groups = self.running_groups();
-        let _ = timeout(LEADERSHIP_TRANSFER_TIMEOUT, join_all(groups.iter().map(|group| group.transfer_leadership()))).await;
+        let _ = timeout(
+            LEADERSHIP_TRANSFER_TIMEOUT,
+            join_all(groups.iter().map(|group| group.transfer_leadership())),
+        )
+        .await;
         join_all(groups.iter().map(|group| group.stop())).await;
         self.join_state.send_replace(JoinState::Refused(closed().text));
     }

@@ -14,7 +14,10 @@ use klamm_peer::{PeerError, Peers};
 use crate::{
     cluster::{Cluster, Introduction, NO_DISK, PeerStatus, newest_cluster},
     placement::NodeInfo,
-    rpc::{RequiredClusterVersion, Introduce, Retire, SetExpectedBrokers, Settled, Verify, peer_at, peer_identity},
+    rpc::{
+        Introduce, RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, peer_at,
+        peer_identity,
+    },
     verification_progress::Verification,
 };
 
@@ -239,7 +242,11 @@ impl Operator {
     pub async fn retire(&self, disk: u64, is_lost: bool) -> Result<(), OperatorError> {
         let mut last_error = OperatorError::LastDisk;
         for (_, info) in self.cluster().await?.nodes.iter().filter(|(other, _)| **other != disk) {
-            match self.peers.request(Retire, &peer_at(&info.address), &(disk, is_lost), CLUSTER_CHANGE_TIMEOUT).await {
+            match self
+                .peers
+                .request(Retire, &peer_at(&info.address), &(disk, is_lost), CLUSTER_CHANGE_TIMEOUT)
+                .await
+            {
                 Ok(()) => return Ok(()),
                 Err(error @ PeerError::Refused(_)) => return Err(error.into()),
                 Err(error) => last_error = error.into(),

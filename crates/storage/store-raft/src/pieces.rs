@@ -70,7 +70,10 @@ impl StoredValue {
     }
 
     /// Like `new`, for a value with piece tables, which point into the files listed in `indirect`.
-    pub(crate) fn with_indirect_pieces(pieces: impl IntoIterator<Item = Piece>, indirect: Vec<Piece>) -> Self {
+    pub(crate) fn with_indirect_pieces(
+        pieces: impl IntoIterator<Item = Piece>,
+        indirect: Vec<Piece>,
+    ) -> Self {
         let mut joined = Vec::<Piece>::new();
         for piece in pieces.into_iter().filter(|piece| piece.bytes > 0) {
             match joined.last_mut() {
@@ -127,12 +130,16 @@ impl StoredValue {
             let is_indirect = index >= self.pieces().len();
             let (kind, id, offset) = match piece.location {
                 Location::Log { slot, offset } => (LOG_PIECE_TAG, slot.0, offset),
-                Location::File { number, offset } => {
-                    (if is_indirect { INDIRECT_VALUE_FILE_PIECE_TAG } else { VALUE_FILE_PIECE_TAG }, number, offset)
-                }
-                Location::Kept { file, offset } => {
-                    (if is_indirect { INDIRECT_KEPT_FILE_PIECE_TAG } else { KEPT_FILE_PIECE_TAG }, file.0, offset)
-                }
+                Location::File { number, offset } => (
+                    if is_indirect { INDIRECT_VALUE_FILE_PIECE_TAG } else { VALUE_FILE_PIECE_TAG },
+                    number,
+                    offset,
+                ),
+                Location::Kept { file, offset } => (
+                    if is_indirect { INDIRECT_KEPT_FILE_PIECE_TAG } else { KEPT_FILE_PIECE_TAG },
+                    file.0,
+                    offset,
+                ),
                 Location::Table { number, offset, .. } => (TABLE_PIECE_TAG, number, offset),
             };
             out.u8(kind);
@@ -153,7 +160,9 @@ impl StoredValue {
             let location = match kind {
                 LOG_PIECE_TAG => Location::Log { slot: Slot(id), offset },
                 VALUE_FILE_PIECE_TAG | INDIRECT_VALUE_FILE_PIECE_TAG => Location::File { number: id, offset },
-                KEPT_FILE_PIECE_TAG | INDIRECT_KEPT_FILE_PIECE_TAG => Location::Kept { file: Slot(id), offset },
+                KEPT_FILE_PIECE_TAG | INDIRECT_KEPT_FILE_PIECE_TAG => {
+                    Location::Kept { file: Slot(id), offset }
+                }
                 TABLE_PIECE_TAG => Location::Table { number: id, page: input.u32()?, offset },
                 _ => return Err(Corrupt::Unknown("an unknown kind of place")),
             };

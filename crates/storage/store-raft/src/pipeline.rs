@@ -105,7 +105,9 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         while !self.is_ended {
             let event = self.next_event().await?;
             let result = match event {
-                PipelineEvent::Request(request) => self.send(request).await.err().map(|error| self.fail(error)),
+                PipelineEvent::Request(request) => {
+                    self.send(request).await.err().map(|error| self.fail(error))
+                }
                 PipelineEvent::Response(response) => self.complete_oldest_request(response),
             };
             if let Some(result) = result {

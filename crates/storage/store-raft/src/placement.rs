@@ -151,7 +151,10 @@ mod tests {
                 assert!(placed.len() == expected && placed.contains(&(home as u64)), "{placed:?}");
             }
         }
-        assert_eq!([1, 3, 4, 5, 6, 9].map(|most| place_metadata_voters(&all, most).len()), [3, 3, 3, 5, 5, 7]);
+        assert_eq!(
+            [1, 3, 4, 5, 6, 9].map(|most| place_metadata_voters(&all, most).len()),
+            [3, 3, 3, 5, 5, 7]
+        );
         assert_eq!(place_metadata_voters(&all, 3), place_replicas(&all, 0));
         assert_eq!(place_metadata_voters(&nodes(&["", "", "", ""]), 5).len(), 3);
         all.get_mut(&2).unwrap().is_leaving = true;

@@ -8,7 +8,7 @@ use crate::{
     error::ReplicaError,
     group::Group,
     router::Route,
-    rpc::{Propose, DoneOrRedirect},
+    rpc::{DoneOrRedirect, Propose},
 };
 
 impl Route {
@@ -32,7 +32,10 @@ impl Group {
     }
 
     /// Hands a command to Raft, which logs, replicates and applies it. A replica that does not lead returns a redirect.
-    pub(crate) async fn commit_if_leader(&self, command: Command) -> Result<DoneOrRedirect<Outcome>, ReplicaError> {
+    pub(crate) async fn commit_if_leader(
+        &self,
+        command: Command,
+    ) -> Result<DoneOrRedirect<Outcome>, ReplicaError> {
         match self.raft.client_write(command).await {
             Ok(applied) => Ok(DoneOrRedirect::Done(applied.data)),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {

@@ -95,9 +95,11 @@ impl Node {
         let mut own = self.own_info(Some(known.broker));
         own.is_leaving = known.is_leaving;
         if *known != own {
-            let result =
-                timeout(MEMBERSHIP_CHANGE_TIMEOUT, RemoteGroup::new(self, 0, Arc::clone(cluster)).set_node(self.disk, own))
-                    .await;
+            let result = timeout(
+                MEMBERSHIP_CHANGE_TIMEOUT,
+                RemoteGroup::new(self, 0, Arc::clone(cluster)).set_node(self.disk, own),
+            )
+            .await;
             tracing::info!(?result, "this broker has moved");
         }
     }
@@ -130,7 +132,8 @@ impl Node {
 
     async fn reconcile_group(self: &Arc<Self>, group: &Arc<Group>, cluster: &Cluster) {
         if let Some(error) = group.fatal_error() {
-            return self.stop_after_replica_failure(group.id, &format!("replica of shard {}: {error}", group.id));
+            return self
+                .stop_after_replica_failure(group.id, &format!("replica of shard {}: {error}", group.id));
         }
         if ShardId(group.id).is_single() {
             *group.settled_version.lock() = Some(cluster.version);
@@ -149,7 +152,8 @@ impl Node {
         }
         let is_removed = !self.should_have_replica(cluster, group.id) && {
             // A replica is not notified when it is removed from its group, so query the other members.
-            let remote = RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).excluding_disk(self.disk);
+            let remote =
+                RemoteGroup::new(self, group.id, Arc::new(cluster.clone())).excluding_disk(self.disk);
             let members = timeout(MEMBERSHIP_CHANGE_TIMEOUT, remote.members()).await;
             members.is_ok_and(|members| members.is_ok_and(|members| !members.contains(&self.disk)))
         };

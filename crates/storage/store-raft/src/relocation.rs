@@ -14,7 +14,7 @@ use crate::{
     Replicas,
     command::ValueName,
     machine::{GroupStateMachine, RelocationPlan},
-    piece_table::{write_piece_table, needs_piece_table},
+    piece_table::{needs_piece_table, write_piece_table},
     pieces::{Location, Piece, StoredValue},
     state::State,
 };

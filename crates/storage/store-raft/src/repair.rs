@@ -133,7 +133,11 @@ impl Group {
         let mut value = BytesMut::with_capacity(bytes.min(PREALLOCATED_BYTES_MAX) as usize);
         while (value.len() as u64) < bytes {
             let start = value.len() as u64;
-            let range = ValueRange { name: name.clone(), start, bytes: (bytes - start).min(VALUE_TRANSFER_PART_BYTES) };
+            let range = ValueRange {
+                name: name.clone(),
+                start,
+                bytes: (bytes - start).min(VALUE_TRANSFER_PART_BYTES),
+            };
             let Raw(part) = node
                 .connections
                 .call_group(FetchValue, self.header_for(disk), None, &range, DEADLINE)

@@ -40,7 +40,11 @@ impl RaftReplication {
 
     /// Requests that the leader wait until `replicas` voters have the log up to `index`, or up to its commit index if that is None. Returns
     /// the awaited index, and whether they reached it.
-    async fn await_replicas_on_leader(&self, index: Option<u64>, replicas: usize) -> Result<(u64, bool), Failure> {
+    async fn await_replicas_on_leader(
+        &self,
+        index: Option<u64>,
+        replicas: usize,
+    ) -> Result<(u64, bool), Failure> {
         let remote = RemoteGroup::new(&self.0, self.1, self.0.cluster().await?);
         remote.call(AwaitReplicas, &(index.unwrap_or_default(), replicas as u32)).await
     }
@@ -50,7 +54,8 @@ impl RaftReplication {
 impl Replication for RaftReplication {
     fn replicas(&self) -> Option<Vec<Replica>> {
         let with_pause = |(disk, replica): (u64, Replica)| Replica {
-            is_in_sync: replica.is_in_sync && (disk == self.0.disk || !self.0.is_replica_paused(self.1, disk)),
+            is_in_sync: replica.is_in_sync
+                && (disk == self.0.disk || !self.0.is_replica_paused(self.1, disk)),
             ..replica
         };
         let mut replicas: Vec<_> = self.group()?.voters()?.into_iter().map(with_pause).collect();
@@ -96,8 +101,10 @@ impl Group {
         let voters = members.voter_ids().filter_map(|disk| Some((disk, members.get_node(&disk)?)));
         let replica = |(disk, info): (u64, &crate::placement::NodeInfo)| {
             let matched = replication.get(&disk).copied().flatten().map_or(0, |matched| matched.index());
-            let is_heard =
-                heartbeat.get(&disk).and_then(Option::as_ref).is_some_and(|at| at.elapsed() < IN_SYNC_SILENCE_MAX);
+            let is_heard = heartbeat
+                .get(&disk)
+                .and_then(Option::as_ref)
+                .is_some_and(|at| at.elapsed() < IN_SYNC_SILENCE_MAX);
             let lag_bytes = || self.machine.log.index.lock().entry_bytes_after(matched);
             let keeps_up = is_heard
                 && matched + IN_SYNC_LAG_ENTRIES_MAX >= last

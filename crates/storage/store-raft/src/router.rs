@@ -15,7 +15,9 @@ use crate::{
     group::Group,
     node::Node,
     placement::{NodeInfo, place_replicas},
-    rpc::{Get, GroupHeader, Kind, List, Members, VALUE_TRANSFER_PART_BYTES, DoneOrRedirect, SetNode, ValueRange},
+    rpc::{
+        DoneOrRedirect, Get, GroupHeader, Kind, List, Members, SetNode, VALUE_TRANSFER_PART_BYTES, ValueRange,
+    },
 };
 
 /// The delay after a round in which no broker served the call.
@@ -38,7 +40,9 @@ impl Node {
     /// Returns the route to a group. It is remote if this broker has no replica, or only a paused follower.
     pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
         match self.local_group(id).await? {
-            Some(group) if group.is_leader() || !self.is_replica_paused(id, self.disk) => Ok(Route::Local(group)),
+            Some(group) if group.is_leader() || !self.is_replica_paused(id, self.disk) => {
+                Ok(Route::Local(group))
+            }
             Some(_) => {
                 Ok(Route::Remote(RemoteGroup::new(self, id, self.cluster().await?).excluding_disk(self.disk)))
             }

@@ -222,7 +222,10 @@ fn write_list<T: WireEncoding<Kind>>(out: &mut PayloadWriter, list: &[T]) {
     list.iter().for_each(|item| <T as WireEncoding<Kind>>::write_to(item, out));
 }
 
-fn read_list<T: WireEncoding<Kind>>(input: &mut PayloadReader, item_bytes_min: usize) -> Result<Vec<T>, Corrupt> {
+fn read_list<T: WireEncoding<Kind>>(
+    input: &mut PayloadReader,
+    item_bytes_min: usize,
+) -> Result<Vec<T>, Corrupt> {
     (0..input.count(item_bytes_min)?).map(|_| <T as WireEncoding<Kind>>::read_from(input)).collect()
 }
 

@@ -89,8 +89,10 @@ impl Node {
     }
 
     async fn is_damaged(&self, group: &Group, name: &ValueName, bytes: u64) -> bool {
-        let _permit =
-            OptionFuture::from((bytes > VALUE_TRANSFER_PART_BYTES).then(|| self.large_value_permits.acquire())).await;
+        let _permit = OptionFuture::from(
+            (bytes > VALUE_TRANSFER_PART_BYTES).then(|| self.large_value_permits.acquire()),
+        )
+        .await;
         let mut value = BytesMut::with_capacity(bytes as usize);
         for start in (0..bytes).step_by(VALUE_TRANSFER_PART_BYTES as usize) {
             match group.read(name, start..start + VALUE_TRANSFER_PART_BYTES).await {

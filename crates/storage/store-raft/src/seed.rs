@@ -50,7 +50,8 @@ impl Seed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => BTreeSet::new(),
             Err(error) => return Err(error),
         };
-        let addresses = BrokerAddressFile { disk: Arc::clone(&env.disk), path, known_addresses: Mutex::new(known) };
+        let addresses =
+            BrokerAddressFile { disk: Arc::clone(&env.disk), path, known_addresses: Mutex::new(known) };
         PeerServer::start(env, listener, peer_identity(secret), SeedHandler(Arc::new(addresses))).map(Self)
     }
 

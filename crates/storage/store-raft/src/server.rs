@@ -15,8 +15,8 @@ use crate::{
     error::ReplicaError,
     node::Node,
     rpc::{
-        AppendEntries, RequiredClusterVersion, GroupHeader, HasMember, Introduce, Kind, Promise, Propose,
-        ReportPressure, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
+        AppendEntries, GroupHeader, HasMember, Introduce, Kind, Promise, Propose, ReportPressure,
+        RequiredClusterVersion, Retire, SetExpectedBrokers, Settled, Verify, redirect_to_any,
     },
 };
 
@@ -71,9 +71,9 @@ impl RpcHandler {
                 node.retire(disk, is_lost).await?;
                 Ok(Retire::encode_response(&()))
             }
-            Some(Kind::HasMember) => {
-                Ok(HasMember::encode_response(&node.is_disk_in_any_shard_group(HasMember::decode_request(input)?)))
-            }
+            Some(Kind::HasMember) => Ok(HasMember::encode_response(
+                &node.is_disk_in_any_shard_group(HasMember::decode_request(input)?),
+            )),
             Some(Kind::Settled) => {
                 let RequiredClusterVersion(version) = Settled::decode_request(input)?;
                 Ok(Settled::encode_response(&node.known_and_settled_groups(version)))
@@ -93,7 +93,11 @@ impl RpcHandler {
 }
 
 /// Finds the replica that a call is addressed to, and dispatches the call to it.
-async fn dispatch_to_group(node: &Arc<Node>, kind: u16, mut input: PayloadReader) -> Result<Bytes, ReplicaError> {
+async fn dispatch_to_group(
+    node: &Arc<Node>,
+    kind: u16,
+    mut input: PayloadReader,
+) -> Result<Bytes, ReplicaError> {
     // Wait until this broker has joined, because a candidate may know of a new cluster before its voters do.
     node.cluster().await?;
     let to = GroupHeader::decode(&mut input)?;

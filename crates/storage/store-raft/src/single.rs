@@ -88,7 +88,8 @@ impl Node {
 
     /// Records in the metadata group that a group is no longer needed.
     pub(crate) async fn give_up(self: &Arc<Self>, id: u32) -> Result<(), Failure> {
-        let command = Command::Put { name: abandoned_group_marker(id), value: vec![Bytes::from_static(&[1])] };
+        let command =
+            Command::Put { name: abandoned_group_marker(id), value: vec![Bytes::from_static(&[1])] };
         self.route(ShardId::CLUSTER.0).await?.propose(command).await.map(drop)
     }
 }

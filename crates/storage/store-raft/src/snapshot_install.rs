@@ -19,7 +19,7 @@ use crate::{
     node::Node,
     pieces::{Location, Piece, StoredValue},
     repair::NoIntactCopy,
-    rpc::{FetchValues, VALUE_TRANSFER_PART_BYTES, SnapshotRequest},
+    rpc::{FetchValues, SnapshotRequest, VALUE_TRANSFER_PART_BYTES},
     state::State,
     types::{Snapshot, Types},
 };
@@ -180,7 +180,8 @@ impl Group {
             };
         let may_improve = damaged.is_none() || !unresponsive.is_empty();
         if unresponsive.contains(&sources[0])
-            || may_improve && self.staged.record_missing_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
+            || may_improve
+                && self.staged.record_missing_value(name, node.env.clock.monotonic()) < INTACT_COPY_WAIT
         {
             return Err(error);
         }

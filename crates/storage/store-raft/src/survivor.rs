@@ -83,7 +83,12 @@ impl Survivor {
     ///
     /// # Errors
     /// If they can't be read, or the disk is not a member of a cluster.
-    pub async fn read(env: &Env, folder: &Path, logs: RaftLogs, log: Arc<dyn OfflineLogReader>) -> io::Result<Self> {
+    pub async fn read(
+        env: &Env,
+        folder: &Path,
+        logs: RaftLogs,
+        log: Arc<dyn OfflineLogReader>,
+    ) -> io::Result<Self> {
         let identity = DiskIdentity::read(env, folder).await;
         let identity =
             identity.map_err(|error| io::Error::other(format!("its identity can't be read: {error}")))?;
@@ -172,7 +177,8 @@ impl Survivor {
         }
         let metadata = self.groups.entry(0).or_default();
         // Drop the given-up marks too, or the controller would discard shards that this disk now has.
-        let is_stale = |name: &str| name.starts_with(FOUNDERS_BLOB_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
+        let is_stale =
+            |name: &str| name.starts_with(FOUNDERS_BLOB_PREFIX) || name.starts_with(ABANDONED_GROUP_PREFIX);
         metadata.state.values.retain(|name, _| !matches!(name, ValueName::Blob(name) if is_stale(name)));
         let version = metadata.index + LOG_INDEX_GAP;
 

@@ -33,14 +33,17 @@ const FILE_BYTES: u64 = 1 << 20;
 async fn log(folder: &Path) -> OpenedStore {
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
-    let opened = FileStore::open(Env::os().disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal).await;
+    let opened =
+        FileStore::open(Env::os().disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal).await;
     opened.expect("the log opens")
 }
 
 struct Builder;
 
 impl StoreBuilder<Types, GroupLog, GroupStateMachine, (TempDir, Arc<FileStore>)> for Builder {
-    async fn build(&self) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
+    async fn build(
+        &self,
+    ) -> Result<((TempDir, Arc<FileStore>), GroupLog, GroupStateMachine), StorageError<Types>> {
         let folder = TempDir::fast();
         let opened = log(folder.path()).await;
         let claim = claim(SHARED_LOG_SHARD_ID, 1, [1; 16], 0);

@@ -192,7 +192,9 @@ pub(crate) fn write_transfer_leader_request(out: &mut PayloadWriter, request: &T
     write_log_id(out, request.last_log_id());
 }
 
-pub(crate) fn read_transfer_leader_request(input: &mut PayloadReader) -> DecodeResult<TransferLeaderRequest<Types>> {
+pub(crate) fn read_transfer_leader_request(
+    input: &mut PayloadReader,
+) -> DecodeResult<TransferLeaderRequest<Types>> {
     Ok(TransferLeaderRequest::new(read_vote(input)?, input.u64()?, read_log_id(input)?))
 }
 
@@ -266,7 +268,11 @@ mod tests {
         request.leadership_transfer = true;
         check(&request, write_vote_request, read_vote_request);
         check(&VoteResponse::new(vote, id(1, 1), true), write_vote_response, read_vote_response);
-        check(&TransferLeaderRequest::new(vote, 3, id(1, 1)), write_transfer_leader_request, read_transfer_leader_request);
+        check(
+            &TransferLeaderRequest::new(vote, 3, id(1, 1)),
+            write_transfer_leader_request,
+            read_transfer_leader_request,
+        );
         let last_membership = StoredMembership::new(id(1, 0), membership);
         check(
             &SnapshotMeta { last_log_id: id(2, 9), last_membership },

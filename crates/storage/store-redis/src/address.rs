@@ -43,8 +43,12 @@ impl ConnectionSettings {
         for (name, value) in parsed.query_pairs() {
             match &*name {
                 "prefix" => prefix = value.into_owned(),
-                "relaxed" => relaxed = value.parse().map_err(|_| invalid_url("relaxed must be true or false"))?,
-                "replicas" => replicas = value.parse().map_err(|_| invalid_url("replicas must be a number"))?,
+                "relaxed" => {
+                    relaxed = value.parse().map_err(|_| invalid_url("relaxed must be true or false"))?
+                }
+                "replicas" => {
+                    replicas = value.parse().map_err(|_| invalid_url("replicas must be a number"))?
+                }
                 "protocol" => {}
                 _ => {
                     return Err(invalid_url(&format!(

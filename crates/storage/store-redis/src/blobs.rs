@@ -29,7 +29,8 @@ pub(crate) struct RedisBlobs(pub(crate) Arc<Server>);
 impl RedisBlobs {
     async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, Failure> {
         let mut connection = self.0.connection_for(TrafficKind::Other).await?;
-        let response = with_deadline(BLOB_CHUNK_BYTES as u64, command.query_async(&mut connection.connection)).await;
+        let response =
+            with_deadline(BLOB_CHUNK_BYTES as u64, command.query_async(&mut connection.connection)).await;
         self.0.convert_response(&connection, response)
     }
 
@@ -44,7 +45,8 @@ impl RedisBlobs {
         connection: &mut SharedConnection<MultiplexedConnection>,
         commands: &Pipeline,
     ) -> Result<T, Failure> {
-        let response = with_deadline(BLOB_CHUNK_BYTES as u64, commands.query_async(&mut connection.connection)).await;
+        let response =
+            with_deadline(BLOB_CHUNK_BYTES as u64, commands.query_async(&mut connection.connection)).await;
         self.0.convert_response(connection, response)
     }
 
@@ -75,12 +77,16 @@ impl RedisBlobs {
             (self.listing_key(name), self.key(name), format!("{name} {}", value.len()));
         if value.len() <= BLOB_CHUNK_BYTES {
             return self
-                .query_on(connection, pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore())
+                .query_on(
+                    connection,
+                    pipe().atomic().set(key, value).ignore().zadd(index, listed, 0).ignore(),
+                )
                 .await;
         }
         let text = format!("{index}: an unfinished blob was dropped; the server needs more memory");
         let dropped = Failure { text, refused: false };
-        let (number,): (u64,) = self.query_on(connection, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
+        let (number,): (u64,) =
+            self.query_on(connection, pipe().cmd("INCR").arg(format!("{index}#"))).await?;
         let unfinished = format!("{index}#{number}");
         // Write the last piece first, so that the server allocates the complete string once. This also detects a string that was evicted
         // meanwhile, because it is shorter when it is recreated.
@@ -174,7 +180,8 @@ impl Blobs for RedisBlobs {
 
     async fn delete(&self, names: &[String]) -> Result<(), BlobError> {
         // In a Redis cluster, blobs with different first path components may be on different nodes, so they are deleted separately.
-        for same_node in names.chunk_by(|one, other| first_path_component(one) == first_path_component(other)) {
+        for same_node in names.chunk_by(|one, other| first_path_component(one) == first_path_component(other))
+        {
             for batch in same_node.chunks(DELETE_BATCH_MAX) {
                 retry(|| self.delete_once(batch)).await?;
             }

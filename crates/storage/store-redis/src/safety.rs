@@ -15,7 +15,11 @@ pub(crate) const DURABILITY_SETTINGS: [(&str, &str); 4] = [
 
 /// Returns the reason why a server can't be used, or None. `info` is its response to INFO and CLUSTER INFO, and `config` its response to
 /// CONFIG GET, which some servers refuse.
-pub(crate) fn rejection_reason(info: &str, config: Option<&HashMap<String, String>>, relaxed: bool) -> Option<String> {
+pub(crate) fn rejection_reason(
+    info: &str,
+    config: Option<&HashMap<String, String>>,
+    relaxed: bool,
+) -> Option<String> {
     let info_field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     let version = info_field("redis_version").unwrap_or("unknown");
     if version
@@ -62,8 +66,9 @@ pub(crate) fn rejection_reason(info: &str, config: Option<&HashMap<String, Strin
                 .to_owned(),
         );
     };
-    let unsafe_settings =
-        DURABILITY_SETTINGS.iter().filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
+    let unsafe_settings = DURABILITY_SETTINGS
+        .iter()
+        .filter(|(name, value)| config.get(*name).is_none_or(|found| found != value));
     let remedy: Vec<_> = unsafe_settings.map(|(name, value)| format!("CONFIG SET {name} {value}")).collect();
     (!remedy.is_empty()).then(|| {
         let remedy = remedy.join(", ");
@@ -102,7 +107,8 @@ mod tests {
             assert!(reason.contains(expected), "{reason}");
             assert_eq!(rejection_reason(INFO, Some(&config), true), None, "relaxed takes {name} {value}");
         }
-        let both = rejection_reason(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
+        let both =
+            rejection_reason(INFO, Some(&config(&[("appendonly", "no"), ("appendfsync", "no")])), false);
         assert!(
             both.is_some_and(
                 |reason| reason.contains("SET appendonly yes, CONFIG SET appendfsync always and")
@@ -114,7 +120,9 @@ mod tests {
     fn eviction_is_refused_even_when_relaxed() {
         let info = format!("{INFO}maxmemory_policy:allkeys-lfu\r\n");
         assert!(rejection_reason(&info, None, true).is_some_and(|reason| reason.contains("allkeys-lfu")));
-        assert!(rejection_reason(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some());
+        assert!(
+            rejection_reason(INFO, Some(&config(&[("maxmemory-policy", "allkeys-lru")])), true).is_some()
+        );
         assert_eq!(rejection_reason(&info.replace("allkeys", "volatile"), None, true), None);
     }
 
@@ -129,7 +137,9 @@ mod tests {
         let replica = INFO.replace("master", "slave") + "master_host:10.0.0.5\r\n";
         assert!(rejection_reason(&replica, None, true).is_some_and(|reason| reason.contains("10.0.0.5")));
         let one_of_three = format!("{INFO}cluster_state:ok\r\ncluster_size:3\r\n");
-        assert!(rejection_reason(&one_of_three, None, true).is_some_and(|reason| reason.contains("one of 3")));
+        assert!(
+            rejection_reason(&one_of_three, None, true).is_some_and(|reason| reason.contains("one of 3"))
+        );
         let old = INFO.replace("7.0.15", "6.2.1");
         assert!(rejection_reason(&old, None, true).is_some_and(|reason| reason.contains("6.2.1")));
     }

@@ -102,7 +102,9 @@ impl Database {
             }
         };
         self.execute(bytes, write).await?;
-        if self.writes.fetch_add(1, Ordering::Relaxed) % WRITES_PER_MEMTABLE_FLUSH == WRITES_PER_MEMTABLE_FLUSH - 1 {
+        if self.writes.fetch_add(1, Ordering::Relaxed) % WRITES_PER_MEMTABLE_FLUSH
+            == WRITES_PER_MEMTABLE_FLUSH - 1
+        {
             let flush = |db: Arc<Db>| async move {
                 db.flush_with_options(FlushOptions { flush_type: FlushType::MemTable }).await
             };

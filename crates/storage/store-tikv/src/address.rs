@@ -88,7 +88,10 @@ mod tests {
             ("tikv://[::1]:7,[::2]/x", &["[::1]:7", "[::2]:2379"], "x"),
         ] {
             let pds = pds.iter().map(|&pd| pd.to_owned()).collect();
-            assert_eq!(ConnectionSettings::parse(url), Ok(ConnectionSettings { pds, prefix: prefix.to_owned(), tls: None }));
+            assert_eq!(
+                ConnectionSettings::parse(url),
+                Ok(ConnectionSettings { pds, prefix: prefix.to_owned(), tls: None })
+            );
         }
         let tls = ConnectionSettings::parse("tikv://pd?ca=/a%20b&cert=c&key=d").unwrap().tls;
         assert_eq!(tls, Some(TlsFilePaths { ca: "/a b".into(), cert: "c".into(), key: "d".into() }));

@@ -71,7 +71,9 @@ impl TikvBlobs {
     /// Deletes the parts of blobs that were abandoned because a broker stopped while writing them.
     pub(crate) async fn delete_abandoned(&self) -> Result<(), Failure> {
         let folder = self.key("unfinished", "");
-        for (marker_key, started) in self.server.scan_pairs(prefix_range(folder.trim_end_matches('/'))).await? {
+        for (marker_key, started) in
+            self.server.scan_pairs(prefix_range(folder.trim_end_matches('/'))).await?
+        {
             let (Some(name), Some((started, bytes))) =
                 (marker_key.strip_prefix(&folder), started.split_at_checked(8))
             else {

@@ -86,7 +86,8 @@ impl TikvDriver {
             .max();
         let (mut obsolete, mut previous) = (Vec::new(), None);
         for part in parts {
-            let Some(key) = keys::parse_entry_key(&part, &folder).filter(|key| Some(key.slot) <= last_slot) else {
+            let Some(key) = keys::parse_entry_key(&part, &folder).filter(|key| Some(key.slot) <= last_slot)
+            else {
                 continue;
             };
             let is_obsolete = match previous {
@@ -147,7 +148,10 @@ impl Driver for TikvDriver {
         if listing == Listing::Heads {
             let folder = self.keys.heads();
             let heads = self.server.keys(prefix_range(&folder)).await?;
-            return Ok(heads.iter().filter_map(|head| keys::parse_head_key(head, &folder).map(Name::Head)).collect());
+            return Ok(heads
+                .iter()
+                .filter_map(|head| keys::parse_head_key(head, &folder).map(Name::Head))
+                .collect());
         }
         let folder = self.keys.entries();
         let mut range = prefix_range(&folder);

@@ -98,6 +98,9 @@ mod tests {
         assert!(part.ends_with("/part/00000003-000000000000002a/00000000000000000000000000000005:00000001"));
         assert_eq!(parse_entry_key(&part, &keys.parts()), Some(key));
         assert_eq!(parse_head_key(&keys.key_for(Name::Head(Slot(7))), &keys.heads()), Some(Slot(7)));
-        assert_eq!((parse_entry_key("klamm/x", &keys.entries()), parse_head_key("klamm/x", &keys.heads())), (None, None));
+        assert_eq!(
+            (parse_entry_key("klamm/x", &keys.entries()), parse_head_key("klamm/x", &keys.heads())),
+            (None, None)
+        );
     }
 }

@@ -147,7 +147,8 @@ impl ClusterClient {
         let (mut all, mut start) = (Vec::new(), range.start);
         loop {
             let page = || self.execute(0, |client| scan(client, start.clone()..range.end.clone()));
-            let mut pairs: Vec<_> = retry(page).await?.into_iter().map(|KvPair(k, v)| (key_to_string(k), v)).collect();
+            let mut pairs: Vec<_> =
+                retry(page).await?.into_iter().map(|KvPair(k, v)| (key_to_string(k), v)).collect();
             pairs.sort_unstable();
             let is_last = pairs.len() < SCAN_PAGE_KEYS as usize;
             // The limit applies to each region, so keys may be missing after the first `SCAN_PAGE_KEYS` of the merged result.

@@ -112,7 +112,8 @@ mod tests {
     fn end_advances_over_walked_and_durable_slots() {
         let key = |slot| Key { epoch: Epoch(1), slot: Slot(slot) };
         let mut chain = Chain::from(key(0));
-        let known = |chain: &Chain| (0..9).filter(|slot| chain.is_key_trimmable(key(*slot)).is_some()).count();
+        let known =
+            |chain: &Chain| (0..9).filter(|slot| chain.is_key_trimmable(key(*slot)).is_some()).count();
         chain.step(&header(EntryKind::Records, key(0), 1));
         chain.step(&header(EntryKind::Records, key(3), 1));
         assert_eq!(known(&chain), 1, "1 and 2 are still on their way");

@@ -16,7 +16,7 @@ use std::{
 
 use klamm_model::{Offset, Slot};
 
-use self::codec::{PageDecoder, Entry};
+use self::codec::{Entry, PageDecoder};
 use crate::{Extent, SegmentId};
 
 const PAGE_EXTENTS_MAX: usize = 64;
@@ -127,7 +127,8 @@ impl ExtentList {
 
     /// Returns the largest timestamp of the extents that end within `offsets`, or `None` if there are no such extents.
     pub fn max_timestamp(&self, offsets: Range<Offset>) -> Option<i64> {
-        let (first, last) = (self.page_index_for_offset(offsets.start), self.page_index_for_offset(offsets.end));
+        let (first, last) =
+            (self.page_index_for_offset(offsets.start), self.page_index_for_offset(offsets.end));
         let at_edge = |at: usize| -> Option<i64> {
             let entries = self.iter_pages(at).take(PAGE_EXTENTS_MAX);
             let inside = entries.filter(|(_, extent)| offsets.contains(&extent.last_offset));
@@ -139,7 +140,10 @@ impl ExtentList {
 
     /// Returns the first extent that ends at or after `offset`, and whose largest timestamp is at least `timestamp`.
     pub fn find_timestamp(&self, offset: Offset, timestamp: i64) -> Option<(SegmentId, Extent)> {
-        let pages = self.pages.range(self.page_index_for_offset(offset)..).filter(|page| page.max_timestamp >= timestamp);
+        let pages = self
+            .pages
+            .range(self.page_index_for_offset(offset)..)
+            .filter(|page| page.max_timestamp >= timestamp);
         let mut entries = pages.flat_map(ExtentPage::entries).chain(self.tail.iter().copied());
         entries.find(|(_, extent)| extent.last_offset >= offset && extent.max_timestamp >= timestamp)
     }
@@ -166,7 +170,8 @@ impl ExtentList {
             return;
         }
         self.bytes -= self.bytes_before(offset);
-        let (removed_pages, is_kept) = (self.page_index_for_offset(offset), |entry: &Entry| entry.1.last_offset >= offset);
+        let (removed_pages, is_kept) =
+            (self.page_index_for_offset(offset), |entry: &Entry| entry.1.last_offset >= offset);
         let pages = Arc::make_mut(&mut self.pages);
         pages.drain(..removed_pages);
         match pages.front_mut() {

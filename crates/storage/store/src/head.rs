@@ -50,7 +50,10 @@ impl Head {
         let body = bytes.len().checked_sub(CRC_BYTES)?;
         let mut input = bytes.clone();
         let mut crc = input.split_off(body);
-        if crc.get_u32() != crc32c([&input[..]]) || input.len() < FIXED_FIELDS_BYTES || input.get_u8() != VERSION {
+        if crc.get_u32() != crc32c([&input[..]])
+            || input.len() < FIXED_FIELDS_BYTES
+            || input.get_u8() != VERSION
+        {
             return None;
         }
         let (slot, key_epoch, hash) =

@@ -325,11 +325,18 @@ mod tests {
         };
         let (block, extents) = encode_blocks(1000, &[batch(1, 0, 500)]);
         assert_eq!(check_block(&extents[0], &next_version(block), 1000), Err(UNKNOWN_VERSION_ERROR));
-        assert_eq!(decode_directory(&next_version(encode_directory(&extents)), 2000), Err(UNKNOWN_VERSION_ERROR));
+        assert_eq!(
+            decode_directory(&next_version(encode_directory(&extents)), 2000),
+            Err(UNKNOWN_VERSION_ERROR)
+        );
         assert!(UNKNOWN_VERSION_ERROR.is_newer() && !IndexError("it is cut short").is_newer());
         let id = SegmentId::sealed(Slot(7));
-        let message = crate::SegmentError::Damaged { id, what: UNKNOWN_VERSION_ERROR.to_string() }.to_string();
-        assert!(message.contains(klamm_model::NEWER_RELEASE_PHRASE) && !message.contains("damaged"), "{message}");
+        let message =
+            crate::SegmentError::Damaged { id, what: UNKNOWN_VERSION_ERROR.to_string() }.to_string();
+        assert!(
+            message.contains(klamm_model::NEWER_RELEASE_PHRASE) && !message.contains("damaged"),
+            "{message}"
+        );
     }
 
     /// These directories have valid checksums, but impossible contents.

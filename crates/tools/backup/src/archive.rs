@@ -92,7 +92,8 @@ impl Archive {
         let objects = klamm_store_object::objects(&url, &variables).map_err(|error| failed(&error))?;
         Ok(Self {
             location: if is_url(location) { objects.place } else { location.to_owned() },
-            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT_FOLDER)).with_deadline(CALL_TIMEOUT),
+            blobs: ObjectBlobs::new(objects.store, objects.prefix.join(ROOT_FOLDER))
+                .with_deadline(CALL_TIMEOUT),
             folder_url: objects.is_folder.then_some(url),
             key: None,
             entropy: Arc::clone(&env.entropy),

@@ -85,8 +85,8 @@ impl ClusterClient {
                 outcome => return outcome,
             }
             failures += 1;
-            let delay =
-                (clock.monotonic() - attempt_started_at).clamp(RETRY_BACKOFF.delay(failures), RETRY_DELAY_MAX);
+            let delay = (clock.monotonic() - attempt_started_at)
+                .clamp(RETRY_BACKOFF.delay(failures), RETRY_DELAY_MAX);
             tokio::time::sleep(delay).await;
             // Ignore a failed metadata refresh: the next attempt fails for the same reason.
             let _ = self.refresh().await;

@@ -86,7 +86,9 @@ pub async fn create(
             Ok(manifest) => {
                 archive.put_manifest(MANIFESTS_FOLDER, &manifest).await?;
                 if !Box::pin(prune::is_safe_from_prune(archive, &manifest, &earlier)).await? {
-                    archive.delete(&[format!("{MANIFESTS_FOLDER}/{}/{}", run.cluster_id, manifest.id)]).await?;
+                    archive
+                        .delete(&[format!("{MANIFESTS_FOLDER}/{}/{}", run.cluster_id, manifest.id)])
+                        .await?;
                     return Err(archive.error("a prune deletes parts that this backup would share; let `klamm backup prune` finish, and run this command again"));
                 }
                 progress.note(notes);
@@ -151,8 +153,9 @@ impl BackupRun<'_> {
         listings.sort_unstable_by_key(|(folder, _)| *folder);
 
         let names = topic_names(&cut.catalog);
-        let name_of =
-            |offsets: &LogBounds| names.get(offsets.partition.topic_id.as_slice()).copied().unwrap_or_default();
+        let name_of = |offsets: &LogBounds| {
+            names.get(offsets.partition.topic_id.as_slice()).copied().unwrap_or_default()
+        };
         copies.retain(|key, _| cut.ends.contains_key(key));
         for key in cut.ends.keys() {
             copies.entry(key.clone()).or_default();

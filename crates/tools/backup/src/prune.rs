@@ -92,7 +92,9 @@ pub async fn prune(archive: &Archive, policy: &PrunePolicy) -> Result<PruneOutco
     let deleted = expired.iter().rev().map(|(id, _)| id.clone()).collect();
     if !policy.dry_run {
         for (id, cluster) in expired {
-            archive.put_manifest(PRUNING_FOLDER, &archive.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await?).await?;
+            archive
+                .put_manifest(PRUNING_FOLDER, &archive.read_manifest(MANIFESTS_FOLDER, &cluster, &id).await?)
+                .await?;
             archive.delete(&[format!("{MANIFESTS_FOLDER}/{cluster}/{id}")]).await?;
             unfinished.push((id, cluster));
         }
@@ -164,7 +166,8 @@ pub(crate) async fn is_safe_from_prune(
 
 /// Returns the backup id and the cluster id of all backups, including those that are being pruned.
 pub(crate) async fn known_backups(archive: &Archive) -> Result<Vec<(String, String)>> {
-    Ok([archive.list_backup_ids(MANIFESTS_FOLDER).await?, archive.list_backup_ids(PRUNING_FOLDER).await?].concat())
+    Ok([archive.list_backup_ids(MANIFESTS_FOLDER).await?, archive.list_backup_ids(PRUNING_FOLDER).await?]
+        .concat())
 }
 
 #[test]

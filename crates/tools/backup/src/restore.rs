@@ -104,7 +104,8 @@ pub async fn restore(
     progress.start_phase("restoring", Some(summary.bytes));
     begin.validate_only = false;
     progress.note(cluster.call_controller(&begin, Bytes::new()).await?.0.notes);
-    Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import_backup()).await?;
+    Box::pin(RestoreRun { cluster: &cluster, archive, manifest: &manifest, progress }.import_backup())
+        .await?;
     let finish = FinishRestore { backup: manifest.id.clone(), security: manifest.catalog.security.clone() };
     progress.note(cluster.call_controller(&finish, Bytes::new()).await?.0.notes);
     progress.note([manifest.omitted_state_note()]);

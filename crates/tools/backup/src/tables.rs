@@ -69,8 +69,12 @@ pub(crate) fn tables_in_catalog(entries: &[SqlCatalogEntry]) -> Vec<DeltaTable> 
 /// Splits the name of a file in the table's transaction log into its version and its suffix, such as `.json`. Returns None for a file
 /// outside the log.
 fn parse_log_file_name<'a>(folder: &str, file: &'a File) -> Option<(Option<u64>, &'a str)> {
-    let name =
-        file.path.strip_prefix(folder)?.strip_prefix('/')?.strip_prefix(DELTA_LOG_FOLDER)?.strip_prefix('/')?;
+    let name = file
+        .path
+        .strip_prefix(folder)?
+        .strip_prefix('/')?
+        .strip_prefix(DELTA_LOG_FOLDER)?
+        .strip_prefix('/')?;
     Some(name.split_at_checked(20).map_or((None, name), |(number, suffix)| (number.parse().ok(), suffix)))
 }
 

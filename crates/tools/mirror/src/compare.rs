@@ -115,7 +115,8 @@ impl PartitionComparison {
         let offset = first.batch.header().base_offset;
         let is_compacted = self.keys.is_some();
         match (source, here) {
-            (Some(source), Some(here)) if is_compaction_placeholder(&source.batch) && is_compaction_placeholder(&here.batch) => {}
+            (Some(source), Some(here))
+                if is_compaction_placeholder(&source.batch) && is_compaction_placeholder(&here.batch) => {}
             (
                 Some(FetchedBatch { batch: source_batch, .. }),
                 Some(FetchedBatch { batch: local_batch, .. }),

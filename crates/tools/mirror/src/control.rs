@@ -280,7 +280,8 @@ impl MirrorController {
         let (mirror, _) = StoredMirror::find(&image, &self.name)?;
         let all = || mirror.topics.iter().filter(|(_, topic)| image.topic(topic.id).is_some());
         for pattern in patterns {
-            crate::patterns::validate_pattern(pattern).map_err(|reason| FailureKind::Invalid.because(reason))?;
+            crate::patterns::validate_pattern(pattern)
+                .map_err(|reason| FailureKind::Invalid.because(reason))?;
             if !all().any(|(name, _)| crate::patterns::matches(pattern, name)) {
                 return Err(FailureKind::NotFound
                     .because(format!("no topic of mirror {} matches {pattern}", self.name)));

@@ -19,7 +19,7 @@ use tokio::{
 
 use self::{
     progress::{Progress, Throttle},
-    worker::{WorkerAssignment, FetchWorker},
+    worker::{FetchWorker, WorkerAssignment},
 };
 use crate::{fetch::PartitionRequest, source, stored::StoredMirror, task::ScopedTask};
 
@@ -122,7 +122,8 @@ impl Copier {
             false => self.source.refresh(Some(&names), false).await,
         };
         let metadata = self.source.known();
-        let (mut assignments, mut is_complete) = (BTreeMap::<i32, WorkerAssignment>::new(), refreshed.is_ok());
+        let (mut assignments, mut is_complete) =
+            (BTreeMap::<i32, WorkerAssignment>::new(), refreshed.is_ok());
         if !metadata.brokers.is_empty()
             && let Err(reason) = source::check_cluster_id(&metadata, &self.cluster_id)
         {
@@ -132,8 +133,14 @@ impl Copier {
             return (assignments, false);
         }
         for (id, (name, source_id)) in led {
-            if metadata.topics.get(name).is_some_and(|topic| source::is_topic_recreated(*source_id, topic.id.0)) {
-                self.progress.update(*id, |progress| progress.failure = Some(source::TOPIC_RECREATED_MESSAGE.to_owned()));
+            if metadata
+                .topics
+                .get(name)
+                .is_some_and(|topic| source::is_topic_recreated(*source_id, topic.id.0))
+            {
+                self.progress.update(*id, |progress| {
+                    progress.failure = Some(source::TOPIC_RECREATED_MESSAGE.to_owned())
+                });
                 continue;
             }
             match find_source_leader(&metadata, name, id.index) {
@@ -142,7 +149,8 @@ impl Copier {
                 }
                 Err(reason) => {
                     is_complete = false;
-                    let error = refreshed.as_ref().err().map_or_else(|| reason.to_string(), source::describe_error);
+                    let error =
+                        refreshed.as_ref().err().map_or_else(|| reason.to_string(), source::describe_error);
                     self.progress.update(*id, |progress| progress.error = Some(error));
                 }
             }
@@ -167,7 +175,11 @@ enum SourceLeaderError {
 }
 
 /// Returns a partition's leader at the source, and the parameters to fetch the partition from it.
-fn find_source_leader(metadata: &Metadata, name: &str, index: i32) -> Result<(i32, PartitionRequest), SourceLeaderError> {
+fn find_source_leader(
+    metadata: &Metadata,
+    name: &str,
+    index: i32,
+) -> Result<(i32, PartitionRequest), SourceLeaderError> {
     let topic =
         metadata.topics.get(name).filter(|topic| topic.error != ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     let topic = topic.ok_or(SourceLeaderError::TopicDeleted)?;

@@ -21,7 +21,8 @@ pub(crate) fn matches_any_or_empty(patterns: &[String], name: &str) -> bool {
 
 /// Returns true if the mirror's include and exclude patterns select the topic `name`.
 pub(crate) fn is_topic_selected(settings: &Settings, name: &str) -> bool {
-    matches_any_or_empty(&settings.topics, name) && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
+    matches_any_or_empty(&settings.topics, name)
+        && !settings.exclude_topics.iter().any(|pattern| matches(pattern, name))
 }
 
 /// A pattern that can't match any topic's name.
@@ -53,5 +54,9 @@ fn a_star_matches_any_characters() {
     for (pattern, name) in [("a", "ab"), ("a.b", "a-b"), ("a*a", "a"), ("*b", "ba"), ("a*b*c", "acb")] {
         assert!(!matches(pattern, name), "{pattern} {name}");
     }
-    assert!(validate_pattern("orders-*").is_ok() && validate_pattern("^orders|users$").is_err() && validate_pattern("").is_err());
+    assert!(
+        validate_pattern("orders-*").is_ok()
+            && validate_pattern("^orders|users$").is_err()
+            && validate_pattern("").is_err()
+    );
 }

@@ -148,8 +148,9 @@ impl Service {
     }
 
     fn get_or_create_control(&self, name: &str) -> Arc<MirrorController> {
-        let new =
-            || (Arc::new(MirrorController::new(name, self.host.clone(), self.env.clone(), &self.target)), None);
+        let new = || {
+            (Arc::new(MirrorController::new(name, self.host.clone(), self.env.clone(), &self.target)), None)
+        };
         let mut controls = self.controls.lock();
         // Evict the entries left by finished calls that named a mirror that does not exist.
         controls.retain(|_, (control, task)| task.is_some() || Arc::strong_count(control) > 1);
@@ -232,7 +233,9 @@ impl Service {
                 json(copier.map(|copier| copier.progress.report(&self.host)).unwrap_or_default())
             }
             PeerCall::SourceEnds { mirror } => json(
-                copier(&mirror).map(|copier| copier.progress.source_end_offsets(&self.host)).unwrap_or_default(),
+                copier(&mirror)
+                    .map(|copier| copier.progress.source_end_offsets(&self.host))
+                    .unwrap_or_default(),
             ),
             PeerCall::Seal { mirror } => json(self.seal(&mirror).await),
         }

@@ -44,7 +44,10 @@ impl RepairKind {
 pub fn interrupted_command(names: &[String]) -> Option<&'static str> {
     let commands =
         [(RepairKind::Salvage, "klamm storage salvage"), (RepairKind::Recover, "klamm cluster recover")];
-    commands.into_iter().find(|(kind, _)| names.contains(&kind.marker_file_name())).map(|(_, command)| command)
+    commands
+        .into_iter()
+        .find(|(kind, _)| names.contains(&kind.marker_file_name()))
+        .map(|(_, command)| command)
 }
 
 /// Returns the name of a shard's subdirectory.

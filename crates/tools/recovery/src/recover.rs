@@ -71,15 +71,21 @@ pub async fn recover(env: &Env, data: &Path, class: StorageClass) -> Result<Opti
         journals.insert(shard, chain.entries);
     }
 
-    let mut chain =
-        EntryChain::take_over(SHARED_LOG_SHARD_ID, RepairOwner { epoch: next.epoch.next(), ..owner }, next, hash);
+    let mut chain = EntryChain::take_over(
+        SHARED_LOG_SHARD_ID,
+        RepairOwner { epoch: next.epoch.next(), ..owner },
+        next,
+        hash,
+    );
     let forced = survivor.force_single_member(env, next.slot.next(), &journals);
     forced.records.into_iter().for_each(|record| chain.push(EntryKind::Records, record));
     let file = (0, format!("{REPLICAS_DIRECTORY}/log/{}", journal_path(SegmentId::sealed(next.slot))));
     let mut exchange = FileReplacementPlan::default();
     // If a file with the new file's name exists, it has no entries, so move it aside.
     exchange.move_aside.extend(is_taken.then(|| file.clone()));
-    exchange.install.push((file, FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries))));
+    exchange
+        .install
+        .push((file, FileContents::Bytes(encode_journal(SHARED_LOG_SHARD_ID, next.slot, &chain.entries))));
     exchange.replace_startup_file(
         (0, format!("{REPLICAS_DIRECTORY}/{}", Survivor::IDENTITY_FILE)),
         true,
@@ -93,8 +99,13 @@ async fn read_shards(
     survivor: &Survivor,
     data: &Path,
 ) -> Result<(RecoveredShards, BTreeMap<ShardId, Tail>), RecoveryError> {
-    let (metadata, tail) =
-        replica::replay_local_replica::<Cluster>(survivor, data, ShardId::CLUSTER, &mut CommittedTransactions::new()).await?;
+    let (metadata, tail) = replica::replay_local_replica::<Cluster>(
+        survivor,
+        data,
+        ShardId::CLUSTER,
+        &mut CommittedTransactions::new(),
+    )
+    .await?;
     let cluster = metadata.machine.clone();
     if cluster.id().is_none() {
         let brokers = report::join_with_commas(survivor.placement(ShardId::CLUSTER));
@@ -103,7 +114,8 @@ async fn read_shards(
             format!("it has no replica of the metadata, which brokers {brokers} should have"),
         ));
     }
-    let (mut shards, mut tails) = (RecoveredShards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
+    let (mut shards, mut tails) =
+        (RecoveredShards::new(metadata), BTreeMap::from([(ShardId::CLUSTER, tail)]));
     for id in cluster.group_shards() {
         let (state, tail) = replica::replay_local_replica(survivor, data, id, &mut shards.commits).await?;
         shards.add_groups(id, state);

@@ -107,7 +107,9 @@ impl Repair {
     ) -> Result<Self, RecoveryError> {
         let backup_directory = unused_backup_name(&*env.disk, kind, &folders).await?;
         let paths = folders.iter().map(|folder| folder.path.join(&backup_directory).display().to_string());
-        report.changes.push(format!("the damaged and the replaced files move to {}", report::join_with_commas(paths)));
+        report
+            .changes
+            .push(format!("the damaged and the replaced files move to {}", report::join_with_commas(paths)));
         let (install, contents): (Vec<_>, Vec<_>) = exchange.install.into_iter().unzip();
         let (marker, steps) = (
             folders[0].path.join(kind.marker_file_name()),

@@ -113,7 +113,9 @@ impl LenientReplay for Coordinators {
                     self.groups.replay(&GroupRecord::GroupDeleted { group: group.clone() }, context);
                 }
             }
-            GroupOrTransaction::Group(GroupRecord::TransactionEnded { transaction, commit: true, .. }) => {
+            GroupOrTransaction::Group(GroupRecord::TransactionEnded {
+                transaction, commit: true, ..
+            }) => {
                 commits.insert((transaction.producer, transaction.number));
             }
             GroupOrTransaction::Transaction(
@@ -122,8 +124,10 @@ impl LenientReplay for Coordinators {
                 | TransactionRecord::Completed(id),
             ) => {
                 let Some(known) = self.transactions.get(id.as_str()) else { return false };
-                let is_join =
-                    matches!(record, GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { .. }));
+                let is_join = matches!(
+                    record,
+                    GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { .. })
+                );
                 if is_join && known.stage.awaits_markers() {
                     self.transactions.replay(&TransactionRecord::Completed(id.clone()), context);
                 }
@@ -186,7 +190,8 @@ impl LenientReplay for Partitions {
             rest,
             producer_expiration_ms: i64::MAX,
             foreign_producer: false,
-            transaction: (header.attributes.is_transactional() && !is_empty).then_some(UNKNOWN_TRANSACTION_NUMBER),
+            transaction: (header.attributes.is_transactional() && !is_empty)
+                .then_some(UNKNOWN_TRANSACTION_NUMBER),
             is_mirrored: false,
         };
         self.replay_after_loss(&PartitionRecord::Batch(batch), context);

@@ -30,7 +30,7 @@ use crate::{
     repair::FileReplacementPlan,
     replay::CommittedTransactions,
     report,
-    shards::{ShardState, RecoveredShards, partition_name},
+    shards::{RecoveredShards, ShardState, partition_name},
 };
 
 /// The directories in which a single broker stores its data.
@@ -75,7 +75,9 @@ pub async fn salvage(env: &Env, layout: &Layout) -> Result<Option<Repair>, Recov
         return Err(RecoveryError::NoData(layout.meta.clone()));
     }
     let mut report = Report::default();
-    for folder in folders.iter().filter(|folder| !folder.has_intact_format_file() && !folder.shards().is_empty()) {
+    for folder in
+        folders.iter().filter(|folder| !folder.has_intact_format_file() && !folder.shards().is_empty())
+    {
         report
             .found
             .push(format!("{}: the file is damaged or missing", folder.path.join(FORMAT_FILE).display()));

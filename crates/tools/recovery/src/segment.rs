@@ -74,7 +74,12 @@ impl SalvagedSegment {
 }
 
 /// Builds the index entry for a batch at `position` in the file `id`.
-pub(crate) fn index_entry_for(header: &BatchHeader, id: SegmentId, position: u64, appended_ms: i64) -> BatchAt {
+pub(crate) fn index_entry_for(
+    header: &BatchHeader,
+    id: SegmentId,
+    position: u64,
+    appended_ms: i64,
+) -> BatchAt {
     BatchAt {
         base_offset: header.base_offset,
         last_offset: header.last_offset(),

@@ -74,7 +74,10 @@ impl<M: Machine> ShardState<M> {
 }
 
 /// Decodes the records of an entry, each with its position in the payload.
-pub(crate) fn decode_records<R: Record>(header: &Header, payload: &Bytes) -> Result<Vec<(usize, R)>, Corrupt> {
+pub(crate) fn decode_records<R: Record>(
+    header: &Header,
+    payload: &Bytes,
+) -> Result<Vec<(usize, R)>, Corrupt> {
     let (mut input, mut all) = (PayloadReader::new(payload.clone()), Vec::new());
     while header.kind == EntryKind::Records && input.remaining() > 0 {
         let position = payload.len() - input.remaining();

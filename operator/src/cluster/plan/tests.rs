@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::cluster::error::ObserveError;
-use crate::cluster::observed::{BrokerRegistration, VolumeClaimState, FormatLevels, Overview, Pod};
+use crate::cluster::observed::{BrokerRegistration, FormatLevels, Overview, Pod, VolumeClaimState};
 
 /// Runs the planner on a cluster described as `FACTS: BROKER, BROKER, …`, where each part is a list of keywords.
 ///
@@ -46,7 +46,8 @@ fn decide(cluster: &str) -> Decision {
 
 /// Builds a broker from its keywords. Also returns the state that the cluster reports for it, if it is registered.
 fn broker(words: &str, is_shared: bool) -> (ObservedBroker, Option<&'static str>) {
-    let claim = VolumeClaimState { membership: Membership::Member, is_terminating: false, is_undersized: false };
+    let claim =
+        VolumeClaimState { membership: Membership::Member, is_terminating: false, is_undersized: false };
     let mut broker = ObservedBroker {
         claim: (!is_shared).then_some(claim),
         set: Some(StatefulSetState::Current),

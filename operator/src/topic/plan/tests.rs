@@ -10,7 +10,8 @@ fn check(mut spec: Value, managed: &[&str], config: &str, expected: &str) {
     let pairs = config.split_whitespace().filter_map(|pair| pair.split_once('='));
     let config: BTreeMap<String, String> = pairs.map(|(key, value)| (key.into(), value.into())).collect();
     let storage_class = config.get(STORAGE_CLASS_KEY).cloned().unwrap_or("replicated".into());
-    let replicas = config.get(REPLICATION_FACTOR_KEY).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
+    let replicas =
+        config.get(REPLICATION_FACTOR_KEY).map_or(3, |factor| factor.parse::<i32>().unwrap().min(3));
     let observed = ObservedTopic { partitions: 3, replicas, storage_class, config };
     let managed: Vec<_> = managed.iter().map(|key| key.to_string()).collect();
     let plan = plan(&serde_json::from_value(spec.clone()).unwrap(), &managed, Some(&observed));

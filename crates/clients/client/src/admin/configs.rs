@@ -151,7 +151,11 @@ impl Client {
     }
 
     #[klamm_env::boxed]
-    async fn alter_resource_configs(&self, resource: &ConfigResource, changes: &[ConfigChange]) -> Result<()> {
+    async fn alter_resource_configs(
+        &self,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+    ) -> Result<()> {
         let change = |change: &ConfigChange| {
             let (name, config_operation, value) = match change {
                 ConfigChange::Set(name, value) => (name, CONFIG_OPERATION_SET, Some(value.clone().into())),

@@ -149,8 +149,10 @@ impl Client {
             topics: partitions.map(|_| by_topic.iter().map(topics).collect()),
             ..Default::default()
         };
-        let version =
-            self.any_connection().await?.version(klamm_protocol::ApiKey::OffsetFetch, OFFSET_COMMIT_FETCH_VERSION_MAX)?;
+        let version = self
+            .any_connection()
+            .await?
+            .version(klamm_protocol::ApiKey::OffsetFetch, OFFSET_COMMIT_FETCH_VERSION_MAX)?;
         let require_stable = wants_stable && version >= 7;
         let newer =
             OffsetFetchRequest { groups: vec![requested_group], require_stable, ..Default::default() };
@@ -172,8 +174,9 @@ impl Client {
             let mut codes = newer.map(|one| one.error_code).chain(older.map(|one| one.error_code));
             codes.find(|code| *code == ErrorCode::UNSTABLE_OFFSET_COMMIT).unwrap_or_else(|| code(response))
         };
-        let raw_response =
-            self.send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, unstable_or_group_error).await?;
+        let raw_response = self
+            .send_to_coordinator(group, &request, OFFSET_COMMIT_FETCH_VERSION_MAX, unstable_or_group_error)
+            .await?;
         let response = raw_response.get()?;
         let what = || format!("fetching the offsets of group {group}");
         Error::check(code(&response), None, what)?;

@@ -31,12 +31,18 @@ impl Client {
     /// has.
     pub async fn topic_sizes(&self) -> Result<BTreeMap<String, u64>> {
         let mut sizes = BTreeMap::new();
-        self.visit_log_dir_partitions(None, |topic, place| *sizes.entry(topic.to_owned()).or_default() += place.bytes)
-            .await?;
+        self.visit_log_dir_partitions(None, |topic, place| {
+            *sizes.entry(topic.to_owned()).or_default() += place.bytes
+        })
+        .await?;
         Ok(sizes)
     }
 
-    async fn visit_log_dir_partitions(&self, topic: Option<&str>, mut visit: impl FnMut(&str, Place)) -> Result<()> {
+    async fn visit_log_dir_partitions(
+        &self,
+        topic: Option<&str>,
+        mut visit: impl FnMut(&str, Place),
+    ) -> Result<()> {
         let mut topics = None;
         if let Some(topic) = topic {
             let partitions = self.topic(topic, false).await?.partitions.iter().map(|one| one.index).collect();

@@ -154,7 +154,8 @@ mod tests {
             delivery_count,
         };
         let mut acks = PendingAcks::default();
-        let found = acks.select_acquired_records(records, end, &acquired.iter().map(range).collect::<Vec<_>>());
+        let found =
+            acks.select_acquired_records(records, end, &acquired.iter().map(range).collect::<Vec<_>>());
         assert_eq!(found.iter().map(|(record, count)| (record.offset, *count)).collect::<Vec<_>>(), picked);
         assert_eq!(show(acks), acknowledged);
     }

@@ -20,7 +20,7 @@ use klamm_protocol::{
 use super::{
     AcquireMode, ShareOptions,
     acks::{Acknowledgement, PendingAcks},
-    inbox::{ShareResults, ShareSessionId, ShareRecord},
+    inbox::{ShareRecord, ShareResults, ShareSessionId},
 };
 use crate::{
     Error, Result, TopicPartition,
@@ -211,7 +211,12 @@ impl ShareSession {
     }
 
     /// Processes the response to the request in flight.
-    pub(super) fn receive(&mut self, reply: Result<SessionResponse>, inbox: &mut ShareResults, now: Duration) {
+    pub(super) fn receive(
+        &mut self,
+        reply: Result<SessionResponse>,
+        inbox: &mut ShareResults,
+        now: Duration,
+    ) {
         let read = match reply {
             Ok(SessionResponse::Fetch(raw_response)) => self.process_fetch_response(&raw_response, inbox),
             Ok(SessionResponse::Acknowledge(raw_response)) => {
@@ -307,11 +312,14 @@ impl ShareSession {
             return Ok(());
         };
         // No filtering is needed: in a `read_committed` group, the broker acquires no records of aborted transactions.
-        let decoded =
-            decode::records(&data.records.in_frame(frame), first, None, None, decode::UNCOMPRESSED_BATCH_BYTES_MAX)
-                .map_err(|error| {
-                    Error::Other(format!("a batch of {tp} after offset {first} is damaged: {error}"))
-                })?;
+        let decoded = decode::records(
+            &data.records.in_frame(frame),
+            first,
+            None,
+            None,
+            decode::UNCOMPRESSED_BATCH_BYTES_MAX,
+        )
+        .map_err(|error| Error::Other(format!("a batch of {tp} after offset {first} is damaged: {error}")))?;
         let mut acks = self.pending.remove(&partition).unwrap_or_default();
         for (record, delivery_count) in
             acks.select_acquired_records(decoded.records, decoded.next, &data.acquired_records)

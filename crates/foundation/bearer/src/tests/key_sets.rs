@@ -125,7 +125,8 @@ fn only_private_secrets_verify_hmac() {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
         token("HS256", CLAIMS, |message| hmac::sign(&key, message).as_ref().to_vec())
     };
-    let private = |key: Value| KeySet::read_with_secrets(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
+    let private =
+        |key: Value| KeySet::read_with_secrets(json!({"keys": [key]}).to_string().as_bytes()).unwrap();
     let secret = |bytes: &[u8]| json!({"kty": "oct", "k": encode(bytes)});
     let bytes = [7_u8; 32];
     assert!(accepts(&private(secret(&bytes)), &issue(&bytes), ""));

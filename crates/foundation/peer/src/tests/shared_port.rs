@@ -38,7 +38,8 @@ async fn each_call_reaches_the_server_that_it_names() {
 async fn a_call_fails_at_once_while_the_second_server_does_not_listen() {
     let (env, handler) = (Env::os(), Handler::default());
     let listener = env.net.listen("127.0.0.1:0").await.unwrap();
-    let (server, port) = PeerServer::start_with_shared_port(&env, listener, member(UNASSIGNED_ID), handler).unwrap();
+    let (server, port) =
+        PeerServer::start_with_shared_port(&env, listener, member(UNASSIGNED_ID), handler).unwrap();
     let address = server.local_address().to_string();
     let net = port.wrap_net(address.clone(), Arc::clone(&env.net));
     let to = PeerAddress { id: 2, address };

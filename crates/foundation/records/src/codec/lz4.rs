@@ -103,7 +103,11 @@ fn next_block<'a>(rest: &mut &'a [u8], head: &FrameDescriptor) -> Result<Option<
 }
 
 /// Checks what follows the end mark, and returns the content checksum, which may be empty.
-fn read_trailer<'a>(mut rest: &'a [u8], head: &FrameDescriptor, content_bytes: usize) -> Result<&'a [u8], CodecFault> {
+fn read_trailer<'a>(
+    mut rest: &'a [u8],
+    head: &FrameDescriptor,
+    content_bytes: usize,
+) -> Result<&'a [u8], CodecFault> {
     let checksum = take(&mut rest, head.content_checksum_bytes)?;
     if !rest.is_empty() {
         return Err(CodecFault::Bad("bytes after the frame"));
@@ -166,7 +170,9 @@ fn decompress_block(
             out.truncate(start + bytes);
             Ok(())
         }
-        Err(DecompressError::OutputTooSmall { .. }) if capacity == limit - start => Err(CodecFault::LimitExceeded),
+        Err(DecompressError::OutputTooSmall { .. }) if capacity == limit - start => {
+            Err(CodecFault::LimitExceeded)
+        }
         Err(_) => Err(CodecFault::Bad("damaged block")),
     }
 }

@@ -27,7 +27,10 @@ pub(super) fn stream(input: &[u8], limit_bytes: usize, sink: Sink<'_>) -> Result
     })
 }
 
-fn for_each_chunk(input: &[u8], mut visit: impl FnMut(&[u8]) -> Result<(), CodecFault>) -> Result<(), CodecFault> {
+fn for_each_chunk(
+    input: &[u8],
+    mut visit: impl FnMut(&[u8]) -> Result<(), CodecFault>,
+) -> Result<(), CodecFault> {
     if !input.starts_with(MAGIC) {
         return visit(input);
     }
@@ -41,7 +44,8 @@ fn for_each_chunk(input: &[u8], mut visit: impl FnMut(&[u8]) -> Result<(), Codec
         let (length, after) =
             rest.split_first_chunk::<4>().ok_or(CodecFault::Bad("cut short in a chunk length"))?;
         let length = u32::from_be_bytes(*length) as usize;
-        let (compressed, after) = after.split_at_checked(length).ok_or(CodecFault::Bad("cut short in a chunk"))?;
+        let (compressed, after) =
+            after.split_at_checked(length).ok_or(CodecFault::Bad("cut short in a chunk"))?;
         visit(compressed)?;
         rest = after;
     }
@@ -70,7 +74,8 @@ pub(super) fn compress(payload: &[u8]) -> Result<Vec<u8>, CodecFault> {
     out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
     let mut encoder = snap::raw::Encoder::new();
     for block in payload.chunks(BLOCK_BYTES) {
-        let compressed = encoder.compress_vec(block).map_err(|_| CodecFault::Bad("snappy failed to compress"))?;
+        let compressed =
+            encoder.compress_vec(block).map_err(|_| CodecFault::Bad("snappy failed to compress"))?;
         out.extend_from_slice(&(compressed.len() as u32).to_be_bytes());
         out.extend_from_slice(&compressed);
     }

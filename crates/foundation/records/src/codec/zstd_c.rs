@@ -36,7 +36,9 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Co
         match context.decompress(&mut out, input) {
             Ok(bytes) if bytes > limit_bytes => return Err(CodecFault::LimitExceeded),
             Ok(_) => return Ok(out),
-            Err(DST_SIZE_TOO_SMALL_ERROR) if capacity >= limit_bytes => return Err(CodecFault::LimitExceeded),
+            Err(DST_SIZE_TOO_SMALL_ERROR) if capacity >= limit_bytes => {
+                return Err(CodecFault::LimitExceeded);
+            }
             Err(DST_SIZE_TOO_SMALL_ERROR) => capacity = capacity.saturating_mul(2).min(limit_bytes),
             Err(code) => return Err(CodecFault::Bad(get_error_name(code))),
         }
@@ -49,7 +51,8 @@ thread_local! {
 }
 
 pub(super) fn stream(input: &[u8], sink: Sink<'_>) -> Result<(), CodecFault> {
-    let mut context = CONTEXT.take().or_else(DCtx::try_create).ok_or(CodecFault::Bad("no memory for zstd"))?;
+    let mut context =
+        CONTEXT.take().or_else(DCtx::try_create).ok_or(CodecFault::Bad("no memory for zstd"))?;
     let mut source = InBuffer::around(input);
     let mut chunk: Vec<u8> = Vec::with_capacity(DCtx::out_size());
     loop {

@@ -1,7 +1,9 @@
 //! Tests of record validation, with valid records and records that have a single fault.
 
 use super::*;
-use crate::{BatchBuilder, Compression, ErrorClass, HEAD_BYTES, Limits, builder::assemble_batch, single, validate};
+use crate::{
+    BatchBuilder, Compression, ErrorClass, HEAD_BYTES, Limits, builder::assemble_batch, single, validate,
+};
 
 fn builder() -> BatchBuilder {
     BatchBuilder::new(Compression::default())

@@ -38,7 +38,8 @@ impl Rewrite {
         // Unlike `replace_all`, Java also replaces an empty match that follows another match.
         let (mut name, mut copied, mut from) = (String::new(), 0, 0);
         while from <= subject.len()
-            && let Some(groups) = self.pattern.captures_from_pos(subject, from).map_err(|_| BacktrackLimitExceeded)?
+            && let Some(groups) =
+                self.pattern.captures_from_pos(subject, from).map_err(|_| BacktrackLimitExceeded)?
             && let Some(found) = groups.get(0)
         {
             name += &subject[copied..found.start()];

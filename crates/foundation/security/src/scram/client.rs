@@ -38,8 +38,11 @@ impl Client {
     pub fn respond(self, message: &[u8]) -> Result<(AwaitingServerFinal, Vec<u8>), ScramError> {
         let text = text(message)?;
         let mut rest = text;
-        let (nonce, salt, iterations) =
-            (take_attribute(&mut rest, 'r')?, decode_base64(take_attribute(&mut rest, 's')?)?, take_attribute(&mut rest, 'i')?);
+        let (nonce, salt, iterations) = (
+            take_attribute(&mut rest, 'r')?,
+            decode_base64(take_attribute(&mut rest, 's')?)?,
+            take_attribute(&mut rest, 'i')?,
+        );
         if !nonce.starts_with(&self.nonce) || nonce.len() == self.nonce.len() {
             return Err(ScramError("the broker's SCRAM nonce does not match"));
         }
@@ -53,8 +56,12 @@ impl Client {
         let auth_message = format!("{},{text},{without_proof}", self.client_first_bare);
         let signature = self.mechanism.sign(&stored_key, auth_message.as_bytes());
         let proof = xor(&self.mechanism.sign(&salted, b"Client Key"), &signature);
-        let expected = format!("v={}", encode_base64(&self.mechanism.sign(&server_key, auth_message.as_bytes())));
-        Ok((AwaitingServerFinal(expected), format!("{without_proof},p={}", encode_base64(&proof)).into_bytes()))
+        let expected =
+            format!("v={}", encode_base64(&self.mechanism.sign(&server_key, auth_message.as_bytes())));
+        Ok((
+            AwaitingServerFinal(expected),
+            format!("{without_proof},p={}", encode_base64(&proof)).into_bytes(),
+        ))
     }
 }
 

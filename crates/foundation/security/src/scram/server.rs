@@ -113,6 +113,7 @@ impl AwaitingClientFinal {
         if proof.len() != signature.len() || self.mechanism.hash(&xor(&proof, &signature)) != *stored_key {
             return Err(ScramError("invalid credentials"));
         }
-        Ok(format!("v={}", encode_base64(&self.mechanism.sign(server_key, auth_message.as_bytes()))).into_bytes())
+        Ok(format!("v={}", encode_base64(&self.mechanism.sign(server_key, auth_message.as_bytes())))
+            .into_bytes())
     }
 }

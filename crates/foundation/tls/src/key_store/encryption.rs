@@ -78,8 +78,9 @@ pub(super) fn decrypt(
     };
     let Pkcs12PbeParams { salt, iterations } = parameters?.decode_as().map_err(|_| DAMAGED_ERROR)?;
     for password in password_encodings(password) {
-        let mut derive =
-            |purpose, bytes| derive_pkcs12_key::<Sha1>(&password, salt.as_bytes(), purpose, iterations, bytes, budget);
+        let mut derive = |purpose, bytes| {
+            derive_pkcs12_key::<Sha1>(&password, salt.as_bytes(), purpose, iterations, bytes, budget)
+        };
         let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, key_bytes)?, derive(Pkcs12KeyType::Iv, 8)?);
         let plain = match algorithm.oid {
             SHA1_3DES => decrypt_cbc::<des::TdesEde3>(&key, &iv, data),

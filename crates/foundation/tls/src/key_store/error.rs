@@ -42,7 +42,9 @@ pub enum StoreError {
     )]
     Unsupported(String),
     /// The key derivation would take too much time or memory.
-    #[error("its passwords take more than {KDF_ITERATIONS_MAX} iterations or 256 MiB; write it again with fewer")]
+    #[error(
+        "its passwords take more than {KDF_ITERATIONS_MAX} iterations or 256 MiB; write it again with fewer"
+    )]
     TooCostly,
     /// The file can't be parsed in its detected format, which the string describes.
     #[error("it is damaged, or not {0}")]

@@ -12,7 +12,7 @@ use der::Decode as _;
 use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use sha1::{Digest as _, Sha1};
 
-use super::{StoreEntries, KeyEntry, StoreError, StoredKey, encryption::utf16};
+use super::{KeyEntry, StoreEntries, StoreError, StoredKey, encryption::utf16};
 
 const DAMAGED_ERROR: StoreError = StoreError::Damaged("a JKS store");
 const INTEGRITY_SALT: &[u8] = b"Mighty Aphrodite";
@@ -38,7 +38,8 @@ pub(super) fn decrypt_key(der: &[u8], password: &str) -> Result<Option<Vec<u8>>,
     if algorithm != KEY_PROTECTOR_OID {
         return Err(StoreError::Unsupported(algorithm));
     }
-    let (salt, rest) = info.encrypted_data.as_bytes().split_first_chunk::<DIGEST_BYTES>().ok_or(DAMAGED_ERROR)?;
+    let (salt, rest) =
+        info.encrypted_data.as_bytes().split_first_chunk::<DIGEST_BYTES>().ok_or(DAMAGED_ERROR)?;
     let (encrypted, digest) = rest.split_last_chunk::<DIGEST_BYTES>().ok_or(DAMAGED_ERROR)?;
     let password = utf16(password);
     let stream = std::iter::successors(Some(*salt), |block| Some(sha1(&[&password, block]))).skip(1);
@@ -63,8 +64,9 @@ impl<'a> JksReader<'a> {
             match tag {
                 1 => {
                     let key = StoredKey::Jks(self.length_prefixed(4)?.to_vec());
-                    let chain: Vec<_> =
-                        (0..self.read_uint(4)?).map(|_| self.certificate(has_types)).collect::<Option<_>>()?;
+                    let chain: Vec<_> = (0..self.read_uint(4)?)
+                        .map(|_| self.certificate(has_types))
+                        .collect::<Option<_>>()?;
                     let alias = String::from_utf8_lossy(alias).into_owned();
                     entries.keys.extend((!chain.is_empty()).then_some(KeyEntry { alias, key, chain }));
                 }

@@ -14,7 +14,7 @@ use pkcs12::{
 use x509_parser::parse_x509_certificate;
 
 use super::{
-    StoreEntries, KeyEntry, StoreError, StoredKey,
+    KeyEntry, StoreEntries, StoreError, StoredKey,
     encryption::{self, IterationBudget},
 };
 
@@ -89,7 +89,8 @@ fn entries_from_bags(bags: &[SafeBag]) -> Result<StoreEntries, StoreError> {
             certificates.iter().find(|one| bag_attribute(one.bag, name) == Some(wanted))
         };
         let first = certificates.first().filter(|_| bag_attribute(bag, LOCAL_KEY_ID_OID).is_none());
-        let Some(leaf) = with_same(LOCAL_KEY_ID_OID).or_else(|| with_same(FRIENDLY_NAME_OID)).or(first) else {
+        let Some(leaf) = with_same(LOCAL_KEY_ID_OID).or_else(|| with_same(FRIENDLY_NAME_OID)).or(first)
+        else {
             continue;
         };
         let alias = bag_attribute(bag, FRIENDLY_NAME_OID).and_then(|name| name.decode_as::<BmpString>().ok());
@@ -129,7 +130,9 @@ fn certificate(bag: &SafeBag) -> Result<Certificate<'_>, StoreError> {
 
 /// Returns the DER value inside a bag's context-specific tag.
 fn bag_content(bag: &SafeBag) -> Result<Vec<u8>, StoreError> {
-    ContextSpecific::<Any>::from_der(&bag.bag_value).and_then(|tagged| tagged.value.to_der()).map_err(damaged_error)
+    ContextSpecific::<Any>::from_der(&bag.bag_value)
+        .and_then(|tagged| tagged.value.to_der())
+        .map_err(damaged_error)
 }
 
 fn bag_attribute(bag: &SafeBag, name: ObjectIdentifier) -> Option<&Any> {

@@ -56,6 +56,10 @@ fn pem_sections(text: &str) -> impl Iterator<Item = (&str, String)> {
 
 fn format_pem_section(label: &str, base64: &str) -> Vec<u8> {
     let lines = base64.as_bytes().chunks(PEM_LINE_CHARS).collect::<Vec<_>>().join(&b'\n');
-    [format!("{PEM_BEGIN_PREFIX}{label}-----\n").into_bytes(), lines, format!("\n-----END {label}-----\n").into_bytes()]
-        .concat()
+    [
+        format!("{PEM_BEGIN_PREFIX}{label}-----\n").into_bytes(),
+        lines,
+        format!("\n-----END {label}-----\n").into_bytes(),
+    ]
+    .concat()
 }

@@ -158,7 +158,11 @@ mod tests {
             moves.iter().map(|(of, to)| format!("{}-{}>{to}", of.topic, of.partition)).collect();
         assert_eq!(actual.join(" "), expected);
         leaders.extend(moves);
-        assert_eq!(plan_leader_moves(&leaders, &brokers), PartitionLeaders::new(), "the second time, nothing moves");
+        assert_eq!(
+            plan_leader_moves(&leaders, &brokers),
+            PartitionLeaders::new(),
+            "the second time, nothing moves"
+        );
     }
 
     #[test]

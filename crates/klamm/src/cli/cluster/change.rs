@@ -241,7 +241,9 @@ impl ProgressThrottle {
     }
 }
 
-fn settlement_progress(ReplicaMoveProgress { shards, pending_shards, silent_brokers }: &ReplicaMoveProgress) -> String {
+fn settlement_progress(
+    ReplicaMoveProgress { shards, pending_shards, silent_brokers }: &ReplicaMoveProgress,
+) -> String {
     let pending = pending_shards.iter().take(LISTED_SHARDS_MAX).map(|shard| format!("shard {shard}"));
     let silent = silent_brokers.iter().map(|broker| format!("broker {broker}, which does not respond"));
     let awaited = Vec::from_iter(pending.chain(silent)).join("; ");
@@ -260,8 +262,10 @@ async fn verify_other_replicas(
         let (mib, left) = (done.bytes >> 20, plural(done.pending_replicas as usize, "replica"));
         progress.report(|| format!("the other brokers have verified {mib} MiB; {left} left"));
     };
-    let (result, unverified_brokers) =
-        operator.verify_replicas_shared_with(leaving.disk, is_lost, report).await.map_err(CliError::failed)?;
+    let (result, unverified_brokers) = operator
+        .verify_replicas_shared_with(leaving.disk, is_lost, report)
+        .await
+        .map_err(CliError::failed)?;
     for broker in unverified_brokers {
         print_stderr(format!(
             "note: broker {broker} has not verified its replicas; it is starting, or runs an earlier release"

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::{plural, print_stderr},
 };
 

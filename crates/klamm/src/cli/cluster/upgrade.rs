@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::print_stderr,
 };
 
@@ -47,8 +47,11 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), CliEr
     let highest = features.brokers.iter().filter_map(supported_levels).map(|levels| *levels.end());
     let newest = highest.fold(before.max(FormatLevel::NEWEST.0), i16::max);
     let target = args.level.unwrap_or(newest);
-    let refusal =
-        if target == before { None } else { raise_format_level(client, &features, target, args.dry_run).await? };
+    let refusal = if target == before {
+        None
+    } else {
+        raise_format_level(client, &features, target, args.dry_run).await?
+    };
     let (result, level, line) = if refusal.is_some() {
         ("refused", before, format!("the cluster stays at format level {before}"))
     } else if target == before {

@@ -10,8 +10,8 @@ use klamm_client::{At, Client, Fetched, GroupConsumer, GroupEvent, GroupOptions,
 use tokio::time::{Interval, interval, timeout};
 
 use super::{
-    ConsumeArgs, FLUSH_GRACE_PERIOD, LEAVE_WAIT_MAX, GroupProtocolArg, UnfinishedPartitions, printer::Printer,
-    start::StartPosition,
+    ConsumeArgs, FLUSH_GRACE_PERIOD, GroupProtocolArg, LEAVE_WAIT_MAX, UnfinishedPartitions,
+    printer::Printer, start::StartPosition,
 };
 use crate::cli::{CliError, say::print_stderr, signals::Signals};
 

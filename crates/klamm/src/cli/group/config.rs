@@ -6,8 +6,9 @@ use serde_json::json;
 
 use super::GroupArgs;
 use crate::cli::{
-    CliError, parse_key_value,
+    CliError,
     listing::{OutputTable, print},
+    parse_key_value,
     say::plural,
 };
 

@@ -20,8 +20,9 @@ const RENAMED_MODULES: [(&str, &str); 13] = [
 /// Returns the directives, and adds a copy with the current module name after each one that uses an old name.
 pub(super) fn with_current_module_names(directives: &str) -> String {
     let both = |directive: &str| {
-        let moved =
-            RENAMED_MODULES.iter().find_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?)));
+        let moved = RENAMED_MODULES
+            .iter()
+            .find_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?)));
         format!("{directive}{}", moved.unwrap_or_default())
     };
     directives.split(',').map(both).collect::<Vec<_>>().join(",")

@@ -49,7 +49,8 @@ async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, CliError
 }
 
 async fn key_pair(env: &Env, file: &ClientFile) -> Result<Option<KeyPair>, CliError> {
-    let [store, key] = [KEYSTORE_PASSWORD_PROPERTY, KEY_PASSWORD_PROPERTY].map(|key| file.get(key).unwrap_or_default());
+    let [store, key] =
+        [KEYSTORE_PASSWORD_PROPERTY, KEY_PASSWORD_PROPERTY].map(|key| file.get(key).unwrap_or_default());
     let sources = ["ssl.keystore.location", "ssl.keystore.certificate.chain", "ssl.keystore.key"];
     let (name, opened) = match sources.map(|key| file.get(key)) {
         [None, None, None] => return Ok(None),

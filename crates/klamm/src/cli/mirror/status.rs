@@ -3,16 +3,16 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use klamm::Env;
-use klamm_mirror_api::{MirrorState, MirrorStatus, MirrorClient, TopicState};
+use klamm_mirror_api::{MirrorClient, MirrorState, MirrorStatus, TopicState};
 use serde_json::json;
 
 use super::{
     progress::ProgressPoller,
-    report::{advice_after_stop, command_hint, count, labeled_lines, printable, format_size, table},
+    report::{advice_after_stop, command_hint, count, format_size, labeled_lines, printable, table},
 };
 use crate::cli::{
     CliError,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::{plural, print_stderr},
 };
 
@@ -91,7 +91,8 @@ fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
 /// Formats the lag, the copy rate and the estimated time left.
 fn format_progress(mirror: &MirrorStatus) -> String {
     let lag = mirror.lag.map_or_else(|| "not known".to_owned(), |lag| count(lag, "offset"));
-    let throttle = mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", format_size(bytes)));
+    let throttle =
+        mirror.throttle.map_or_else(String::new, |bytes| format!(" (throttle {}/s)", format_size(bytes)));
     let left = match (mirror.lag, mirror.seconds_left) {
         (None | Some(0), _) => String::new(),
         (_, Some(seconds)) if mirror.error.is_none() => {

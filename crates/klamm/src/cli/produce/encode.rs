@@ -6,7 +6,7 @@ use klamm_schema::Side;
 
 use crate::cli::{
     CliError, ConnectionArgs,
-    registry::{RegistryArgs, RecordPartsArg},
+    registry::{RecordPartsArg, RegistryArgs},
 };
 
 /// The flags that choose the schemas with which JSON input is encoded.

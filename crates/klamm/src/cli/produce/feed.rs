@@ -18,7 +18,7 @@ use tokio::{
 use super::{ProduceArgs, failures::FailureReporter};
 use crate::cli::{
     CliError,
-    lines::{LineError, LineFormat, DelimiterSplitter, TooLong},
+    lines::{DelimiterSplitter, LineError, LineFormat, TooLong},
     say::print_stderr,
     signals::Signals,
 };

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cli::{
     CliError, InvalidValue,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     say::print_stderr,
 };
 

@@ -62,7 +62,8 @@ impl Server {
         let mut body = response.into_body();
         while let Some(frame) = body.next_frame().await.map_err(|error| self.failure(error))? {
             out.write_all(frame.data_ref().map_or(&[], |data| data))?;
-            warnings = frame.trailers_ref().and_then(|fields| fields.get(WARNINGS_HEADER).cloned()).or(warnings);
+            warnings =
+                frame.trailers_ref().and_then(|fields| fields.get(WARNINGS_HEADER).cloned()).or(warnings);
         }
         warnings.map_or(Ok(Vec::new()), |json| serde_json::from_slice(json.as_bytes())).map_err(|error| {
             CliError::failed(format!("the warnings from {} can't be read: {error}", self.url))

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::cli::{
     CliError, InvalidValue,
-    listing::{OutputArgs, OutputTable, OutputFormat, print, print_json},
+    listing::{OutputArgs, OutputFormat, OutputTable, print, print_json},
     log,
     say::print_stderr,
     signals::Signals,
@@ -106,7 +106,8 @@ fn rounded(value: f64, digits: i32) -> Option<Number> {
 }
 
 fn print_costs(Costs { written, read }: &Costs, list: &OutputArgs) -> Result<(), CliError> {
-    let mut requests = OutputTable::new(&["request", "writing 1 GiB", "MiB sent", "reading 1 GiB", "MiB read"]);
+    let mut requests =
+        OutputTable::new(&["request", "writing 1 GiB", "MiB sent", "reading 1 GiB", "MiB read"]);
     for (at, request) in Request::ALL.into_iter().enumerate() {
         let [(writes, sent), (reads, got)] = [written, read].map(|part| {
             let count = part.counts[at];

@@ -21,10 +21,12 @@ fn shards(text: &str) -> Vec<Shard> {
         let (word, owner) = word.split_once('@').map_or((word, None), |(word, owner)| (word, Some(owner)));
         let (id, load) = word.split_once(':').expect("a load");
         let preference = |preference: &str| match preference.strip_prefix('=') {
-            Some(ids) => OwnerPreference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect()),
-            None => {
-                preference.parse().map_or_else(|_| OwnerPreference::Rack(preference.into()), OwnerPreference::Broker)
+            Some(ids) => {
+                OwnerPreference::OneOf(ids.split(',').map(|id| id.parse().expect("an id")).collect())
             }
+            None => preference
+                .parse()
+                .map_or_else(|_| OwnerPreference::Rack(preference.into()), OwnerPreference::Broker),
         };
         Shard {
             id: ShardId(id.parse().expect("an id")),

@@ -117,7 +117,10 @@ fn assign_by_range(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'_>]) 
     let mut targets = vec![Partitions::new(); members.len()];
     for ((count, subscribers), topics) in co_partitioned {
         let previous = |member_index: &usize| {
-            topics.iter().flat_map(|topic| partition_indexes(members[*member_index].previous, *topic)).collect()
+            topics
+                .iter()
+                .flat_map(|topic| partition_indexes(members[*member_index].previous, *topic))
+                .collect()
         };
         let shares = distribute_evenly((0..count).collect(), subscribers.iter().map(previous).collect());
         for (member_index, share) in subscribers.into_iter().zip(shares) {
@@ -142,8 +145,9 @@ fn assign_heterogeneous(counts: &BTreeMap<TopicId, i32>, members: &[Subscriber<'
         let mut free: BTreeSet<i32> = (0..counts[&topic]).collect();
         let mut shares = PartitionsBySubscriber::new();
         for member_index in subscribers {
-            let kept: Vec<i32> =
-                partition_indexes(members[member_index].previous, topic).filter(|index| free.remove(index)).collect();
+            let kept: Vec<i32> = partition_indexes(members[member_index].previous, topic)
+                .filter(|index| free.remove(index))
+                .collect();
             loads[member_index] += kept.len();
             shares.insert(member_index, kept);
         }

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberProfile, MemberState, CLASSIC_PROTOCOLS_MAX, draft::ConsumerGroupDraft, embedded,
-    heartbeat::static_member_successor,
+    CLASSIC_PROTOCOLS_MAX, ClassicMember, ConsumerMember, MemberProfile, MemberState,
+    draft::ConsumerGroupDraft, embedded, heartbeat::static_member_successor,
 };
 use crate::{
-    CONSUMER_PROTOCOL_TYPE, GroupError, Heartbeat, InstanceId, Join, JoinErrorResponse, JoinResponse, LeaveResult, LeavingMember,
-    MemberId, Protocol, Sync, SyncResponse,
+    CONSUMER_PROTOCOL_TYPE, GroupError, Heartbeat, InstanceId, Join, JoinErrorResponse, JoinResponse,
+    LeaveResult, LeavingMember, MemberId, Protocol, Sync, SyncResponse,
 };
 
 impl ConsumerGroupDraft<'_> {

@@ -176,7 +176,13 @@ fn progress(input: &mut PayloadReader) -> Decoded<MemberProgress> {
         2 => MemberState::Unreleased,
         _ => return Err(Corrupt::Unknown("an unknown state of a member")),
     };
-    Ok(MemberProgress { epoch, previous_epoch, state, assigned: decode_partition_epochs(input)?, revoking: decode_partition_epochs(input)? })
+    Ok(MemberProgress {
+        epoch,
+        previous_epoch,
+        state,
+        assigned: decode_partition_epochs(input)?,
+        revoking: decode_partition_epochs(input)?,
+    })
 }
 
 pub(crate) fn put_member(out: &mut PayloadWriter, member: &MemberChange) {

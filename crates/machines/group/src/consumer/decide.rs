@@ -5,8 +5,8 @@ use std::sync::Arc;
 use klamm_machine::Decision;
 
 use super::{
-    ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade, draft::ConsumerGroupDraft,
-    migration::empty_generation,
+    ConsumerGroup, ConsumerReply, ConsumerRequest, MemberState, Operation, Outcome, Upgrade,
+    draft::ConsumerGroupDraft, migration::empty_generation,
 };
 use crate::{
     Generation, Group, GroupError, GroupRecord, GroupResponse, Groups, MemberId, RemovalReason, Reply,

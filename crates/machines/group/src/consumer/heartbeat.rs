@@ -45,7 +45,10 @@ impl ConsumerGroupDraft<'_> {
 
     /// Returns the initial state of a joining member, and the id of the member that it replaces, if any. An existing member replaces
     /// itself: it rejoins after it was fenced, or if it missed the response.
-    fn admit_member(&self, request: &ConsumerHeartbeat) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
+    fn admit_member(
+        &self,
+        request: &ConsumerHeartbeat,
+    ) -> Result<(ConsumerMember, Option<MemberId>), Refusal> {
         let id = &request.member;
         let holder = request
             .instance

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{
-    ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState, CLASSIC_PROTOCOLS_MAX,
+    CLASSIC_PROTOCOLS_MAX, ClassicMember, ConsumerMember, MemberProfile, MemberProgress, MemberState,
     PartitionEpochs, Topics, draft::ConsumerGroupDraft, embedded,
 };
 use crate::{CONSUMER_PROTOCOL_TYPE, Generation, GenerationMember, MemberId, Protocol};
@@ -63,7 +63,13 @@ pub(crate) fn upgrade_classic_member(
 
 /// Returns the first generation of a classic group that replaces an empty consumer group.
 pub(super) fn empty_generation() -> Generation {
-    Generation { id: 0, protocol_type: CONSUMER_PROTOCOL_TYPE.into(), protocol: None, leader: None, members: Vec::new() }
+    Generation {
+        id: 0,
+        protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
+        protocol: None,
+        leader: None,
+        members: Vec::new(),
+    }
 }
 
 impl ConsumerGroupDraft<'_> {

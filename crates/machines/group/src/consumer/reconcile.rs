@@ -5,7 +5,9 @@ use std::{borrow::Cow, sync::Arc};
 
 use klamm_model::{Bug, PartitionId, planted};
 
-use super::{ConsumerMember, MemberProgress, MemberState, PartitionEpochs, Partitions, draft::ConsumerGroupDraft};
+use super::{
+    ConsumerMember, MemberProgress, MemberState, PartitionEpochs, Partitions, draft::ConsumerGroupDraft,
+};
 use crate::MemberId;
 
 impl ConsumerGroupDraft<'_> {

@@ -265,7 +265,11 @@ impl ConsumerGroup {
         };
         let (before, after) = (before.unwrap_or_default(), member.unwrap_or_default());
         if !Arc::ptr_eq(&before.progress, &after.progress) {
-            update_ref_counts(&mut self.holders, before.progress.held_partitions(), after.progress.held_partitions());
+            update_ref_counts(
+                &mut self.holders,
+                before.progress.held_partitions(),
+                after.progress.held_partitions(),
+            );
         }
         if Arc::ptr_eq(&before.profile, &after.profile) {
             return;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::{
     Coordinator,
-    context::{PendingConsumerRequest, PendingAction},
+    context::{PendingAction, PendingConsumerRequest},
     event::{CommandId, RequestToken},
     group::{ClassicGroup, GroupState},
     output::{GroupResponse, Output},
@@ -15,8 +15,8 @@ use super::{
     timers::{MemberTimeoutKind, Timer},
 };
 use crate::{
-    CONSUMER_PROTOCOL_TYPE, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest, Group,
-    GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
+    CONSUMER_PROTOCOL_TYPE, ConsumerGroup, ConsumerHeartbeat, ConsumerMember, ConsumerReply, ConsumerRequest,
+    Group, GroupError, GroupId, MemberId, MemberState, Notice, Refusal, RemovalReason, Request,
     consumer::{
         Operation, Outcome, Upgrade,
         migration::{UpgradeError, upgrade_classic_member},
@@ -42,8 +42,12 @@ impl Coordinator {
             Err(refusal) => self.context.respond(token, GroupResponse::ConsumerHeartbeat(Err(refusal))),
             Ok(upgrade) => {
                 self.drop_classic_group(&id);
-                let upgrade_ticket =
-                    self.submit_consumer_request(&id, Some(token), Operation::Heartbeat(heartbeat), Some(upgrade));
+                let upgrade_ticket = self.submit_consumer_request(
+                    &id,
+                    Some(token),
+                    Operation::Heartbeat(heartbeat),
+                    Some(upgrade),
+                );
                 self.consumers.insert(id, ConsumerGroupEntry { group: None, upgrade_ticket });
             }
         }
@@ -84,12 +88,11 @@ impl Coordinator {
         for member in generation.members.iter().filter(|member| !group.members[&member.id].is_new) {
             let mut protocols = group.members[&member.id].protocols.clone();
             protocols.sort_by_key(|protocol| Some(&protocol.name) != group.protocol.as_ref());
-            let converted = upgrade_classic_member(member, protocols, group.generation, &self.topics).map_err(
-                |reason| match reason {
+            let converted = upgrade_classic_member(member, protocols, group.generation, &self.topics)
+                .map_err(|reason| match reason {
                     UpgradeError::Malformed => cannot("the embedded consumer protocol is malformed"),
                     UpgradeError::CustomAssignor => cannot("an unsupported custom assignor is in use"),
-                },
-            )?;
+                })?;
             members.push((member.id.clone(), converted));
         }
         Ok(Upgrade { generation: group.generation, members })
@@ -252,8 +255,11 @@ impl Coordinator {
             }
             return;
         };
-        let is_running =
-            self.context.timers.is_set(&Timer::Evict(id.clone(), member.clone(), MemberTimeoutKind::Rebalance));
+        let is_running = self.context.timers.is_set(&Timer::Evict(
+            id.clone(),
+            member.clone(),
+            MemberTimeoutKind::Rebalance,
+        ));
         let old = before.and_then(|group| group.member(member.as_str()));
         // `Some(true)` restarts the rebalance timer, `Some(false)` cancels it, and None leaves it unchanged.
         let restart = match response {
@@ -274,7 +280,12 @@ impl Coordinator {
         restart.into_iter().for_each(|is_enabled| self.set_rebalance_timer(id, member, &state, is_enabled));
     }
 
-    pub(super) fn on_member_deadline(&mut self, id: &GroupId, member: &MemberId, deadline: MemberTimeoutKind) {
+    pub(super) fn on_member_deadline(
+        &mut self,
+        id: &GroupId,
+        member: &MemberId,
+        deadline: MemberTimeoutKind,
+    ) {
         let Some(state) = self.consumer_member(id, member) else { return };
         let reason = match deadline {
             MemberTimeoutKind::Session => RemovalReason::SessionTimeout,
@@ -312,7 +323,8 @@ impl Coordinator {
                 } else {
                     MemberTimeoutKind::Rebalance
                 };
-                self.context.set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_BACKOFF_MS);
+                self.context
+                    .set_timer(Timer::Evict(id.clone(), member.clone(), deadline), WRITE_RETRY_BACKOFF_MS);
             }
             Some(_) => {}
         }

@@ -80,7 +80,15 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn new(epoch: Epoch, config: GroupConfig, now_ms: u64) -> Self {
         let (timers, outputs, in_flight) = <_>::default();
-        Self { config: Arc::new(config), timers, now_ms, epoch, outputs, in_flight, next_ticket: CommandId(1) }
+        Self {
+            config: Arc::new(config),
+            timers,
+            now_ms,
+            epoch,
+            outputs,
+            in_flight,
+            next_ticket: CommandId(1),
+        }
     }
 
     pub(crate) fn emit(&mut self, output: Output) {
@@ -148,7 +156,9 @@ impl Context {
                 PendingAction::DeleteGroup(token, _) => {
                     self.respond(token, GroupResponse::DeleteGroup(Err(GroupError::NotCoordinator)))
                 }
-                PendingAction::Consumer(forwarded) => self.refuse_consumer_request(&forwarded, GroupError::NotCoordinator),
+                PendingAction::Consumer(forwarded) => {
+                    self.refuse_consumer_request(&forwarded, GroupError::NotCoordinator)
+                }
                 PendingAction::Share(pending) => self.abandon_share_request(&pending),
                 // The requests that wait for these commands are parked in their groups, and are failed there.
                 PendingAction::RecordEmpty { .. }

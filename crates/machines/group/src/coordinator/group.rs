@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use klamm_model::{Bug, planted};
 
-use super::event::{Join, Protocol, CommandId, RequestToken};
+use super::event::{CommandId, Join, Protocol, RequestToken};
 use crate::{Group, GroupError, InstanceId, MemberId};
 
 /// A group's state, as DescribeGroups and ListGroups report it.

@@ -50,7 +50,8 @@ impl ClassicGroup {
         match self.state {
             GroupState::Empty => true,
             GroupState::PreparingRebalance => {
-                existing.is_some_and(|existing| existing.join.is_some()) || self.parked_join_count() < members_max
+                existing.is_some_and(|existing| existing.join.is_some())
+                    || self.parked_join_count() < members_max
             }
             _ => existing.is_some() || self.members.len() < members_max,
         }

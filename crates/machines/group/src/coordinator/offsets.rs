@@ -13,7 +13,8 @@ use super::{
 use klamm_model::{Bug, planted};
 
 use crate::{
-    CONSUMER_PROTOCOL_TYPE, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId, Request,
+    CONSUMER_PROTOCOL_TYPE, Committer, ConsumerCommitter, ConsumerGroup, ExpiryScope, GroupError, GroupId,
+    Request,
 };
 
 /// The maximum number of groups that one command checks for expired offsets.
@@ -46,7 +47,8 @@ impl ClassicGroup {
         if self.has_no_members() {
             return Some(ExpiryScope::Empty);
         }
-        let readable = self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
+        let readable =
+            self.is(GroupState::Stable) && self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
         let topics = self.subscribed.as_ref().filter(|_| readable)?;
         Some(ExpiryScope::Subscribed(Arc::clone(topics)))
     }
@@ -121,7 +123,8 @@ impl Coordinator {
             None if consumers.is_some() => None,
             None => Some(GroupError::GroupIdNotFound),
             Some(group)
-                if !group.is(GroupState::Empty) && group.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) =>
+                if !group.is(GroupState::Empty)
+                    && group.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) =>
             {
                 Some(GroupError::NonEmptyGroup)
             }
@@ -162,7 +165,8 @@ impl Coordinator {
         if let Some(error) = refused {
             return self.context.respond(token, GroupResponse::DeleteGroup(Err(error)));
         }
-        self.context.submit(Request::DeleteGroup { group: id.clone() }, PendingAction::DeleteGroup(token, id));
+        self.context
+            .submit(Request::DeleteGroup { group: id.clone() }, PendingAction::DeleteGroup(token, id));
     }
 
     /// Submits a command that expires offsets in the next batch of groups, starting after the group `after`.

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{Command, HeartbeatResponse, GroupError, InstanceId, MemberId, Notice, Refusal, CommandId, RequestToken};
+use crate::{
+    Command, CommandId, GroupError, HeartbeatResponse, InstanceId, MemberId, Notice, Refusal, RequestToken,
+};
 
 /// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]

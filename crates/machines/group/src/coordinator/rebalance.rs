@@ -106,7 +106,8 @@ impl ClassicGroupHandle<'_> {
         self.context.timers.cancel(&Timer::RecordEmpty(self.id.clone()));
         let generation = self.group.to_generation(|member| member.assignment.clone());
         let request = Request::StoreGeneration { group: self.id.clone(), generation };
-        let pending = PendingAction::RecordEmpty { group: self.id.clone(), generation: self.group.generation };
+        let pending =
+            PendingAction::RecordEmpty { group: self.id.clone(), generation: self.group.generation };
         self.write(request, pending);
     }
 

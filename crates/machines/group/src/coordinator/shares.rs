@@ -29,8 +29,10 @@ pub(crate) struct ShareGroupEntry {
 
 impl Coordinator {
     pub(super) fn load_share(&mut self, id: &GroupId, group: &ShareGroup) {
-        self.shares
-            .insert(id.clone(), ShareGroupEntry { state: group.state(), last_creation: CommandId::default() });
+        self.shares.insert(
+            id.clone(),
+            ShareGroupEntry { state: group.state(), last_creation: CommandId::default() },
+        );
         group
             .members()
             .for_each(|(member, state)| self.renew_share_session(id, member, state.session_timeout_ms));
@@ -62,7 +64,12 @@ impl Coordinator {
         }
     }
 
-    pub(super) fn on_share_reply(&mut self, ticket: CommandId, pending: PendingShareRequest, reply: ShareReply) {
+    pub(super) fn on_share_reply(
+        &mut self,
+        ticket: CommandId,
+        pending: PendingShareRequest,
+        reply: ShareReply,
+    ) {
         let PendingShareRequest { group: id, token, operation } = pending;
         let ShareReply { result, before, after } = reply;
         match (&after, self.shares.get_mut(&id)) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     context::{ClassicGroupHandle, PendingAction},
-    event::{Sync, RequestToken},
+    event::{RequestToken, Sync},
     group::GroupState,
     output::{GroupResponse, Output},
     timers::Timer,

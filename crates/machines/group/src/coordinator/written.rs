@@ -1,8 +1,8 @@
 //! Handles the state machine's replies, and resumes the work that was waiting for the journal.
 
 use super::{
-    Coordinator, context::PendingAction, event::CommandId, output::GroupResponse, rebalance::WRITE_RETRY_BACKOFF_MS,
-    timers::Timer,
+    Coordinator, context::PendingAction, event::CommandId, output::GroupResponse,
+    rebalance::WRITE_RETRY_BACKOFF_MS, timers::Timer,
 };
 use crate::{GroupError, GroupId, Notice, Output, Reply};
 

@@ -6,8 +6,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, Offset, PartitionId, TopicId, record_format_level_use};
 
 use super::{
-    DeadLetterCause, ShareChange, ShareMember, DeliveryWindow,
-    window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
+    DeadLetterCause, DeliveryWindow, ShareChange, ShareMember,
+    window::{AcquisitionLock, RecordSpan, RecordState, WindowChange},
 };
 use crate::{
     codec::{Decoded, flag, list, option, put_list, put_option, put_text, text},

@@ -7,8 +7,8 @@ use klamm_machine::Decision;
 use klamm_model::{Bug, Offset, PartitionId, planted};
 
 use super::{
-    DeadLetterCause, ShareChange, ShareGroup, DeliveryWindow,
-    window::{AcquisitionLock, RecordState, RecordSpan, WindowChange},
+    DeadLetterCause, DeliveryWindow, ShareChange, ShareGroup,
+    window::{AcquisitionLock, RecordSpan, RecordState, WindowChange},
 };
 use crate::{GroupId, GroupRecord, Groups, MemberId, Reply};
 
@@ -209,7 +209,8 @@ impl WindowDraft<'_> {
     /// Applies all steps that precede the acquisition: the log start, undone offers, expired locks, acknowledgements, the close of the
     /// session, and archived dead letters.
     fn apply_updates(&mut self) -> Result<(), AcknowledgeError> {
-        let (DeliveryRequest { rules, session, .. }, request, wall_ms) = (self.delivery, self.request, self.wall_ms);
+        let (DeliveryRequest { rules, session, .. }, request, wall_ms) =
+            (self.delivery, self.request, self.wall_ms);
         let is_own = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.session == *session);
         self.window.move_start(self.window.start.max(request.log_start));
         for span in &mut self.window.spans {
@@ -217,8 +218,9 @@ impl WindowDraft<'_> {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
             }
         }
-        let is_expired =
-            |lock: &AcquisitionLock| lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch;
+        let is_expired = |lock: &AcquisitionLock| {
+            lock.remaining_ms(wall_ms) == 0 || lock.leader_epoch < request.leader_epoch
+        };
         self.release_where(|span| span.lock().is_some_and(is_expired));
         let acknowledged = self.acknowledge();
         if self.delivery.is_final {
@@ -321,7 +323,8 @@ impl WindowDraft<'_> {
         let (mut granted, mut budget) = (Vec::<(Range<Offset>, i16)>::new(), i64::from(self.locks_free()));
         // Even an unsplit batch may exceed the lock limit only by this much, because each of its records may become a span.
         let overshoot = (SPANS_PER_LOCK_MAX as i64 - 1) * i64::from(self.delivery.rules.locks_max);
-        let parts = self.request.offered.iter().flat_map(|offsets| self.window.overlapping_spans(offsets.clone()));
+        let parts =
+            self.request.offered.iter().flat_map(|offsets| self.window.overlapping_spans(offsets.clone()));
         for (mut offsets, span) in parts.filter(|(_, span)| span.state == RecordState::Available) {
             let is_alone = self.delivery.rules.is_last_attempt(span);
             if budget <= 0 || is_alone && !granted.is_empty() {
@@ -358,7 +361,10 @@ impl WindowDraft<'_> {
             version: self.window.version + u64::from(is_changed),
             available: available.chain(new).take(SUMMARY_RANGES_MAX).collect(),
             locks_free: self.locks_free(),
-            expires_in_ms: spans().filter_map(RecordSpan::lock).map(|lock| lock.remaining_ms(self.wall_ms)).min(),
+            expires_in_ms: spans()
+                .filter_map(RecordSpan::lock)
+                .map(|lock| lock.remaining_ms(self.wall_ms))
+                .min(),
             dead_letters: dead_letters.take(SUMMARY_RANGES_MAX).collect(),
         }
     }
@@ -382,7 +388,9 @@ fn decide_partition(
     let window = match (old, request.reset_offset) {
         (Some(old), _) => old.clone(),
         // A partition that was added after the group subscribed is consumed from its beginning.
-        (None, _) if request.id.index >= topic.initial_partition_count => DeliveryWindow::at(request.log_start),
+        (None, _) if request.id.index >= topic.initial_partition_count => {
+            DeliveryWindow::at(request.log_start)
+        }
         (None, Some(offset)) => DeliveryWindow::at(offset),
         (None, None) => return empty_reply(PartitionAvailability::Unset),
     };
@@ -394,7 +402,11 @@ fn decide_partition(
 }
 
 impl Groups {
-    pub(crate) fn decide_delivery(&self, delivery: &DeliveryRequest, wall_ms: i64) -> Decision<GroupRecord, Reply> {
+    pub(crate) fn decide_delivery(
+        &self,
+        delivery: &DeliveryRequest,
+        wall_ms: i64,
+    ) -> Decision<GroupRecord, Reply> {
         let group = self.share_group(delivery.group.as_str()).map(|group| &**group);
         let (mut replies, mut windows) = (Vec::with_capacity(delivery.partitions.len()), Vec::new());
         for request in &delivery.partitions {

@@ -10,7 +10,7 @@ use klamm_model::{PartitionId, TopicId};
 
 use super::{ShareChange, ShareGroup, ShareHeartbeat, ShareMember, ShareOperation, ShareReply, ShareRequest};
 use crate::{
-    HeartbeatResponse, GroupError, GroupId, GroupRecord, Groups, MemberId, Partitions, Refusal, Reply,
+    GroupError, GroupId, GroupRecord, Groups, HeartbeatResponse, MemberId, Partitions, Refusal, Reply,
     TopicNames, Topics,
 };
 
@@ -36,7 +36,9 @@ impl Groups {
             None if self.get(id.as_str()).is_some() => {
                 return Decision::reply(reply(Err(not_a_share_group(id)), None));
             }
-            None if operation.creates_group() => ShareGroup { epoch: INITIAL_GROUP_EPOCH, ..ShareGroup::default() },
+            None if operation.creates_group() => {
+                ShareGroup { epoch: INITIAL_GROUP_EPOCH, ..ShareGroup::default() }
+            }
             None => return Decision::reply(reply(Err(group_not_found(id, operation)), None)),
         };
         let mut draft = ShareGroupDraft { id, group: &group, topics, change: ShareChange::none(group.epoch) };

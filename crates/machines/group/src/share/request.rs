@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use klamm_model::{Offset, PartitionId, TopicId};
 
 use super::ShareGroup;
-use crate::{HeartbeatResponse, GroupError, GroupId, MemberId, Refusal, TopicNames, Topics};
+use crate::{GroupError, GroupId, HeartbeatResponse, MemberId, Refusal, TopicNames, Topics};
 
 /// A ShareGroupHeartbeat request that the handler has validated. A field that is None is unchanged since the last heartbeat.
 #[derive(Debug, Clone, PartialEq, Eq)]

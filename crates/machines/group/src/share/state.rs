@@ -143,7 +143,8 @@ impl ShareGroup {
         }
         for (id, change) in &change.windows {
             let windows = &mut self.topics.entry(id.topic).or_default().windows;
-            let window = windows.entry(id.index).or_insert_with(|| Arc::new(DeliveryWindow::at(change.start)));
+            let window =
+                windows.entry(id.index).or_insert_with(|| Arc::new(DeliveryWindow::at(change.start)));
             Arc::make_mut(window).apply(change);
         }
     }

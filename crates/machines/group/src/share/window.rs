@@ -136,7 +136,10 @@ impl DeliveryWindow {
     }
 
     /// Returns the spans that overlap `offsets`, each with the overlapping range.
-    pub(crate) fn overlapping_spans(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &RecordSpan)> {
+    pub(crate) fn overlapping_spans(
+        &self,
+        offsets: Range<Offset>,
+    ) -> impl Iterator<Item = (Range<Offset>, &RecordSpan)> {
         let first = self.spans.partition_point(|span| span.offsets.end <= offsets.start);
         let common =
             move |span: &RecordSpan| span.offsets.start.max(offsets.start)..span.offsets.end.min(offsets.end);

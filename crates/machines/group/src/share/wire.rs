@@ -5,8 +5,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
 use klamm_model::{FormatLevel, PartitionId, record_format_level_use};
 
 use super::{
-    AcknowledgeError, Acknowledgement, PartitionAvailability, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
-    PartitionDelivery, WindowSummary,
+    AcknowledgeError, Acknowledgement, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules,
+    PartitionAvailability, PartitionDelivery, WindowSummary,
     codec::{cause, deliveries, put_cause, put_range, range},
 };
 use crate::codec::{Decoded, flag, list, option, put_list, put_option, put_text, text};

@@ -11,8 +11,8 @@ use super::story::{Story, assert_snapshot, topic_id};
 use crate::{
     AcknowledgeError,
     Acknowledgement::{self, Accept, Reject, Release, Renew},
-    PartitionAvailability, Command, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules, GroupConfig,
-    GroupRecord, PartitionDelivery, Reply, Request, DeliveryWindow, WindowSummary,
+    Command, DeadLetterCause, DeadLetterRange, Delivered, DeliveryRequest, DeliveryRules, DeliveryWindow,
+    GroupConfig, GroupRecord, PartitionAvailability, PartitionDelivery, Reply, Request, WindowSummary,
 };
 
 const LOCK_MS: u64 = 1_000;

@@ -31,9 +31,9 @@ use klamm_machine::{
 use klamm_model::{Epoch, Slot, TopicId, TopicName};
 
 use crate::{
-    Command, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, GroupResponse, Groups,
-    Heartbeat, InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply, Request,
-    Sync, CommandId, RequestToken, Topics, Transaction,
+    Command, CommandId, Commit, Coordinator, DeleteOffsets, Event, GroupConfig, GroupRecord, GroupResponse,
+    Groups, Heartbeat, InstanceId, Join, Leave, LeavingMember, NewOffset, Notice, Output, Protocol, Reply,
+    Request, RequestToken, Sync, Topics, Transaction,
 };
 
 /// Encodes a version 1 consumer subscription to the comma-separated `topics`, without owned partitions.

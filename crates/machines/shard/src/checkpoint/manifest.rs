@@ -15,8 +15,8 @@ use klamm_store::{ManifestEntry, SegmentError, ShardStore, SnapshotError, Snapsh
 use parking_lot::Mutex;
 
 use super::{
-    CHUNK_BYTES_MAX, CONCURRENT_STORE_CALLS_MAX, Checkpoint, Chunk, LoadError, PAIR_LENGTH_PREFIXES_BYTES, is_chunk_boundary_key, hash,
-    name, pairs, put_pair,
+    CHUNK_BYTES_MAX, CONCURRENT_STORE_CALLS_MAX, Checkpoint, Chunk, LoadError, PAIR_LENGTH_PREFIXES_BYTES,
+    hash, is_chunk_boundary_key, name, pairs, put_pair,
 };
 
 /// The maximum number of new chunks in an incremental update, which holds them all in memory. Above it, the whole manifest is streamed.
@@ -149,8 +149,11 @@ impl Checkpoint {
         epoch: Epoch,
     ) -> Result<Result<LoadedChunkRanges, SegmentError>, LoadError> {
         let progress = Mutex::new(LoadProgress::default());
-        let loads: Vec<_> =
-            self.segments.iter().map(|chunk| self.load_and_track_manifest_chunk(*chunk, store, &progress)).collect();
+        let loads: Vec<_> = self
+            .segments
+            .iter()
+            .map(|chunk| self.load_and_track_manifest_chunk(*chunk, store, &progress))
+            .collect();
         let manifest = stream::iter(loads).buffered(CONCURRENT_STORE_CALLS_MAX).boxed();
         let result = store.segments.begin_streamed(epoch, self.slot, manifest).await;
         let LoadProgress { loaded, failure } = std::mem::take(&mut *progress.lock());
@@ -189,7 +192,11 @@ impl Checkpoint {
     }
 
     /// Loads a manifest chunk and decodes its key-value pairs.
-    async fn load_manifest_chunk(&self, chunk: Chunk, store: &ShardStore) -> Result<Vec<SnapshotPair>, LoadError> {
+    async fn load_manifest_chunk(
+        &self,
+        chunk: Chunk,
+        store: &ShardStore,
+    ) -> Result<Vec<SnapshotPair>, LoadError> {
         let bytes = self.load_chunk(chunk, &*store.snapshots).await?;
         Ok(pairs(bytes).collect::<Result<Vec<SnapshotPair>, Corrupt>>()?)
     }

@@ -40,7 +40,10 @@ impl Partitions {
                 return Err(ReadError::Dropped);
             }
             tries += 1;
-            match self.try_check_for_damage(view, from.max(view.watermarks().log_start), &mut may_repair).await {
+            match self
+                .try_check_for_damage(view, from.max(view.watermarks().log_start), &mut may_repair)
+                .await
+            {
                 Ok(Some(step)) => break step,
                 // The segment was repaired or merged, so retry.
                 Ok(None) => {}
@@ -69,7 +72,11 @@ impl Partitions {
         let first =
             sealed.map(|(_, extent)| extent.base_offset).or(batches.first().map(|batch| batch.base_offset));
         if let Some(lost) = view.lost_offsets(from).filter(|lost| lost.start < first.unwrap_or(end)) {
-            return Ok(Some(DamageCheckStep { next: lost.end, lost: Some(lost), ..DamageCheckStep::default() }));
+            return Ok(Some(DamageCheckStep {
+                next: lost.end,
+                lost: Some(lost),
+                ..DamageCheckStep::default()
+            }));
         }
         let mut step = DamageCheckStep { next: end.max(from), ..DamageCheckStep::default() };
         if let Some((id, extent)) = sealed {

@@ -234,7 +234,8 @@ impl Partitions {
         for (id, compaction) in &current.partitions {
             if let Some(view) = self.get(*id) {
                 for layer in &view.state.lock().layers {
-                    rewrite.insert(layer.stored_id, Arc::new(CompactionRewriter(Arc::clone(&compaction.rules))));
+                    rewrite
+                        .insert(layer.stored_id, Arc::new(CompactionRewriter(Arc::clone(&compaction.rules))));
                 }
             }
         }

@@ -7,7 +7,7 @@ use klamm_store::{BatchAt, SegmentError, Value};
 
 use super::{
     fetch_plan::{FetchBudget, FetchPlan, PartitionRead, StoreRead},
-    read::{Fetched, ReadError, BatchVerifier, report_unreadable},
+    read::{BatchVerifier, Fetched, ReadError, report_unreadable},
 };
 
 /// The maximum number of concurrent store reads of one fetch.

@@ -122,19 +122,24 @@ impl<'a> FetchPlan<'a> {
                 Ok(LocatedBatches::Done(result)) => result,
                 Ok(LocatedBatches::Stored { batches, .. }) if batches.is_empty() => {
                     // A response that is nearly full is not worth an index read for each further partition.
-                    is_full |= remaining.store_bytes_left() < budget.store_bytes_left() / GUARANTEED_SHARES_DIVISOR;
+                    is_full |=
+                        remaining.store_bytes_left() < budget.store_bytes_left() / GUARANTEED_SHARES_DIVISOR;
                     plan.results.push(None);
                     continue;
                 }
                 Ok(LocatedBatches::Stored { batches, decoded }) => {
                     let is_interleaved = partitions.segments.is_interleaved();
-                    let count =
-                        if is_interleaved { count_fitting_batches(&batches, share).max(1) } else { batches.len() };
+                    let count = if is_interleaved {
+                        count_fitting_batches(&batches, share).max(1)
+                    } else {
+                        batches.len()
+                    };
                     let bytes = total_bytes(&batches[..count]);
                     remaining.spend(bytes, bytes);
                     spare_bytes += total_bytes(&batches[count..]);
                     index_entries += decoded.max(CHARGED_ENTRIES_PER_LOOKUP_MIN);
-                    is_full |= spare_bytes >= remaining.store_bytes_left() && index_entries >= DECODED_INDEX_ENTRIES_MAX;
+                    is_full |= spare_bytes >= remaining.store_bytes_left()
+                        && index_entries >= DECODED_INDEX_ENTRIES_MAX;
                     let candidates = CandidateBatches { read_index, batches, count };
                     let same_shard =
                         interleaved.iter().position(|other| std::ptr::eq(other.partitions, partitions));

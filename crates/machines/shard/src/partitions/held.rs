@@ -293,7 +293,9 @@ impl SegmentTracker {
             let (ids, candidates): (Vec<_>, Vec<_>) =
                 eligible.map(|(id, segment)| (*id, segment.candidate())).unzip();
             let run = match self.merge_bytes_max {
-                Some(bytes_max) => policy::choose_run_under_space_pressure(&candidates, file_bytes, bytes_max),
+                Some(bytes_max) => {
+                    policy::choose_run_under_space_pressure(&candidates, file_bytes, bytes_max)
+                }
                 None => policy::choose(&candidates, file_bytes),
             };
             if let Some(run) = run {

@@ -75,7 +75,9 @@ pub(super) fn choose_run_under_space_pressure(
         .filter(qualifies)
         .reduce(|worst, next| if next.1.has_higher_garbage_ratio(worst.1) { next } else { worst });
     let bytes_max = bytes_max.min(file_bytes);
-    worst.map(|(seed, _)| extend_run(segments, seed, bytes_max)).or_else(|| first_run_of_small_segments(segments, bytes_max))
+    worst
+        .map(|(seed, _)| extend_run(segments, seed, bytes_max))
+        .or_else(|| first_run_of_small_segments(segments, bytes_max))
 }
 
 /// Returns true if segments of `bytes` in total, of which `needed` are live, should be merged to free space.
@@ -174,7 +176,11 @@ mod tests {
                 needed: needed << 20,
                 is_damaged: false,
             };
-            choose_run_under_space_pressure(&Vec::from_iter(segments.iter().map(candidate)), 100 << 20, mib_max << 20)
+            choose_run_under_space_pressure(
+                &Vec::from_iter(segments.iter().map(candidate)),
+                100 << 20,
+                mib_max << 20,
+            )
         };
         assert_eq!(choose_mib(&[(100, 100), (100, 90), (100, 100)], 100), Some(1..2));
         assert_eq!(choose_mib(&[(100, 91)], 100), None);

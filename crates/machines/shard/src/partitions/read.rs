@@ -145,7 +145,9 @@ impl Partitions {
             let mut first = None;
             let read = match self.locate(view, offset, limits, at_least_one).await {
                 Ok(LocatedBatches::Done(result)) => return result,
-                Ok(LocatedBatches::Stored { batches, .. }) if batches.is_empty() => return Ok(Fetched::default()),
+                Ok(LocatedBatches::Stored { batches, .. }) if batches.is_empty() => {
+                    return Ok(Fetched::default());
+                }
                 Ok(LocatedBatches::Stored { batches, .. }) => {
                     first = Some(batches[0]);
                     self.read_verified(&batches).await
@@ -209,7 +211,8 @@ impl Partitions {
         }
         let part = &batches[..self.segments.count_in_first_part(&batches)];
         let count = count_fitting_batches(part, stored_max).max(usize::from(at_least_one));
-        let ends_soon = count > 0 && count_fitting_batches(&part[count..], PREFETCH_THRESHOLD_BYTES) == part.len() - count;
+        let ends_soon = count > 0
+            && count_fitting_batches(&part[count..], PREFETCH_THRESHOLD_BYTES) == part.len() - count;
         if ends_soon
             && count_fitting_batches(part, PREFETCH_RUN_BYTES_MIN) < part.len()
             && part[0].segment().is_some()
@@ -254,7 +257,9 @@ impl Partitions {
     ) -> Result<Option<(TimestampOffset, Option<Epoch>)>, ReadError> {
         let mut from = view.watermarks().log_start;
         loop {
-            let Some(base_offset) = self.find_batch_by_time(view, query, from).await? else { return Ok(None) };
+            let Some(base_offset) = self.find_batch_by_time(view, query, from).await? else {
+                return Ok(None);
+            };
             let fetched = self.read(view, base_offset.max(from), 0, true).await?;
             let bytes = flatten(fetched.pieces);
             let storage = |error: klamm_records::BatchError| ReadError::Storage(error.to_string());

@@ -94,7 +94,9 @@ impl Partitions {
         view: &PartitionView,
         keep: &Keep,
     ) -> Result<Offset, ReadError> {
-        let Some(first) = self.first_batch(view).await? else { return self.log_start_after_compacted_gap(view).await };
+        let Some(first) = self.first_batch(view).await? else {
+            return self.log_start_after_compacted_gap(view).await;
+        };
         let (mut prefix, extents, layers, open) = {
             let state = view.state.lock();
             if (state.log_start, state.first_segment()) != (first.log_start, first.segment) {

@@ -148,7 +148,8 @@ impl PartitionState {
         fork.transactions = self.transactions.before(end);
         let open = self.open.range(self.unsealed_index_at(fork.log_start)..);
         fork.open = open.copied().take_while(|batch| batch.base_offset < end).collect();
-        let extents = self.extents.iter().filter_map(|(id, extent)| Some((id, fork.own_part_of_extent(extent)?)));
+        let extents =
+            self.extents.iter().filter_map(|(id, extent)| Some((id, fork.own_part_of_extent(extent)?)));
         fork.extents = extents.collect();
         fork
     }

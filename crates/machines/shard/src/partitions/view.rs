@@ -453,7 +453,8 @@ impl View<Machine> for PartitionsView {
             let others = self.borrowers.get(&stored).map_or(0, Vec::len);
             others + usize::from(self.shared.get(stored).is_some()) > 1
         };
-        let step = self.shared.next_compaction_step(below, |id| self.segments.mergeable_end_slot(id), is_shared);
+        let step =
+            self.shared.next_compaction_step(below, |id| self.segments.mergeable_end_slot(id), is_shared);
         let (inputs, rewrite) = match step {
             Some(step) => (vec![step.segment], step.rewrite),
             None => {

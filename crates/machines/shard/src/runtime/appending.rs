@@ -24,7 +24,12 @@ use crate::{
 
 impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Appends a draft. The `waiting` replies are released once it is durable.
-    pub(super) async fn append_records(&mut self, draft: DraftEntry<M>, waiting: Vec<Waiting<M>>, time_ms: i64) {
+    pub(super) async fn append_records(
+        &mut self,
+        draft: DraftEntry<M>,
+        waiting: Vec<Waiting<M>>,
+        time_ms: i64,
+    ) {
         if draft.is_empty() {
             // The requests changed nothing, but their replies may reflect records that are not durable yet.
             match self.in_flight.back_mut() {

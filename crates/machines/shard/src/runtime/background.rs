@@ -20,7 +20,7 @@ use klamm_store::{
 use super::Owner;
 use crate::{
     View,
-    checkpoint::{RollPoint, Checkpoint, Manifest, delete_chunks_of_earlier_epochs},
+    checkpoint::{Checkpoint, Manifest, RollPoint, delete_chunks_of_earlier_epochs},
     pipeline::EntryContent,
 };
 

@@ -42,7 +42,13 @@ impl Default for GroupCommit {
 
 impl GroupCommit {
     /// True if a batch of this many `requests` and `bytes` is held back. `is_idle` is true if no entry is in flight.
-    pub(super) fn should_hold_batch(&self, now: Duration, requests: usize, bytes: usize, is_idle: bool) -> bool {
+    pub(super) fn should_hold_batch(
+        &self,
+        now: Duration,
+        requests: usize,
+        bytes: usize,
+        is_idle: bool,
+    ) -> bool {
         self.credit > 0
             && bytes < HELD_BATCH_BYTES_MAX
             && (!is_idle || requests < self.expected && now < self.deadline)
@@ -59,7 +65,11 @@ impl GroupCommit {
         if !is_in_time && now >= self.deadline + IDLE_RESET_TIMEOUT {
             *self = Self::default();
         } else if self.credit == 0 {
-            self.streak = if is_in_time { self.streak + 1 } else { self.streak.saturating_sub(EXPIRED_WAIT_CREDIT_COST) };
+            self.streak = if is_in_time {
+                self.streak + 1
+            } else {
+                self.streak.saturating_sub(EXPIRED_WAIT_CREDIT_COST)
+            };
             if self.streak >= self.warm_up {
                 (self.streak, self.credit) = (0, WAIT_CREDIT_INITIAL);
             }
@@ -170,7 +180,10 @@ mod tests {
         let (mut commit, now) = (GroupCommit::default(), Duration::from_secs(1));
         (0..WARM_UP_ENTRIES_MIN).for_each(|_| commit.on_batch_written(now, false));
         commit.on_entry_durable(now, Duration::from_secs(5), 2);
-        assert!(commit.should_hold_batch(now, 1, 100, true) && !commit.should_hold_batch(now + HOLD_TIME_MAX, 1, 100, true));
+        assert!(
+            commit.should_hold_batch(now, 1, 100, true)
+                && !commit.should_hold_batch(now + HOLD_TIME_MAX, 1, 100, true)
+        );
         commit.on_batch_written(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, true);
         assert!(!commit.should_hold_batch(now + HOLD_TIME_MAX + IDLE_RESET_TIMEOUT, 1, 100, false));
     }

@@ -45,7 +45,10 @@ fn an_import_keeps_its_guid() {
                     assert_eq!(b.ok(&line, &record("x"))["guid"], guid, "{line}");
                 }
                 let named = SchemaId::Guid(guid.parse().unwrap());
-                assert!(subject_has_schema(&b.state(), subject, named) && !subject_has_schema(&b.state(), "c", named));
+                assert!(
+                    subject_has_schema(&b.state(), subject, named)
+                        && !subject_has_schema(&b.state(), "c", named)
+                );
                 assert_eq!(
                     b.cache.get(&b.state(), subject, named).unwrap().decode(&[2], None).unwrap(),
                     r#"{"x":1}"#

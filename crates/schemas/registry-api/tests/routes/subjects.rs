@@ -212,7 +212,10 @@ fn record_schema_ids_resolve_to_schemas() {
         b.register(":.dev:t-value", &record("z"));
         for id in [SchemaId::Id(1), SchemaId::Guid(guid)] {
             assert!(subject_has_schema(&b.state(), "t-value", id));
-            assert!(!subject_has_schema(&b.state(), "t-val", id) && !subject_has_schema(&b.state(), "t-value2", id));
+            assert!(
+                !subject_has_schema(&b.state(), "t-val", id)
+                    && !subject_has_schema(&b.state(), "t-value2", id)
+            );
             assert!(b.cache.get(&b.state(), "any", id).unwrap().text().contains("\"x\""));
         }
         assert!(!subject_has_schema(&b.state(), "t-value", SchemaId::Id(2)));

@@ -51,7 +51,11 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Plans the import of `source` into `target`. `modes` holds the target's subject-level modes for the source's subjects.
-    pub(super) fn new(source: &RegistryContents, target: &RegistryContents, mut modes: BTreeMap<String, String>) -> Self {
+    pub(super) fn new(
+        source: &RegistryContents,
+        target: &RegistryContents,
+        mut modes: BTreeMap<String, String>,
+    ) -> Self {
         let left_in_import =
             modes.extract_if(.., |_, mode| mode == "IMPORT").map(|(subject, _)| subject).collect();
         let mut plan = Self { modes, left_in_import, ..Self::default() };

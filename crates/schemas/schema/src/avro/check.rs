@@ -27,8 +27,11 @@ pub(super) fn skip(table: &TypeTable, id: TypeId, input: &mut Cursor<'_>) -> Res
 }
 
 fn check_body(table: &TypeTable, body: &[u8], checks_logical: bool) -> Result<(), Mismatch> {
-    let mut checker =
-        ValueChecker { table, checks_logical, zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64 };
+    let mut checker = ValueChecker {
+        table,
+        checks_logical,
+        zero_size_values_left: ZERO_SIZE_VALUES_MAX + body.len() as u64,
+    };
     if table.is_root_bytes() {
         return checker.check_bytes(&table[table.root], body);
     }

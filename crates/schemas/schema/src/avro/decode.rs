@@ -68,7 +68,9 @@ impl Decoder<'_> {
             _ => self.decode_scalar(&writer[from], &reader[to], input),
         }?;
         if self.out.len() > RECORD_JSON_BYTES_MAX {
-            return Err(Mismatch::new(format!("the record has more than {RECORD_JSON_BYTES_MAX} bytes as JSON")));
+            return Err(Mismatch::new(format!(
+                "the record has more than {RECORD_JSON_BYTES_MAX} bytes as JSON"
+            )));
         }
         if self.comparisons > RESOLUTION_COMPARISONS_MAX {
             return Err(Mismatch::new(

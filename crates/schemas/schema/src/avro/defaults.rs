@@ -66,7 +66,8 @@ impl DefaultChecker<'_> {
                 members.iter().all(|(_, value)| self.value_fits_type(*value_type, value))
             }
             (Kind::Union(branches), _) => {
-                self.spend_steps(branches.len()) && branches.iter().any(|branch| self.value_fits_type(*branch, value))
+                self.spend_steps(branches.len())
+                    && branches.iter().any(|branch| self.value_fits_type(*branch, value))
             }
             (Kind::Record(record), Json::Object(members)) => {
                 self.spend_steps(record.fields.len() + members.len())

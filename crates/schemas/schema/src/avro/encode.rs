@@ -24,7 +24,8 @@ pub(super) fn encode(table: &TypeTable, json: &str) -> Result<Vec<u8>, Mismatch>
         return Err(Mismatch::new(format!("the record has more than {RECORD_JSON_BYTES_MAX} bytes as JSON")));
     }
     let value = Json::parse(json, Dialect::Strict).map_err(|error| Mismatch::new(error.to_string()))?;
-    let mut encoder = Encoder { table, out: Vec::new(), steps_left: STEP_BUDGET_BASE + json.len() * STEPS_PER_INPUT_BYTE };
+    let mut encoder =
+        Encoder { table, out: Vec::new(), steps_left: STEP_BUDGET_BASE + json.len() * STEPS_PER_INPUT_BYTE };
     encoder.encode_value(table.root, &value, JsonForm::Input, 0)?;
     if table.is_root_bytes() { Ok(Cursor(&encoder.out).bytes()?.to_vec()) } else { Ok(encoder.out) }
 }
@@ -75,7 +76,11 @@ impl Encoder<'_> {
         form: JsonForm,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        self.spend_steps(if let Json::String(text) | Json::Number(text) = json { 1 + text.len() / 16 } else { 1 })?;
+        self.spend_steps(if let Json::String(text) | Json::Number(text) = json {
+            1 + text.len() / 16
+        } else {
+            1
+        })?;
         let value_type = &self.table[id];
         match (&value_type.kind, json) {
             (Kind::Union(branches), _) => return self.encode_union(branches, json, form, depth),
@@ -315,7 +320,11 @@ fn parse_bytes(
 fn no_matching_branch_error(table: &TypeTable, branches: &[TypeId], json: &Json) -> Mismatch {
     let labels: Vec<_> = branches.iter().take(10).map(|id| table[*id].label()).collect();
     let more = if branches.len() > labels.len() { ", …" } else { "" };
-    Mismatch::new(format!("{} fits no branch of the union [{}{more}]", json.short_description(), labels.join(", ")))
+    Mismatch::new(format!(
+        "{} fits no branch of the union [{}{more}]",
+        json.short_description(),
+        labels.join(", ")
+    ))
 }
 
 fn unusable_default_error(mismatch: Mismatch) -> Mismatch {

@@ -188,7 +188,8 @@ pub(super) fn bytes_from_json(json: &Json, base: &Kind, logical: LogicalType) ->
         },
         (LogicalType::Uuid, _) => Err(expected("a UUID", json)),
         (LogicalType::Duration, _) => {
-            let parts: Vec<_> = DURATION_MEMBER_NAMES.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
+            let parts: Vec<_> =
+                DURATION_MEMBER_NAMES.iter().filter_map(|part| as_u32(json.get(part)?)).collect();
             if parts.len() != DURATION_MEMBER_NAMES.len() || json.members().len() != parts.len() {
                 return Err(Mismatch::new(
                     "a duration is an object of months, days and milliseconds, each from 0 to 4294967295",

@@ -93,7 +93,10 @@ impl SchemaTidier {
     }
 
     fn tidy_named_type(&mut self, json: &Json, kind: &str, namespace: &str) -> Result<Json, Mismatch> {
-        let full = qualified(required_string_member(json, "name", kind)?, json.text("namespace").unwrap_or(namespace));
+        let full = qualified(
+            required_string_member(json, "name", kind)?,
+            json.text("namespace").unwrap_or(namespace),
+        );
         let (namespace, simple) = split(&full);
         if full.len() > NAME_BYTES_MAX {
             return Err(Mismatch::new(format!(
@@ -110,8 +113,10 @@ impl SchemaTidier {
         match kind {
             "fixed" => members.push(member("size", size(json, &owner)?)),
             "enum" => {
-                members
-                    .push(member("symbols", Json::Array(required_array_member(json, "symbols", &owner)?.to_vec())));
+                members.push(member(
+                    "symbols",
+                    Json::Array(required_array_member(json, "symbols", &owner)?.to_vec()),
+                ));
                 members.extend(json.text("default").map(|symbol| member("default", symbol.into())));
             }
             _ => {
@@ -124,8 +129,9 @@ impl SchemaTidier {
                 members.push(member("fields", Json::Array(fields)));
             }
         }
-        members
-            .extend(custom_properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"));
+        members.extend(
+            custom_properties(json, &RESERVED_KEYS).filter(|(key, _)| kind != "enum" || key != "default"),
+        );
         members.extend(aliases(json, Some(namespace))?);
         Ok(Json::Object(members))
     }
@@ -156,15 +162,17 @@ fn required_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a Jso
 
 fn required_string_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a str, Mismatch> {
     let value = required_member(json, key, owner)?;
-    value
-        .as_str()
-        .ok_or_else(|| Mismatch::new(format!("\"{key}\" of {owner} is {}, not a string", value.short_description())))
+    value.as_str().ok_or_else(|| {
+        Mismatch::new(format!("\"{key}\" of {owner} is {}, not a string", value.short_description()))
+    })
 }
 
 fn required_array_member<'a>(json: &'a Json, key: &str, owner: &str) -> Result<&'a [Json], Mismatch> {
     match required_member(json, key, owner)? {
         Json::Array(items) => Ok(items),
-        other => Err(Mismatch::new(format!("\"{key}\" of {owner} is {}, not an array", other.short_description()))),
+        other => {
+            Err(Mismatch::new(format!("\"{key}\" of {owner} is {}, not an array", other.short_description())))
+        }
     }
 }
 
@@ -181,9 +189,10 @@ fn size(json: &Json, owner: &str) -> Result<Json, Mismatch> {
         size @ Json::Number(digits) if digits.parse::<u32>().is_ok_and(|size| size < 1 << 31) => {
             Ok(size.clone())
         }
-        other => {
-            Err(Mismatch::new(format!("the size of {owner} is {}, not a number of bytes", other.short_description())))
-        }
+        other => Err(Mismatch::new(format!(
+            "the size of {owner} is {}, not a number of bytes",
+            other.short_description()
+        ))),
     }
 }
 
@@ -206,8 +215,9 @@ fn aliases(json: &Json, namespace: Option<&str>) -> Result<Option<(String, Json)
     }
     let (mut tidy, mut seen) = (Vec::new(), HashSet::new());
     for alias in required_array_member(json, "aliases", required_string_member(json, "name", "it")?)? {
-        let alias =
-            alias.as_str().ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.short_description())))?;
+        let alias = alias
+            .as_str()
+            .ok_or_else(|| Mismatch::new(format!("{} is not a valid alias", alias.short_description())))?;
         let (alias_namespace, simple) = split(alias);
         let alias = if namespace == Some(alias_namespace) { simple } else { alias };
         if seen.insert(alias) {

@@ -7,11 +7,11 @@
 use std::collections::{HashMap, HashSet};
 
 use super::{
-    goals::{SchemaComparison, SubtypeGoal, Policy, ProofRule},
+    goals::{Policy, ProofRule, SchemaComparison, SubtypeGoal},
     model::{Model, ROOT_TERM},
     rules::FailureCause,
 };
-use crate::limits::{JSON_COMPARISON_STEPS_MAX, INCOMPATIBILITIES_MAX};
+use crate::limits::{INCOMPATIBILITIES_MAX, JSON_COMPARISON_STEPS_MAX};
 
 /// The cost of creating a new goal, in comparison steps.
 const NEW_GOAL_COST_STEPS: usize = 10;
@@ -75,7 +75,8 @@ impl SubtypeSolver<'_> {
                     goals.extend(subgoals.into_iter().rev());
                     faults
                 }
-                ProofRule::Any(alternatives) => match self.comparison.find_failure_cause(goal, &alternatives) {
+                ProofRule::Any(alternatives) => match self.comparison.find_failure_cause(goal, &alternatives)
+                {
                     FailureCause::Alternative(closest) => {
                         goals.push(closest);
                         skipped.extend(alternatives);

@@ -7,7 +7,7 @@
 use std::cmp::Ordering;
 
 use super::{
-    goals::{SchemaComparison, SubtypeGoal, Policy, ProofRule},
+    goals::{Policy, ProofRule, SchemaComparison, SubtypeGoal},
     model::{Array, Bound, Kind, Model, NumberConstraints, Object, TermId, Text},
     numbers, syntax,
 };
@@ -107,7 +107,10 @@ impl<'a> ConstraintCheck<'_, 'a> {
 
     fn compare_numbers(&mut self, reader: &NumberConstraints, writer: &NumberConstraints) {
         if reader.is_integer && !writer.is_integer {
-            self.add_incompatibility("/type", "the reader wants an integer, and the writer allows any number");
+            self.add_incompatibility(
+                "/type",
+                "the reader wants an integer, and the writer allows any number",
+            );
         }
         self.compare_bounds(&reader.bounds, &writer.bounds);
         if let Some(divisor) = &reader.multiple_of
@@ -134,7 +137,10 @@ impl<'a> ConstraintCheck<'_, 'a> {
     fn compare_arrays(&mut self, reader: &Array, writer: &Array) {
         self.compare_bounds(&reader.bounds, &writer.bounds);
         if reader.is_unique && !writer.is_unique {
-            self.add_incompatibility("/uniqueItems", "the reader wants unique items, and the writer allows duplicates");
+            self.add_incompatibility(
+                "/uniqueItems",
+                "the reader wants unique items, and the writer allows duplicates",
+            );
         }
         // The index `last` represents all items beyond the end of both tuples.
         let last = reader.tuple.len().max(writer.tuple.len());
@@ -149,9 +155,13 @@ impl<'a> ConstraintCheck<'_, 'a> {
             match (term_if_restrictive(self.reader, item(reader)), item(writer)) {
                 (None, _) => {}
                 (Some(reader_term), Some(writer_term))
-                    if accepts_no_value(self.reader, reader_term) && !accepts_no_value(self.writer, writer_term) =>
+                    if accepts_no_value(self.reader, reader_term)
+                        && !accepts_no_value(self.writer, writer_term) =>
                 {
-                    self.add_incompatibility("", format_args!("the reader forbids {items}, which the writer allows"));
+                    self.add_incompatibility(
+                        "",
+                        format_args!("the reader forbids {items}, which the writer allows"),
+                    );
                 }
                 (Some(reader_term), Some(writer_term)) => self.add_subgoal(reader_term, writer_term),
                 (Some(_), None) => self.add_incompatibility(
@@ -220,7 +230,8 @@ impl<'a> ConstraintCheck<'_, 'a> {
     fn compare_undeclared_properties(&mut self, reader: &'a Object, writer: &'a Object) {
         let is_strict = self.comparison.policy == Policy::Strict;
         for (name, written) in &writer.properties {
-            if reader.properties.contains_key(self.charge_lookup(name)) || accepts_no_value(self.writer, written.term)
+            if reader.properties.contains_key(self.charge_lookup(name))
+                || accepts_no_value(self.writer, written.term)
             {
                 continue;
             }
@@ -237,16 +248,18 @@ impl<'a> ConstraintCheck<'_, 'a> {
                 _ => {}
             }
         }
-        let reason =
-            match (term_if_restrictive(self.reader, reader.rest), term_if_restrictive(self.writer, writer.rest)) {
-                (None, _) => return,
-                (_, Some(written)) if accepts_no_value(self.writer, written) => return,
-                (Some(reader_term), _) if accepts_no_value(self.reader, reader_term) => {
-                    "the reader forbids additional properties, which the writer allows"
-                }
-                (Some(reader_term), Some(written)) => return self.add_subgoal(reader_term, written),
-                (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
-            };
+        let reason = match (
+            term_if_restrictive(self.reader, reader.rest),
+            term_if_restrictive(self.writer, writer.rest),
+        ) {
+            (None, _) => return,
+            (_, Some(written)) if accepts_no_value(self.writer, written) => return,
+            (Some(reader_term), _) if accepts_no_value(self.reader, reader_term) => {
+                "the reader forbids additional properties, which the writer allows"
+            }
+            (Some(reader_term), Some(written)) => return self.add_subgoal(reader_term, written),
+            (Some(_), None) => "the reader restricts additional properties, and the writer allows any",
+        };
         if is_strict {
             self.add_incompatibility("", reason);
         }

@@ -10,8 +10,8 @@ use super::subschemas::{Subschema, Subschemas};
 use crate::{
     InvalidSchema,
     limits::{
-        JSON_KEYWORD_CHAIN_MAX, JSON_DYNAMIC_ANCHORS_MAX, JSON_SUBSCHEMAS_PER_VALUE_MAX, JSON_EXPANDED_SUBSCHEMAS_MAX,
-        JSON_NESTING_MAX,
+        JSON_DYNAMIC_ANCHORS_MAX, JSON_EXPANDED_SUBSCHEMAS_MAX, JSON_KEYWORD_CHAIN_MAX, JSON_NESTING_MAX,
+        JSON_SUBSCHEMAS_PER_VALUE_MAX,
     },
 };
 
@@ -65,8 +65,8 @@ pub(super) fn check(subschemas: &Subschemas) -> Result<(), InvalidSchema> {
 
 impl CostChecker<'_> {
     fn check_nesting(&self) -> Result<(), InvalidSchema> {
-        let references =
-            RECURSIVELY_COMPILED_REFERENCES_MAX * if self.all.iter().any(Subschema::has_unevaluated_keyword) { 2 } else { 1 };
+        let references = RECURSIVELY_COMPILED_REFERENCES_MAX
+            * if self.all.iter().any(Subschema::has_unevaluated_keyword) { 2 } else { 1 };
         let mut heights = self.nesting_heights(&vec![0; self.all.len()]);
         // Without dynamic anchors, a reference is never compiled inside itself. The height of a chain of references is then at most the sum
         // of the highest distinct targets.
@@ -137,7 +137,10 @@ impl CostChecker<'_> {
         let mut cost = ExpansionCost { chain: 0, expansion: 1 };
         for next in [&schema.in_place[..], &schema.targets, &self.dynamic_targets(schema)].concat() {
             let next = self.cost(next, depth + 1)?;
-            cost = ExpansionCost { chain: cost.chain.max(next.chain + 1), expansion: cost.expansion + next.expansion };
+            cost = ExpansionCost {
+                chain: cost.chain.max(next.chain + 1),
+                expansion: cost.expansion + next.expansion,
+            };
         }
         if schema.has_unevaluated_keyword() {
             cost.expansion *= 2;

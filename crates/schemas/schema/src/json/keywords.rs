@@ -9,7 +9,9 @@ use jsonschema::Draft;
 use serde_json::Value;
 
 use super::{
-    model::{Array, Bound, Kind, Model, NumberConstraints, Object, Property, Sum, Term, TermId, TermOrigin, Text},
+    model::{
+        Array, Bound, Kind, Model, NumberConstraints, Object, Property, Sum, Term, TermId, TermOrigin, Text,
+    },
     numbers, patterns,
     subschemas::{Subschema, Subschemas},
 };

@@ -37,7 +37,8 @@ fn stack_position() -> usize {
 
 impl StepMeter {
     pub(super) fn new(record_bytes: usize) -> Self {
-        let steps = JSON_VALIDATION_STEPS_BASE.saturating_add(record_bytes.saturating_mul(JSON_VALIDATION_STEPS_PER_BYTE));
+        let steps = JSON_VALIDATION_STEPS_BASE
+            .saturating_add(record_bytes.saturating_mul(JSON_VALIDATION_STEPS_PER_BYTE));
         Self { steps_left: Cell::new(steps), stack_start: stack_position(), exceeded: Cell::new(None) }
     }
 
@@ -101,9 +102,9 @@ impl<'a, T: ?Sized> MeteredView<'a, T> {
         match value {
             Value::String(text) => self.spend(1 + text.len() / STRING_BYTES_PER_STEP),
             Value::Array(items) => self.spend(1) && items.iter().all(|item| self.spend_on_whole_value(item)),
-            Value::Object(members) => members
-                .iter()
-                .all(|(key, value)| self.spend(1 + key.len() / STRING_BYTES_PER_STEP) && self.spend_on_whole_value(value)),
+            Value::Object(members) => members.iter().all(|(key, value)| {
+                self.spend(1 + key.len() / STRING_BYTES_PER_STEP) && self.spend_on_whole_value(value)
+            }),
             _ => self.spend(1),
         }
     }
@@ -187,7 +188,9 @@ impl<'a> Iterator for MeteredIter<'a, serde_json::map::Iter<'a>> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let (key, value) = self.inner.next()?;
-        self.parent.spend(1 + key.len() / STRING_BYTES_PER_STEP).then(|| (key.as_str(), self.parent.wrap(value)))
+        self.parent
+            .spend(1 + key.len() / STRING_BYTES_PER_STEP)
+            .then(|| (key.as_str(), self.parent.wrap(value)))
     }
 }
 

@@ -13,8 +13,9 @@ use super::{
 use crate::{
     InvalidSchema,
     limits::{
-        JSON_BACKTRACKS_MAX, JSON_CASE_INSENSITIVE_CLASSES_MAX, JSON_PATTERN_BYTES_MAX, JSON_PATTERN_CLASSES_MAX,
-        JSON_PATTERN_CLASSES_TOTAL_MAX, JSON_PATTERN_MEMORY_BYTES_MAX, JSON_PATTERNS_MAX, Origin,
+        JSON_BACKTRACKS_MAX, JSON_CASE_INSENSITIVE_CLASSES_MAX, JSON_PATTERN_BYTES_MAX,
+        JSON_PATTERN_CLASSES_MAX, JSON_PATTERN_CLASSES_TOTAL_MAX, JSON_PATTERN_MEMORY_BYTES_MAX,
+        JSON_PATTERNS_MAX, Origin,
     },
 };
 
@@ -44,7 +45,9 @@ enum PatternLimitError {
     Classes,
     #[error("the patterns have more than {JSON_PATTERN_CLASSES_TOTAL_MAX} named character classes")]
     TotalClasses,
-    #[error("the patterns that ignore case have more than {JSON_CASE_INSENSITIVE_CLASSES_MAX} character classes")]
+    #[error(
+        "the patterns that ignore case have more than {JSON_CASE_INSENSITIVE_CLASSES_MAX} character classes"
+    )]
     FoldedClasses,
 }
 
@@ -62,7 +65,9 @@ impl ParseCost {
             () if pattern.len() > JSON_PATTERN_BYTES_MAX => Err(PatternLimitError::Bytes),
             () if named > JSON_PATTERN_CLASSES_MAX => Err(PatternLimitError::Classes),
             () if self.named_classes > JSON_PATTERN_CLASSES_TOTAL_MAX => Err(PatternLimitError::TotalClasses),
-            () if self.folded_classes > JSON_CASE_INSENSITIVE_CLASSES_MAX => Err(PatternLimitError::FoldedClasses),
+            () if self.folded_classes > JSON_CASE_INSENSITIVE_CLASSES_MAX => {
+                Err(PatternLimitError::FoldedClasses)
+            }
             () => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use std::mem::discriminant;
 
 use super::{
     constraints,
-    goals::{SchemaComparison, SubtypeGoal, ProofRule},
+    goals::{ProofRule, SchemaComparison, SubtypeGoal},
     model::{Kind, Sum, TermId},
 };
 
@@ -29,9 +29,9 @@ impl SchemaComparison<'_> {
             ),
             (_, Kind::Sum(_, branches)) => all(branches.iter().map(with_writer).collect()),
             (Kind::Product(parts), _) => all(parts.iter().map(with_reader).collect()),
-            (Kind::Sum(_, branches), Kind::Product(parts)) => {
-                self.rule_from_alternatives(branches.iter().map(with_reader).chain(parts.iter().map(with_writer)))
-            }
+            (Kind::Sum(_, branches), Kind::Product(parts)) => self.rule_from_alternatives(
+                branches.iter().map(with_reader).chain(parts.iter().map(with_writer)),
+            ),
             (Kind::Sum(_, branches), _) => self.rule_from_alternatives(branches.iter().map(with_reader)),
             (_, Kind::Product(parts)) => self.rule_from_alternatives(parts.iter().map(with_writer)),
             (Kind::Not(reader), Kind::Not(writer)) => {

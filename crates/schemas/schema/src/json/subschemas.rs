@@ -157,7 +157,8 @@ impl<'a> Subschemas<'a> {
             let mut indexes = Vec::new();
             for child in self.all[index].children(keywords) {
                 let inner = resolver.in_subresource(draft.create_resource_ref(child));
-                let inner = inner.map_err(|error| self.all[index].invalid(unresolved_reference_message(&error)))?;
+                let inner =
+                    inner.map_err(|error| self.all[index].invalid(unresolved_reference_message(&error)))?;
                 indexes.push(self.add(child, draft, inner.base_uri()));
             }
             Ok(indexes)

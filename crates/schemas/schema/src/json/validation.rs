@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{
     documents::{Document, unresolved_reference_message},
-    meter::{ExceededLimit, StepMeter, MeteredJson},
+    meter::{ExceededLimit, MeteredJson, StepMeter},
     patterns,
 };
 use crate::{

@@ -26,7 +26,8 @@ pub(super) fn reasons(reader: &Model, writer: &Model) -> Vec<String> {
         ));
     }
     check.compare_declarations(&reader.roots, &writer.roots);
-    while let Some((read, written)) = check.pending.pop_front().filter(|_| check.reasons.len() < INCOMPATIBILITIES_MAX)
+    while let Some((read, written)) =
+        check.pending.pop_front().filter(|_| check.reasons.len() < INCOMPATIBILITIES_MAX)
     {
         check.compare_fields(read, written);
         check.check_removed_oneof_fields(read, written);
@@ -124,9 +125,10 @@ impl CompatibilityCheck<'_> {
                     }
                     is_same
                 }
-                (read, written) => read
-                    .scalar()
-                    .is_some_and(|read| written.scalar().map(wire_compatible_representative) == Some(wire_compatible_representative(read))),
+                (read, written) => read.scalar().is_some_and(|read| {
+                    written.scalar().map(wire_compatible_representative)
+                        == Some(wire_compatible_representative(read))
+                }),
             },
         }
     }

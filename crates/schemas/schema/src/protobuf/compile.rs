@@ -77,7 +77,8 @@ impl CompiledFile {
     /// Returns the file's encoded descriptor, with the file name `default` that Confluent's clients use.
     pub(super) fn descriptor(&self) -> Result<Vec<u8>, InvalidSchema> {
         let header = FileDescriptorProto { name: Some("default".to_owned()), ..self.header.clone() };
-        reencode_with_header(&self.file.encode_to_vec(), &header).map_err(|error| InvalidSchema(error.to_string()))
+        reencode_with_header(&self.file.encode_to_vec(), &header)
+            .map_err(|error| InvalidSchema(error.to_string()))
     }
 }
 
@@ -202,7 +203,9 @@ impl ImportLoader<'_> {
             visible.extend(imported);
         }
         let is_declared = self.pool.get_extension_by_name("confluent.field_meta").is_some();
-        if has_meta && file.package() != "confluent" && (!is_declared || self.exports.contains_key(CONFLUENT_META_FILE))
+        if has_meta
+            && file.package() != "confluent"
+            && (!is_declared || self.exports.contains_key(CONFLUENT_META_FILE))
         {
             visible.extend(self.import(CONFLUENT_META_FILE, depth + 1)?);
         }
@@ -242,7 +245,9 @@ fn is_confluent_meta_option(option: &str) -> bool {
 /// Adds a leading dot to Confluent's built-in names. Confluent's tools omit it even in a package such as `io.confluent.orders`, which
 /// shadows those names.
 fn qualify_builtin_name(name: &mut String) {
-    if is_confluent_meta_option(name) || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant") {
+    if is_confluent_meta_option(name)
+        || matches!(name.as_str(), "confluent.type.Decimal" | "confluent.type.Variant")
+    {
         name.insert(0, '.');
     }
 }

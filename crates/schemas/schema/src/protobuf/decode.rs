@@ -107,7 +107,9 @@ struct Decoder<'a> {
 impl Decoder<'_> {
     fn check_output_size(&self) -> Result<(), Mismatch> {
         if self.out.len() > RECORD_JSON_BYTES_MAX {
-            return Err(Mismatch::new(format!("as JSON, the record has more than {RECORD_JSON_BYTES_MAX} bytes")));
+            return Err(Mismatch::new(format!(
+                "as JSON, the record has more than {RECORD_JSON_BYTES_MAX} bytes"
+            )));
         }
         Ok(())
     }

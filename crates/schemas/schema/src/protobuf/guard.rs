@@ -9,7 +9,7 @@ use prost_reflect::prost_types::{
     field_descriptor_proto::{Label, Type},
 };
 
-use super::source::{self, NAME_BYTES_MAX, EDITIONS_UNSUPPORTED_MESSAGE, SourceErrorKind};
+use super::source::{self, EDITIONS_UNSUPPORTED_MESSAGE, NAME_BYTES_MAX, SourceErrorKind};
 
 /// The maximum nesting depth of message declarations: `protoc`'s 31 levels, plus one for a map entry. It also limits the parts of a package
 /// name or option name, and the nesting of an option's value.

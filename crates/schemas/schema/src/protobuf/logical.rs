@@ -40,7 +40,9 @@ impl LogicalType {
             "google.protobuf.Timestamp" => (Self::TemporalType(TemporalType::Timestamp), "int64 int32"),
             "google.protobuf.Duration" => (Self::TemporalType(TemporalType::Duration), "int64 int32"),
             "google.type.Date" => (Self::TemporalType(TemporalType::Date), "int32 int32 int32"),
-            "google.type.TimeOfDay" => (Self::TemporalType(TemporalType::TimeOfDay), "int32 int32 int32 int32"),
+            "google.type.TimeOfDay" => {
+                (Self::TemporalType(TemporalType::TimeOfDay), "int32 int32 int32 int32")
+            }
             "confluent.type.Decimal" => (Self::Decimal, "bytes uint32 int32"),
             "google.protobuf.DoubleValue" => (Self::Wrapper, "double"),
             "google.protobuf.FloatValue" => (Self::Wrapper, "float"),

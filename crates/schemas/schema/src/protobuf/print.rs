@@ -148,7 +148,9 @@ impl Printer<'_> {
     }
 
     fn print_option_statements(&mut self, options: &DynamicMessage, owner: &str) -> PrintResult {
-        self.format_options(options, owner)?.iter().for_each(|option| self.line(&format!("option {option};")));
+        self.format_options(options, owner)?
+            .iter()
+            .for_each(|option| self.line(&format!("option {option};")));
         Ok(())
     }
 
@@ -192,7 +194,9 @@ impl Printer<'_> {
 
     /// Prints the pending messages of a scope, up to the next one that a map or group field declares.
     fn print_messages(&mut self, scope: &mut PendingDeclarations) -> PrintResult {
-        while let Some(MessageDeclaration::Message(_) | MessageDeclaration::Extension(_)) = scope.slots.front() {
+        while let Some(MessageDeclaration::Message(_) | MessageDeclaration::Extension(_)) =
+            scope.slots.front()
+        {
             match scope.slots.pop_front() {
                 Some(MessageDeclaration::Message(message)) => {
                     self.block(&format!("message {}", message.name()), |printer| {
@@ -206,7 +210,11 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn print_remaining(&mut self, scope: &mut PendingDeclarations, mut enums: Vec<EnumDescriptor>) -> PrintResult {
+    fn print_remaining(
+        &mut self,
+        scope: &mut PendingDeclarations,
+        mut enums: Vec<EnumDescriptor>,
+    ) -> PrintResult {
         self.print_messages(scope)?;
         self.sort_if_normalized(&mut enums, |declared| declared.name().to_owned());
         enums.iter().try_for_each(|declared| self.print_enum(declared))?;
@@ -259,8 +267,8 @@ impl Printer<'_> {
         }
         for (index, range) in proto.extension_range.iter().enumerate() {
             let options = range.options.as_ref().and_then(|_| self.extension_range_options(message, index));
-            let options =
-                options.map_or(Ok(Vec::new()), |options| self.format_options(&options, message.full_name()))?;
+            let options = options
+                .map_or(Ok(Vec::new()), |options| self.format_options(&options, message.full_name()))?;
             let numbers = format_range((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX);
             self.line(&format!("extensions {numbers}{};", format_option_list(&options)));
         }
@@ -268,7 +276,11 @@ impl Printer<'_> {
     }
 
     /// If `field` implicitly declares a message, prints the messages that precede that one and consumes its slot.
-    fn consume_implicit_message(&mut self, scope: &mut PendingDeclarations, field: &FieldDescriptor) -> PrintResult {
+    fn consume_implicit_message(
+        &mut self,
+        scope: &mut PendingDeclarations,
+        field: &FieldDescriptor,
+    ) -> PrintResult {
         if !field.is_group() && !scope.maps.contains(&field.number()) {
             return Ok(());
         }
@@ -283,7 +295,11 @@ impl Printer<'_> {
         }
     }
 
-    fn extension_range_options(&mut self, message: &MessageDescriptor, index: usize) -> Option<DynamicMessage> {
+    fn extension_range_options(
+        &mut self,
+        message: &MessageDescriptor,
+        index: usize,
+    ) -> Option<DynamicMessage> {
         const FILE: &str = "google.protobuf.FileDescriptorProto";
         const EXTENSION_RANGE_FIELD_NUMBER: i32 = 5;
         if self.encoded.is_none() {
@@ -327,7 +343,8 @@ impl Printer<'_> {
             }
             Label::Optional => "",
         };
-        let (name, tail) = (proto.name(), format!("= {}{}", proto.number(), format_option_list(&assignments)));
+        let (name, tail) =
+            (proto.name(), format!("= {}{}", proto.number(), format_option_list(&assignments)));
         match &kind {
             Kind::Message(group) if proto.r#type() == Type::Group => {
                 let is_beside = full_name.strip_suffix(name) == group.full_name().strip_suffix(group.name());
@@ -373,7 +390,12 @@ impl Printer<'_> {
             printer.print_reserved(ranges.collect(), i32::MAX, &proto.reserved_name);
             for value in values {
                 let options = printer.format_options(&value.options(), value.full_name())?;
-                printer.line(&format!("{} = {}{};", value.name(), value.number(), format_option_list(&options)));
+                printer.line(&format!(
+                    "{} = {}{};",
+                    value.name(),
+                    value.number(),
+                    format_option_list(&options)
+                ));
             }
             Ok(())
         })

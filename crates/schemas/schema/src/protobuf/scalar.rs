@@ -188,7 +188,8 @@ pub(super) fn parse_decimal_digits(text: &str) -> Option<(BigInt, i32)> {
         return None;
     }
     let scale = (fraction.len() as i32).checked_sub(exponent.parse().ok()?)?;
-    (scale.unsigned_abs() as usize <= DECIMAL_DIGITS_MAX).then_some(([whole, fraction].concat().parse().ok()?, scale))
+    (scale.unsigned_abs() as usize <= DECIMAL_DIGITS_MAX)
+        .then_some(([whole, fraction].concat().parse().ok()?, scale))
 }
 
 /// Returns the unscaled value of the same number at the scale `to`, or `None` if that would drop nonzero digits.

@@ -11,7 +11,8 @@ pub(super) const NAME_BYTES_MAX: usize = 512;
 /// its ranges but the first.
 const SHARED_OPTIONS_BYTES_MAX: usize = 64 << 10;
 
-pub(super) const EDITIONS_UNSUPPORTED_MESSAGE: &str = "Protobuf editions are not supported: use the syntax proto2 or proto3";
+pub(super) const EDITIONS_UNSUPPORTED_MESSAGE: &str =
+    "Protobuf editions are not supported: use the syntax proto2 or proto3";
 
 /// A token of a .proto text: a word, a number, a string literal or any other single byte.
 #[derive(Clone, Copy)]

@@ -41,7 +41,9 @@ pub(super) fn check_message(
         }
         let mut done = 0;
         let checked = fields.value(number, wire).and_then(|raw| {
-            for_each_unpacked_value(field, raw, |raw| check_value(model, field, raw, level).map(|()| done += 1))
+            for_each_unpacked_value(field, raw, |raw| {
+                check_value(model, field, raw, level).map(|()| done += 1)
+            })
         });
         checked.map_err(|error| with_field_path(error, field, before, done))?;
     }

@@ -312,7 +312,8 @@ impl Broker {
         tokens: Option<&dyn TokenValidator>,
         token: &str,
     ) -> Result<(Principal, i64), BearerTokenError> {
-        let bearer = tokens.ok_or(BearerTokenError::NotConfigured)?.check(token).map_err(BearerTokenError::Invalid)?;
+        let bearer =
+            tokens.ok_or(BearerTokenError::NotConfigured)?.check(token).map_err(BearerTokenError::Invalid)?;
         Ok((self.principal_of(&bearer)?, bearer.expires_ms))
     }
 

@@ -116,7 +116,8 @@ impl Broker {
         let binding = self.credential_binding(&identity.verified, &principal);
         let expires_ms = id.issued_ms + lifetime_ms.min(LIFETIME_MS_MAX);
         let claims = SessionClaims { id, expires_ms, method, principal }.encode();
-        let signature = session::sign(&self.session_signing_key(&self.local_shards.image.load()), &binding, &claims);
+        let signature =
+            session::sign(&self.session_signing_key(&self.local_shards.image.load()), &binding, &claims);
         Some(BASE64_URL_SAFE_NO_PAD.encode([signature, claims].concat()))
     }
 
@@ -139,7 +140,9 @@ impl Broker {
     /// If the session was ended only on this broker.
     #[klamm_env::boxed]
     pub async fn end_session(&self, session: &str, address: SocketAddr) -> Result<(), LogoutError> {
-        let Some((SessionClaims { id, principal, .. }, _)) = self.verify_session(session) else { return Ok(()) };
+        let Some((SessionClaims { id, principal, .. }, _)) = self.verify_session(session) else {
+            return Ok(());
+        };
         // The margin of one more lifetime covers brokers whose clocks are behind.
         let expired_before_ms = self.env.clock.wall_ms() - 2 * LIFETIME_MS_MAX;
         let is_new = {

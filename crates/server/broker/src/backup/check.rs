@@ -15,13 +15,19 @@ const FINDINGS_MAX: usize = 100;
 pub(super) async fn check(caller: &Caller, request: api::Check) -> Result<api::CheckReply, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Describe, Resource::Topic(&request.topic))?;
-    let topic =
-        broker.local_shards.image.load().topic_named(&request.topic).cloned().ok_or_else(not_leader_failure)?;
+    let topic = broker
+        .local_shards
+        .image
+        .load()
+        .topic_named(&request.topic)
+        .cloned()
+        .ok_or_else(not_leader_failure)?;
     let located = broker.locate(topic, request.partition).map_err(|_| not_leader_failure())?;
     let (view, _) = located.view_for_end_offset(-1).map_err(|_| not_leader_failure())?;
     let end = request.end.min(view.watermarks().high_watermark);
     let mut checked = api::CheckReply { next: request.offset, end, ..api::CheckReply::default() };
-    let range = |offsets: Range<i64>| api::InclusiveOffsetRange { first: offsets.start, last: offsets.end - 1 };
+    let range =
+        |offsets: Range<i64>| api::InclusiveOffsetRange { first: offsets.start, last: offsets.end - 1 };
     let deadline = broker.env.clock.monotonic() + CALL_TIME_BUDGET;
     while checked.next < end && checked.damaged.len() + checked.lost.len() < FINDINGS_MAX {
         let step = match located.shard.view.check(&view, checked.next).await {

@@ -21,7 +21,10 @@ use crate::{Broker, GroupShard, Operation, Resource, transactions::LEASE_DURATIO
 /// How often a hold checks whether the transaction markers have been written.
 const MARKER_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-pub(super) async fn hold_commits(caller: &Caller, request: api::HoldCommits) -> Result<api::Coordinators, Failure> {
+pub(super) async fn hold_commits(
+    caller: &Caller,
+    request: api::HoldCommits,
+) -> Result<api::Coordinators, Failure> {
     let broker = &caller.broker;
     if !broker.commit_gate.close(request.lease, broker.env.clock.monotonic()) {
         return Err(Failure::retriable("too many backups are taking their cuts"));

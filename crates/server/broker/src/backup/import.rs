@@ -13,7 +13,7 @@ use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, Limits, ValidBatch, field, validate};
 use klamm_shard::Ack;
 
-use super::{Caller, store_full_failure, not_leader_failure, partition_id, share_groups};
+use super::{Caller, not_leader_failure, partition_id, share_groups, store_full_failure};
 use crate::{Operation, PartitionShard, Resource};
 
 /// The move number of a newly created partition, before any import.
@@ -35,8 +35,8 @@ pub(super) async fn import_batches(
     }
     caller.require(Operation::Write, Resource::Topic(topic.name.as_str()))?;
     let shard = broker.local_shards.shard(location.shard).ok_or_else(not_leader_failure)?;
-    let mut batches =
-        parse_batches_with_epoch_zero(&payload).map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
+    let mut batches = parse_batches_with_epoch_zero(&payload)
+        .map_err(|error| Failure::fatal(format!("a bad batch: {error}")))?;
     if request.start < 0 {
         return Err(Failure::fatal("a partition can't begin below offset 0"));
     }
@@ -87,7 +87,9 @@ pub(super) async fn import_batches(
     };
     let from = MoveState::for_restored_log(seal.start..seal.end, aborted, forgotten_below);
     let step = MoveStep::Serve { from, reserved_end: location.reserved_end };
-    Ok(import_progress(&submit_move_steps(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?))
+    Ok(import_progress(
+        &submit_move_steps(&shard, vec![Move { partition: id, number: MOVE_NUMBER_IMPORT, step }]).await?,
+    ))
 }
 
 fn import_progress(standing: &MoveState) -> api::ImportProgress {

@@ -39,7 +39,10 @@ pub(super) async fn export(
     let registry = image.registry();
     let all = busy(|| {
         for (subject, _) in registry.subjects("") {
-            caller.require(Operation::Describe, Resource::Topic(acl_topic_of_subject(names::split(subject).1)))?;
+            caller.require(
+                Operation::Describe,
+                Resource::Topic(acl_topic_of_subject(names::split(subject).1)),
+            )?;
         }
         Ok::<_, Failure>(registry.export())
     })?;

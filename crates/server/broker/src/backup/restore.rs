@@ -16,9 +16,11 @@ use klamm_shard::Ack;
 use super::{
     Caller,
     catalog::{cluster_id, retention_configs},
-    store_full_failure, registry, share_groups, tables, topic_id,
+    registry, share_groups, store_full_failure, tables, topic_id,
 };
-use crate::{Broker, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry};
+use crate::{
+    Broker, Operation, Resource, config::group_keys::DEAD_LETTER_OWNER_KEY, observability::telemetry,
+};
 
 /// The maximum number of security changes in one record.
 const SECURITY_CHANGES_PER_RECORD_MAX: usize = 1000;
@@ -27,7 +29,10 @@ const PRODUCER_ID_MAX: ProducerId = 1 << 52;
 /// The maximum length of a backup id, in bytes.
 const BACKUP_ID_BYTES_MAX: usize = 64;
 
-pub(super) async fn begin(caller: &Caller, request: api::BeginRestore) -> Result<api::RestoreWarnings, Failure> {
+pub(super) async fn begin(
+    caller: &Caller,
+    request: api::BeginRestore,
+) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     broker
         .local_shards
@@ -149,7 +154,8 @@ fn check_cluster_empty(broker: &Broker, image: &Cluster, catalog: &api::Catalog)
     if cluster_id(image) == catalog.cluster_id {
         return Err(Failure::fatal("the backup is of this very cluster; restore into a new one"));
     }
-    any_non_audit_topic(broker, image).map_or(Ok(()), |topic| Err(cluster_not_empty_failure(&format!("the topic {topic}"))))
+    any_non_audit_topic(broker, image)
+        .map_or(Ok(()), |topic| Err(cluster_not_empty_failure(&format!("the topic {topic}"))))
 }
 
 /// Returns the name of any topic except the audit topic, which a new cluster creates by itself.
@@ -159,7 +165,11 @@ fn any_non_audit_topic<'a>(broker: &Broker, image: &'a Cluster) -> Option<&'a st
 
 /// Rejects a resumed restore whose retention differs from the earlier run's. The topics that run created keep their retention, which may
 /// already have deleted records.
-fn check_retention_unchanged(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> Result<(), Failure> {
+fn check_retention_unchanged(
+    broker: &Broker,
+    image: &Cluster,
+    catalog: &api::Catalog,
+) -> Result<(), Failure> {
     for topic in &catalog.topics {
         let Some(existing) = image.topic(topic_id(&topic.id)?) else { continue };
         let effective = retention_configs(&broker.tunables().log.with(&existing.configs));
@@ -181,7 +191,11 @@ fn cluster_not_empty_failure(what: &str) -> Failure {
 }
 
 /// Returns the commands that restore the dynamic configurations that are valid in this cluster, and a note for each skipped one.
-fn dynamic_config_commands(broker: &Broker, image: &Cluster, catalog: &api::Catalog) -> (Vec<Command>, Vec<String>) {
+fn dynamic_config_commands(
+    broker: &Broker,
+    image: &Cluster,
+    catalog: &api::Catalog,
+) -> (Vec<Command>, Vec<String>) {
     let brokers = image.brokers().count().max(1);
     let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
         if *owner != ConfigOwner::Brokers {
@@ -241,7 +255,10 @@ async fn advance_next_producer_id(broker: &Broker, next: ProducerId) -> Result<(
     Ok(())
 }
 
-pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> Result<api::RestoreWarnings, Failure> {
+pub(super) async fn create_topic(
+    caller: &Caller,
+    request: api::CreateTopic,
+) -> Result<api::RestoreWarnings, Failure> {
     caller.require_restoring(&request.backup)?;
     caller.require(Operation::Create, Resource::Cluster)?;
     let broker = &caller.broker;
@@ -265,7 +282,8 @@ pub(super) async fn create_topic(caller: &Caller, request: api::CreateTopic) -> 
 pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) -> Result<(), Failure> {
     let (image, mut reserve) = (broker.local_shards.image.load(), Vec::new());
     for (index, end) in (0..).zip(ends) {
-        let (partition, end) = (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_PER_RESERVATION));
+        let (partition, end) =
+            (PartitionId { topic: id, index }, end.saturating_add(OFFSETS_PER_RESERVATION));
         if image.partition(partition).is_some_and(|location| location.reserved_end < end) {
             reserve.push(Command::ReserveOffsets { partition, end });
         }
@@ -277,7 +295,10 @@ pub(super) async fn reserve_offsets(broker: &Broker, id: TopicId, ends: &[i64]) 
 }
 
 /// Adapts a backed-up topic to this cluster. Returns the topic to create, and a note for each difference.
-pub(super) fn plan_restored_topic(broker: &Broker, topic: &api::Topic) -> Result<(NewTopic, Vec<String>), Failure> {
+pub(super) fn plan_restored_topic(
+    broker: &Broker,
+    topic: &api::Topic,
+) -> Result<(NewTopic, Vec<String>), Failure> {
     let (name, default) = (&topic.name, broker.config.storage_class);
     let (image, mut configs, mut notes) =
         (broker.local_shards.image.load(), topic.configs.clone(), Vec::new());
@@ -301,7 +322,10 @@ pub(super) fn plan_restored_topic(broker: &Broker, topic: &api::Topic) -> Result
     Ok((NewTopic { id: topic_id(&topic.id)?, ..new }, notes))
 }
 
-pub(super) async fn finish(caller: &Caller, request: api::FinishRestore) -> Result<api::RestoreWarnings, Failure> {
+pub(super) async fn finish(
+    caller: &Caller,
+    request: api::FinishRestore,
+) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     let image = broker.local_shards.image.load();
     if image.restoring_backup().is_none() && image.restored_backup() == Some(request.backup.as_str()) {

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use klamm_backup_api::{self as api, Failure};
-use klamm_group::{ShareGroup, ShareOperation, ShareTopic, DeliveryWindow};
+use klamm_group::{DeliveryWindow, ShareGroup, ShareOperation, ShareTopic};
 use klamm_model::{FormatLevel, Offset, PartitionId, TopicId};
 use klamm_protocol::ErrorCode;
 

@@ -72,7 +72,10 @@ async fn require_controller(broker: &Broker) -> Result<(), Failure> {
 }
 
 /// Returns the id of the topic if an earlier run of this restore created it. Any other topic with that name is an error.
-fn topic_from_earlier_run(broker: &Broker, request: &api::CreateClosedTopic) -> Result<Option<TopicId>, Failure> {
+fn topic_from_earlier_run(
+    broker: &Broker,
+    request: &api::CreateClosedTopic,
+) -> Result<Option<TopicId>, Failure> {
     let (image, name) = (broker.local_shards.image.load(), &request.topic.name);
     let Some(topic) = image.topic_named(name) else { return Ok(None) };
     match image.restoring_topic(topic.id) {
@@ -102,7 +105,10 @@ async fn submit_closed_topic(caller: &Caller, new: NewTopic, restore: &str) -> R
     }
 }
 
-pub(super) async fn open_restored_topics(caller: &Caller, request: api::OpenTopics) -> Result<api::RestoreWarnings, Failure> {
+pub(super) async fn open_restored_topics(
+    caller: &Caller,
+    request: api::OpenTopics,
+) -> Result<api::RestoreWarnings, Failure> {
     let broker = &caller.broker;
     caller.require(Operation::Alter, Resource::Cluster)?;
     require_controller(broker).await?;

@@ -62,14 +62,17 @@ impl LocalShards {
                 let groups = self.groups().get(&effect.shard).cloned().ok_or(ShardError::NotServing)?;
                 groups.shard.ready().await.map_err(|_| ShardError::NotServing)?;
                 for request in requests {
-                    let reply = submit_group_command(&groups.shard, GroupCommand { epoch: None, request }).await?;
+                    let reply =
+                        submit_group_command(&groups.shard, GroupCommand { epoch: None, request }).await?;
                     if matches!(reply, GroupReply::Full) {
                         return Err(EffectError::Full);
                     }
                 }
                 return Ok(());
             }
-            EffectKind::Create(partitions) => create_partition_commands(effect.topic, partitions, forgotten_below),
+            EffectKind::Create(partitions) => {
+                create_partition_commands(effect.topic, partitions, forgotten_below)
+            }
             EffectKind::Fork { source, partitions } => {
                 let fork = |&(index, end, reserved_end): &(i32, Offset, Offset)| Fork {
                     source: PartitionId { topic: *source, index },

@@ -124,8 +124,9 @@ impl Outbox {
     /// Waits until a topic's pending effects in this image are delivered. Fails as soon as an attempt to deliver one of them fails, or
     /// after `EFFECT_WAIT_MAX`.
     async fn await_delivery(&self, image: &Cluster, topic: TopicId) -> Result<(), ShardError> {
-        let of_topic =
-            image.outbox().filter(|(_, effect)| effect.topic == topic && !is_deferrable_cleanup(image, effect));
+        let of_topic = image
+            .outbox()
+            .filter(|(_, effect)| effect.topic == topic && !is_deferrable_cleanup(image, effect));
         let sequences: BTreeSet<u64> = of_topic.map(|(sequence, _)| sequence).collect();
         self.wake.notify_one();
         let mut progress = self.progress.clone();

@@ -220,7 +220,10 @@ impl Broker {
             }
             Kind::Relay => serve(calls::Relay, input, |request| self.handle_relay(request)).await,
             Kind::PullBatches => {
-                serve(calls::PullBatches, input, |request| Box::pin(local_shards.handle_pull_batches(request))).await
+                serve(calls::PullBatches, input, |request| {
+                    Box::pin(local_shards.handle_pull_batches(request))
+                })
+                .await
             }
             Kind::GetOffsetRange => {
                 serve(calls::GetOffsetRange, input, |request| {
@@ -229,9 +232,12 @@ impl Broker {
                 .await
             }
             Kind::StartReadReplica => {
-                serve(calls::StartReadReplica, input, |follow| ready(self.handle_start_read_replica(follow))).await
+                serve(calls::StartReadReplica, input, |follow| ready(self.handle_start_read_replica(follow)))
+                    .await
             }
-            Kind::PollDurable => serve(calls::PollDurable, input, |poll| self.handle_replica_poll(poll)).await,
+            Kind::PollDurable => {
+                serve(calls::PollDurable, input, |poll| self.handle_replica_poll(poll)).await
+            }
             Kind::DeliverShares => {
                 serve(calls::DeliverShares, input, |delivery| self.handle_deliver_shares(delivery)).await
             }

@@ -58,7 +58,8 @@ impl ReadBarrier {
     pub(crate) async fn confirm_metadata_ownership(&self, broker: &Broker) -> Result<(), ShardError> {
         let (cluster, clock) = (broker.local_shards.cluster()?, &broker.env.clock);
         let called_at = clock.monotonic();
-        let valid_for = if is_only_live_broker(broker) { OWNERSHIP_LEASE } else { OWNERSHIP_LEASE_WITH_PEERS };
+        let valid_for =
+            if is_only_live_broker(broker) { OWNERSHIP_LEASE } else { OWNERSHIP_LEASE_WITH_PEERS };
         let mut proven_at = self.0.lock().await;
         if proven_at.is_none_or(|proven_at| called_at > proven_at + valid_for) {
             let started_at = clock.monotonic();

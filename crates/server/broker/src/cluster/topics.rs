@@ -54,8 +54,9 @@ impl Broker {
         configs: Configs,
         class: StorageClass,
     ) -> Result<NewTopic, TopicError> {
-        let name = TopicName::parse(name)
-            .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
+        let name = TopicName::parse(name).map_err(|error| {
+            (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
+        })?;
         let partitions = if partitions == -1 { self.tunables().partitions_default } else { partitions };
         if partitions < 1 {
             let reason = "Number of partitions was set to an invalid non-positive value.".to_owned();

@@ -106,8 +106,9 @@ pub(crate) fn target(incoming: &Incoming, kind: i8, name: &str) -> Result<Config
             Err((ErrorCode::INVALID_REQUEST, "Default topic resources are not allowed.".to_owned()))
         }
         TOPIC => {
-            TopicName::parse(name)
-                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
+            TopicName::parse(name).map_err(|error| {
+                (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
+            })?;
             let unknown = |code| (code, format!("The topic '{name}' does not exist."));
             broker.topic(name, Uuid::ZERO).map(ConfigResource::Topic).map_err(unknown)
         }
@@ -166,7 +167,13 @@ pub(crate) fn validated_group_change(
     let after = image
         .configs_after(&owner, &change)
         .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
-    let change = dead_letter_owner::authorize_and_record_owner(incoming, group, change, &image.configs_of(&owner), &after)?;
+    let change = dead_letter_owner::authorize_and_record_owner(
+        incoming,
+        group,
+        change,
+        &image.configs_of(&owner),
+        &after,
+    )?;
     Ok(Change::Owner(owner, change))
 }
 
@@ -210,7 +217,11 @@ async fn set_broker_draining(incoming: &Incoming, id: BrokerId, drains: bool) ->
     Ok(())
 }
 
-async fn alter_owner_configs(incoming: &Incoming, owner: ConfigOwner, change: ConfigsChange) -> Result<(), Refusal> {
+async fn alter_owner_configs(
+    incoming: &Incoming,
+    owner: ConfigOwner,
+    change: ConfigsChange,
+) -> Result<(), Refusal> {
     let broker = &incoming.broker;
     let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
     let cluster = broker.local_shards.cluster().map_err(failed)?;
@@ -251,7 +262,8 @@ async fn alter_topic(
     let result = if validate_only {
         broker.local_shards.image.load().topic_configs_after(topic.id, &change).map(drop)
     } else {
-        let failed = |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
+        let failed =
+            |error| (errors::shard_error_code(&error), "it may have been changed; try again".to_owned());
         let cluster = broker.local_shards.cluster().map_err(failed)?;
         match cluster.submit_one(Command::AlterConfigs { topic: topic.id, change }).await.map_err(failed)? {
             Reply::Configured(result) => {

@@ -8,8 +8,8 @@ use crate::{
     Broker,
     config::{
         entries::{
-            BROKER_HASH_MAP_BUCKETS, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting, java_hash_map_bucket,
-            synonyms,
+            BROKER_HASH_MAP_BUCKETS, ConfigRow, ConfigSource, ConfigType, Refusal, SOURCE_DEFAULT, Setting,
+            java_hash_map_bucket, synonyms,
         },
         topic_configs,
     },
@@ -113,7 +113,12 @@ impl Broker {
 
     /// Rejects a resource name that is not this broker's id. For the error message, `label` names the kind of id, and `alternative`
     /// describes any other accepted value.
-    pub(crate) fn require_own_broker_id(&self, label: &str, name: &str, alternative: &str) -> Result<(), Refusal> {
+    pub(crate) fn require_own_broker_id(
+        &self,
+        label: &str,
+        name: &str,
+        alternative: &str,
+    ) -> Result<(), Refusal> {
         let id = self.config.id;
         let reason = match name.parse::<i32>() {
             Ok(parsed) if parsed == id => return Ok(()),

@@ -9,7 +9,7 @@ use klamm_protocol::ErrorCode;
 
 use super::{
     entries::Refusal,
-    group_keys::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, DEAD_LETTER_OWNER_KEY},
+    group_keys::{DEAD_LETTER_COPY_RECORD, DEAD_LETTER_OWNER_KEY, DEAD_LETTER_TOPIC},
 };
 use crate::{Operation, Resource, request::context::Incoming};
 
@@ -36,7 +36,8 @@ pub(super) fn authorize_and_record_owner(
             if changes.iter().any(|(name, _)| keys.contains(&name.as_str())) {
                 changes.retain(|(name, _)| !keys.contains(&name.as_str()));
                 for key in keys {
-                    let value = if key == DEAD_LETTER_OWNER_KEY { owner.clone() } else { after.get(key).cloned() };
+                    let value =
+                        if key == DEAD_LETTER_OWNER_KEY { owner.clone() } else { after.get(key).cloned() };
                     changes.push((key.to_owned(), value.map_or(ConfigChange::Delete, ConfigChange::Set)));
                 }
             }

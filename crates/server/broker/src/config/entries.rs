@@ -141,5 +141,7 @@ pub(crate) fn java_hash_map_bucket(name: &str, buckets: u32) -> u32 {
 fn buckets_match_javas_hash_map() {
     // "Aa" and "BB" both hash to 2112. The hash of "num.partitions" has bits set in its upper half.
     assert_eq!((java_hash_map_bucket("Aa", 4096), java_hash_map_bucket("BB", 4096)), (2112, 2112));
-    assert!(java_hash_map_bucket("default.replication.factor", 512) < java_hash_map_bucket("num.partitions", 512));
+    assert!(
+        java_hash_map_bucket("default.replication.factor", 512) < java_hash_map_bucket("num.partitions", 512)
+    );
 }

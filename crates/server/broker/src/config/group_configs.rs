@@ -14,8 +14,8 @@ use klamm_protocol::ErrorCode;
 use super::{
     entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT, SOURCE_GROUP, Synonym, synonyms},
     group_keys::{
-        CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, DEAD_LETTER_TOPIC, GroupConfigValues, NUMBER_KEYS, SHARE_OFFSET_RESET,
-        SHARE_HEARTBEAT_INTERVAL, SHARE_SESSION_TIMEOUT, TEXT_KEYS,
+        CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, DEAD_LETTER_TOPIC, GroupConfigValues,
+        NUMBER_KEYS, SHARE_HEARTBEAT_INTERVAL, SHARE_OFFSET_RESET, SHARE_SESSION_TIMEOUT, TEXT_KEYS,
     },
     share_settings::OffsetReset,
 };
@@ -81,7 +81,10 @@ impl Broker {
     /// applies.
     pub(crate) fn group_session_overrides(&self, group: &str) -> (Option<i32>, Option<i32>) {
         let values = self.group_config_values(group);
-        (values.overridden_number(&CONSUMER_SESSION_TIMEOUT), values.overridden_number(&CONSUMER_HEARTBEAT_INTERVAL))
+        (
+            values.overridden_number(&CONSUMER_SESSION_TIMEOUT),
+            values.overridden_number(&CONSUMER_HEARTBEAT_INTERVAL),
+        )
     }
 
     /// Returns a group's configuration, as DescribeConfigs reports it.
@@ -173,8 +176,10 @@ fn check_limits(values: &GroupConfigValues) -> Result<(), GroupConfigError> {
             return Err(GroupConfigError::OutOfRange { key: key.name, min, max });
         }
     }
-    for (session, heartbeat) in [(&CONSUMER_SESSION_TIMEOUT, &CONSUMER_HEARTBEAT_INTERVAL), (&SHARE_SESSION_TIMEOUT, &SHARE_HEARTBEAT_INTERVAL)]
-    {
+    for (session, heartbeat) in [
+        (&CONSUMER_SESSION_TIMEOUT, &CONSUMER_HEARTBEAT_INTERVAL),
+        (&SHARE_SESSION_TIMEOUT, &SHARE_HEARTBEAT_INTERVAL),
+    ] {
         if values.number(session) <= values.number(heartbeat) {
             return Err(GroupConfigError::SessionTooShort {
                 session: session.name,

@@ -81,7 +81,8 @@ pub(crate) const NUMBER_KEYS: [&NumericGroupKey; 9] = [
     &SHARE_RECORD_LOCKS_MAX,
 ];
 
-pub(crate) const SHARE_MEMBERS_MAX: NumericBrokerKey = NumericBrokerKey { name: "group.share.max.size", fallback: 200 };
+pub(crate) const SHARE_MEMBERS_MAX: NumericBrokerKey =
+    NumericBrokerKey { name: "group.share.max.size", fallback: 200 };
 pub(crate) const SHARE_SESSIONS_MAX: NumericBrokerKey =
     NumericBrokerKey { name: "group.share.max.share.sessions", fallback: 2_000 };
 
@@ -123,8 +124,13 @@ pub(crate) const DEAD_LETTER_COPY_RECORD: TextGroupKey = TextGroupKey {
     kind: ConfigType::Boolean,
 };
 
-pub(crate) const TEXT_KEYS: [&TextGroupKey; 5] =
-    [&SHARE_OFFSET_RESET, &SHARE_ISOLATION_LEVEL, &SHARE_RENEW_ENABLE, &DEAD_LETTER_TOPIC, &DEAD_LETTER_COPY_RECORD];
+pub(crate) const TEXT_KEYS: [&TextGroupKey; 5] = [
+    &SHARE_OFFSET_RESET,
+    &SHARE_ISOLATION_LEVEL,
+    &SHARE_RENEW_ENABLE,
+    &DEAD_LETTER_TOPIC,
+    &DEAD_LETTER_COPY_RECORD,
+];
 
 /// Returns the effective value of a key of the broker's configuration.
 pub(crate) fn setting<'a>(settings: &'a [Setting], name: &str) -> Option<&'a str> {

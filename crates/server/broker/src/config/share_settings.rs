@@ -9,8 +9,10 @@ use klamm_cluster::topic_config::Configs;
 use klamm_group::DeliveryRules;
 
 use super::group_keys::{
-    DEAD_LETTER_COPY_RECORD, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT, SHARE_ISOLATION_LEVEL, SHARE_LOCK_DURATION, SHARE_OFFSET_RESET, DEAD_LETTER_OWNER_KEY,
-    SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_HEARTBEAT_INTERVAL, SHARE_MEMBERS_MAX, SHARE_SESSION_TIMEOUT, SHARE_SESSIONS_MAX, setting,
+    DEAD_LETTER_COPY_RECORD, DEAD_LETTER_OWNER_KEY, DEAD_LETTER_TOPIC, SHARE_DELIVERY_COUNT_LIMIT,
+    SHARE_HEARTBEAT_INTERVAL, SHARE_ISOLATION_LEVEL, SHARE_LOCK_DURATION, SHARE_MEMBERS_MAX,
+    SHARE_OFFSET_RESET, SHARE_RECORD_LOCKS_MAX, SHARE_RENEW_ENABLE, SHARE_SESSION_TIMEOUT,
+    SHARE_SESSIONS_MAX, setting,
 };
 use crate::{Broker, Operation, Principal, Resource};
 
@@ -99,8 +101,8 @@ impl Broker {
     pub(crate) fn share_settings(&self, group: &str) -> ShareSettings {
         let values = self.group_config_values(group);
         let name = values.text(&DEAD_LETTER_TOPIC);
-        let dead_letter_topic =
-            (!name.is_empty() && self.share_version() >= DEAD_LETTERS_SHARE_VERSION_MIN).then(|| DeadLetterTopic {
+        let dead_letter_topic = (!name.is_empty() && self.share_version() >= DEAD_LETTERS_SHARE_VERSION_MIN)
+            .then(|| DeadLetterTopic {
                 name: name.to_owned(),
                 prefix: setting(&values.tunables.settings, "errors.deadletterqueue.topic.name.prefix")
                     .unwrap_or("dlq.")

@@ -13,7 +13,7 @@ use crate::{
     PartitionShard,
     auth::authorizer::Operation,
     fetch::{
-        read::{FetchParams, PartitionLookup, PartitionResult, ReadOutput, ReadablePartition, FetchReader},
+        read::{FetchParams, FetchReader, PartitionLookup, PartitionResult, ReadOutput, ReadablePartition},
         sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
     },
     observability::traffic::Direction,
@@ -139,7 +139,11 @@ async fn confirm_log_ends(
     waited
 }
 
-fn availability(found: &[PartitionLookup], cursors: &RequestedPartitions, params: &FetchParams) -> AvailableData {
+fn availability(
+    found: &[PartitionLookup],
+    cursors: &RequestedPartitions,
+    params: &FetchParams,
+) -> AvailableData {
     let mut available = AvailableData { bytes: 0, must_respond: cursors.is_empty() };
     for (lookup, cursor) in found.iter().zip(cursors.values()) {
         let Ok(readable) = lookup else {

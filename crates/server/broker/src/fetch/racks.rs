@@ -187,7 +187,11 @@ fn remote_leader_id(broker: &Broker, partition: PartitionId) -> Option<BrokerId>
 impl Broker {
     /// Locates a partition in one of this broker's read replicas. Fails while the broker is cut off from the cluster, because its ACLs may
     /// be stale.
-    pub(crate) fn locate_in_read_replica(&self, topic: &Topic, index: i32) -> Result<LocatedPartition, ErrorCode> {
+    pub(crate) fn locate_in_read_replica(
+        &self,
+        topic: &Topic,
+        index: i32,
+    ) -> Result<LocatedPartition, ErrorCode> {
         let shard_id = shard_of(topic, index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let shard = self.read_replicas.serving(shard_id, self.env.clock.monotonic());
         let shard =

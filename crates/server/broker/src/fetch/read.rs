@@ -17,7 +17,7 @@ use crate::{
     fetch::{
         batches::without_empty_batches,
         filter_pools::FilterMemoryPools,
-        filtered::{ScanRange, FetchFilter},
+        filtered::{FetchFilter, ScanRange},
         sessions::RequestedPartitions,
     },
     request::errors,

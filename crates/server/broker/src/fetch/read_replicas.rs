@@ -257,7 +257,8 @@ impl ReadReplicaTask {
     async fn poll(&self, next: Slot, is_serving: bool) -> Option<Slot> {
         let (image, peers) = (self.broker.local_shards.image.load(), self.broker.local_shards.peers()?);
         let (owner, _) = image.owner(self.shard)?;
-        let poll = ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
+        let poll =
+            ReplicaPollRequest { shard: self.shard, follower: self.broker.config.id, next, is_serving };
         peers.call(PollDurable, &image, owner, &poll, CALL_TIMEOUT).await.ok().map(|durable| durable.0)
     }
 }

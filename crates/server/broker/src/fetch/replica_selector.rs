@@ -121,8 +121,9 @@ impl Broker {
         let follower = selector.next_broker_to_start(shard, rack, &candidates, now)?;
         let (broker, rack) = (Arc::clone(self), rack.to_owned());
         tokio::spawn(async move {
-            if let Err(error) =
-                peers.call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_TIMEOUT).await
+            if let Err(error) = peers
+                .call(StartReadReplica, &image, follower, &StartReadReplicaRequest(shard), CALL_TIMEOUT)
+                .await
             {
                 broker.replica_selector.count_failure(shard, &rack);
                 if broker.replica_selector.warnings.allows(now) {

@@ -67,12 +67,16 @@ impl Machine for Coordinators {
 
     fn decide(&self, command: Self::Command, now: DecideContext) -> Decision<Self::Record, Self::Reply> {
         match command {
-            GroupOrTransaction::Group(command) => {
-                map_decision(self.groups.decide(command, now), GroupOrTransaction::Group, GroupOrTransaction::Group)
-            }
-            GroupOrTransaction::Transaction(command) => {
-                map_decision(self.transactions.decide(command, now), GroupOrTransaction::Transaction, GroupOrTransaction::Transaction)
-            }
+            GroupOrTransaction::Group(command) => map_decision(
+                self.groups.decide(command, now),
+                GroupOrTransaction::Group,
+                GroupOrTransaction::Group,
+            ),
+            GroupOrTransaction::Transaction(command) => map_decision(
+                self.transactions.decide(command, now),
+                GroupOrTransaction::Transaction,
+                GroupOrTransaction::Transaction,
+            ),
         }
     }
 
@@ -86,7 +90,9 @@ impl Machine for Coordinators {
     fn refuse(reply: Self::Reply, error: SpaceError) -> Self::Reply {
         match reply {
             GroupOrTransaction::Group(reply) => GroupOrTransaction::Group(Groups::refuse(reply, error)),
-            GroupOrTransaction::Transaction(reply) => GroupOrTransaction::Transaction(Transactions::refuse(reply, error)),
+            GroupOrTransaction::Transaction(reply) => {
+                GroupOrTransaction::Transaction(Transactions::refuse(reply, error))
+            }
         }
     }
 

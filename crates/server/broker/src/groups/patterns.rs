@@ -68,7 +68,8 @@ impl PatternResolver {
         let compiled = offload(|| compile(regex)).await?;
         let derived = offsets_topic::derived(&cluster);
         let all: Vec<_> = cluster.topics().chain(&derived).map(|topic| topic.name.clone()).collect();
-        let names = matching::filter_offloaded(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
+        let names =
+            matching::filter_offloaded(clock, all, |name| compiled.is_match(name.as_str().as_bytes())).await;
         let names: Arc<BTreeSet<_>> = Arc::new(names.iter().map(|name| name.as_str().into()).collect());
         self.with_cache(&cluster, |cached| {
             if cached.len() < CACHED_PATTERNS_MAX {
@@ -94,7 +95,8 @@ impl PatternResolver {
 
 /// Compiles a pattern that must match a whole name. Unicode is off: topic names are ASCII, and so are RE2's classes such as `\w`.
 fn compile(regex: &str) -> Result<Regex, regex::Error> {
-    let build = |regex: &str| RegexBuilder::new(regex).unicode(false).size_limit(COMPILED_REGEX_BYTES_MAX).build();
+    let build =
+        |regex: &str| RegexBuilder::new(regex).unicode(false).size_limit(COMPILED_REGEX_BYTES_MAX).build();
     let regex = expand_java_quotes(regex);
     // Validate the pattern without the anchoring group first, because `a)(b` would be valid between parentheses.
     build(&regex)?;

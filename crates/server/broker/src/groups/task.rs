@@ -10,8 +10,8 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_cluster::Cluster;
 use klamm_env::{Backoff, Env};
 use klamm_group::{
-    Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, CommandId, RequestToken, TopicLookup,
-    Topics,
+    CommandId, Coordinator, Event, GroupConfig, GroupResponse, Output, Reply, Request, RequestToken,
+    TopicLookup, Topics,
 };
 use klamm_model::{TopicId, TopicName};
 use klamm_shard::{Image, Shard};
@@ -68,7 +68,8 @@ impl OutputExecutor {
                         groups.clear();
                     }
                     let shard = self.shard.clone();
-                    let mut write = async move { (ticket, submit_group_command(&shard, command).await.ok()) }.boxed();
+                    let mut write =
+                        async move { (ticket, submit_group_command(&shard, command).await.ok()) }.boxed();
                     // Poll the future once now: the first poll queues the command, which keeps the commands in order.
                     let write = match poll_fn(|context| Poll::Ready(write.as_mut().poll(context))).await {
                         Poll::Ready(done) => std::future::ready(done).boxed(),

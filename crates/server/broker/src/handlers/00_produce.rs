@@ -14,7 +14,8 @@ use klamm_security::Quota;
 use crate::{
     auth::authorizer::{Operation, Resource},
     produce::{
-        admission::BatchAdmission, append::append, loading::wait_for_loading_shards, response::with_leader_hints,
+        admission::BatchAdmission, append::append, loading::wait_for_loading_shards,
+        response::with_leader_hints,
     },
     request::context::{Incoming, NoResponse},
 };

@@ -11,7 +11,9 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     fetch::{
         derived,
-        incremental::{SessionGuard, has_partition_update, record_reported_offsets, update_session_partitions},
+        incremental::{
+            SessionGuard, has_partition_update, record_reported_offsets, update_session_partitions,
+        },
         read::FetchParams,
         request::{fetch_params, requested_partitions},
         response::{build_response, error_response},

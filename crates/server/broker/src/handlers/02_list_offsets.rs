@@ -181,7 +181,8 @@ async fn find_offset(
         _ => return Err(ErrorCode::UNSUPPORTED_VERSION),
     };
     let found = located.shard.view.find_by_time(&view, query, DecompressCap::default()).await;
-    let found = found.map_err(|error| errors::read_error_code(&error))?.filter(|(found, _)| found.offset < end);
+    let found =
+        found.map_err(|error| errors::read_error_code(&error))?.filter(|(found, _)| found.offset < end);
     let Some((found, found_epoch)) = found else { return Ok(response) };
     Ok(ListOffsetsPartitionResponse {
         offset: found.offset,

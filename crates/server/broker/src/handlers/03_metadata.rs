@@ -64,7 +64,9 @@ pub(crate) async fn handle<'a>(
                                 }
                                 _ => AUTHORIZED_OPERATIONS_OMITTED,
                             },
-                            name: topic.name.or_else(|| (incoming.version < TOPIC_IDS_SINCE).then(Str::default)),
+                            name: topic
+                                .name
+                                .or_else(|| (incoming.version < TOPIC_IDS_SINCE).then(Str::default)),
                             topic_id: topic.topic_id,
                             ..Default::default()
                         },

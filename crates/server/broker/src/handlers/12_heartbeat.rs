@@ -23,7 +23,10 @@ pub(crate) async fn handle(
         instance: request.group_instance_id.as_deref().map(Into::into),
         generation: request.generation_id,
     };
-    match incoming.broker.send_group_event(&request.group_id, move |token| Event::Heartbeat(token, heartbeat)).await
+    match incoming
+        .broker
+        .send_group_event(&request.group_id, move |token| Event::Heartbeat(token, heartbeat))
+        .await
     {
         Ok(GroupResponse::Heartbeat(result)) => {
             respond(result.err().map_or(ErrorCode::NONE, groups::wire_code))

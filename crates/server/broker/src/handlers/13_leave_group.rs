@@ -35,13 +35,16 @@ pub(crate) async fn handle<'a>(
     };
     let leave =
         Leave { group: (&*request.group_id).into(), members: leaving.iter().map(to_leaving).collect() };
-    let results =
-        match incoming.broker.send_group_event(&request.group_id, move |token| Event::Leave(token, leave)).await {
-            Ok(GroupResponse::Leave(Ok(results))) => results,
-            Ok(GroupResponse::Leave(Err(error))) => return respond(groups::wire_code(error)),
-            Ok(_) => return respond(ErrorCode::UNKNOWN_SERVER_ERROR),
-            Err(error_code) => return respond(error_code),
-        };
+    let results = match incoming
+        .broker
+        .send_group_event(&request.group_id, move |token| Event::Leave(token, leave))
+        .await
+    {
+        Ok(GroupResponse::Leave(Ok(results))) => results,
+        Ok(GroupResponse::Leave(Err(error))) => return respond(groups::wire_code(error)),
+        Ok(_) => return respond(ErrorCode::UNKNOWN_SERVER_ERROR),
+        Err(error_code) => return respond(error_code),
+    };
     let codes = results.into_iter().map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code));
     if !batched {
         return respond(codes.into_iter().next().unwrap_or_default());

@@ -38,7 +38,8 @@ pub(crate) async fn handle<'a>(
     {
         return Ok(ApiVersionsResponse { error_code: ErrorCode::INVALID_REQUEST, ..Default::default() });
     }
-    if let Err(error_code) = check_cluster_and_node_id(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
+    if let Err(error_code) =
+        check_cluster_and_node_id(&incoming.broker, request.cluster_id.as_deref(), request.node_id)
     {
         return Ok(ApiVersionsResponse { error_code, ..Default::default() });
     }
@@ -74,7 +75,11 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Checks that this is the broker that the client expects. A client sends both the cluster id and the node id, or neither.
-fn check_cluster_and_node_id(broker: &Broker, cluster_id: Option<&str>, node_id: i32) -> Result<(), ErrorCode> {
+fn check_cluster_and_node_id(
+    broker: &Broker,
+    cluster_id: Option<&str>,
+    node_id: i32,
+) -> Result<(), ErrorCode> {
     match (cluster_id, node_id) {
         (None, ANY_NODE) => Ok(()),
         (None, _) | (Some(_), ANY_NODE) => Err(ErrorCode::INVALID_REQUEST),

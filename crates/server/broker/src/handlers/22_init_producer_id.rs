@@ -32,7 +32,9 @@ pub(crate) async fn handle(
                 Ok(Producer { id: producer_id, epoch: producer_epoch }) => {
                     Ok(InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() })
                 }
-                Err(code) => refuse(downgrade_error_code(code, incoming.version >= PRODUCER_FENCED_ERROR_SINCE, false)),
+                Err(code) => {
+                    refuse(downgrade_error_code(code, incoming.version >= PRODUCER_FENCED_ERROR_SINCE, false))
+                }
             };
         }
     }

@@ -45,10 +45,15 @@ async fn find_derived_epoch_end(
     topic: &Topic,
     requested: &OffsetForLeaderPartition,
 ) -> Result<(i32, i64), ErrorCode> {
-    let partition =
-        incoming.broker.locate_derived_partition(topic, requested.partition, requested.current_leader_epoch)?;
+    let partition = incoming.broker.locate_derived_partition(
+        topic,
+        requested.partition,
+        requested.current_leader_epoch,
+    )?;
     let end = match u32::try_from(requested.leader_epoch).map(Epoch) {
-        Ok(requested_epoch) if requested_epoch < partition.epoch => epoch_start_offset(requested_epoch.next()),
+        Ok(requested_epoch) if requested_epoch < partition.epoch => {
+            epoch_start_offset(requested_epoch.next())
+        }
         Ok(requested_epoch) if requested_epoch == partition.epoch => {
             incoming.broker.derived_log(&partition).await?.end()
         }

@@ -67,8 +67,9 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
         return ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     }
     let topic = incoming.broker.topic(topic, Uuid::ZERO);
-    let topic = topic
-        .and_then(|topic| incoming.broker.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code));
+    let topic = topic.and_then(|topic| {
+        incoming.broker.require_not_mirrored(&topic).map(|()| topic).map_err(|(code, _)| code)
+    });
     let located = match topic.and_then(|topic| incoming.broker.locate(topic, index)) {
         Ok(located) => located,
         Err(code) => return code,
@@ -76,7 +77,9 @@ async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: Tran
     match located.shard.shard.submit_one(Command::End { partition: located.id, ending }).await {
         Ok(Reply::Ended(Ok(()))) => ErrorCode::NONE,
         Ok(Reply::Ended(Err(error))) => match error {
-            EndTransactionError::UnknownPartition | EndTransactionError::Moving => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            EndTransactionError::UnknownPartition | EndTransactionError::Moving => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             EndTransactionError::StaleEpoch => ErrorCode::INVALID_PRODUCER_EPOCH,
             EndTransactionError::StaleCoordinator => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
             EndTransactionError::Unreserved => ErrorCode::NOT_ENOUGH_REPLICAS,

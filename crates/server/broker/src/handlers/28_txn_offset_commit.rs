@@ -80,8 +80,11 @@ pub(crate) async fn handle<'a>(
     }
     if !offsets.is_empty() {
         let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-        let joining =
-            JoinTransactionRequest::group(producer, &request.group_id, incoming.version >= IMPLICIT_ADD_GROUP_SINCE);
+        let joining = JoinTransactionRequest::group(
+            producer,
+            &request.group_id,
+            incoming.version >= IMPLICIT_ADD_GROUP_SINCE,
+        );
         let results = match incoming.broker.join_transaction(id, joining).await {
             Ok(number) => {
                 let commit = Commit {
@@ -97,7 +100,10 @@ pub(crate) async fn handle<'a>(
                 commit_offsets(incoming, commit).await
             }
             Err(code) => {
-                vec![downgrade_error_code(code, false, incoming.version >= ABORTABLE_ERROR_SINCE); offsets.len()]
+                vec![
+                    downgrade_error_code(code, false, incoming.version >= ABORTABLE_ERROR_SINCE);
+                    offsets.len()
+                ]
             }
         };
         for (topic, partition, offset_index) in response_positions {

@@ -12,8 +12,8 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     config::{
         entries::{
-            BROKER, BROKER_LOGGER, TOPIC_HASH_MAP_BUCKETS, CLIENT_METRICS, ConfigRow, ConfigType, GROUP, Refusal,
-            TOPIC, java_hash_map_bucket,
+            BROKER, BROKER_LOGGER, CLIENT_METRICS, ConfigRow, ConfigType, GROUP, Refusal, TOPIC,
+            TOPIC_HASH_MAP_BUCKETS, java_hash_map_bucket,
         },
         topic_configs,
     },
@@ -97,8 +97,9 @@ fn resource_configs(
             Err(with_message(ErrorCode::TOPIC_AUTHORIZATION_FAILED))
         }
         TOPIC => {
-            klamm_model::TopicName::parse(name)
-                .map_err(|error| (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error)))?;
+            klamm_model::TopicName::parse(name).map_err(|error| {
+                (ErrorCode::INVALID_TOPIC_EXCEPTION, errors::invalid_name_message(name, &error))
+            })?;
             // As in Kafka, the error for a missing topic has no message.
             let topic = broker.topic(name, Uuid::ZERO).map_err(|code| (code, String::new()))?;
             let mut rows: Vec<_> =

@@ -61,5 +61,9 @@ fn check_log_dir(
     })?;
     let image = broker.local_shards.image.load();
     let shard = image.move_of(located.id).map_or(located.shard_id, |moving| moving.to);
-    if log_dir_holds_shard(broker, &image, class, dir, shard) { Ok(()) } else { Err(ErrorCode::POLICY_VIOLATION) }
+    if log_dir_holds_shard(broker, &image, class, dir, shard) {
+        Ok(())
+    } else {
+        Err(ErrorCode::POLICY_VIOLATION)
+    }
 }

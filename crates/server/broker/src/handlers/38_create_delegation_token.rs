@@ -8,7 +8,7 @@ use klamm_security::DelegationToken;
 use crate::{
     auth::{
         authorizer::{Operation, Resource},
-        delegation_tokens::{self, RENEWAL_PERIOD_MS, LIFETIME_MAX_MS, split_principal},
+        delegation_tokens::{self, LIFETIME_MAX_MS, RENEWAL_PERIOD_MS, split_principal},
     },
     observability::audit,
     request::context::{Incoming, NoResponse},
@@ -41,7 +41,9 @@ pub(crate) async fn handle<'a>(
         || owner == requester || incoming.authorize(Operation::CreateTokens, Resource::User(&owner));
     let renewers_are_users = || request.renewers.iter().all(|renewer| renewer.principal_type == "User");
     let refused = match () {
-        () if !incoming.principal.may_use_delegation_tokens() => Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED),
+        () if !incoming.principal.may_use_delegation_tokens() => {
+            Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
+        }
         // A delegation token carries no groups, so it would bypass the Deny ACLs of the principal's groups.
         () if !incoming.principal.groups().is_empty() => {
             Some(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)

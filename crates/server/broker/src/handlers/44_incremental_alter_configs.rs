@@ -9,7 +9,7 @@ use klamm_protocol::{
 
 use crate::{
     config::{
-        alter::{self, Change, DRAIN_CONFIG_KEY, ConfigResource},
+        alter::{self, Change, ConfigResource, DRAIN_CONFIG_KEY},
         entries::{BROKER_LOGGER, ConfigSource, ConfigType, Refusal, Setting, synonyms},
     },
     observability::loggers,

@@ -215,6 +215,8 @@ async fn apply_reassignments(
             Ok(())
         }
         Ok(_) => Err((ErrorCode::KAFKA_STORAGE_ERROR, "the disk is full".to_owned())),
-        Err(error) => Err((errors::shard_error_code(&error), "it may have been reassigned; try again".to_owned())),
+        Err(error) => {
+            Err((errors::shard_error_code(&error), "it may have been reassigned; try again".to_owned()))
+        }
     }
 }

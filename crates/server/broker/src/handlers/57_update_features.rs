@@ -145,8 +145,10 @@ async fn apply(incoming: &Incoming, updates: &[FeatureUpdateKey<'_>]) -> Result<
 
 async fn raise_format_level(incoming: &Incoming, level: FormatLevel) -> Result<(), Refusal> {
     let broker = &incoming.broker;
-    let cluster =
-        broker.local_shards.cluster().map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
+    let cluster = broker
+        .local_shards
+        .cluster()
+        .map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
     let reply = cluster.submit_one(Command::RaiseFormatLevel(level)).await;
     match reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))? {
         Reply::FormatLevelRaised(Ok(())) => {
@@ -168,10 +170,13 @@ async fn set_feature_level(incoming: &Incoming, feature: Feature, level: i16) ->
         false => ConfigChange::Set(level.to_string()),
     };
     let change = ConfigsChange::Incremental(vec![(feature.name.to_owned(), change)]);
-    let cluster =
-        broker.local_shards.cluster().map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
+    let cluster = broker
+        .local_shards
+        .cluster()
+        .map_err(|error| with_default_message(errors::shard_error_code(&error)))?;
     let reply = cluster.submit_one(Command::Configure { owner: ConfigOwner::Features, change }).await;
-    let Reply::Configured(Ok(())) = reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))?
+    let Reply::Configured(Ok(())) =
+        reply.map_err(|error| with_default_message(errors::shard_error_code(&error)))?
     else {
         return Err(with_default_message(ErrorCode::KAFKA_STORAGE_ERROR));
     };

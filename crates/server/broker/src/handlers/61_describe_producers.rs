@@ -60,12 +60,18 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Authorizes and looks up a topic. The error has Kafka's code and message.
-fn find_authorized_topic<'a>(incoming: &Incoming, name: &str) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
+fn find_authorized_topic<'a>(
+    incoming: &Incoming,
+    name: &str,
+) -> Result<Arc<Topic>, (ErrorCode, Option<Str<'a>>)> {
     if !incoming.authorize(Operation::Read, Resource::Topic(name)) {
         return Err((ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }
     if let Err(error) = TopicName::parse(name) {
-        return Err((ErrorCode::INVALID_TOPIC_EXCEPTION, Some(errors::invalid_name_message(name, &error).into())));
+        return Err((
+            ErrorCode::INVALID_TOPIC_EXCEPTION,
+            Some(errors::invalid_name_message(name, &error).into()),
+        ));
     }
     incoming
         .broker

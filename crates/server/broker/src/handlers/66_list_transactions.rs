@@ -30,8 +30,9 @@ pub(crate) async fn handle<'a>(
     if incoming.broker.local_shards.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
-    let compile =
-        |pattern: &str| RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_REGEX_BYTES_MAX).build();
+    let compile = |pattern: &str| {
+        RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_REGEX_BYTES_MAX).build()
+    };
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
         Some(pattern) if pattern.len() > PATTERN_BYTES_MAX => {

@@ -53,7 +53,8 @@ async fn heartbeat<'a>(
     let groups = broker.coordinator_shard(&request.group_id).map_err(|code| (code, None))?;
     let config = &groups.consumer_config;
     let assignor = request.server_assignor.as_deref().map(|name| find_assignor(config, name)).transpose()?;
-    let (session_timeout_ms, interval_ms) = session_timeout_and_heartbeat(config, broker.group_session_overrides(&request.group_id));
+    let (session_timeout_ms, interval_ms) =
+        session_timeout_and_heartbeat(config, broker.group_session_overrides(&request.group_id));
     let member = match &*request.member_id {
         "" => URL_SAFE_NO_PAD.encode(broker.env.entropy.bytes16()),
         id => id.to_owned(),
@@ -74,11 +75,19 @@ async fn heartbeat<'a>(
         assignor,
         owned: request.topic_partitions.as_deref().map(owned_partitions),
         session_timeout_ms,
-        assignment_interval_ms: broker.group_config_values(&request.group_id).number(&CONSUMER_ASSIGNMENT_INTERVAL),
+        assignment_interval_ms: broker
+            .group_config_values(&request.group_id)
+            .number(&CONSUMER_ASSIGNMENT_INTERVAL),
     };
     let is_leaving = request.member_epoch < 0;
     if !is_leaving {
-        resolve_subscribed_regex(incoming, &groups, request.subscribed_topic_regex.as_deref(), &mut heartbeat).await?;
+        resolve_subscribed_regex(
+            incoming,
+            &groups,
+            request.subscribed_topic_regex.as_deref(),
+            &mut heartbeat,
+        )
+        .await?;
     }
     match groups
         .ask(move |token| Event::ConsumerHeartbeat(token, heartbeat))
@@ -165,7 +174,10 @@ fn find_assignor(config: &ConsumerConfig, name: &str) -> Result<Assignor, Refusa
 
 /// Returns a group's session timeout and heartbeat interval. The group's `overrides` are capped, because they may predate a change of the
 /// broker's limits.
-fn session_timeout_and_heartbeat(config: &ConsumerConfig, overrides: (Option<i32>, Option<i32>)) -> (i32, i32) {
+fn session_timeout_and_heartbeat(
+    config: &ConsumerConfig,
+    overrides: (Option<i32>, Option<i32>),
+) -> (i32, i32) {
     let session_ms = overrides.0.unwrap_or(config.session_timeout_ms).min(config.session_timeout_max_ms);
     let interval_ms = overrides.1.unwrap_or(config.heartbeat_interval_ms);
     (session_ms, if interval_ms < session_ms { interval_ms } else { session_ms / 3 })

@@ -7,7 +7,9 @@ use klamm_protocol::{
     consumer_group_describe::{Assignment, DescribedGroup, Member, TopicPartitions},
 };
 
-use super::{consumer_group_heartbeat::check_consumer_protocol_enabled, metadata::AUTHORIZED_OPERATIONS_OMITTED};
+use super::{
+    consumer_group_heartbeat::check_consumer_protocol_enabled, metadata::AUTHORIZED_OPERATIONS_OMITTED,
+};
 use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic,

@@ -55,7 +55,8 @@ pub(crate) async fn handle<'a>(
     let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| PartitionId { topic: TopicId(topic.topic_id.0), index: *index })
     });
-    let (image, mut unknown) = (incoming.broker.local_shards.image.load(), UnknownPartitionCounter::default());
+    let (image, mut unknown) =
+        (incoming.broker.local_shards.image.load(), UnknownPartitionCounter::default());
     let all = requested_partitions(&request).map(|(id, _)| id).chain(session.fetched());
     all.filter(|id| image.partition(*id).is_none()).try_for_each(|_| unknown.count_one())?;
     session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);

@@ -19,7 +19,7 @@ use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
 use tokio::{sync::Mutex, task::JoinHandle};
 
-use self::schedule::{CompactionTrigger, CompactionSchedule};
+use self::schedule::{CompactionSchedule, CompactionTrigger};
 use crate::{Broker, PartitionShard};
 
 /// The memory for one key in the offset map of a partition that is being compacted, including the hash table's spare capacity.
@@ -108,7 +108,8 @@ impl Broker {
     }
 
     fn refresh_schedules(&self, mut old: SchedulesByShard) -> SchedulesByShard {
-        let (image, tunables, mut new) = (self.local_shards.image.load(), self.tunables(), SchedulesByShard::new());
+        let (image, tunables, mut new) =
+            (self.local_shards.image.load(), self.tunables(), SchedulesByShard::new());
         for topic in image.topics() {
             let log = tunables.log.with(&topic.configs);
             if !log.cleanup_compact {
@@ -121,7 +122,12 @@ impl Broker {
                     view.filter(|view| view.phase() == MovePhase::Serving && image.move_of(id).is_none());
                 let Some(view) = view else { continue };
                 let previous = old.get_mut(&partition.shard).and_then(|partitions| partitions.remove(&id));
-                let schedule = CompactionSchedule::for_next_round(previous, view, Arc::clone(topic), log.clone().into_owned());
+                let schedule = CompactionSchedule::for_next_round(
+                    previous,
+                    view,
+                    Arc::clone(topic),
+                    log.clone().into_owned(),
+                );
                 new.entry(partition.shard).or_default().insert(id, schedule);
             }
         }

@@ -76,7 +76,11 @@ impl Host {
             last = single(&bytes).and_then(|batch| validate(batch, &Limits::broker())).ok();
         }
         let last = last.filter(|batch| batch.header().next_offset() == offsets.end);
-        Ok(LogEndState { offsets, last, aborting: transactions.all_open().map(|(producer, _)| producer).collect() })
+        Ok(LogEndState {
+            offsets,
+            last,
+            aborting: transactions.all_open().map(|(producer, _)| producer).collect(),
+        })
     }
 
     /// Applies the mirror steps of several partitions, waits until they are durable, and returns the first error of each partition that

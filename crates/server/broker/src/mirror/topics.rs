@@ -66,9 +66,16 @@ impl Host {
     }
 
     /// Checks that a topic could be created.
-    pub fn check_topic_creatable(&self, name: &str, partitions: i32, configs: Configs) -> Result<(), ChangeError> {
+    pub fn check_topic_creatable(
+        &self,
+        name: &str,
+        partitions: i32,
+        configs: Configs,
+    ) -> Result<(), ChangeError> {
         let new = self.0.plan_topic(name, partitions, configs, self.0.config.storage_class);
-        let free = new.and_then(|new| self.0.check_name_not_reserved(&new.name).and(self.0.check_name_available(&new.name)));
+        let free = new.and_then(|new| {
+            self.0.check_name_not_reserved(&new.name).and(self.0.check_name_available(&new.name))
+        });
         free.map_err(|(_, message)| ChangeError::TopicRefused(message))
     }
 

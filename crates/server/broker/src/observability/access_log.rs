@@ -55,7 +55,12 @@ impl Broker {
         is_allowed
     }
 
-    pub(crate) fn log_denial(&self, requester: &DeniedCaller<'_>, operation: Operation, resource: Resource<'_>) {
+    pub(crate) fn log_denial(
+        &self,
+        requester: &DeniedCaller<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) {
         let DeniedCaller { principal, address, request } = *requester;
         let (operation, resource) = (operation.name(), resource_name(resource));
         let (client, api) = request.map(|(client, api)| (truncate_name(client), api.name())).unzip();
@@ -86,7 +91,9 @@ impl Broker {
         why: &str,
         resource: &str,
     ) {
-        if self.should_log_audit_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip())) {
+        if self
+            .should_log_audit_event(principal.as_str(), &format!("{why}, for a backup from {}", address.ip()))
+        {
             report!(
                 self.audit,
                 warn,
@@ -108,7 +115,10 @@ impl Broker {
         why: &str,
         resource: &str,
     ) {
-        if self.should_log_audit_event(principal.as_str(), &format!("{why}, for the registry from {}", address.ip())) {
+        if self.should_log_audit_event(
+            principal.as_str(),
+            &format!("{why}, for the registry from {}", address.ip()),
+        ) {
             report!(
                 self.audit,
                 warn,
@@ -123,7 +133,10 @@ impl Broker {
     }
 
     pub(crate) fn log_login(&self, principal: &Principal, address: SocketAddr, mechanism: &str) {
-        if self.should_log_audit_event(principal.as_str(), &format!("login by {mechanism} from {}", address.ip())) {
+        if self.should_log_audit_event(
+            principal.as_str(),
+            &format!("login by {mechanism} from {}", address.ip()),
+        ) {
             report!(
                 self.audit,
                 info,

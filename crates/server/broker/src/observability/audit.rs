@@ -114,7 +114,12 @@ pub(crate) fn records_deleted(incoming: &Incoming, topic: &str, partition: i32, 
 }
 
 /// Audits a transaction marker that a client wrote to a partition directly, bypassing the transaction coordinator.
-pub(crate) fn transaction_marker_written(incoming: &Incoming, topic: &str, partition: i32, ending: TransactionEnd) {
+pub(crate) fn transaction_marker_written(
+    incoming: &Incoming,
+    topic: &str,
+    partition: i32,
+    ending: TransactionEnd,
+) {
     let TransactionEnd { producer_id, commit, .. } = ending;
     audit!(incoming, "transaction marker written", topic, partition, producer_id, commit);
 }

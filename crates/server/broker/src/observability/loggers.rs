@@ -125,7 +125,8 @@ impl Loggers {
     fn publish_filter(&self) {
         let mut filter = self.configured.lock().clone();
         for (logger, level) in &*self.overrides.lock() {
-            let directive = if *logger == ROOT_LOGGER { (*level).to_owned() } else { format!("{logger}={level}") };
+            let directive =
+                if *logger == ROOT_LOGGER { (*level).to_owned() } else { format!("{logger}={level}") };
             filter = format!("{filter},{directive}");
         }
         self.filter.send_if_modified(|current| {

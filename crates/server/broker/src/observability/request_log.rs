@@ -81,7 +81,13 @@ impl RequestLog {
     }
 
     /// Logs a request that was rejected before it reached a handler. Its connection is closed.
-    pub(crate) fn log_rejected_before_handler(&self, now: Duration, why: &str, client: &str, address: SocketAddr) {
+    pub(crate) fn log_rejected_before_handler(
+        &self,
+        now: Duration,
+        why: &str,
+        client: &str,
+        address: SocketAddr,
+    ) {
         if self.closed_lines.allows(now) {
             info!(target: TARGET, why, client, %address, "request refused, connection closed");
         }

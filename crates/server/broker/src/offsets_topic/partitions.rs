@@ -137,7 +137,8 @@ impl DerivedLogCache {
     fn entry(&self, shard: ShardId, epoch: Epoch) -> Option<Arc<LockedCacheEntry>> {
         let mut entries = self.0.lock();
         if entries.get(&shard).is_none_or(|(cached_epoch, _)| *cached_epoch < epoch) {
-            let entry = CacheEntry { log: None, next_start_offset: epoch_start_offset(epoch), was_read: false };
+            let entry =
+                CacheEntry { log: None, next_start_offset: epoch_start_offset(epoch), was_read: false };
             entries.insert(shard, (epoch, Arc::new(LockedCacheEntry::new(entry))));
         }
         entries

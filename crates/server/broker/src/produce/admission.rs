@@ -257,7 +257,11 @@ fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> R
 }
 
 /// Finds a partition that this broker leads and that accepts writes.
-fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<LocatedPartition, BatchRejection> {
+fn locate_writable(
+    broker: &Broker,
+    topic: &Arc<Topic>,
+    index: i32,
+) -> Result<LocatedPartition, BatchRejection> {
     let located = broker.locate(Arc::clone(topic), index).map_err(|code| BatchRejection::new(code, ""))?;
     broker.require_not_mirrored(topic).map_err(|(code, message)| BatchRejection::new(code, message))?;
     // This check can't be left to the shard. By the time it refused the batch, the producer's next batch could be in its queue, behind
@@ -270,7 +274,12 @@ fn locate_writable(broker: &Broker, topic: &Arc<Topic>, index: i32) -> Result<Lo
 }
 
 /// Adds a valid batch, or one with invalid records, to its topic's metrics.
-fn count_traffic(broker: &Broker, topic: &Topic, bytes: usize, validated: &Result<ValidBatch, BatchRejection>) {
+fn count_traffic(
+    broker: &Broker,
+    topic: &Topic,
+    bytes: usize,
+    validated: &Result<ValidBatch, BatchRejection>,
+) {
     let (direction, records) = match validated {
         Ok(batch) => (Direction::In, i64::from(batch.header().record_count)),
         Err(refused) if refused.code == ErrorCode::INVALID_RECORD => {

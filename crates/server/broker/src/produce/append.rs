@@ -148,7 +148,11 @@ fn submit(batches: ShardBatches, options: SubmitOptions) -> impl Future<Output =
 }
 
 /// Fills in the responses of one shard's partitions.
-fn apply_shard_result(incoming: &Incoming, result: ShardAppendResult, responses: &mut [TopicProduceResponse<'_>]) {
+fn apply_shard_result(
+    incoming: &Incoming,
+    result: ShardAppendResult,
+    responses: &mut [TopicProduceResponse<'_>],
+) {
     let mut replies = result.replies.map(Vec::into_iter);
     for (at, partition) in result.targets {
         let response = at.get_mut(responses);

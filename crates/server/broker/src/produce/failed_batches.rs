@@ -14,7 +14,8 @@ use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{BatchHeader, next_sequence};
 
 /// The error message of a batch that fails because its predecessor did.
-pub(super) const PREDECESSOR_FAILED_MESSAGE: &str = "an earlier batch of this producer has to be sent again first";
+pub(super) const PREDECESSOR_FAILED_MESSAGE: &str =
+    "an earlier batch of this producer has to be sent again first";
 
 /// A failed batch that is not retried within this time was sent to another broker, or abandoned.
 const FAILURE_TTL: Duration = Duration::from_secs(30);

@@ -14,8 +14,8 @@ use std::sync::{
 use bytes::Bytes;
 use klamm_records::{BatchError, Codec, DecompressCap, decompress};
 
-use self::scan::StreamingValidationBudget;
 pub(crate) use self::scan::SerialValidationQueue;
+use self::scan::StreamingValidationBudget;
 
 /// The maximum number of invalid records that one Produce response reports individually. Kafka reports all of them.
 const RECORD_ERRORS_MAX: usize = 5000;

@@ -18,7 +18,8 @@ const RESERVED_OFFSETS_LEFT_MIN: i64 = klamm_cluster::OFFSETS_PER_RESERVATION / 
 pub(super) fn is_reservation_due(produced: &Produced) -> bool {
     let threshold = produced.reserved_end.saturating_sub(RESERVED_OFFSETS_LEFT_MIN);
     let crosses_threshold = produced.base_offset < threshold && produced.next_offset >= threshold;
-    let is_urgent = produced.next_offset >= produced.reserved_end.saturating_sub(RESERVED_OFFSETS_LEFT_MIN / 4);
+    let is_urgent =
+        produced.next_offset >= produced.reserved_end.saturating_sub(RESERVED_OFFSETS_LEFT_MIN / 4);
     produced.reserved_end != i64::MAX && (crosses_threshold || is_urgent)
 }
 

@@ -11,7 +11,7 @@ use klamm_env::Clock;
 use klamm_protocol::ErrorCode;
 use klamm_records::Record;
 use klamm_registry::Registry;
-use klamm_registry_api::{LoadError, SchemaCache, subject_has_schema, may_read_references};
+use klamm_registry_api::{LoadError, SchemaCache, may_read_references, subject_has_schema};
 use klamm_schema::{FramedPayload, Mismatch, Schema, SchemaId, SchemaType, Side};
 
 use crate::{
@@ -96,7 +96,8 @@ pub(crate) struct BatchSchemaCheck<'a> {
 impl<'a> BatchSchemaCheck<'a> {
     pub(crate) fn new(view: RegistryView<'a>, topic: &'a str, log: &LogConfig) -> Self {
         let side_check = |side, rule: SchemaRule| {
-            let check = KeyOrValueCheck { view, topic, side, rule, valid_prefix: None, registered: Vec::new() };
+            let check =
+                KeyOrValueCheck { view, topic, side, rule, valid_prefix: None, registered: Vec::new() };
             (rule.validation != SchemaValidation::Off).then_some(check)
         };
         let (keys, values) =
@@ -141,8 +142,10 @@ impl<'a> BatchSchemaCheck<'a> {
             if let Err(violation) = check.examine(check.header(record), payload) {
                 self.may_lag =
                     matches!(violation, SchemaViolation::Unregistered(_)) && !check.view.is_current;
-                self.record_errors
-                    .push((record.offset_delta, format!("{:.RECORD_ERROR_CHARS_MAX$}", check.reason(&violation))));
+                self.record_errors.push((
+                    record.offset_delta,
+                    format!("{:.RECORD_ERROR_CHARS_MAX$}", check.reason(&violation)),
+                ));
                 return;
             }
         }
@@ -177,7 +180,10 @@ impl<'a> BatchSchemaCheck<'a> {
             count => format!("record {index}: {first} ({count} records are bad)"),
         };
         self.record_errors.retain(|_| budget.take_record_error());
-        Err(BatchRejection { records: self.record_errors, ..BatchRejection::new(ErrorCode::INVALID_RECORD, message) })
+        Err(BatchRejection {
+            records: self.record_errors,
+            ..BatchRejection::new(ErrorCode::INVALID_RECORD, message)
+        })
     }
 }
 

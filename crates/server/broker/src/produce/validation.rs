@@ -22,7 +22,7 @@ use crate::{
     produce::{
         inflate_budget::{DecompressionBudget, SerialValidationQueue},
         refusal::BatchRejection,
-        schemas::{RegistryView, BatchSchemaCheck},
+        schemas::{BatchSchemaCheck, RegistryView},
     },
 };
 
@@ -139,7 +139,11 @@ impl LogValidator<'_> {
         }
     }
 
-    fn correct_max_timestamp(&self, batch: ValidBatch, info: &RecordsInfo) -> Result<ValidBatch, BatchRejection> {
+    fn correct_max_timestamp(
+        &self,
+        batch: ValidBatch,
+        info: &RecordsInfo,
+    ) -> Result<ValidBatch, BatchRejection> {
         // With LogAppendTime, the broker overwrites the timestamp anyway. Otherwise the header must have the records' true maximum.
         let is_correct = info.max_timestamp == batch.header().max_timestamp;
         if is_correct || self.log.timestamp_type == TimestampType::LogAppendTime {

@@ -41,7 +41,9 @@ impl InFlightGuard<'_> {
     pub(crate) fn shards_blocking_producer(&self) -> Vec<ShardId> {
         let requests = self.0.0.lock();
         let waiting = || requests.waiting.values();
-        if waiting().len() != IN_FLIGHT_MAX || waiting().map(|(bytes, _)| bytes).sum::<usize>() < WINDOW_FULL_BYTES {
+        if waiting().len() != IN_FLIGHT_MAX
+            || waiting().map(|(bytes, _)| bytes).sum::<usize>() < WINDOW_FULL_BYTES
+        {
             return Vec::new();
         }
         let mut shards: Vec<ShardId> = waiting().flat_map(|(_, shards)| shards).copied().collect();

@@ -146,7 +146,10 @@ impl Broker {
 
     /// Decides a registry command on the controller. Waits for the followers, so that every broker knows a schema id before a producer uses
     /// it.
-    async fn decide_registry_command(&self, command: Command) -> Result<RegistryDecision, ControllerCallError> {
+    async fn decide_registry_command(
+        &self,
+        command: Command,
+    ) -> Result<RegistryDecision, ControllerCallError> {
         let cluster = self.local_shards.cluster().map_err(|_| ControllerCallError::ControllerChanged)?;
         let reply = cluster.submit_one(klamm_cluster::Command::Registry(command)).await;
         Ok(match reply? {

@@ -36,7 +36,8 @@ impl Broker {
     /// Returns the metrics of the schema registry.
     pub fn registry_metrics(&self) -> RegistryMetrics {
         let counts = self.local_shards.image.load().registry().counts();
-        let responses = FINAL_HTTP_STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
+        let responses =
+            FINAL_HTTP_STATUSES.zip(self.registry_responses.0.iter().map(|count| count.load(Relaxed)));
         RegistryMetrics {
             subjects: counts.subjects,
             schemas: counts.schemas,

@@ -23,7 +23,7 @@ use crate::{
         sasl::Login,
     },
     observability::{access_log::DeniedCaller, outside_commits::NonMemberCommitTracker},
-    produce::inflate_budget::{OutOfFrameMemory, DecompressionBudget},
+    produce::inflate_budget::{DecompressionBudget, OutOfFrameMemory},
     produce::order::ProduceOrder,
     request::{client_id::ClientId, listener::Endpoint, quotas::MutedUntil},
     share::sessions::ConnectionShareSessions,

@@ -8,7 +8,11 @@ use klamm_env::{Clock, offload};
 const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// Returns the items that match, in their original order. The matching is offloaded in short time slices.
-pub(crate) async fn filter_offloaded<T>(clock: &dyn Clock, items: Vec<T>, is_match: impl Fn(&T) -> bool) -> Vec<T> {
+pub(crate) async fn filter_offloaded<T>(
+    clock: &dyn Clock,
+    items: Vec<T>,
+    is_match: impl Fn(&T) -> bool,
+) -> Vec<T> {
     let (mut items, mut matches) = (items.into_iter(), Vec::new());
     while !items.as_slice().is_empty() {
         let slice = || {

@@ -61,7 +61,8 @@ impl QuotaAccounts {
             return Err(debt);
         }
         // The stored time is shifted forward by `BURST_ALLOWANCE`, so that it is never negative.
-        *paid_at = ((*paid_at).max(now) + time_to_pay_off(amount, rate)).min(now + BURST_ALLOWANCE + THROTTLE_TIME_MAX);
+        *paid_at = ((*paid_at).max(now) + time_to_pay_off(amount, rate))
+            .min(now + BURST_ALLOWANCE + THROTTLE_TIME_MAX);
         Ok(paid_at.saturating_sub(now + BURST_ALLOWANCE))
     }
 
@@ -143,7 +144,11 @@ fn throttles_over_quota() {
     (0..9).for_each(|_| assert!(charge("a", 1e9, 90) > 0.0));
     assert_eq!(charge("a", 1.0, 90), 60.0, "debts do not grow for ever");
     let take = |now| {
-        accounts.try_charge_one((Quota::Connections, "a".to_owned(), String::new()), 0.5, Duration::from_secs(now))
+        accounts.try_charge_one(
+            (Quota::Connections, "a".to_owned(), String::new()),
+            0.5,
+            Duration::from_secs(now),
+        )
     };
     assert_eq!((0..9).filter(|_| take(100)).count(), 5, "ten seconds' worth at once");
     assert_eq!((0..9).filter(|_| take(104)).count(), 2, "those that were refused do not count");

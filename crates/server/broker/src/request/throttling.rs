@@ -34,7 +34,8 @@ pub(crate) struct RequestTimeMeter<'a> {
 
 impl<'a> RequestTimeMeter<'a> {
     pub(crate) fn of(incoming: &'a Incoming) -> Self {
-        let is_metered = !APIS_ALLOWED_BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
+        let is_metered =
+            !APIS_ALLOWED_BEFORE_LOGIN.contains(&incoming.api) && incoming.has_quota(Quota::Requests);
         Self { incoming, busy: is_metered.then_some(Duration::ZERO) }
     }
 
@@ -151,7 +152,8 @@ impl Incoming {
         let Some((key, rate)) = self.account(Quota::Fetch) else { return true };
         let now = self.broker.env.clock.monotonic();
         // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
-        let debt_max = if self.muted.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
+        let debt_max =
+            if self.muted.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
         let charged = self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max);
         let (Ok(wait) | Err(wait)) = charged;
         self.mute(wait);

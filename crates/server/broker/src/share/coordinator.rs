@@ -37,7 +37,10 @@ pub(super) enum DeliveryError {
 
 impl Broker {
     /// Sends a delivery to the group's coordinator, which may be this broker, and returns its reply for each partition.
-    pub(super) async fn send_share_delivery(&self, delivery: DeliveryRequest) -> Result<Vec<Delivered>, DeliveryError> {
+    pub(super) async fn send_share_delivery(
+        &self,
+        delivery: DeliveryRequest,
+    ) -> Result<Vec<Delivered>, DeliveryError> {
         let shard = self.local_shards.shard_of_group(delivery.group.as_str());
         let coordinator =
             shard.and_then(|shard| self.coordinator(shard)).ok_or(DeliveryError::NoCoordinator)?;
@@ -53,7 +56,10 @@ impl Broker {
         }
     }
 
-    async fn apply_share_delivery_locally(&self, delivery: DeliveryRequest) -> Result<Vec<Delivered>, DeliveryError> {
+    async fn apply_share_delivery_locally(
+        &self,
+        delivery: DeliveryRequest,
+    ) -> Result<Vec<Delivered>, DeliveryError> {
         let groups =
             self.coordinator_shard(delivery.group.as_str()).map_err(|_| DeliveryError::NoCoordinator)?;
         let command = Command { epoch: None, request: Request::Deliver(Box::new(delivery)) };
@@ -67,7 +73,10 @@ impl Broker {
     }
 
     /// Serves [`DeliverShares`].
-    pub(crate) async fn handle_deliver_shares(&self, delivery: DeliveryRequest) -> Result<Vec<Delivered>, Refusal> {
+    pub(crate) async fn handle_deliver_shares(
+        &self,
+        delivery: DeliveryRequest,
+    ) -> Result<Vec<Delivered>, Refusal> {
         Ok(self.apply_share_delivery_locally(delivery).await?)
     }
 

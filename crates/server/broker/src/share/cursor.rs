@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use klamm_group::{PartitionAvailability, DeadLetterRange, WindowSummary};
+use klamm_group::{DeadLetterRange, PartitionAvailability, WindowSummary};
 use klamm_model::Offset;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -70,7 +70,12 @@ impl State {
 
 impl ShareCursor {
     /// Updates the cursor from the coordinator's reply to a command that was sent at `sent`. Replies may arrive out of order.
-    pub(super) fn update_from_reply(&self, availability: &PartitionAvailability, sent: Duration, now: Duration) {
+    pub(super) fn update_from_reply(
+        &self,
+        availability: &PartitionAvailability,
+        sent: Duration,
+        now: Duration,
+    ) {
         let mut state = self.state.lock();
         let is_different = match (availability, &state.last_reply) {
             (PartitionAvailability::Known(new), Some((PartitionAvailability::Known(old), at))) => {
@@ -176,9 +181,15 @@ mod tests {
         let cursor = Arc::<ShareCursor>::default();
         cursor.update_from_reply(&known(1, &[2..4, 10..Offset::MAX]), Duration::ZERO, Duration::ZERO);
         let reservation = cursor.reserve(&[3..4, 10..20, 20..30]);
-        assert_eq!(cursor.candidates(&(0..50)), OfferCandidates { ranges: vec![2..3, 30..50], locks_free: 79 });
+        assert_eq!(
+            cursor.candidates(&(0..50)),
+            OfferCandidates { ranges: vec![2..3, 30..50], locks_free: 79 }
+        );
         drop(reservation);
-        assert_eq!(cursor.candidates(&(3..50)), OfferCandidates { ranges: vec![3..4, 10..50], locks_free: 100 });
+        assert_eq!(
+            cursor.candidates(&(3..50)),
+            OfferCandidates { ranges: vec![3..4, 10..50], locks_free: 100 }
+        );
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::{
     Broker, Operation,
     config::share_settings::DeadLetterTopic,
     fetch::batches::{StoredBatch, batches},
-    produce::schemas::{RegistryView, BatchSchemaCheck},
+    produce::schemas::{BatchSchemaCheck, RegistryView},
     request::errors,
 };
 
@@ -30,7 +30,12 @@ use crate::{
 const BATCH_FULL_BYTES: usize = 512 << 10;
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
-pub(super) fn spawn_copy_task(broker: &Arc<Broker>, group: &GroupId, id: PartitionId, cursor: &Arc<ShareCursor>) {
+pub(super) fn spawn_copy_task(
+    broker: &Arc<Broker>,
+    group: &GroupId,
+    id: PartitionId,
+    cursor: &Arc<ShareCursor>,
+) {
     if cursor.dead_letters().is_empty() || cursor.is_archiving.swap(true, Ordering::AcqRel) {
         return;
     }
@@ -82,9 +87,12 @@ async fn copy_and_archive_batch(
         partitions: vec![PartitionDelivery { archived, ..leading.delivery() }],
     };
     let sent = broker.env.clock.monotonic();
-    let replies = broker.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+    let replies =
+        broker.send_share_delivery(delivery).await.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     cursor.copied.lock().clear();
-    replies.iter().for_each(|reply| cursor.update_from_reply(&reply.availability, sent, broker.env.clock.monotonic()));
+    replies
+        .iter()
+        .for_each(|reply| cursor.update_from_reply(&reply.availability, sent, broker.env.clock.monotonic()));
     Ok(())
 }
 
@@ -218,7 +226,12 @@ struct DeadLetterBatch<'a> {
 impl DeadLetterBatch<'_> {
     /// Adds a dead letter for each record of `stored` within `offsets`, until the batch is full. Returns the first offset that was not
     /// processed.
-    fn add_batch(&mut self, stored: &StoredBatch, offsets: Range<Offset>, pending: &DeadLetterRange) -> Offset {
+    fn add_batch(
+        &mut self,
+        stored: &StoredBatch,
+        offsets: Range<Offset>,
+        pending: &DeadLetterRange,
+    ) -> Offset {
         let Some(header) = stored.header() else { return offsets.end };
         let offsets = offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
         let mut next_offset = offsets.start;
@@ -276,7 +289,12 @@ impl DeadLetterBatch<'_> {
     }
 
     /// Adds one dead letter, with the same headers as in Kafka.
-    fn add(&mut self, offset: Offset, (key, value): (Option<&[u8]>, Option<&[u8]>), pending: &DeadLetterRange) {
+    fn add(
+        &mut self,
+        offset: Offset,
+        (key, value): (Option<&[u8]>, Option<&[u8]>),
+        pending: &DeadLetterRange,
+    ) {
         let [topic, partition, group] = &self.origin;
         let (offset, deliveries) = (offset.to_string(), pending.deliveries.to_string());
         let message = match pending.cause {

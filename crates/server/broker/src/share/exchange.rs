@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::select_all;
 use klamm_env::Backoff;
-use klamm_group::{AcknowledgeError, PartitionAvailability, Delivered, DeliveryRequest, PartitionDelivery};
+use klamm_group::{AcknowledgeError, Delivered, DeliveryRequest, PartitionAvailability, PartitionDelivery};
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::Waiter;
@@ -15,9 +15,9 @@ use tokio::time::sleep;
 
 use super::{
     acknowledgements::{Acknowledgements, PartitionError},
-    cursor::{ShareCursor, OfferReservation},
+    cursor::{OfferReservation, ShareCursor},
     leading::LeaderPartition,
-    offer::{ResponseBudget, Offer},
+    offer::{Offer, ResponseBudget},
     sessions::ShareSession,
 };
 use crate::{
@@ -109,7 +109,8 @@ impl ShareRequestState<'_> {
             if has_response || changes.is_empty() || self.fetched.is_empty() || is_due && !has_just_learned {
                 break;
             }
-            let wake = parts.iter().filter_map(|part| part.cursor.next_lock_expiry()).fold(deadline, Ord::min);
+            let wake =
+                parts.iter().filter_map(|part| part.cursor.next_lock_expiry()).fold(deadline, Ord::min);
             let next = async {
                 tokio::select! { biased;
                     _ = select_all(changes) => {}
@@ -130,7 +131,9 @@ impl ShareRequestState<'_> {
     fn find_led_partitions(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
             (self.incoming, self.acknowledgements.keys().copied().collect::<Vec<_>>());
-        others.extend(self.is_final.then(|| self.session.partitions_with_possible_locks()).into_iter().flatten());
+        others.extend(
+            self.is_final.then(|| self.session.partitions_with_possible_locks()).into_iter().flatten(),
+        );
         others.sort_unstable();
         others.dedup();
         if !others.is_empty() {
@@ -187,8 +190,13 @@ impl ShareRequestState<'_> {
         let broker = &self.incoming.broker;
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
         let records = if is_due || self.has_min_bytes(parts) { records_max } else { 0 };
-        let mut budget =
-            ResponseBudget { records, bytes, stored_bytes: STORAGE_READ_BYTES_MAX, splits_batches, is_first_batch: true };
+        let mut budget = ResponseBudget {
+            records,
+            bytes,
+            stored_bytes: STORAGE_READ_BYTES_MAX,
+            splits_batches,
+            is_first_batch: true,
+        };
         let (mut deliveries, mut offers, mut has_response) = (Vec::new(), Vec::new(), false);
         for part in parts {
             let mut delivery = part.leading.delivery();
@@ -204,8 +212,9 @@ impl ShareRequestState<'_> {
             let is_uncertain = part.cursor.is_stale(broker.env.clock.monotonic())
                 || part.cursor.is_unset()
                 || is_first && !part.cursor.has_start_offset();
-            let has_work =
-                offer.is_some() || !delivery.acknowledged.is_empty() || self.session.has_unconfirmed_offers(part.id);
+            let has_work = offer.is_some()
+                || !delivery.acknowledged.is_empty()
+                || self.session.has_unconfirmed_offers(part.id);
             if has_work || self.is_final || part.is_fetched && is_uncertain {
                 deliveries.push(delivery);
                 offers.push((part, offer));

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use klamm_group::{HeartbeatResponse, Event, GroupId, GroupResponse, MemberId, ShareOperation};
+use klamm_group::{Event, GroupId, GroupResponse, HeartbeatResponse, MemberId, ShareOperation};
 use klamm_model::{FormatLevel, Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Str};
 
 use super::{
     acknowledgements::{self, ACKNOWLEDGED_RANGES_MAX, LockRenewal},
-    exchange::{ShareRequestState, FetchLimits, PartitionOutcomes},
+    exchange::{FetchLimits, PartitionOutcomes, ShareRequestState},
     sessions::ShareSession,
 };
 use crate::{

@@ -126,7 +126,9 @@ impl Broker {
         let mut sessions = self.share_sessions.sessions.lock();
         let earlier = sessions.remove(&key);
         if sessions.len() >= sessions_max {
-            sessions.retain(|_, other| other.has_connection || now < other.state.lock().last_used + EVICTABLE_AFTER_IDLE);
+            sessions.retain(|_, other| {
+                other.has_connection || now < other.state.lock().last_used + EVICTABLE_AFTER_IDLE
+            });
         }
         if sessions.len() >= sessions_max && earlier.is_none() {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
@@ -201,7 +203,11 @@ impl ShareSession {
         self.state.lock().unsent.contains_key(&id)
     }
 
-    pub(super) fn delivery(&self, rules: DeliveryRules, partitions: Vec<PartitionDelivery>) -> DeliveryRequest {
+    pub(super) fn delivery(
+        &self,
+        rules: DeliveryRules,
+        partitions: Vec<PartitionDelivery>,
+    ) -> DeliveryRequest {
         let (group, member) = self.key.clone();
         DeliveryRequest {
             group,
@@ -254,8 +260,11 @@ impl ShareSession {
 
     /// Releases the member's acquired records. If this fails, their acquisition locks expire instead.
     async fn release(self: Arc<Self>, broker: Arc<Broker>) {
-        let partitions: Vec<_> =
-            self.partitions_with_possible_locks().into_iter().map(|id| PartitionDelivery::new(id, -1, 0)).collect();
+        let partitions: Vec<_> = self
+            .partitions_with_possible_locks()
+            .into_iter()
+            .map(|id| PartitionDelivery::new(id, -1, 0))
+            .collect();
         if !partitions.is_empty() {
             let delivery = self.delivery(broker.share_settings(self.group().as_str()).rules, partitions);
             let _ = self.deliver(&broker, DeliveryRequest { is_final: true, ..delivery }).await;

@@ -6,7 +6,7 @@ use klamm_env::Space;
 use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::ApiKey;
 
-use super::messages::{StorageClassUsage, DiskSpace, GroupOffsets, Position, Snapshot, TopicOffsetRanges};
+use super::messages::{DiskSpace, GroupOffsets, Position, Snapshot, StorageClassUsage, TopicOffsetRanges};
 use crate::{Broker, Operation, Principal, Resource};
 
 /// The maximum number of partitions with lost records that a snapshot lists.

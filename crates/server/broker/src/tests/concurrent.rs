@@ -12,7 +12,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, append, broker, new_topic, outbox::GatedJournal, send_request};
-use crate::{NoAclAuthorizer, Broker, groups::coordinators::submit_group_command};
+use crate::{Broker, NoAclAuthorizer, groups::coordinators::submit_group_command};
 
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker(mut stores: Stores) -> Arc<Broker> {

@@ -6,7 +6,7 @@ use klamm_model::FormatLevel;
 use klamm_protocol::{ApiVersionsRequest, UpdateFeaturesRequest, update_features::FeatureUpdateKey};
 
 use super::{Stores, broker, send_request};
-use crate::{NoAclAuthorizer, Broker};
+use crate::{Broker, NoAclAuthorizer};
 
 const UPGRADE: i8 = 1;
 const DOWNGRADE: i8 = 2;

@@ -7,7 +7,7 @@ use klamm_model::FormatLevel;
 use klamm_protocol::{self as kafka, ErrorCode, Str};
 
 use super::{Stores, broker, send_request};
-use crate::{NoAclAuthorizer, Broker, ConfigSource, ConfigType, Setting, Tunables, config::entries::GROUP};
+use crate::{Broker, ConfigSource, ConfigType, NoAclAuthorizer, Setting, Tunables, config::entries::GROUP};
 
 const SESSION: &str = "consumer.session.timeout.ms";
 const HEARTBEAT: &str = "consumer.heartbeat.interval.ms";

@@ -46,7 +46,8 @@ async fn restarted_coordinator_sees_in_flight_commits() {
         offsets: vec![offset],
     };
     let earlier = shard.clone();
-    let commit = tokio::spawn(async move { submit_group_command(&earlier, Command { epoch: None, request }).await });
+    let commit =
+        tokio::spawn(async move { submit_group_command(&earlier, Command { epoch: None, request }).await });
     tokio::time::sleep(Duration::from_millis(1)).await;
     let groups =
         GroupShard::start(Env::os(), shard, image, GroupConfig::default(), &LocalShards::new(Image::new().0));

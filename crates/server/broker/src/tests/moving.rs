@@ -7,7 +7,7 @@ use klamm_model::{FormatLevel, Offset, PartitionId, Replica, StorageClass};
 use klamm_partition::Command as PartitionCommand;
 
 use super::{Stores, TOPIC, append, broker, new_topic};
-use crate::{NoAclAuthorizer, CopyRate, CopyRates, LocalShards, Tunables, cluster::mover};
+use crate::{CopyRate, CopyRates, LocalShards, NoAclAuthorizer, Tunables, cluster::mover};
 
 const PARTITION: PartitionId = PartitionId { topic: TOPIC, index: 0 };
 

@@ -10,7 +10,7 @@ use klamm_protocol::{
 };
 
 use super::{Stores, TOPIC, broker, new_topic, send_request};
-use crate::{NoAclAuthorizer, Broker, config::entries};
+use crate::{Broker, NoAclAuthorizer, config::entries};
 
 /// Starts a broker that has the topic `secret` with two partitions.
 async fn start_broker() -> Arc<Broker> {

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Stores, TOPIC, append, broker, new_topic, send_request, two_records};
 use crate::{
-    NoAclAuthorizer, Broker, GroupOrTransaction,
+    Broker, GroupOrTransaction, NoAclAuthorizer,
     offsets_topic::{ID, NAME},
 };
 
@@ -38,8 +38,10 @@ fn commit(partition: i32, offset: i64, transaction: Option<Transaction>) -> Requ
 
 /// Writes the records of all requests as one journal entry.
 async fn write(broker: &Broker, requests: Vec<Request>) {
-    let commands =
-        requests.into_iter().map(|request| GroupOrTransaction::Group(Command { epoch: None, request })).collect();
+    let commands = requests
+        .into_iter()
+        .map(|request| GroupOrTransaction::Group(Command { epoch: None, request }))
+        .collect();
     broker.coordinator_shard("g").unwrap().shard.submit(commands, Ack::Durable).await.unwrap();
 }
 

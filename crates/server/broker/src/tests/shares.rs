@@ -18,7 +18,7 @@ use super::{
     Stores, TOPIC, append, broker, call, frame, new_topic, outbox::GatedJournal, read, send_request,
     two_records,
 };
-use crate::{NoAclAuthorizer, Broker, ResponseAction, Session};
+use crate::{Broker, NoAclAuthorizer, ResponseAction, Session};
 
 /// Starts a broker on which the share group `g` is at the start of two partitions with four batches each.
 async fn broker_with_backlog() -> Arc<Broker> {

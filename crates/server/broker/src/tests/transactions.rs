@@ -10,7 +10,7 @@ use klamm_protocol::{
 use klamm_records::{BatchBuilder, Codec, Compression};
 
 use super::{Stores, TOPIC, broker, new_topic, send_request};
-use crate::{NoAclAuthorizer, Broker};
+use crate::{Broker, NoAclAuthorizer};
 
 /// A producer with a transactional id.
 struct Client {

@@ -49,7 +49,9 @@ impl CommitGate {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            let Some(wait) = self.take_permit_or_wait_time(clock.monotonic()) else { return CommitPermit(self) };
+            let Some(wait) = self.take_permit_or_wait_time(clock.monotonic()) else {
+                return CommitPermit(self);
+            };
             let _ = timeout(wait, changed).await;
         }
     }
@@ -109,7 +111,8 @@ mod tests {
         let now = Duration::from_secs(3600);
         let permit = gate.acquire_permit(&clock).await;
         assert!(gate.close(7, now) && !gate.close(7, now));
-        let (mut drained, mut next) = (pin!(gate.wait_for_permits_returned()), pin!(gate.acquire_permit(&clock)));
+        let (mut drained, mut next) =
+            (pin!(gate.wait_for_permits_returned()), pin!(gate.acquire_permit(&clock)));
         assert!(drained.as_mut().now_or_never().is_none());
         drop(permit);
         drained.await;

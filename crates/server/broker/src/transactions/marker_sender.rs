@@ -77,7 +77,10 @@ impl MarkerSender {
             drop(changes.borrow_and_see());
             let state = image.load();
             // An id that was just completed may already have its next transaction ending, which the diff between the states does not show.
-            for id in state.transactions.newly_awaiting_markers(&previous.transactions).chain(completed.take().as_ref())
+            for id in state
+                .transactions
+                .newly_awaiting_markers(&previous.transactions)
+                .chain(completed.take().as_ref())
             {
                 if let Some(transaction) = state.transactions.get(id.as_str())
                     && transaction.stage.awaits_markers()
@@ -89,7 +92,8 @@ impl MarkerSender {
             previous = Arc::clone(&state);
             let has_open = state.transactions.open().next().is_some();
             let now = self.env.clock.monotonic();
-            let expires_at = expired_at + if has_backlog { TIMEOUT_CHECK_INTERVAL } else { self.id_expiry_check_interval() };
+            let expires_at = expired_at
+                + if has_backlog { TIMEOUT_CHECK_INTERVAL } else { self.id_expiry_check_interval() };
             // Compare with the clock, and do not rely on the sleep below: a busy shard changes so often that the sleep never completes.
             let (expires, is_check_due) = (now >= expires_at, has_open && now >= next_check);
             if checks.is_empty() && (expires || is_check_due) {
@@ -129,7 +133,9 @@ impl MarkerSender {
 
     fn id_expiry_check_interval(&self) -> Duration {
         let expiration = self.id_expiration_ms().map(|ms| Duration::from_millis(ms.unsigned_abs()));
-        expiration.unwrap_or(ID_EXPIRY_CHECK_INTERVAL_MAX).clamp(TIMEOUT_CHECK_INTERVAL, ID_EXPIRY_CHECK_INTERVAL_MAX)
+        expiration
+            .unwrap_or(ID_EXPIRY_CHECK_INTERVAL_MAX)
+            .clamp(TIMEOUT_CHECK_INTERVAL, ID_EXPIRY_CHECK_INTERVAL_MAX)
     }
 
     async fn submit(&self, id: &TransactionalId, request: Request) -> Result<(), ShardError> {

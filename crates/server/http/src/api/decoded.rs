@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use super::{
     Path, Query,
-    records::{self, RESPONSE_BYTES_MAX, Page},
+    records::{self, Page, RESPONSE_BYTES_MAX},
     schemas,
 };
 use crate::{caller::AnyCaller, problem::Problem};

@@ -3,14 +3,14 @@
 //! Contract: no response contains a secret from the settings, not even the error for a malformed body.
 
 use axum::Json;
-use klamm_mirror_api::{MirrorStatus, MirrorClient, Plan, Promotion, Settings, Verification};
+use klamm_mirror_api::{MirrorClient, MirrorStatus, Plan, Promotion, Settings, Verification};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use super::{Body, Path, Query};
 use crate::{
     caller::Caller,
-    problem::{Problem, MirrorSourceProblem},
+    problem::{MirrorSourceProblem, Problem},
 };
 
 /// All mirrors.

@@ -90,7 +90,10 @@ async fn fetch_snapshot(client: &Client, id: i32) -> SnapshotResult {
             .map_err(|code| (BrokerState::Unknown, format!("it sent no metrics: {}", code.name()))),
         Ok(Ok(None)) => Err((BrokerState::Unknown, "its release sends no metrics; upgrade it".to_owned())),
         Ok(Err(error)) => Err((BrokerState::Unresponsive, error.to_string())),
-        Err(_) => Err((BrokerState::Unresponsive, format!("no response within {} ms", SNAPSHOT_TIMEOUT.as_millis()))),
+        Err(_) => Err((
+            BrokerState::Unresponsive,
+            format!("no response within {} ms", SNAPSHOT_TIMEOUT.as_millis()),
+        )),
     }
 }
 

@@ -272,8 +272,10 @@ pub(super) async fn produce(
         None => Encoders::default(),
     };
     // Parse all records before writing any, so that an invalid one fails the whole request.
-    let mut records =
-        parse_and_encode_records(new.records, &encoders, ENCODED_BYTES_MAX, || client.env().clock.monotonic()).await?;
+    let mut records = parse_and_encode_records(new.records, &encoders, ENCODED_BYTES_MAX, || {
+        client.env().clock.monotonic()
+    })
+    .await?;
     for (record, _) in records.iter_mut().filter(|(record, _)| record.timestamp_ms == -1) {
         record.timestamp_ms = now_ms;
     }
@@ -352,7 +354,8 @@ async fn the_time_limit_holds_across_slices() {
     let now = || Duration::from_secs(16) * ticks.replace(ticks.get() + 1);
     let encoders = Encoders::default();
     assert!(parse_and_encode_records(texts(2), &encoders, usize::MAX, now).await.is_ok());
-    let (_, why) = parse_and_encode_records(texts(3), &encoders, usize::MAX, now).await.unwrap_err().into_parts();
+    let (_, why) =
+        parse_and_encode_records(texts(3), &encoders, usize::MAX, now).await.unwrap_err().into_parts();
     assert!(why.starts_with("record 2: a request's records may take 30s"), "{why}");
 }
 
@@ -366,8 +369,10 @@ async fn the_byte_limit_holds_across_slices() {
     let encoders = Encoders::default();
     let parsed = parse_and_encode_records(vec![text(), text()], &encoders, 2500, now).await;
     assert_eq!(parsed.map(|records| records.len()).map_err(Problem::into_parts), Ok(2));
-    let (status, why) =
-        parse_and_encode_records(vec![text(), text(), text()], &encoders, 2500, now).await.unwrap_err().into_parts();
+    let (status, why) = parse_and_encode_records(vec![text(), text(), text()], &encoders, 2500, now)
+        .await
+        .unwrap_err()
+        .into_parts();
     assert_eq!(status, StatusCode::BAD_REQUEST);
     assert!(why.starts_with("record 2: a request's records may have 2500 bytes"), "{why}");
 }

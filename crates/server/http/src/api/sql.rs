@@ -103,7 +103,10 @@ pub(super) async fn serve_engine_page(app: State<AppState>) -> Result<Response, 
 }
 
 /// Serves a file of the SQL engine for browsers. The files are stored compressed, because every browser that can run them accepts gzip.
-pub(super) async fn serve_engine_file(State(app): State<AppState>, Path(name): Path<String>) -> Result<Response, Problem> {
+pub(super) async fn serve_engine_file(
+    State(app): State<AppState>,
+    Path(name): Path<String>,
+) -> Result<Response, Problem> {
     let hint =
         "the browser engine is not installed: run clients/web/build, and set sql.web to clients/web/dist";
     let folder = app.sql.and_then(|sql| sql.web).ok_or_else(|| Problem::not_found(hint))?;

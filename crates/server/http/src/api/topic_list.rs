@@ -107,7 +107,8 @@ pub(super) async fn list(
     let found: Vec<_> = metadata.topics.values().filter(matches).collect();
     let total = details.then_some(found.len());
     let (page, next) = Page { after, limit }.of(found, |topic| &topic.name)?;
-    let mut described = if details { fetch_topic_details(&caller, &metadata, &page).await? } else { BTreeMap::new() };
+    let mut described =
+        if details { fetch_topic_details(&caller, &metadata, &page).await? } else { BTreeMap::new() };
     let listed = |topic: &Topic| Listed {
         name: topic.name.clone(),
         internal: topic.internal,

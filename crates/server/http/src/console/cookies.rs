@@ -105,5 +105,9 @@ fn long_session_is_split_and_its_parts_are_replaced() {
     assert_eq!(cookie.read(&request), [long]);
     let replaced = cookie.replace("short", &request, false).unwrap();
     assert!(replaced.iter().map(|(_, set)| set.contains("Max-Age=0")).eq([false, true, true]));
-    assert!(cookie.replace(&"a".repeat(COOKIES_PER_SESSION_MAX * COOKIE_PART_BYTES + 1), &request, false).is_none());
+    assert!(
+        cookie
+            .replace(&"a".repeat(COOKIES_PER_SESSION_MAX * COOKIE_PART_BYTES + 1), &request, false)
+            .is_none()
+    );
 }

@@ -92,7 +92,8 @@ async fn begin(State(app): State<AppState>, head: Parts) -> Result<Response, Pro
     let fragment = parse_query::<LoginQuery>(Query::try_from_uri(&head.uri)).fragment;
     // Anything but a fragment could send the user to another site.
     let is_fragment = fragment.starts_with('#') && fragment.bytes().all(|byte| byte.is_ascii_graphic());
-    let fragment = if is_fragment && fragment.len() <= URL_FRAGMENT_BYTES_MAX { fragment } else { String::new() };
+    let fragment =
+        if is_fragment && fragment.len() <= URL_FRAGMENT_BYTES_MAX { fragment } else { String::new() };
     let is_https = cookies::is_https(app.has_tls, &head.headers);
     let console =
         provider.console_url().map_or_else(|| console_url(&app, &head.headers, is_https), str::to_owned);
@@ -128,7 +129,10 @@ async fn handle_callback(State(app): State<AppState>, head: Parts) -> Result<Res
     let response = match set_cookies {
         Ok(set_cookies) => {
             let fragment = cookie.map(|cookie| cookie.fragment).filter(|fragment| fragment.starts_with('#'));
-            redirect(&format!("{CONSOLE_URL_RELATIVE_TO_CALLBACK}{}", fragment.unwrap_or_default()), set_cookies)
+            redirect(
+                &format!("{CONSOLE_URL_RELATIVE_TO_CALLBACK}{}", fragment.unwrap_or_default()),
+                set_cookies,
+            )
         }
         Err(error) => failure_page(&error, CONSOLE_URL_RELATIVE_TO_CALLBACK),
     };

@@ -184,7 +184,10 @@ impl<S: Session> ConnectionDriver<S> {
             Ok(call) => self.calls.push(call, bytes, &mut Context::from_waker(&self.calls_waker)),
             Err(panic) => {
                 self.response_after_panic(&panic);
-                self.start_closing(CloseReason::Service("a call panicked".into()), Some(DRAIN_AFTER_PEER_CLOSE_MAX));
+                self.start_closing(
+                    CloseReason::Service("a call panicked".into()),
+                    Some(DRAIN_AFTER_PEER_CLOSE_MAX),
+                );
             }
         }
         self.advance_calls();

@@ -55,8 +55,9 @@ pub(super) struct PemMaterial {
 
 impl TlsMaterialConfig {
     pub(super) fn of(config: &Config) -> Self {
-        let value =
-            |key, text: &String| (!text.is_empty()).then(|| MaterialSource::Value { key, text: text.clone() });
+        let value = |key, text: &String| {
+            (!text.is_empty()).then(|| MaterialSource::Value { key, text: text.clone() })
+        };
         let file = |path: &String| (!path.is_empty()).then(|| MaterialSource::File(path.clone()));
         let certificates = file(&config.ssl_certificate_location)
             .or_else(|| value("ssl.keystore.certificate.chain", &config.ssl_keystore_certificate_chain));

@@ -73,7 +73,10 @@ pub(super) fn klamm_name_of(key: &str) -> Option<&'static str> {
 /// Returns the reason why a Kafka key has no effect, if one is known.
 pub(super) fn ignore_reason(key: &str) -> Option<&'static str> {
     let has_key = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
-    ignored::IGNORE_REASONS_BY_PREFIX.iter().find(|(prefixes, _)| has_key(prefixes)).map(|(_, reason)| *reason)
+    ignored::IGNORE_REASONS_BY_PREFIX
+        .iter()
+        .find(|(prefixes, _)| has_key(prefixes))
+        .map(|(_, reason)| *reason)
 }
 
 /// Translates each setting in the text of a `server.properties` file.
@@ -209,7 +212,8 @@ fn translate_listeners(value: &str, controllers: &[String], are_advertised: bool
             None => Some(format!("{name}://{address}")),
         }
     };
-    let all = split_listener_list(value).filter(|(name, _)| !controllers.contains(&name.to_ascii_lowercase()));
+    let all =
+        split_listener_list(value).filter(|(name, _)| !controllers.contains(&name.to_ascii_lowercase()));
     all.filter_map(address).collect::<Vec<_>>().join(",")
 }
 

@@ -7,7 +7,7 @@ use klamm_tls::CipherSuites;
 
 use super::{
     Config, ConfigError,
-    address::{DEFAULT_LISTENER_NAME, split_listener_list, is_loopback},
+    address::{DEFAULT_LISTENER_NAME, is_loopback, split_listener_list},
     overrides::normalize_name,
 };
 
@@ -137,7 +137,8 @@ impl Config {
 
     /// Returns the broker-wide configuration, followed by the effective configuration of each listener.
     pub fn and_of_listeners(&self) -> impl Iterator<Item = Self> {
-        iter::once(self.clone()).chain(split_listener_list(&self.listen).map(|(name, _)| self.of_listener(name)))
+        iter::once(self.clone())
+            .chain(split_listener_list(&self.listen).map(|(name, _)| self.of_listener(name)))
     }
 
     /// Returns the non-loopback addresses that accept clients without authentication.

@@ -19,7 +19,8 @@ const TRUST_SOURCES: TlsSourceAlternatives =
 impl Config {
     /// Fails if a certificate or key that TLS needs is not configured. `reason` tells the user why TLS is needed.
     pub(super) fn check_tls_sources(&self, reason: &str, connects_to_peers: bool) -> Result<(), ConfigError> {
-        let (identity, trust) = (self.configured_source(IDENTITY_SOURCES)?, self.configured_source(TRUST_SOURCES)?);
+        let (identity, trust) =
+            (self.configured_source(IDENTITY_SOURCES)?, self.configured_source(TRUST_SOURCES)?);
         let needs_trust = connects_to_peers || self.ssl_client_auth != "none";
         let needed = identity
             .unwrap_or(IDENTITY_SOURCES[0])
@@ -45,7 +46,8 @@ impl Config {
     /// Clears the alternative sources that a listener's override of `key` replaces.
     pub(super) fn clear_other_tls_sources(&mut self, key: &str) {
         let is_named = |keys: &&[&str]| keys.contains(&key);
-        for alternatives in [IDENTITY_SOURCES, TRUST_SOURCES].iter().filter(|alternatives| alternatives.iter().any(is_named))
+        for alternatives in
+            [IDENTITY_SOURCES, TRUST_SOURCES].iter().filter(|alternatives| alternatives.iter().any(is_named))
         {
             let others = alternatives.iter().copied().filter(|keys| !is_named(keys)).flatten();
             for other in others.filter_map(|name| Key::named(name)) {
@@ -59,8 +61,9 @@ impl Config {
         &self,
         alternatives: TlsSourceAlternatives,
     ) -> Result<Option<&'static [&'static str]>, ConfigError> {
-        let mut used =
-            alternatives.into_iter().filter_map(|keys| Some((keys, *keys.iter().find(|key| self.has_value(key))?)));
+        let mut used = alternatives
+            .into_iter()
+            .filter_map(|keys| Some((keys, *keys.iter().find(|key| self.has_value(key))?)));
         match (used.next(), used.next()) {
             (Some((_, key)), Some((_, other))) => Err(self.conflict(key, "keep either this or", other)),
             (only, _) => Ok(only.map(|(keys, _)| keys)),

@@ -64,7 +64,8 @@ impl Config {
         if !self.sasl_first_user.is_empty() {
             let first = self.sasl_first_user.split_once(':');
             let first = first.filter(|(name, password)| !name.is_empty() && !password.is_empty());
-            let (name, password) = first.ok_or_else(|| self.malformed_users_error("sasl.first.user", "NAME:PASSWORD"))?;
+            let (name, password) =
+                first.ok_or_else(|| self.malformed_users_error("sasl.first.user", "NAME:PASSWORD"))?;
             users.push((name.to_owned(), password.to_owned()));
         }
         Ok(users)

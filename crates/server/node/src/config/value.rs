@@ -4,7 +4,7 @@ use std::{fmt, path::PathBuf};
 
 use klamm_model::StorageClass;
 
-use super::address::{split_listener_list, is_address, is_listener_list, is_wildcard_address};
+use super::address::{is_address, is_listener_list, is_wildcard_address, split_listener_list};
 
 /// The type and range of a key's value. `Display` describes the accepted values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +87,8 @@ impl Kind {
             Self::Address => text_if(is_address(text, 0)),
             Self::Listeners => text_if(is_listener_list(text, 0)),
             Self::OptionalAddress => {
-                let is_reachable = || split_listener_list(text).all(|(_, address)| !is_wildcard_address(address));
+                let is_reachable =
+                    || split_listener_list(text).all(|(_, address)| !is_wildcard_address(address));
                 text_if(text.is_empty() || is_listener_list(text, 1) && is_reachable())
             }
             Self::Folder => text_if(!text.is_empty() && !text.contains('\0')),

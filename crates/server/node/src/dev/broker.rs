@@ -67,7 +67,8 @@ impl DevBroker {
             let klamm = Klamm::start_with_faults(self.config.clone(), env, &connect, faults).await?;
             let klamm = Arc::new(klamm);
             (self.id, self.addresses) = (klamm.id(), klamm.addresses().to_vec());
-            let watcher = EventForwarderTask(tokio::spawn(forward_events(Arc::clone(&klamm), shared.events.clone())));
+            let watcher =
+                EventForwarderTask(tokio::spawn(forward_events(Arc::clone(&klamm), shared.events.clone())));
             self.process = Some(RunningBroker { klamm, watcher });
         }
         self.is_running = true;

@@ -112,7 +112,10 @@ async fn respond(
     Ok(response)
 }
 
-async fn handle(controls: ControlApiState, request: Request<Incoming>) -> Result<Value, (StatusCode, String)> {
+async fn handle(
+    controls: ControlApiState,
+    request: Request<Incoming>,
+) -> Result<Value, (StatusCode, String)> {
     let (head, body) = request.into_parts();
     if head.headers.contains_key(header::ORIGIN) {
         return Err((StatusCode::FORBIDDEN, "the controls do not serve web pages".to_owned()));
@@ -191,7 +194,9 @@ impl ControlApiState {
                 return Ok(json!({ "id": id }));
             }
             ("POST", ["connections", "drop"]) => {
-                return Ok(json!({ "dropped": cluster.drop_connections(parse::<DropConnectionsBody>(body)?.broker)? }));
+                return Ok(
+                    json!({ "dropped": cluster.drop_connections(parse::<DropConnectionsBody>(body)?.broker)? }),
+                );
             }
             ("POST", ["leader"]) => {
                 let MoveLeaderBody { topic, partition, broker } = parse(body)?;
@@ -205,7 +210,9 @@ impl ControlApiState {
                     _ => cluster.start_broker(id).await?,
                 }
             }
-            ("POST", ["topics"]) => cluster.create_topic(&parse::<CreateTopicBody>(body)?.into_topic()?).await?,
+            ("POST", ["topics"]) => {
+                cluster.create_topic(&parse::<CreateTopicBody>(body)?.into_topic()?).await?
+            }
             ("POST", [action @ ("compaction" | "retention" | "reset")]) => {
                 empty()?;
                 match *action {

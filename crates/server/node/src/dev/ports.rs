@@ -150,7 +150,8 @@ impl Port {
 
     fn register(&self, connection: Box<dyn Connection>) -> Box<dyn Connection> {
         let connection = Mutex::new(Some(connection));
-        let link = Arc::new(SharedConnection { connection, reader: AtomicWaker::new(), writer: AtomicWaker::new() });
+        let link =
+            Arc::new(SharedConnection { connection, reader: AtomicWaker::new(), writer: AtomicWaker::new() });
         let mut links = self.links.lock();
         // Remove closed connections only when the list would grow, so that the amortized cost per connection is constant.
         if links.len() == links.capacity() {

@@ -48,7 +48,8 @@ impl MessageBroker {
         max: usize,
         session: SessionId,
     ) -> Result<Vec<Record>, Error> {
-        fetch_records(&self.session(session).await?, &TopicPartition::new(topic, partition), offset, max).await
+        fetch_records(&self.session(session).await?, &TopicPartition::new(topic, partition), offset, max)
+            .await
     }
 
     /// Reads up to `max` messages from the group's committed offset, or from the earliest available one. [`Self::commit_offset`] advances

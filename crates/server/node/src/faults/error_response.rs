@@ -117,10 +117,14 @@ pub(super) fn injection_for(
         ApiKey::ListOffsets => encode_response(header, &list_offsets_error(request!(), error_code)),
         ApiKey::OffsetCommit => encode_response(header, &offset_commit_error(request!(), error_code)),
         ApiKey::OffsetFetch => encode_response(header, &offset_fetch_error(request!(), version, error_code)),
-        ApiKey::FindCoordinator => encode_response(header, &find_coordinator_error(request!(), version, error_code)),
+        ApiKey::FindCoordinator => {
+            encode_response(header, &find_coordinator_error(request!(), version, error_code))
+        }
         ApiKey::CreateTopics => encode_response(header, &create_topics_error(request!(), error_code)),
         ApiKey::DeleteTopics => encode_response(header, &delete_topics_error(request!(), error_code)),
-        ApiKey::AddPartitionsToTxn => encode_response(header, &add_partitions_error(request!(), version, error_code)),
+        ApiKey::AddPartitionsToTxn => {
+            encode_response(header, &add_partitions_error(request!(), version, error_code))
+        }
         ApiKey::TxnOffsetCommit => encode_response(header, &txn_offset_commit_error(request!(), error_code)),
         ApiKey::JoinGroup => {
             let request: protocol::JoinGroupRequest<'_> = request!();
@@ -130,15 +134,18 @@ pub(super) fn injection_for(
         ApiKey::LeaveGroup => encode_response(header, &with!(LeaveGroupResponse { error_code })),
         ApiKey::SyncGroup => encode_response(header, &with!(SyncGroupResponse { error_code })),
         ApiKey::ListGroups => encode_response(header, &with!(ListGroupsResponse { error_code })),
-        ApiKey::InitProducerId => {
-            encode_response(header, &with!(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1 }))
-        }
+        ApiKey::InitProducerId => encode_response(
+            header,
+            &with!(InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1 }),
+        ),
         ApiKey::AddOffsetsToTxn => encode_response(header, &with!(AddOffsetsToTxnResponse { error_code })),
         ApiKey::EndTxn => encode_response(header, &with!(EndTxnResponse { error_code })),
         ApiKey::ConsumerGroupHeartbeat => {
             encode_response(header, &with!(ConsumerGroupHeartbeatResponse { error_code }))
         }
-        ApiKey::ShareGroupHeartbeat => encode_response(header, &with!(ShareGroupHeartbeatResponse { error_code })),
+        ApiKey::ShareGroupHeartbeat => {
+            encode_response(header, &with!(ShareGroupHeartbeatResponse { error_code }))
+        }
         ApiKey::ShareFetch => encode_response(header, &with!(ShareFetchResponse { error_code })),
         ApiKey::ShareAcknowledge => encode_response(header, &with!(ShareAcknowledgeResponse { error_code })),
         _ => None,
@@ -163,7 +170,10 @@ pub(super) fn fail_topics(original: Response, version: i16, code: ErrorCode) -> 
     failed().map_or(original, |(frame, _)| Response::Frame(frame))
 }
 
-fn produce_error(request: protocol::ProduceRequest<'_>, error_code: ErrorCode) -> protocol::ProduceResponse<'_> {
+fn produce_error(
+    request: protocol::ProduceRequest<'_>,
+    error_code: ErrorCode,
+) -> protocol::ProduceResponse<'_> {
     let responses = map_all(request.topic_data, |topic| {
         let partition_responses = map_all(topic.partition_data, |partition| {
             with!(produce::PartitionProduceResponse { index: partition.index, error_code, base_offset: -1 })

@@ -17,7 +17,11 @@ use crate::stores::Stores;
 const WRITE_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
 
 /// Raises the data directories to the cluster's format level now, and spawns a task that does so whenever the level rises.
-pub(super) async fn start_format_level_updates(stores: &Arc<Stores>, parts: &LocalShards, tasks: &mut JoinSet<()>) {
+pub(super) async fn start_format_level_updates(
+    stores: &Arc<Stores>,
+    parts: &LocalShards,
+    tasks: &mut JoinSet<()>,
+) {
     let level = parts.image.load().format_level();
     let raised = if raise(stores, level).await { level } else { FormatLevel::FIRST };
     if raised < FormatLevel::NEWEST {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use klamm_broker::{AclAuthorizer, NoAclAuthorizer, Authorizer, BrokerConfig, LocalShards, Sasl};
+use klamm_broker::{AclAuthorizer, Authorizer, BrokerConfig, LocalShards, NoAclAuthorizer, Sasl};
 use klamm_cluster::{Endpoint, version_with_levels};
 use klamm_env::{Listener, SteadyClock, host_name};
 use klamm_group::{Assignor, ConsumerConfig, GroupConfig, MigrationPolicy};

@@ -11,14 +11,16 @@ use klamm_model::{ShardId, StorageClass};
 use klamm_net::Server;
 use tokio::task::JoinSet;
 
-use super::{Klamm, error::StartError, folder_format, readiness, settings::StartContext, wait_for_store_failure};
+use super::{
+    Klamm, error::StartError, folder_format, readiness, settings::StartContext, wait_for_store_failure,
+};
 #[cfg(feature = "sql")]
 use crate::sql::served::SqlService;
 use crate::{
     certificates::Certificates,
     config::{Config, Door},
     dynamic_config::DynamicConfig,
-    faults::{Faults, FaultInjector},
+    faults::{FaultInjector, Faults},
     logins::{self, CredentialVerifiers},
     oidc::OidcProvider,
     service::KafkaService,
@@ -153,9 +155,11 @@ impl Klamm {
         let authorizer = start.authorizer(&listeners, &parts);
         let first_listener = listener_configs.first().map(|listener_config| (*listener_config).clone());
         let tunables = DynamicConfig::tunables(config, id, &parts);
-        let (issuers, tokens) = logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
-            .map_err(|error| StartError::Tokens(error.to_string()))?;
-        let broker_config = start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens })?;
+        let (issuers, tokens) =
+            logins::start_token_issuers(&env, config, &listener_configs, &parts.image.load())
+                .map_err(|error| StartError::Tokens(error.to_string()))?;
+        let broker_config =
+            start.broker_config(id, &listener_configs, &CredentialVerifiers { users, tokens })?;
         let logins = broker_config.logins.clone();
         let broker = Broker::new(broker_config, tunables, env.clone(), authorizer, parts.clone());
         let broker = Arc::new(broker);
@@ -217,7 +221,11 @@ impl Klamm {
         let console = Arc::new(Console::new(console_mode, path_prefix, logins, cluster, provider));
         let dynamic_config = DynamicConfig::start(config.clone(), id, parts, &broker, &server, &stores);
         let disk_space = LatestDiskSpace::default();
-        broker.set_host_info_provider(storage_metrics::host_info_source(&server, &disk_space, first_listener.as_ref()));
+        broker.set_host_info_provider(storage_metrics::host_info_source(
+            &server,
+            &disk_space,
+            first_listener.as_ref(),
+        ));
         let below = Arc::new(StorageMetrics {
             stores: Arc::clone(&stores),
             disk_space: Arc::clone(&disk_space),

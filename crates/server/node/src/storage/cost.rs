@@ -238,7 +238,8 @@ impl MeasuredStores {
         let client = self.start(env, running).await?;
         let (started_at, before) = (env.clock.monotonic(), self.counts());
         let bytes = read(client, on_progress).await?;
-        let read = Part { bytes, time: env.clock.monotonic() - started_at, counts: self.counts_since(&before) };
+        let read =
+            Part { bytes, time: env.clock.monotonic() - started_at, counts: self.counts_since(&before) };
         Ok(Costs { written, read })
     }
 

@@ -143,13 +143,18 @@ pub(super) async fn check_folders(disk: &dyn Disk, plan: &StorePlan) -> Result<(
         if has(REPLICAS_DIRECTORY) {
             check_replicas_directory(disk, &folder.join(REPLICAS_DIRECTORY)).await?;
         }
-        let later = names
-            .iter()
-            .find(|name| *name == "sql" || parse_shard_directory(name).is_some_and(|id| id != ShardId::CLUSTER));
+        let later = names.iter().find(|name| {
+            *name == "sql" || parse_shard_directory(name).is_some_and(|id| id != ShardId::CLUSTER)
+        });
         if let (true, Some(later), Some(meta)) = (has("format"), later, folder_of(&plan.meta)) {
             let evidence = format!("{} exists", folder.join(later).display());
-            require_journal(disk, &DataFolder::shard_dir_in(meta, ShardId::CLUSTER), evidence, RESTORE_REMEDY)
-                .await?;
+            require_journal(
+                disk,
+                &DataFolder::shard_dir_in(meta, ShardId::CLUSTER),
+                evidence,
+                RESTORE_REMEDY,
+            )
+            .await?;
         }
         if Some(folder) == folder_of(&plan.meta)
             && has("format")
@@ -294,7 +299,9 @@ pub(super) async fn check_shards_match_metadata(
 fn check_not_foreign(folder: &Path, names: &[String]) -> Result<(), LayoutError> {
     for name in names {
         let Some(id) = parse_stray_directory(name) else { continue };
-        if names.iter().any(|name| name == "format") && !names.iter().any(|name| parse_shard_directory(name) == Some(id)) {
+        if names.iter().any(|name| name == "format")
+            && !names.iter().any(|name| parse_shard_directory(name) == Some(id))
+        {
             return Err(LayoutError::Stray(folder.join(name)));
         }
     }

@@ -76,7 +76,9 @@ impl ScalarBuilder {
             DataType::UInt64 => ScalarValues::Decimals(Vec::with_capacity(capacity), 0),
             integer if integer.is_integer() => ScalarValues::Integers(Vec::with_capacity(capacity)),
             DataType::Float64 => ScalarValues::Floats(Vec::with_capacity(capacity), f64::MAX),
-            float if float.is_floating() => ScalarValues::Floats(Vec::with_capacity(capacity), f32::MAX.into()),
+            float if float.is_floating() => {
+                ScalarValues::Floats(Vec::with_capacity(capacity), f32::MAX.into())
+            }
             DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => {
                 ScalarValues::Decimals(Vec::with_capacity(capacity), *scale)
             }
@@ -138,7 +140,10 @@ impl ScalarBuilder {
     /// Fast path: appends a number of at most 18 digits if the conversion is simple and exact. Otherwise it returns false, and the caller
     /// uses [`Self::read`].
     #[inline]
-    pub(super) fn push_plain_number(&mut self, PlainNumber { is_negative, digits, scale }: PlainNumber) -> bool {
+    pub(super) fn push_plain_number(
+        &mut self,
+        PlainNumber { is_negative, digits, scale }: PlainNumber,
+    ) -> bool {
         const POWERS_OF_TEN: [f64; 16] =
             [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
         let signed = if is_negative { -(digits as i64) } else { digits as i64 };
@@ -171,7 +176,9 @@ impl ScalarBuilder {
         match &mut self.values {
             ScalarValues::Texts(..) if self.accepts_only_null => ValueFit::Rejected,
             // Reject an integer as a time of day, because Arrow's cast would read it as a count of the column's unit.
-            ScalarValues::Texts(..) if self.is_time_of_day && trimmed.parse::<i64>().is_ok() => ValueFit::Rejected,
+            ScalarValues::Texts(..) if self.is_time_of_day && trimmed.parse::<i64>().is_ok() => {
+                ValueFit::Rejected
+            }
             ScalarValues::Texts(offsets, buffer) => push_bytes(offsets, buffer, text.as_bytes()),
             ScalarValues::Bytes(offsets, buffer) => push_bytes(offsets, buffer, &bytes::from_text(text)),
             ScalarValues::Booleans(values) => {

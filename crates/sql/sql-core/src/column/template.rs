@@ -35,7 +35,12 @@ impl RecordTemplate {
 
     /// Appends the record's values to `columns`, which belong to the first field indexes; other fields are skipped. Returns `None` if the
     /// record does not match, and the columns may then hold a part of the row.
-    pub(super) fn read<T>(&self, mut rest: &[u8], columns: &mut [(ColumnBuilder, T)], row: usize) -> Option<()> {
+    pub(super) fn read<T>(
+        &self,
+        mut rest: &[u8],
+        columns: &mut [(ColumnBuilder, T)],
+        row: usize,
+    ) -> Option<()> {
         for (prefix, index) in &self.parts {
             rest = rest.strip_prefix(&**prefix)?;
             let length = match columns.get_mut(*index) {

@@ -99,12 +99,17 @@ fn means_from_rows<'a>(
 ) -> impl Iterator<Item = MeanAccumulator> + 'a {
     let is_selected = move |row| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
     let values = values.as_primitive::<Int64Type>().iter().enumerate();
-    values.map(move |(row, value)| value.filter(|_| is_selected(row)).map(MeanAccumulator::of).unwrap_or_default())
+    values.map(move |(row, value)| {
+        value.filter(|_| is_selected(row)).map(MeanAccumulator::of).unwrap_or_default()
+    })
 }
 
 fn means_from_states(states: &[ArrayRef]) -> impl Iterator<Item = MeanAccumulator> + '_ {
     let (counts, sums) = (states[0].as_primitive::<Int64Type>(), states[1].as_primitive::<Decimal128Type>());
-    counts.iter().zip(sums).map(|(count, sum)| MeanAccumulator { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
+    counts
+        .iter()
+        .zip(sums)
+        .map(|(count, sum)| MeanAccumulator { count: count.unwrap_or(0), sum: sum.unwrap_or(0) })
 }
 
 fn to_states(means: impl Iterator<Item = MeanAccumulator>) -> Vec<ArrayRef> {
@@ -150,7 +155,12 @@ impl Accumulator for MeanAccumulator {
 struct GroupedMeans(Vec<MeanAccumulator>);
 
 impl GroupedMeans {
-    fn add(&mut self, means: impl Iterator<Item = MeanAccumulator>, groups: &[usize], count: usize) -> Result<()> {
+    fn add(
+        &mut self,
+        means: impl Iterator<Item = MeanAccumulator>,
+        groups: &[usize],
+        count: usize,
+    ) -> Result<()> {
         self.0.resize(count, MeanAccumulator::default());
         means.zip(groups).for_each(|(mean, group)| self.0[*group].add(mean));
         Ok(())
@@ -173,7 +183,9 @@ impl GroupsAccumulator for GroupedMeans {
     }
 
     fn evaluate(&mut self, emit: EmitTo) -> Result<ArrayRef> {
-        Ok(Arc::new(emit.take_needed(&mut self.0).into_iter().map(MeanAccumulator::value).collect::<Float64Array>()))
+        Ok(Arc::new(
+            emit.take_needed(&mut self.0).into_iter().map(MeanAccumulator::value).collect::<Float64Array>(),
+        ))
     }
 
     fn state(&mut self, emit: EmitTo) -> Result<Vec<ArrayRef>> {

@@ -133,7 +133,8 @@ fn checked_operation(expr: &Expr, schema: &DFSchema) -> Option<(OperationKind, D
         }
         Expr::Cast(Cast { expr: value, field }) | Expr::TryCast(TryCast { expr: value, field }) => {
             // Round a literal as a decimal, because PostgreSQL and DuckDB parse 2.5 as one.
-            let ties = if literal_value(value).is_some() { TieRounding::AwayFromZero } else { TieRounding::ToEven };
+            let ties =
+                if literal_value(value).is_some() { TieRounding::AwayFromZero } else { TieRounding::ToEven };
             let kind = OperationKind::Cast { ties, is_try: matches!(expr, Expr::TryCast(_)) };
             convert::needs_custom_cast(&value.get_type(schema).ok()?, field.data_type())
                 .then(|| (kind, field.data_type().clone()))

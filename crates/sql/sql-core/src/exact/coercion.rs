@@ -77,11 +77,13 @@ fn coerce_operands<'e>(
 
 impl CoercionContext<'_> {
     fn coerce_for_comparison(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
-        numbers::coerce_for_comparison(operands, self).or_else(|| times::coerce_for_comparison(operands, self))
+        numbers::coerce_for_comparison(operands, self)
+            .or_else(|| times::coerce_for_comparison(operands, self))
     }
 
     fn coerce_to_common_type(&self, operands: &[Operand]) -> Option<Vec<Expr>> {
-        numbers::coerce_to_common_type(operands, self).or_else(|| times::coerce_to_common_type(operands, self))
+        numbers::coerce_to_common_type(operands, self)
+            .or_else(|| times::coerce_to_common_type(operands, self))
     }
 
     fn expr(&self, mut expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
@@ -102,7 +104,9 @@ impl CoercionContext<'_> {
         let has_changed = match &mut expr {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match *op {
                 Eq | NotEq | Lt | LtEq | Gt | GtEq | IsDistinctFrom | IsNotDistinctFrom => {
-                    coerce_operands([&mut **left, &mut **right], schema, |operands| self.coerce_for_comparison(operands))
+                    coerce_operands([&mut **left, &mut **right], schema, |operands| {
+                        self.coerce_for_comparison(operands)
+                    })
                 }
                 Plus | Minus | Multiply | Divide | Modulo => {
                     coerce_operands([&mut **left, &mut **right], schema, |operands| {
@@ -118,7 +122,9 @@ impl CoercionContext<'_> {
                 })
             }
             Expr::Between(between) => {
-                return Ok(self.split_between(between, schema).map_or(Transformed::no(expr), Transformed::yes));
+                return Ok(self
+                    .split_between(between, schema)
+                    .map_or(Transformed::no(expr), Transformed::yes));
             }
             Expr::Case(case) => {
                 if let Some(subject) = &mut case.expr {
@@ -142,7 +148,9 @@ impl CoercionContext<'_> {
                 let column =
                     rows.columns().into_iter().next().and_then(|column| Operand::new(&column.into(), rows));
                 let pair = Operand::new(&test.expr, schema).zip(column).map(<[_; 2]>::from);
-                if let Some([value, column]) = pair.and_then(|pair| self.coerce_for_comparison(&pair)).as_deref() {
+                if let Some([value, column]) =
+                    pair.and_then(|pair| self.coerce_for_comparison(&pair)).as_deref()
+                {
                     if let Expr::Cast(column) = column {
                         test.subquery = cast_subquery(test.subquery.clone(), column.field.data_type())?;
                     }
@@ -171,8 +179,9 @@ impl CoercionContext<'_> {
                 widen_arguments(&mut call.params.args, call.fun.name())
             }
             Expr::Cast(old) if matches!(old.field.data_type(), DataType::Timestamp(..)) => {
-                let new = Operand::new(&old.expr, schema)
-                    .and_then(|operand| times::cast_within_timestamp_range(&operand, old.field.data_type(), self));
+                let new = Operand::new(&old.expr, schema).and_then(|operand| {
+                    times::cast_within_timestamp_range(&operand, old.field.data_type(), self)
+                });
                 return Ok(new.map_or(Transformed::no(expr), Transformed::yes));
             }
             _ => false,
@@ -252,10 +261,11 @@ impl CoercionContext<'_> {
                 Operand::new(&value.or(row.get(index))?.clone().unalias(), input.schema())
             };
             let operands: Option<Vec<_>> = union.inputs.iter().zip(&rows).map(operand).collect();
-            for (row, new) in rows
-                .iter_mut()
-                .zip(operands.and_then(|column_operands| self.coerce_to_common_type(&column_operands)).unwrap_or_default())
-            {
+            for (row, new) in rows.iter_mut().zip(
+                operands
+                    .and_then(|column_operands| self.coerce_to_common_type(&column_operands))
+                    .unwrap_or_default(),
+            ) {
                 let (table, name) = row[index].qualified_name();
                 (row[index], has_changed) = (new.alias_qualified(table, name), true);
             }

@@ -108,8 +108,11 @@ fn parse_decimals(input: &ArrayRef, scale: i8) -> Result<(Decimal256Array, bool)
 /// correct only if both are exact, so longer numbers are converted through their text.
 fn nearest_doubles(input: &ArrayRef) -> Result<(Float64Array, bool)> {
     let scale = precision_and_scale(input.data_type()).map_or(0, |(_, scale)| scale);
-    let exact_below =
-        if scale > EXACT_POWER_OF_TEN_MAX { 0.0 } else { 10_f64.powi(DOUBLE_DIGITS as i32 - i32::from(scale)) };
+    let exact_below = if scale > EXACT_POWER_OF_TEN_MAX {
+        0.0
+    } else {
+        10_f64.powi(DOUBLE_DIGITS as i32 - i32::from(scale))
+    };
     let approximate = cast_to_doubles(input)?;
     if approximate.values().iter().all(|value| value.abs() < exact_below) {
         return Ok((approximate, false));

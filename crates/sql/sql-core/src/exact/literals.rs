@@ -21,7 +21,7 @@ use datafusion::{
 };
 
 use super::{
-    digits::{Digits, DEFAULT_NUMERIC_DIGITS},
+    digits::{DEFAULT_NUMERIC_DIGITS, Digits},
     times,
 };
 use crate::{excerpt, number::Number, quantified, visit};

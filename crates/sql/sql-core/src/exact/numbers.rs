@@ -103,7 +103,10 @@ fn have_mixed_numeric_types(operands: &[Operand]) -> bool {
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`.
-pub(super) fn coerce_for_comparison(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_comparison(
+    operands: &[Operand],
+    context: &CoercionContext<'_>,
+) -> Option<Vec<Expr>> {
     if !have_mixed_numeric_types(operands) {
         return None;
     }
@@ -137,7 +140,10 @@ pub(super) fn coerce_for_comparison(operands: &[Operand], context: &CoercionCont
 }
 
 /// Coerces values that end up in one column, as in `CASE`, `coalesce` or `UNION`.
-pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_to_common_type(
+    operands: &[Operand],
+    context: &CoercionContext<'_>,
+) -> Option<Vec<Expr>> {
     let mut types =
         operands.iter().map(|operand| &operand.data_type).filter(|data_type| !data_type.is_null());
     if !have_mixed_numeric_types(operands) || !types.clone().all(DataType::is_numeric) {
@@ -154,7 +160,8 @@ pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionCont
         )
     };
     let is_float_column = |one: &Operand| one.digits().is_none();
-    let has_long_literal = operands.iter().any(|one| one.exceeds_double() && literal_value(&one.expr).is_some());
+    let has_long_literal =
+        operands.iter().any(|one| one.exceeds_double() && literal_value(&one.expr).is_some());
     let default_type = default_type.filter(|default_type| !(default_type.is_floating() && has_long_literal));
     if default_type.as_ref().is_some_and(|default_type| !default_type.is_decimal()) {
         let digits = common_digits(operands).filter(|_| {
@@ -193,7 +200,11 @@ pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionCont
 }
 
 /// Coerces the operands of `+`, `-`, `*`, `/` or `%`.
-pub(super) fn coerce_for_arithmetic(operands: &[Operand], op: Operator, context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_arithmetic(
+    operands: &[Operand],
+    op: Operator,
+    context: &CoercionContext<'_>,
+) -> Option<Vec<Expr>> {
     let [left, right] = operands else { return None };
     let any = |test: fn(&Operand) -> bool| test(left) || test(right);
     if context.is_wide && op == Operator::Minus && !any(|operand| !operand.data_type.is_unsigned_integer()) {

@@ -25,7 +25,9 @@ use datafusion::{
 use super::{
     convert::{CastOutput, TieRounding, convert},
     digits::DEFAULT_NUMERIC_DIGITS,
-    overflow::{PrecisionLossReporter, describe_columns, is_within_precision, overflow, sql_name, wider_type_name},
+    overflow::{
+        PrecisionLossReporter, describe_columns, is_within_precision, overflow, sql_name, wider_type_name,
+    },
 };
 use crate::excerpt;
 
@@ -60,7 +62,12 @@ pub(super) struct CheckedOperation {
 }
 
 impl CheckedOperation {
-    pub(super) fn call(kind: OperationKind, args: Vec<Expr>, to: &DataType, reporter: &PrecisionLossReporter) -> Expr {
+    pub(super) fn call(
+        kind: OperationKind,
+        args: Vec<Expr>,
+        to: &DataType,
+        reporter: &PrecisionLossReporter,
+    ) -> Expr {
         let signature = Signature::any(args.len(), Volatility::Immutable);
         let operation = Self {
             kind,
@@ -73,7 +80,13 @@ impl CheckedOperation {
     }
 
     /// Builds `left op right`. If `left` is already checked arithmetic, its call is extended instead of nested.
-    pub(super) fn chain(left: Expr, op: Operator, right: Expr, to: &DataType, reporter: &PrecisionLossReporter) -> Expr {
+    pub(super) fn chain(
+        left: Expr,
+        op: Operator,
+        right: Expr,
+        to: &DataType,
+        reporter: &PrecisionLossReporter,
+    ) -> Expr {
         let (mut ops, mut args) = match left {
             Expr::ScalarFunction(call) => match call.func.inner().downcast_ref::<Self>() {
                 Some(Self { kind: OperationKind::Arithmetic(ops), .. }) => (ops.clone(), call.args),

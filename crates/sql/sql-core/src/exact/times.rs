@@ -81,11 +81,17 @@ fn timestamp_type_if_overflow_possible(operands: &[Operand]) -> Option<&DataType
 }
 
 fn cast_to_microseconds(operands: &[Operand], first: &DataType) -> Vec<Expr> {
-    operands.iter().map(|operand| operand.cast(&operand.timestamp_type_in(TimeUnit::Microsecond, first))).collect()
+    operands
+        .iter()
+        .map(|operand| operand.cast(&operand.timestamp_type_in(TimeUnit::Microsecond, first)))
+        .collect()
 }
 
 /// Coerces the operands of a comparison such as `=`, `<` or `IN`. The first operand is compared with each of the others.
-pub(super) fn coerce_for_comparison(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_for_comparison(
+    operands: &[Operand],
+    context: &CoercionContext<'_>,
+) -> Option<Vec<Expr>> {
     let first = timestamp_type_if_overflow_possible(operands)?;
     if !operands.iter().any(Operand::needs_nanoseconds) {
         return Some(cast_to_microseconds(operands, first));
@@ -110,7 +116,10 @@ pub(super) fn coerce_for_comparison(operands: &[Operand], context: &CoercionCont
 }
 
 /// Coerces values that end up in one column, or the operands of `-`.
-pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionContext<'_>) -> Option<Vec<Expr>> {
+pub(super) fn coerce_to_common_type(
+    operands: &[Operand],
+    context: &CoercionContext<'_>,
+) -> Option<Vec<Expr>> {
     let first = timestamp_type_if_overflow_possible(operands)?;
     let has_far_constant =
         operands.iter().any(|operand| operand.is_constant() && operand.may_exceed_nanosecond_range());
@@ -119,7 +128,11 @@ pub(super) fn coerce_to_common_type(operands: &[Operand], context: &CoercionCont
 }
 
 /// Replaces a cast to nanosecond `TIMESTAMP` with one to microseconds, if the operand is or may be outside the range of nanoseconds.
-pub(super) fn cast_within_timestamp_range(operand: &Operand, to: &DataType, context: &CoercionContext<'_>) -> Option<Expr> {
+pub(super) fn cast_within_timestamp_range(
+    operand: &Operand,
+    to: &DataType,
+    context: &CoercionContext<'_>,
+) -> Option<Expr> {
     let DataType::Timestamp(TimeUnit::Nanosecond, zone) = to else { return None };
     let may_be_far =
         operand.may_exceed_nanosecond_range() || operand.data_type.is_string() && !operand.is_constant();

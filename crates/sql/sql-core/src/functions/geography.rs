@@ -28,7 +28,12 @@ pub(super) fn geography_functions() -> [ScalarUDF; 5] {
             Float64,
             great_circle_distance,
         ),
-        scalar_udf("geo_contains(polygon, lon, lat)", &[Utf8, Float64, Float64], Boolean, area_contains_point),
+        scalar_udf(
+            "geo_contains(polygon, lon, lat)",
+            &[Utf8, Float64, Float64],
+            Boolean,
+            area_contains_point,
+        ),
         scalar_udf("geohash(lon, lat, length)", &[Float64, Float64, Float64], Utf8, encode_geohash),
         scalar_udf("geohash_lon(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.x)),
         scalar_udf("geohash_lat(geohash)", &[Utf8], Float64, |call| geohash_center(call, |center| center.y)),

@@ -32,7 +32,10 @@ pub(super) fn json_functions() -> Vec<ScalarUDF> {
         let documents = to_json_documents(&call.column(0)?)?;
         for document in documents.iter().flatten() {
             let mut parser = Jiter::new(document.as_bytes());
-            parser.next_skip().and_then(|()| parser.finish()).or_else(|error| invalid_json_error(document, &error))?;
+            parser
+                .next_skip()
+                .and_then(|()| parser.finish())
+                .or_else(|error| invalid_json_error(document, &error))?;
         }
         Ok(Arc::new(documents))
     });

@@ -24,20 +24,22 @@ use smartcore::{
     linear::{linear_regression::LinearRegression, logistic_regression::LogisticRegression},
 };
 
-use super::{CallArguments, scalar_udf, map_numbers};
+use super::{CallArguments, map_numbers, scalar_udf};
 
 /// The limit on the training input, as rows times arguments. It is needed because training can't be interrupted.
 const TRAINING_VALUES_MAX: usize = 5_000_000;
 const KMEANS_CENTERS_MAX: f64 = 1000.0;
 
 pub(super) fn trainers() -> [AggregateUDF; 3] {
-    [TrainingMethod::Linear, TrainingMethod::Logistic, TrainingMethod::KMeans]
-        .map(|method| TrainingAggregate { method, signature: Signature::user_defined(Volatility::Immutable) }.into())
+    [TrainingMethod::Linear, TrainingMethod::Logistic, TrainingMethod::KMeans].map(|method| {
+        TrainingAggregate { method, signature: Signature::user_defined(Volatility::Immutable) }.into()
+    })
 }
 
 pub(super) fn predictors() -> [ScalarUDF; 3] {
     let parameter_types = [model_type(), DataType::Float64];
-    let logistic = |model: &[f64], row: &[f64]| predict_linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
+    let logistic =
+        |model: &[f64], row: &[f64]| predict_linear(model, row).map(|sum| 1.0 / (1.0 + (-sum).exp()));
     [
         scalar_udf("linear_predict(model, x, …)", &parameter_types, DataType::Float64, |call| {
             Ok(Arc::new(Float64Array::from(predict(call, predict_linear)?)))

@@ -190,10 +190,12 @@ impl ScalarUDFImpl for PatternFunction {
             .map(Into::into);
         }
         let (texts, is_date) = (cast(&values, &DataType::Utf8)?, self.name() == "to_date");
-        let iso_texts =
-            map_with_patterns(texts.as_string::<i32>().iter(), patterns, times::PATTERN_FIELDS, |text, parts| {
-                times::parse(text, parts, is_date)
-            })?;
+        let iso_texts = map_with_patterns(
+            texts.as_string::<i32>().iter(),
+            patterns,
+            times::PATTERN_FIELDS,
+            |text, parts| times::parse(text, parts, is_date),
+        )?;
         call.args = vec![iso_texts.into()];
         call.arg_fields = vec![FieldRef::new(Field::new("text", DataType::Utf8, true))];
         self.inner.invoke_with_args(call)

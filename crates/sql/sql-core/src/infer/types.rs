@@ -48,8 +48,10 @@ impl Inference {
             ValueCategory::Scalar(data_type) => data_type,
             ValueCategory::Unknown | ValueCategory::Text | ValueCategory::Any => DataType::Utf8,
             ValueCategory::List => {
-                let item =
-                    self.item().map(Self::data_type).filter(|item| leaf_count(item) <= LIST_ITEM_LEAF_COLUMNS_MAX);
+                let item = self
+                    .item()
+                    .map(Self::data_type)
+                    .filter(|item| leaf_count(item) <= LIST_ITEM_LEAF_COLUMNS_MAX);
                 DataType::new_list(item.unwrap_or(DataType::Utf8), true)
             }
             ValueCategory::Object => DataType::Struct(self.fields(super::OBJECT_FIELDS_MAX)),
@@ -65,7 +67,8 @@ impl Inference {
     /// Returns warnings for the column `name` if it is read as text although all or most of its values are not text. Such a column sorts
     /// and compares as text.
     pub fn text_fallback_warnings(&self, name: &str) -> Vec<String> {
-        let is_mostly_typed = self.texts * 2 < self.count && !self.has(flag::LEADING_ZERO_OR_PLUS | flag::TIMES_AS_TEXT);
+        let is_mostly_typed =
+            self.texts * 2 < self.count && !self.has(flag::LEADING_ZERO_OR_PLUS | flag::TIMES_AS_TEXT);
         let is_mixed = (self.flags & flag::KIND_MASK).count_ones() > 1;
         let as_text = |reason: &str| {
             vec![format!("{name} {reason}, and is read as text; use CAST or try_cast to compare or add it")]
@@ -85,7 +88,9 @@ impl Inference {
             ValueCategory::Any if is_mixed && (!self.has(flag::CSV_CELL) || is_mostly_typed) => {
                 as_text("has values of several types")
             }
-            ValueCategory::Text if is_mixed && is_mostly_typed && self.has(flag::ZONED_TIME | flag::LOCAL_TIME) => {
+            ValueCategory::Text
+                if is_mixed && is_mostly_typed && self.has(flag::ZONED_TIME | flag::LOCAL_TIME) =>
+            {
                 as_text("has times of several forms, or other texts among them")
             }
             _ => Vec::new(),

@@ -150,10 +150,11 @@ impl<'a> ObjectEncoder<'a> {
         columns: &'a [ArrayRef],
         options: &'a EncoderOptions,
     ) -> Result<Self, (&'a FieldRef, ArrowError)> {
-        let members = unique_keys(fields).into_iter().zip(fields).zip(columns).map(|((key, field), column)| {
-            let values = make_encoder(field, column, options).map_err(|error| (field, error))?;
-            Ok((format!("{}:", Value::from(key)), values))
-        });
+        let members =
+            unique_keys(fields).into_iter().zip(fields).zip(columns).map(|((key, field), column)| {
+                let values = make_encoder(field, column, options).map_err(|error| (field, error))?;
+                Ok((format!("{}:", Value::from(key)), values))
+            });
         members.collect::<Result<_, _>>().map(Self)
     }
 

@@ -23,7 +23,10 @@ use datafusion::{
 ///
 /// # Errors
 /// If a value in such a column can't be formatted.
-pub fn unsupported_columns_as_text(rows: &RecordBatch, is_unsupported: impl Fn(&DataType) -> bool) -> Result<RecordBatch> {
+pub fn unsupported_columns_as_text(
+    rows: &RecordBatch,
+    is_unsupported: impl Fn(&DataType) -> bool,
+) -> Result<RecordBatch> {
     let (mut fields, mut columns) = (rows.schema_ref().fields().to_vec(), rows.columns().to_vec());
     for (field, column) in
         fields.iter_mut().zip(&mut columns).filter(|(field, _)| is_unsupported(field.data_type()))

@@ -15,7 +15,7 @@ use datafusion::{
     error::Result,
 };
 
-use super::{InferredColumns, FilePiece, TextFormat, sniff::CsvDialect};
+use super::{FilePiece, InferredColumns, TextFormat, sniff::CsvDialect};
 use crate::{ValueFault, ValueFaultKind, Warnings, cells::CsvColumnBuilder, excerpt, json::ObjectDecoder};
 
 /// The number of rows at the end of a piece that are checked for a spreadsheet's totals row.
@@ -117,7 +117,8 @@ impl PieceDecoder {
             None => self.decode_json(piece, warnings)?,
         };
         faults.sort_by_key(|fault| fault.row);
-        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
+        let (new_fields, misfits) =
+            faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
         Ok(DecodedRows { batch, misfits, new_fields })
     }
 
@@ -223,7 +224,8 @@ impl PieceDecoder {
         for (.., column) in columns {
             let (array, cell_faults) = column.finish()?;
             arrays.push(array);
-            faults.extend(cell_faults.into_iter().map(|fault| ValueFault { row: records[fault.row], ..fault }));
+            faults
+                .extend(cell_faults.into_iter().map(|fault| ValueFault { row: records[fault.row], ..fault }));
         }
         Ok((self.batch(arrays, records.len())?, faults))
     }

@@ -90,7 +90,9 @@ impl Transcoder {
             if self.pending.len() < SNIFF_BYTES && !is_last {
                 return Ok(());
             }
-            if let Some(description) = describe_unsupported_format(&self.pending).filter(|_| self.specified.is_none()) {
+            if let Some(description) =
+                describe_unsupported_format(&self.pending).filter(|_| self.specified.is_none())
+            {
                 return Err(EncodingError::NotText { description });
             }
             let bom = Encoding::for_bom(&self.pending);

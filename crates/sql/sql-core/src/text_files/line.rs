@@ -11,7 +11,7 @@ use super::{
     csv::CsvSyntax,
     encoding::detect_utf16,
     sniff::{DELIMITERS, sniff_delimiter},
-    spelling::{ColumnObservations, SpellingHints, LocaleSpelling, is_typed},
+    spelling::{ColumnObservations, LocaleSpelling, SpellingHints, is_typed},
 };
 
 /// The number of lines that are passed to `csv-nose` to choose between delimiters.
@@ -156,7 +156,10 @@ impl TopicCsvDialect {
 
     /// Converts a number with a decimal comma to standard notation, if the dialect has decimal commas. Other cells are unchanged.
     pub fn normalize<'a>(&self, cell: &'a str) -> Cow<'a, str> {
-        self.has_decimal_commas.then(|| LocaleSpelling::Comma.normalize(cell)).flatten().unwrap_or(cell.into())
+        self.has_decimal_commas
+            .then(|| LocaleSpelling::Comma.normalize(cell))
+            .flatten()
+            .unwrap_or(cell.into())
     }
 }
 

@@ -76,11 +76,15 @@ impl ReadOptions {
                 Err(_) => return invalid("a number of lines"),
             },
             "decimal" | "decimal_separator" => {
-                self.decimal = Some(if either(".", ",")? { LocaleSpelling::Comma } else { LocaleSpelling::Point });
+                self.decimal =
+                    Some(if either(".", ",")? { LocaleSpelling::Comma } else { LocaleSpelling::Point });
             }
             "dates" => {
-                self.dates =
-                    Some(if either("dmy", "mdy")? { LocaleSpelling::MonthFirst } else { LocaleSpelling::DayFirst });
+                self.dates = Some(if either("dmy", "mdy")? {
+                    LocaleSpelling::MonthFirst
+                } else {
+                    LocaleSpelling::DayFirst
+                });
             }
             "encoding" => {
                 match Encoding::for_label_no_replacement(value.replace("latin-", "latin").as_bytes()) {

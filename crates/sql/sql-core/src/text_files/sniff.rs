@@ -9,7 +9,7 @@ use csv_nose::Sniffer;
 
 use super::{
     ReadOptions,
-    csv::{QuoteError, CsvSyntax},
+    csv::{CsvSyntax, QuoteError},
     spelling::{LocaleSpelling, is_typed},
 };
 use crate::{Warnings, excerpt};
@@ -292,7 +292,9 @@ fn count_title_rows(rows: &[SampleRow<'_>], delimiter: u8) -> usize {
     // title.
     let is_apart = header.follows_blank || delimiter == b',' && reach > 2 && rows.len() > first + 2;
     let is_title = |row: &SampleRow<'_>| {
-        row.non_empty_cells().count() == 1 && row.used_width() < reach && (is_apart || row.cells.len() == width)
+        row.non_empty_cells().count() == 1
+            && row.used_width() < reach
+            && (is_apart || row.cells.len() == width)
     };
     if above.iter().all(is_title) && has_only_names(header) && first + 1 < rows.len() { first } else { 0 }
 }
@@ -303,8 +305,11 @@ fn has_only_names(row: &SampleRow<'_>) -> bool {
 
 /// Returns whether the row looks like the header of a table with one column for each year, in ascending order.
 fn has_ascending_years(row: &SampleRow<'_>) -> bool {
-    let years: Vec<_> =
-        row.non_empty_cells().filter(|(_, cell)| is_typed(cell)).map(|(_, cell)| cell.parse().unwrap_or(0)).collect();
+    let years: Vec<_> = row
+        .non_empty_cells()
+        .filter(|(_, cell)| is_typed(cell))
+        .map(|(_, cell)| cell.parse().unwrap_or(0))
+        .collect();
     years.len() > 1
         && years.iter().all(|year| (1900..2100).contains(year))
         && years.is_sorted_by(|a, b| a < b)
@@ -317,9 +322,10 @@ fn has_numbers_as_names(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
     let names_a_year = |(column, cell): (usize, &str)| {
         is_year(cell) && !below.iter().filter_map(|row| row.cells.get(column)).any(|cell| is_year(cell))
     };
-    let counts =
-        row.cells.len() > 2 && row.non_empty_cells().enumerate().all(|(at, (_, cell))| cell == at.to_string());
-    !below.is_empty() && (counts || row.non_empty_cells().filter(|(_, cell)| is_typed(cell)).all(names_a_year))
+    let counts = row.cells.len() > 2
+        && row.non_empty_cells().enumerate().all(|(at, (_, cell))| cell == at.to_string());
+    !below.is_empty()
+        && (counts || row.non_empty_cells().filter(|(_, cell)| is_typed(cell)).all(names_a_year))
 }
 
 /// Returns whether most values in a column of the rows below are numbers, timestamps or booleans.
@@ -337,7 +343,9 @@ fn is_header(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
 /// Returns whether the row looks like data: it has typed values in the same columns as the rows below it.
 fn is_data(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
     let is_number = |cell: &str| {
-        [LocaleSpelling::Point, LocaleSpelling::Comma].iter().any(|spelling| spelling.normalize(cell).is_some())
+        [LocaleSpelling::Point, LocaleSpelling::Comma]
+            .iter()
+            .any(|spelling| spelling.normalize(cell).is_some())
     };
     let has_only_numbers = |column: usize| {
         below.iter().filter_map(|row| row.cells.get(column)).all(|cell| cell.is_empty() || is_number(cell))
@@ -346,7 +354,8 @@ fn is_data(row: &SampleRow<'_>, below: &[SampleRow<'_>]) -> bool {
     let is_alike = |(column, cell): (usize, &str)| {
         !is_typed_below(column, below) || is_typed(cell) && (is_number(cell) || !has_only_numbers(column))
     };
-    row.non_empty_cells().any(|(column, cell)| is_typed(cell) && (below.is_empty() || is_typed_below(column, below)))
+    row.non_empty_cells()
+        .any(|(column, cell)| is_typed(cell) && (below.is_empty() || is_typed_below(column, below)))
         && row.non_empty_cells().all(is_alike)
 }
 

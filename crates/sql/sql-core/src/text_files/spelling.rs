@@ -18,7 +18,8 @@ use crate::{
 /// The spaces and apostrophes that separate thousands with either decimal separator.
 const THOUSANDS_SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 const MONTH_NAME_FORMATS: [&str; 4] = ["%d %B %Y", "%d-%B-%Y", "%B %d, %Y", "%B %d %Y"];
-const SPELLINGS: [LocaleSpelling; 4] = [LocaleSpelling::Point, LocaleSpelling::Comma, LocaleSpelling::DayFirst, LocaleSpelling::MonthFirst];
+const SPELLINGS: [LocaleSpelling; 4] =
+    [LocaleSpelling::Point, LocaleSpelling::Comma, LocaleSpelling::DayFirst, LocaleSpelling::MonthFirst];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LocaleSpelling {
@@ -49,7 +50,8 @@ impl LocaleSpelling {
 }
 
 fn normalize_number(text: &str, point: char, thousands: char) -> Option<Cow<'_, str>> {
-    if !text.contains([',', thousands]) && (Number::parse(text).is_some() || parse_non_finite(text).is_some()) {
+    if !text.contains([',', thousands]) && (Number::parse(text).is_some() || parse_non_finite(text).is_some())
+    {
         return Some(text.into());
     }
     let unsigned = text.strip_prefix(['-', '−']).unwrap_or(text);
@@ -307,7 +309,9 @@ impl ColumnObservations {
             ([Some(point), Some(_), ..], ..) => match context.decimal {
                 _ if self.ambiguous_example.is_none() || !point.changes_cells && has_commas_between => plain,
                 None if !point.changes_cells && context.delimiter != b';' => plain,
-                Some(LocaleSpelling::Comma) if self.has_commas && !self.has_points => spelled(LocaleSpelling::Comma),
+                Some(LocaleSpelling::Comma) if self.has_commas && !self.has_points => {
+                    spelled(LocaleSpelling::Comma)
+                }
                 Some(decimal) if self.has_commas || self.has_points => guessed(decimal),
                 _ => text("numbers", "decimal => '.' or decimal => ','"),
             },

@@ -23,7 +23,7 @@ use klamm_client::{At, Client, Compression, Fetcher, Isolation, Record, TopicPar
 use serde::{Deserialize, Serialize};
 
 use super::{
-    grouping::{GroupState, GroupId, OpenGroups},
+    grouping::{GroupId, GroupState, OpenGroups},
     join::{BufferedRow, JoinBuffers, RowId},
     watermark::Watermark,
 };
@@ -166,8 +166,10 @@ impl Checkpoint {
             ((b'g', group_id), None) => _ = self.groups.remove(&GroupId(group_id.into())),
             ((b'g', group_id), Some(mut value)) => {
                 let (end_ms, is_emitted) = (value.try_get_i64().ok()?, value.try_get_u8().ok()? != 0);
-                self.groups
-                    .insert(GroupId(group_id.into()), GroupState { end_ms, is_emitted, state: Arc::from(value) });
+                self.groups.insert(
+                    GroupId(group_id.into()),
+                    GroupState { end_ms, is_emitted, state: Arc::from(value) },
+                );
             }
             ((b'j', mut id), value) => {
                 let (side, time_ms, number) =

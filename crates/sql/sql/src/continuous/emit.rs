@@ -19,7 +19,7 @@ use super::{
     EmitMode,
     checkpoint::group_record,
     folding::{GroupByRole, GroupChanges, window_starts},
-    grouping::{GroupState, GroupId, OpenGroups},
+    grouping::{GroupId, GroupState, OpenGroups},
     pipeline::GroupByPlan,
     results,
     tombstones::take_source_positions,
@@ -79,8 +79,9 @@ impl StepOutput {
             let positions = take_source_positions(&mut tombstones);
             let tombstone_positions = BTreeSet::from_iter(&positions);
             positioned.retain(|(position, _)| !tombstone_positions.contains(position));
-            let records =
-                column_as_bytes(tombstones.column(0))?.into_iter().map(|key| Record { key, ..Record::default() });
+            let records = column_as_bytes(tombstones.column(0))?
+                .into_iter()
+                .map(|key| Record { key, ..Record::default() });
             positioned.extend(positions.into_iter().zip(records));
         }
         positioned.sort_by_key(|(position, _)| *position);
@@ -148,8 +149,10 @@ impl StepOutput {
 impl GroupByPlan {
     async fn results(&self, groups: &[(GroupId, GroupState)]) -> Result<GroupResults> {
         let (keys, roles) = (self.aggregator.keys(groups)?, &self.aggregator.roles);
-        let window =
-            roles.iter().any(|role| *role != GroupByRole::Key).then(|| (WINDOW_START_COLUMN, window_starts(groups)));
+        let window = roles
+            .iter()
+            .any(|role| *role != GroupByRole::Key)
+            .then(|| (WINDOW_START_COLUMN, window_starts(groups)));
         let named = self.names.iter().zip(&keys).zip(roles).filter(|(_, role)| **role == GroupByRole::Key);
         let named: Vec<_> =
             window.into_iter().chain(named.map(|((name, key), _)| (&**name, Arc::clone(key)))).collect();
@@ -157,7 +160,10 @@ impl GroupByPlan {
             vec![Record::new("{}")]
         } else {
             // Encode floats as text, because JSON would write null for NaN and both infinities.
-            ValueFormat::Json.encode(&unsupported_columns_as_text(&RecordBatch::try_from_iter(named)?, DataType::is_floating)?)?
+            ValueFormat::Json.encode(&unsupported_columns_as_text(
+                &RecordBatch::try_from_iter(named)?,
+                DataType::is_floating,
+            )?)?
         };
         let mut records: Vec<_> = record_keys
             .into_iter()

@@ -25,7 +25,7 @@ use klamm_sql_core::windows::WindowShape;
 
 use super::{
     drift,
-    grouping::{GroupState, GroupId, OpenGroups},
+    grouping::{GroupId, GroupState, OpenGroups},
 };
 
 /// The number of rows that are passed to the accumulators at a time. This bounds memory, since hopping windows duplicate rows.

@@ -30,7 +30,7 @@ use klamm_sql_core::functions::to_event_times;
 pub(super) use self::buffers::{BufferedRow, JoinBuffers, RowId};
 use super::{
     folding::{RowCodec, normalize_zero},
-    lineage::{rewrite_to_topic_columns, joins_topics},
+    lineage::{joins_topics, rewrite_to_topic_columns},
     stage::PipelineStage,
 };
 
@@ -112,7 +112,8 @@ impl IntervalJoin {
 
         let mut sides = Vec::new();
         for (side, (input, used)) in [(&join.left, left), (&join.right, right)].into_iter().enumerate() {
-            let Some(time) = rewrite_to_topic_columns(&bound.times[side], &LogicalPlan::Join(join.clone())) else {
+            let Some(time) = rewrite_to_topic_columns(&bound.times[side], &LogicalPlan::Join(join.clone()))
+            else {
                 return plan_err!("the time {} must come from a topic", bound.times[side].human_display());
             };
             let columns = used.iter().map(|index| Expr::from(join.schema.qualified_field(*index)));

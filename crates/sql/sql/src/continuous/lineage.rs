@@ -62,7 +62,9 @@ pub(super) fn replace_columns(expr: Expr, replace: impl Fn(Column) -> Option<Exp
 fn column_origin(plan: &LogicalPlan, index: usize) -> Option<Expr> {
     match plan {
         LogicalPlan::TableScan(scan) if is_topic(scan) => Some(ident(plan.schema().field(index).name())),
-        LogicalPlan::Projection(projection) => rewrite_to_topic_columns(&projection.expr[index], &projection.input),
+        LogicalPlan::Projection(projection) => {
+            rewrite_to_topic_columns(&projection.expr[index], &projection.input)
+        }
         LogicalPlan::Filter(_) | LogicalPlan::SubqueryAlias(_) => column_origin(plan.inputs()[0], index),
         LogicalPlan::Unnest(unnest) => {
             let below = unnest.dependency_indices[index];

@@ -57,7 +57,8 @@ impl ResultOutbox {
         if let Some(written) =
             if self.is_full() { self.write_task.join_next().await } else { self.write_task.try_join_next() }
         {
-            let (numbers, next_write) = written.map_err(|panic| ErrorKind::Internal.with_message(panic))??;
+            let (numbers, next_write) =
+                written.map_err(|panic| ErrorKind::Internal.with_message(panic))??;
             (self.next_write, self.is_vacuumed) = (next_write, false);
             for number in numbers {
                 self.pending.remove(&number);

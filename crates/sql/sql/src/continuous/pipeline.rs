@@ -22,7 +22,7 @@ use klamm_sql_core::{
     Warnings,
     functions::time_type,
     normalized_name,
-    windows::{WindowAssigner, WINDOW_END_COLUMN, WINDOW_START_COLUMN, WindowShape},
+    windows::{WINDOW_END_COLUMN, WINDOW_START_COLUMN, WindowAssigner, WindowShape},
 };
 
 use super::{
@@ -30,7 +30,7 @@ use super::{
     event_time::{EventTimeExtractor, strip_event_time},
     folding::{Aggregator, GroupByRole},
     join::{IntervalJoin, TIME_BOUND_REQUIRED_MESSAGE},
-    lineage::{append_topic_columns, has_topic, rewrite_to_topic_columns, is_topic, joins_topics, scans},
+    lineage::{append_topic_columns, has_topic, is_topic, joins_topics, rewrite_to_topic_columns, scans},
     stage::PipelineStage,
     tombstones,
 };
@@ -85,7 +85,8 @@ pub(super) struct GroupByPlan {
 
 impl Pipeline {
     pub(super) async fn plan(scope: &Scope, query: &str) -> Result<Self> {
-        let (plan, windows) = scope.plan_parsed(Statement::one(query)?.parse()?, WindowAssigner::Caller).await?;
+        let (plan, windows) =
+            scope.plan_parsed(Statement::one(query)?.parse()?, WindowAssigner::Caller).await?;
         let mut state = scope.context.state();
         state.config_mut().options_mut().execution.target_partitions = 1;
         // Capture the plan right after type coercion. Later rules add checks for integers but not for doubles, which would look like a
@@ -98,9 +99,11 @@ impl Pipeline {
         })?;
         let operations = drift::describe_operations(&coerced)?;
         let truncation_warnings = Arc::default();
-        let (state, plan) =
-            cast_to_delta_types(lossless::add_new_table_checks(DataFrame::new(state, plan), &truncation_warnings)?)?
-                .into_parts();
+        let (state, plan) = cast_to_delta_types(lossless::add_new_table_checks(
+            DataFrame::new(state, plan),
+            &truncation_warnings,
+        )?)?
+        .into_parts();
         let state = Arc::new(state);
         reject_stable_functions(&plan)?;
 
@@ -129,7 +132,8 @@ impl Pipeline {
                 );
             }
         };
-        let join = check_stateless_nodes(aggregate.map_or(&plan, |aggregate| &aggregate.input), window.is_some())?;
+        let join =
+            check_stateless_nodes(aggregate.map_or(&plan, |aggregate| &aggregate.input), window.is_some())?;
         let (rows, grouped, window_time) = match aggregate {
             Some(aggregate) => {
                 let (input, grouped) = GroupByPlan::plan(&state, aggregate, &above, window).await?;
@@ -249,15 +253,21 @@ impl GroupByPlan {
             Expr::GroupingSet(_) => plan_err!("a materialized view has no ROLLUP, CUBE or GROUPING SETS"),
             // A joined table may also have columns with the window columns' names, but its timestamps have a different type.
             _ if expr.get_type(aggregate.input.schema())? != time_type() => Ok(GroupByRole::Key),
-            Expr::Column(column) if shape.is_some() && column.name == WINDOW_START_COLUMN => Ok(GroupByRole::Start),
-            Expr::Column(column) if shape.is_some() && column.name == WINDOW_END_COLUMN => Ok(GroupByRole::End),
+            Expr::Column(column) if shape.is_some() && column.name == WINDOW_START_COLUMN => {
+                Ok(GroupByRole::Start)
+            }
+            Expr::Column(column) if shape.is_some() && column.name == WINDOW_END_COLUMN => {
+                Ok(GroupByRole::End)
+            }
             _ => Ok(GroupByRole::Key),
         };
         let roles = aggregate.group_expr.iter().map(role).collect::<Result<Vec<_>>>()?;
         if shape.is_some() {
             aggregate.group_expr.iter().chain(&aggregate.aggr_expr).try_for_each(reject_window_column_use)?;
             if roles.iter().all(|role| *role == GroupByRole::Key) {
-                return plan_err!("a materialized view with a window groups by {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN}");
+                return plan_err!(
+                    "a materialized view with a window groups by {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN}"
+                );
             }
         }
         // Add a constant, because a batch needs at least one column even for a lone count(*).
@@ -379,7 +389,10 @@ fn check_stateless_nodes(plan: &LogicalPlan, has_window: bool) -> Result<Option<
 /// passed through.
 fn reject_window_column_use(expr: &Expr) -> Result<()> {
     match !matches!(expr, Expr::Column(_))
-        && expr.column_refs().iter().any(|column| [WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name))
+        && expr
+            .column_refs()
+            .iter()
+            .any(|column| [WINDOW_START_COLUMN, WINDOW_END_COLUMN].contains(&&*column.name))
     {
         true => plan_err!(
             "a materialized view knows {WINDOW_START_COLUMN} and {WINDOW_END_COLUMN} only after its GROUP BY, so not in {}",

@@ -30,7 +30,9 @@ use klamm_client::Record;
 
 use super::{EmitMode, MaterializedView, drift::EXACT_INTEGER_MAX};
 use crate::{
-    delta::{DeltaTableHandle, append, fail_on_conflict, table_provider, source_column, target_column, upsert},
+    delta::{
+        DeltaTableHandle, append, fail_on_conflict, source_column, table_provider, target_column, upsert,
+    },
     scope::Scope,
     topic::to_text_array,
 };
@@ -58,7 +60,11 @@ pub(super) async fn create(table: &DeltaTableHandle, results: &Schema, emit: Emi
         ]);
     }
     table
-        .create(&Schema::new(fields), (emit == EmitMode::Changes).then_some(IS_OPEN_COLUMN), HISTORY_RETENTION)
+        .create(
+            &Schema::new(fields),
+            (emit == EmitMode::Changes).then_some(IS_OPEN_COLUMN),
+            HISTORY_RETENTION,
+        )
         .await
 }
 
@@ -149,7 +155,11 @@ pub(super) async fn write(
     emit: EmitMode,
     results: &BTreeMap<i64, RecordBatch>,
 ) -> Result<()> {
-    table.write(&Arc::new(scope.context.state()), |table| try_write_results(scope, table, emit, results).boxed()).await
+    table
+        .write(&Arc::new(scope.context.state()), |table| {
+            try_write_results(scope, table, emit, results).boxed()
+        })
+        .await
 }
 
 async fn try_write_results(
@@ -167,8 +177,9 @@ async fn try_write_results(
     if emit == EmitMode::Final {
         return Ok(append(table, scope.context.read_batch(rows)?, commit).await.map(drop)?);
     }
-    let matches_row =
-        target_column(IS_OPEN_COLUMN).eq(lit(true)).and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
+    let matches_row = target_column(IS_OPEN_COLUMN)
+        .eq(lit(true))
+        .and(target_column(KEY_COLUMN).eq(source_column(KEY_COLUMN)));
     Ok(upsert(
         table,
         scope.context.read_batch(last_of_each_key(&rows)?)?,

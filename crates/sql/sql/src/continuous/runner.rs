@@ -81,7 +81,8 @@ impl ViewRunner {
         let pipeline = plan_for_checkpoint(&scope, &view, &mut checkpoint).await?;
         let memory =
             MemoryConsumer::new(format!("the state of {id}")).register(&shared.view_runtime.memory_pool);
-        let outbox = ResultOutbox::open(Arc::clone(&scope), &view, std::mem::take(&mut checkpoint.results)).await?;
+        let outbox =
+            ResultOutbox::open(Arc::clone(&scope), &view, std::mem::take(&mut checkpoint.results)).await?;
         let (backlog, next_refresh) = Default::default();
         let mut runner = Self {
             scope,
@@ -106,7 +107,8 @@ impl ViewRunner {
                 Box::pin(runner.step(records)).await?;
             }
             if runner.pipeline.joins_tables() {
-                runner.pipeline = plan_for_checkpoint(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
+                runner.pipeline =
+                    plan_for_checkpoint(&runner.scope, &runner.view, &mut runner.checkpoint).await?;
             }
             fetcher = runner.new_fetcher().await?;
         }
@@ -156,7 +158,9 @@ impl ViewRunner {
             let rows = pipeline.per_record.run(input).await?;
             match (&pipeline.grouped, &pipeline.tombstones) {
                 (None, None) => output.add_rows(rows)?,
-                (None, Some(_)) if intake.tombstones.is_empty() => output.add_rows_in_source_order(rows, None)?,
+                (None, Some(_)) if intake.tombstones.is_empty() => {
+                    output.add_rows_in_source_order(rows, None)?
+                }
                 (None, Some(stage)) => {
                     output.add_rows_in_source_order(rows, Some(stage.run(intake.tombstones).await?))?
                 }
@@ -171,7 +175,9 @@ impl ViewRunner {
             }
         }
         if let (Some(grouped), Some(watermark_ms)) = (&pipeline.grouped, position.watermark.ms()) {
-            output.add_closed_groups(grouped, view.emit, groups.close(window_watermark(watermark_ms))).await?;
+            output
+                .add_closed_groups(grouped, view.emit, groups.close(window_watermark(watermark_ms)))
+                .await?;
         }
         position.has_cut_times |= !pipeline.truncation_warnings.texts().is_empty();
         position.written += output.records.len();
@@ -216,11 +222,18 @@ impl ViewRunner {
 }
 
 /// Plans the view's query against the current tables. `layouts` holds the widened columns of its topics.
-async fn plan_pipeline(scope: &Scope, view: &MaterializedView, layouts: &BTreeMap<String, TopicLayout>) -> Result<Pipeline> {
+async fn plan_pipeline(
+    scope: &Scope,
+    view: &MaterializedView,
+    layouts: &BTreeMap<String, TopicLayout>,
+) -> Result<Pipeline> {
     scope.start_statement();
     for source in view.sources() {
         let layout = layouts.get(&source.table).unwrap_or(&source.layout).clone();
-        scope.bind_table(&source.table, Arc::new(TopicTable::open_with_fixed_layout(scope, &source.topic, layout).await?));
+        scope.bind_table(
+            &source.table,
+            Arc::new(TopicTable::open_with_fixed_layout(scope, &source.topic, layout).await?),
+        );
     }
     let mut parsed = crate::Statement::one(&view.query)?.parse()?;
     let has_reals = !view.has_double_floats && klamm_sql_core::exact::floats_as_reals(&mut parsed);
@@ -229,7 +242,11 @@ async fn plan_pipeline(scope: &Scope, view: &MaterializedView, layouts: &BTreeMa
 }
 
 /// Like `plan_pipeline`, but fails if the plan is incompatible with the stored state.
-async fn plan_for_checkpoint(scope: &Scope, view: &MaterializedView, checkpoint: &mut Checkpoint) -> Result<Pipeline> {
+async fn plan_for_checkpoint(
+    scope: &Scope,
+    view: &MaterializedView,
+    checkpoint: &mut Checkpoint,
+) -> Result<Pipeline> {
     let pipeline = plan_pipeline(scope, view, &checkpoint.layouts).await?;
     let (topics, encoding) = (pipeline.inputs.iter().map(|input| &input.source.topic), pipeline.encoding());
     if topics.ne(view.sources().map(|source| &source.topic))

@@ -46,7 +46,8 @@ pub(crate) async fn supervise_views(shared: Arc<Shared>, client: Client) {
                 });
             }
         }
-        let _ = timeout(LEADER_POLL_INTERVALS[usize::from(has_no_views)], shared.views_changed.notified()).await;
+        let _ =
+            timeout(LEADER_POLL_INTERVALS[usize::from(has_no_views)], shared.views_changed.notified()).await;
     }
 }
 

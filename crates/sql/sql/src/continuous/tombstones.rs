@@ -44,7 +44,8 @@ pub(super) async fn plan_tombstone_stage(
         if let LogicalPlan::Filter(filter) = plan {
             let all = split_conjunction(&filter.predicate).into_iter();
             conditions.extend(
-                all.filter_map(|one| rewrite_to_topic_columns(one, &filter.input)).filter(uses_only_hidden_columns),
+                all.filter_map(|one| rewrite_to_topic_columns(one, &filter.input))
+                    .filter(uses_only_hidden_columns),
             );
         }
         node = plan.inputs().into_iter().find(|input| has_topic(input));

@@ -5,7 +5,7 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::replace};
 
-use super::event::{Cell, RowChange, ChangeEvent, Row, SourcePosition};
+use super::event::{Cell, ChangeEvent, Row, RowChange, SourcePosition};
 
 /// The location of an event in its topic, and its position in the source database.
 #[derive(Clone, Copy)]

@@ -9,7 +9,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     connect::{self, ConnectType, RawObject, ValueError, find_field, variable_decimal},
-    shape::{SchemaColumn, ObservedSchema},
+    shape::{ObservedSchema, SchemaColumn},
     unseen::UnseenFields,
 };
 

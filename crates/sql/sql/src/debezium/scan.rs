@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::{
     DebeziumSource,
     current::{CurrentRowsBuilder, EventOrigin},
-    event::{self, Cell, RowChange, EventParser, Row},
+    event::{self, Cell, EventParser, Row, RowChange},
     shape::ObservedSchema,
 };
 use crate::{ErrorKind, streamed::BatchStreamFactory, topic::hidden};
@@ -66,7 +66,8 @@ impl DebeziumScan {
         let sorted =
             SortExec::new(LexOrdering::new([0, 1, 2].map(by)).expect("it has columns"), events.plan()?);
         let rows = BatchStreamFactory::new(Arc::clone(&self.wanted), move |context| {
-            let state = (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRowsBuilder::default())));
+            let state =
+                (Arc::clone(&self), Some((sorted.execute(0, context)?, CurrentRowsBuilder::default())));
             Ok(try_unfold(state, async |(scan, state)| {
                 let Some((mut events, mut current)) = state else { return Ok(None) };
                 let next = events.try_next().await?;
@@ -101,7 +102,9 @@ impl DebeziumScan {
         let DebeziumSource { name, progress, .. } = &*self.source;
         self.source.check_assumed_columns(&shape, self.assumed.fields())?;
         let remarks = self.wanted.fields().iter().flat_map(|field| shape.column_warnings(field.name(), name));
-        remarks.chain(unseen.unseen_field_warnings("", name)).for_each(|remark| progress.warnings.note(&remark));
+        remarks
+            .chain(unseen.unseen_field_warnings("", name))
+            .for_each(|remark| progress.warnings.note(&remark));
         *self.shape.lock() = shape;
         Ok(())
     }
@@ -227,8 +230,8 @@ fn apply_events(events: &RecordBatch, current: &mut CurrentRowsBuilder) -> Resul
     let (partitions, offsets) =
         (events["partition"].as_primitive::<Int32Type>(), events["offset"].as_primitive::<Int64Type>());
     for row in 0..events.num_rows() {
-        let event =
-            serde_json::from_slice(texts.value(row)).map_err(|error| ErrorKind::Internal.with_message(error))?;
+        let event = serde_json::from_slice(texts.value(row))
+            .map_err(|error| ErrorKind::Internal.with_message(error))?;
         current.push(keys.value(row), partitions.value(row), offsets.value(row), event);
     }
     Ok(())

@@ -101,7 +101,8 @@ impl TableProperties {
         // Use one partition, so that a single sort gets all the memory and a single writer preserves its order.
         state.config_mut().options_mut().execution.target_partitions = 1;
         let plan = state.create_physical_plan(&plan).await?;
-        let rows = BatchStreamFactory::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
+        let rows =
+            BatchStreamFactory::new(plan.schema(), move |context| execute_stream(plan.clone(), context));
         SessionContext::new_with_state(state).read_table(rows.table()?)
     }
 }

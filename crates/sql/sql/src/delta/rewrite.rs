@@ -135,7 +135,10 @@ async fn commit(table: &DeltaTable, actions: Vec<Action>, operation: DeltaOperat
 fn with_local_timestamps(protocol: &Protocol) -> Result<Option<Protocol>> {
     const TIMESTAMP_NTZ_FEATURE: &str = "timestampNtz";
     let old = serde_json::to_value(protocol).map_err(DeltaTableError::from)?;
-    if old["readerFeatures"].as_array().is_some_and(|features| features.contains(&TIMESTAMP_NTZ_FEATURE.into())) {
+    if old["readerFeatures"]
+        .as_array()
+        .is_some_and(|features| features.contains(&TIMESTAMP_NTZ_FEATURE.into()))
+    {
         return Ok(None);
     }
     if old["minReaderVersion"] != 1 || old["minWriterVersion"] != 2 {

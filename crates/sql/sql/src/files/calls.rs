@@ -58,7 +58,11 @@ impl VisitorMut for ReadCallVisitor {
     }
 }
 
-fn parse_read_call(function: &str, format: Option<DataFileFormat>, arguments: &[FunctionArg]) -> Result<FileReadRequest> {
+fn parse_read_call(
+    function: &str,
+    format: Option<DataFileFormat>,
+    arguments: &[FunctionArg],
+) -> Result<FileReadRequest> {
     use FunctionArgExpr::Expr as Value;
     let usage = || plan_err!("expected {function}('file', name => value, …), with constants");
     let locations = match arguments.first() {

@@ -46,7 +46,8 @@ impl DataFileFormat {
                 }
             },
         };
-        let fits = |file: &ListedFile| file.relative_path.is_empty() || Self::of_name(&file.name) == Some(format);
+        let fits =
+            |file: &ListedFile| file.relative_path.is_empty() || Self::of_name(&file.name) == Some(format);
         if files.iter().any(fits) {
             for other in files.extract_if(.., |file| !fits(file)) {
                 warnings.count("files with another extension that were left out", 1, || other.name);

@@ -22,7 +22,8 @@ pub(super) fn partition_columns(
     is_text: bool,
     warnings: &Warnings,
 ) -> Result<RecordBatch> {
-    let pairs: Vec<Vec<_>> = files.iter().map(|file| partition_key_values(&file.relative_path).collect()).collect();
+    let pairs: Vec<Vec<_>> =
+        files.iter().map(|file| partition_key_values(&file.relative_path).collect()).collect();
     let mut names = Vec::new();
     for (name, _) in pairs.iter().flatten() {
         if !names.contains(&name) {
@@ -38,8 +39,9 @@ pub(super) fn partition_columns(
             continue;
         }
         let values = pairs.iter().map(|pairs| Some(&*pairs.iter().rfind(|(key, _)| key == name)?.1));
-        let values: Vec<_> =
-            values.map(|value| value.filter(|value| !value.is_empty() && *value != NULL_PARTITION_VALUE)).collect();
+        let values: Vec<_> = values
+            .map(|value| value.filter(|value| !value.is_empty() && *value != NULL_PARTITION_VALUE))
+            .collect();
         let mut inference = Inference::default();
         values.iter().flatten().for_each(|value| inference.observe_cell(value));
         let field = Field::new(name, if is_text { DataType::Utf8 } else { inference.data_type() }, true);

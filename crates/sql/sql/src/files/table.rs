@@ -77,7 +77,10 @@ enum FormatReader {
 
 impl FileTable {
     /// Lists the requested files and determines their columns. Returns `None` if there are no files.
-    pub(super) async fn open(scope: &Scope, request: FileReadRequest) -> Result<Option<Arc<dyn TableProvider>>> {
+    pub(super) async fn open(
+        scope: &Scope,
+        request: FileReadRequest,
+    ) -> Result<Option<Arc<dyn TableProvider>>> {
         let (mut files, warnings) = (Vec::new(), Arc::clone(&scope.progress.warnings));
         for location in &request.locations {
             let found = list(scope, location, !request.is_external).await?;
@@ -94,29 +97,30 @@ impl FileTable {
         if files.is_empty() {
             return Ok(None);
         }
-        let (reader, (file_fields, column_warnings)) = match DataFileFormat::choose(&request, &mut files, &warnings)
-            .await?
-        {
-            DataFileFormat::Parquet => {
-                let state = Box::new(scope.context.state());
-                let schemas =
-                    join_requests(files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect())
-                        .await?;
-                let columns = merge_schemas(&files, &schemas)?;
-                (FormatReader::Parquet(schemas), columns)
-            }
-            DataFileFormat::Avro => {
-                let schemas =
-                    join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
-                (FormatReader::Avro, merge_schemas(&files, &schemas)?)
-            }
-            DataFileFormat::Text(format) => {
-                let text = TextReader::open(scope, &files, format, request.options, request.declared.clone())
+        let (reader, (file_fields, column_warnings)) =
+            match DataFileFormat::choose(&request, &mut files, &warnings).await? {
+                DataFileFormat::Parquet => {
+                    let state = Box::new(scope.context.state());
+                    let schemas = join_requests(
+                        files.iter().map(|file| parquet::fields(&*state, file).boxed()).collect(),
+                    )
                     .await?;
-                let file_fields = text.fields();
-                (FormatReader::Text(Arc::new(text)), (file_fields, Vec::new()))
-            }
-        };
+                    let columns = merge_schemas(&files, &schemas)?;
+                    (FormatReader::Parquet(schemas), columns)
+                }
+                DataFileFormat::Avro => {
+                    let schemas =
+                        join_requests(files.iter().map(|file| avro::fields(file).boxed()).collect()).await?;
+                    (FormatReader::Avro, merge_schemas(&files, &schemas)?)
+                }
+                DataFileFormat::Text(format) => {
+                    let text =
+                        TextReader::open(scope, &files, format, request.options, request.declared.clone())
+                            .await?;
+                    let file_fields = text.fields();
+                    (FormatReader::Text(Arc::new(text)), (file_fields, Vec::new()))
+                }
+            };
         let partitions = match request.declared {
             Some(_) => RecordBatch::new_empty(Schema::empty().into()),
             None => hive::partition_columns(&files, &file_fields, request.is_external, &warnings)?,

@@ -20,7 +20,9 @@ use futures_util::{
 };
 use klamm_sql_core::{
     ValueFaultKind, Warnings,
-    text_files::{InferredColumns, PieceDecoder, FilePiece, ReadOptions, DecodedRows, FileSplitter, TextFormat},
+    text_files::{
+        DecodedRows, FilePiece, FileSplitter, InferredColumns, PieceDecoder, ReadOptions, TextFormat,
+    },
 };
 use parking_lot::Mutex;
 
@@ -173,7 +175,12 @@ impl TextFileScan {
             .boxed()
     }
 
-    fn check_rows_fit_columns(&self, piece: &FilePiece, rows: &DecodedRows, wants_pass: &mut bool) -> Result<()> {
+    fn check_rows_fit_columns(
+        &self,
+        piece: &FilePiece,
+        rows: &DecodedRows,
+        wants_pass: &mut bool,
+    ) -> Result<()> {
         let Progress { guesses, warnings, .. } = &*self.text.progress;
         if let Some(message) = self.text.widen_columns(piece, rows) {
             let pass = std::mem::take(wants_pass)
@@ -212,7 +219,10 @@ impl TextFileScan {
         Ok(first)
     }
 
-    fn decoded_pieces(&self, warnings: Arc<Warnings>) -> BoxStream<'static, Result<(usize, FilePiece, DecodedRows)>> {
+    fn decoded_pieces(
+        &self,
+        warnings: Arc<Warnings>,
+    ) -> BoxStream<'static, Result<(usize, FilePiece, DecodedRows)>> {
         let Self { text, decoder, files, cores } = self.clone();
         let jobs = stream::iter(0..files.len()).flat_map(move |file| {
             let (decoder, warnings) = (Arc::clone(&decoder), Arc::clone(&warnings));
@@ -225,7 +235,11 @@ impl TextFileScan {
     }
 }
 
-async fn infer_columns_from_sample(files: &[ListedFile], format: TextFormat, options: &Arc<ReadOptions>) -> Result<InferredColumns> {
+async fn infer_columns_from_sample(
+    files: &[ListedFile],
+    format: TextFormat,
+    options: &Arc<ReadOptions>,
+) -> Result<InferredColumns> {
     let records_per_file =
         options.sample_records().unwrap_or((SAMPLE_RECORDS / files.len()).max(SAMPLE_RECORDS_MIN));
     let bytes_max = if options.sample_records().is_some() { usize::MAX } else { SAMPLE_BYTES_MAX };

@@ -14,7 +14,10 @@ use klamm_sql_core::number::decimal_type;
 use super::file::ListedFile;
 
 /// Returns the merged columns, and warnings as pairs of column name and text.
-pub(super) fn merge_schemas(files: &[ListedFile], schemas: &[Fields]) -> Result<(Fields, Vec<(String, String)>)> {
+pub(super) fn merge_schemas(
+    files: &[ListedFile],
+    schemas: &[Fields],
+) -> Result<(Fields, Vec<(String, String)>)> {
     if schemas.iter().all(|schema| *schema == schemas[0]) {
         return Ok((schemas[0].clone(), Vec::new()));
     }
@@ -58,7 +61,9 @@ fn common_supertype(a: &DataType, b: &DataType, is_exact: &mut bool) -> Option<D
     Some(match (a, b) {
         _ if a == b => a.clone(),
         (Null, other) | (other, Null) => other.clone(),
-        (Dictionary(_, values), other) | (other, Dictionary(_, values)) => common_supertype(values, other, is_exact)?,
+        (Dictionary(_, values), other) | (other, Dictionary(_, values)) => {
+            common_supertype(values, other, is_exact)?
+        }
         (List(a) | LargeList(a), List(b) | LargeList(b)) => {
             DataType::new_list(common_supertype(a.data_type(), b.data_type(), is_exact)?, true)
         }

@@ -80,7 +80,10 @@ pub(super) fn without_float_bounds(scan: &FileScanConfig) -> Option<FileScanConf
 }
 
 /// Returns the source with a predicate that can't wrongly prune a row group or page that contains NaN.
-pub(super) fn with_nan_safe_predicate(source: &ParquetSource, options: &ConfigOptions) -> Result<ParquetSource> {
+pub(super) fn with_nan_safe_predicate(
+    source: &ParquetSource,
+    options: &ConfigOptions,
+) -> Result<ParquetSource> {
     let Some(predicate) = source.filter() else { return Ok(source.clone()) };
     let schema = source.table_schema().file_schema();
     let mut shared_options = None;

@@ -123,7 +123,8 @@ impl old::ObjectStore for CompatStore {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix, offset) = (Arc::clone(&self.0), prefix.map(to_new_api_path), to_new_api_path(offset));
+        let (store, prefix, offset) =
+            (Arc::clone(&self.0), prefix.map(to_new_api_path), to_new_api_path(offset));
         sorted_listing(move || store.list_with_offset(prefix.as_ref(), &offset))
     }
 

@@ -27,7 +27,7 @@ use super::StoredTable;
 use crate::{
     Access, ErrorKind,
     delta::{
-        TableProperties, append, fail_on_conflict, table_provider, source_column, table_writer_properties,
+        TableProperties, append, fail_on_conflict, source_column, table_provider, table_writer_properties,
         target_column, upsert,
     },
     scans::nan::hide_floats_from_pruning,
@@ -110,7 +110,10 @@ impl WriteContext<'_> {
             }
             (InsertOp::Replace, Some(same_key)) => {
                 let stored = table.snapshot()?.snapshot().arrow_schema();
-                let same_key = hide_floats_from_pruning(same_key, &DFSchema::try_from_qualified_schema("old", &stored)?)?;
+                let same_key = hide_floats_from_pruning(
+                    same_key,
+                    &DFSchema::try_from_qualified_schema("old", &stored)?,
+                )?;
                 let (_, counts) = upsert(table, rows, same_key, lit(false), fail_on_conflict())?.await?;
                 return Ok((counts.num_target_rows_inserted + counts.num_target_rows_updated) as u64);
             }
@@ -144,7 +147,8 @@ impl WriteContext<'_> {
     async fn change(&self, table: DeltaTable, change: &UpdateOrDelete) -> Result<u64> {
         let rows = self.rows(&table).await?;
         let count = change.matching_rows(rows.clone())?.count().await? as u64;
-        let condition = hide_floats_from_pruning(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
+        let condition =
+            hide_floats_from_pruning(change.condition.clone().unwrap_or(lit(true)), rows.schema())?;
         let writer = table_writer_properties(&table)?;
         match &change.assignments {
             _ if count == 0 => {}

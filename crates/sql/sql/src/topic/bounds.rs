@@ -61,7 +61,9 @@ impl ScanBounds {
         }
         match condition {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match (&**left, &**right) {
-                (Expr::Column(column), Expr::Literal(value, _)) => self.narrow_by_comparison(&column.name, *op, value),
+                (Expr::Column(column), Expr::Literal(value, _)) => {
+                    self.narrow_by_comparison(&column.name, *op, value)
+                }
                 (Expr::Literal(value, _), Expr::Column(column)) => {
                     if let Some(op) = op.swap() {
                         self.narrow_by_comparison(&column.name, op, value);

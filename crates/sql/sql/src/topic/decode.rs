@@ -25,7 +25,7 @@ use super::{
     hidden,
     registry::{ResolvedBatch, Resolver},
 };
-use crate::entry::{ValueFormat, TopicLayout};
+use crate::entry::{TopicLayout, ValueFormat};
 
 /// Decodes a topic's records into the projected columns.
 #[derive(Debug)]
@@ -69,8 +69,10 @@ impl Decoder {
         topic: &str,
         takes_all_fields: bool,
     ) -> Self {
-        let reads_frames =
-            matches!(self.layout.format, ValueFormat::Json | ValueFormat::AvroConfluent(_) | ValueFormat::Registry(_));
+        let reads_frames = matches!(
+            self.layout.format,
+            ValueFormat::Json | ValueFormat::AvroConfluent(_) | ValueFormat::Registry(_)
+        );
         let resolver =
             (reads_frames && self.layout.inference.is_none() && !self.wanted.is_empty()).then(|| {
                 let fields = (self.all.clone(), self.wanted.clone());
@@ -131,7 +133,8 @@ impl Decoder {
         faults.extend(unmapped_fields);
         errors.sort_by_key(|(row, _)| *row);
         errors.dedup_by_key(|(row, _)| *row);
-        let (new_fields, misfits) = faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
+        let (new_fields, misfits) =
+            faults.into_iter().partition(|fault| fault.kind == ValueFaultKind::NewField);
         let columns = self.schema.fields().iter().map(|field| match self.wanted.find(field.name()) {
             Some((index, _)) => Arc::clone(&columns[index]),
             None => hidden_column(field.name(), partition, records, &errors),

@@ -23,7 +23,7 @@ use klamm_sql_core::{
     text_files::TopicCsvDialect,
 };
 
-use crate::entry::{ValueFormat, TopicLayout};
+use crate::entry::{TopicLayout, ValueFormat};
 
 impl TopicLayout {
     /// Encodes rows like [`ValueFormat::encode`], but writes CSV in this layout's dialect.
@@ -80,7 +80,8 @@ impl ValueFormat {
                 return internal_err!("framed records need a schema of the registry");
             }
             Self::Text | Self::Bytes => {
-                let pairs = column_as_bytes(rows.column(0))?.into_iter().zip(column_as_bytes(rows.column(1))?);
+                let pairs =
+                    column_as_bytes(rows.column(0))?.into_iter().zip(column_as_bytes(rows.column(1))?);
                 return Ok(pairs.map(|(key, value)| Record { key, value, ..Record::default() }).collect());
             }
         };

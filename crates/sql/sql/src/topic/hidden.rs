@@ -32,7 +32,10 @@ pub(crate) const ALL: [&str; 8] = [TOPIC, PARTITION, OFFSET, TIMESTAMP, KEY, VAL
 
 /// Rewrites a statement to omit the hidden columns. `visible_columns` returns a topic's other columns, or `None` for a table that is not a
 /// topic.
-pub(crate) fn exclude_from_wildcards(statement: &mut Statement, visible_columns: impl Fn(&str) -> Option<Fields>) {
+pub(crate) fn exclude_from_wildcards(
+    statement: &mut Statement,
+    visible_columns: impl Fn(&str) -> Option<Fields>,
+) {
     if let Statement::CopyTo(copy) = statement
         && let CopyToSource::Relation(name) = &copy.source
         && let Ok(query) = Parser::new(&GenericDialect {})
@@ -70,7 +73,9 @@ impl<F: Fn(&str) -> Option<Fields>> VisitorMut for HiddenColumnRewriter<F> {
     }
 
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<()> {
-        let Some(tables) = self.wildcard_tables(&select.from).filter(|all| all.iter().any(|one| one.is_topic)) else {
+        let Some(tables) =
+            self.wildcard_tables(&select.from).filter(|all| all.iter().any(|one| one.is_topic))
+        else {
             return ControlFlow::Continue(());
         };
         let mut items = Vec::new();

@@ -32,7 +32,7 @@ use super::{
     registry::{Encoder, framed},
 };
 use crate::{
-    entry::{ValueFormat, TopicLayout},
+    entry::{TopicLayout, ValueFormat},
     error::broker_error,
 };
 
@@ -52,7 +52,10 @@ impl fmt::Debug for TopicSink {
 }
 
 /// Starts a producer, and returns it with a handle that records its first delivery error.
-pub(crate) async fn producer(client: Client, options: ProducerOptions) -> Result<(Producer, FirstDeliveryError)> {
+pub(crate) async fn producer(
+    client: Client,
+    options: ProducerOptions,
+) -> Result<(Producer, FirstDeliveryError)> {
     let failed = FirstDeliveryError::default();
     let first_error = Arc::clone(&failed.0);
     let on_delivery = move |delivery: Delivery<'_>| {
@@ -124,8 +127,8 @@ impl TopicSink {
             .collect();
         let fields = filter_record_batch(&fields, &has_fields)?;
         let Some(registry) = &self.registry else {
-            let is_text =
-                matches!(self.layout.format, ValueFormat::Json | ValueFormat::Csv) && fields.num_columns() > 0;
+            let is_text = matches!(self.layout.format, ValueFormat::Json | ValueFormat::Csv)
+                && fields.num_columns() > 0;
             let fields = if is_text { with_bytes_as_text(fields)? } else { fields };
             return apply_hidden_columns(rows, &has_fields, self.layout.encode(&fields)?);
         };

@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     Access, Error, ErrorKind, Statement,
-    entry::{ValueFormat, TopicLayout},
+    entry::{TopicLayout, ValueFormat},
     error::broker_error,
     scope::Scope,
     size::check_type_sizes,
@@ -162,7 +162,8 @@ impl TopicLayout {
                 );
             }
         };
-        let mut layout = Self::new(format, &columns.iter().map(|field| with_microsecond_timestamps(field)).collect());
+        let mut layout =
+            Self::new(format, &columns.iter().map(|field| with_microsecond_timestamps(field)).collect());
         if layout.format == ValueFormat::Csv && scope.has_topic(topic).await? {
             // Sample with the internal client, because a caller that may only write also needs the detected delimiter.
             let sample = match sample(&scope.shared.internal_client()?, topic, SAMPLE_RECORDS)
@@ -212,7 +213,9 @@ impl TopicLayout {
                 Ok(Self { dialect, ..plain(if is_csv { ValueFormat::Csv } else { ValueFormat::Json }) }
                     .with_inferred_columns(inference))
             }
-            "auto" if values.iter().filter(is_text).count() * 2 >= values.len() => Ok(plain(ValueFormat::Text)),
+            "auto" if values.iter().filter(is_text).count() * 2 >= values.len() => {
+                Ok(plain(ValueFormat::Text))
+            }
             "auto" => Ok(plain(ValueFormat::Bytes)),
             _ => plan_err!(
                 "a sample of {topic} shows no columns in the format {format}; declare them with CREATE TABLE"

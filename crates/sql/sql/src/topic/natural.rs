@@ -86,7 +86,9 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
             return;
         }
         let tables = std::iter::once(&joined.relation).chain(joined.joins.iter().map(|join| &join.relation));
-        let Some(tables) = tables.clone().map(|table| self.visible_columns_of(table)).collect::<Option<Vec<_>>>() else {
+        let Some(tables) =
+            tables.clone().map(|table| self.visible_columns_of(table)).collect::<Option<Vec<_>>>()
+        else {
             let may_have_hidden = |table: &&TableFactor| match (table, self.visible_columns_of(table)) {
                 (_, Some((_, is_topic))) => is_topic,
                 (TableFactor::Derived { .. }, _) => {
@@ -140,7 +142,9 @@ impl<F: Fn(&str) -> Option<VisibleColumns>> NaturalJoinRewriter<F> {
                 }
                 _ => continue,
             };
-            let Some(own) = own.filter(|own| self.columns_by_table_name(own).is_some_and(|(_, is_topic)| is_topic)) else {
+            let Some(own) =
+                own.filter(|own| self.columns_by_table_name(own).is_some_and(|(_, is_topic)| is_topic))
+            else {
                 continue;
             };
             let text = format!("(SELECT * FROM {table}) AS {}", alias.map_or(own, |alias| alias.name));

@@ -187,7 +187,11 @@ impl Reader {
     }
 
     /// Skips to the current log start offset of a partition, and counts the deleted offsets in a warning.
-    async fn skip_to_log_start(&mut self, partition: TopicPartition, offset: i64) -> klamm_client::Result<()> {
+    async fn skip_to_log_start(
+        &mut self,
+        partition: TopicPartition,
+        offset: i64,
+    ) -> klamm_client::Result<()> {
         let log_start = self.fetcher.client().offsets([&partition], At::Earliest, true).await?[&partition];
         if log_start <= offset {
             return Err(Error::OutOfRange { of: partition, offset });

@@ -1,7 +1,7 @@
 //! The file of a snapshot chunk, version 1: magic number, version, the chunk's bytes, CRC32C. This module also derives the file's name. It
 //! escapes bytes outside `[A-Za-z0-9_-]` as `%XX`, so no name can point outside the directory or look like a temporary file.
 
-use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
+use super::{FormatError, append_frame_checksum, begin_frame, validated_frame_body};
 
 /// The version that this release writes.
 pub(crate) const VERSION: u8 = 1;

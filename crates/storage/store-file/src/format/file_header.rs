@@ -3,7 +3,7 @@
 use bytes::{Buf as _, BufMut as _};
 use klamm_model::{ShardId, Slot};
 
-use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
+use super::{FormatError, append_frame_checksum, begin_frame, validated_frame_body};
 
 /// The size of a file's header.
 pub(crate) const FILE_HEADER_BYTES: usize = 32;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use klamm_model::Slot;
 
-use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
+use super::{FormatError, append_frame_checksum, begin_frame, validated_frame_body};
 
 /// The version that this release writes.
 pub(crate) const VERSION: u8 = 1;

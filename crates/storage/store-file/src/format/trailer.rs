@@ -10,7 +10,7 @@ use std::ops::Range;
 use bytes::{Buf as _, BufMut as _};
 use klamm_model::{ShardId, Slot};
 
-use super::{FormatError, begin_frame, append_frame_checksum, validated_frame_body};
+use super::{FormatError, append_frame_checksum, begin_frame, validated_frame_body};
 
 /// The size of a trailer.
 pub(crate) const TRAILER_BYTES: usize = 64;

@@ -162,7 +162,9 @@ impl RawFile {
         let directory = self.slice(trailer.directory_at, trailer.directory_bytes);
         match decode_directory(&directory, trailer.directory_at) {
             Ok(extents) => Ok(Some((extents, trailer.directory_at))),
-            Err(_) if has_valid_checksum(&directory) => Err(self.newer_version_error("the directory", directory[3], b'2')),
+            Err(_) if has_valid_checksum(&directory) => {
+                Err(self.newer_version_error("the directory", directory[3], b'2'))
+            }
             Err(_) => Ok(None),
         }
     }

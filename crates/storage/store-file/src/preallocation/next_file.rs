@@ -11,13 +11,19 @@ use crate::{ahead::PreallocationWindow, error::is_disk_full, shared::Shared, wri
 const TEMPORARY_NAME_RETRIES_MAX: u64 = 1000;
 
 /// Creates a spare file under a temporary name, and preallocates `bytes` for it.
-pub(crate) async fn create_spare_file(disk: &Arc<dyn Disk>, journal: &Path, bytes: u64) -> io::Result<SpareFile> {
+pub(crate) async fn create_spare_file(
+    disk: &Arc<dyn Disk>,
+    journal: &Path,
+    bytes: u64,
+) -> io::Result<SpareFile> {
     let mut number = 0;
     let (path, file) = loop {
         let path = journal.join(format!("next-{number}.tmp"));
         match disk.open(&path, OpenMode::Create).await {
             Ok(file) => break (path, file),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && number < TEMPORARY_NAME_RETRIES_MAX => {
+            Err(error)
+                if error.kind() == io::ErrorKind::AlreadyExists && number < TEMPORARY_NAME_RETRIES_MAX =>
+            {
                 number += 1
             }
             Err(error) => return Err(error),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io::ErrorKind, path::PathBuf};
 
 use object_store::aws::AwsCredential;
 
-use super::{Role, CredentialSource};
+use super::{CredentialSource, Role};
 use crate::{
     environment::{Options, variable},
     error::ProfileError,
@@ -63,8 +63,7 @@ impl Profiles {
                 None if is_config && header != "default" => continue,
                 _ => header.as_str(),
             };
-            let services =
-                section.get("services").and_then(|name| sections.get(&format!("services {name}")));
+            let services = section.get("services").and_then(|name| sections.get(&format!("services {name}")));
             let profile = self.by_name.entry(name.to_owned()).or_default();
             profile.0.extend(section.0.clone());
             profile.0.extend(services.cloned().unwrap_or_default().0);
@@ -109,9 +108,11 @@ impl Profiles {
             return Ok(Some(CredentialSource::AssumeRole { role, source: Box::new(source) }));
         }
         match (get("aws_access_key_id"), get("aws_secret_access_key"), profile.get("credential_process")) {
-            (Some(key_id), Some(secret_key), _) => {
-                Ok(Some(CredentialSource::Keys(AwsCredential { key_id, secret_key, token: get("aws_session_token") })))
-            }
+            (Some(key_id), Some(secret_key), _) => Ok(Some(CredentialSource::Keys(AwsCredential {
+                key_id,
+                secret_key,
+                token: get("aws_session_token"),
+            }))),
             (Some(_), None, _) | (None, Some(_), _) => Err(ProfileError::IncompleteKeys(name.to_owned())),
             (None, None, Some(command)) => {
                 let mut words = shlex::split(command).unwrap_or_default().into_iter();

@@ -8,7 +8,8 @@ use klamm_store::Written;
 use openraft::storage::IOFlushed;
 
 use super::{
-    GroupIndex, GroupLog, IndexedEntry, RECORD_BYTES_MAX, ENTRIES_RECORD_TAG, as_journal_put, noop_callback, record,
+    ENTRIES_RECORD_TAG, GroupIndex, GroupLog, IndexedEntry, RECORD_BYTES_MAX, as_journal_put, noop_callback,
+    record,
 };
 use crate::{
     log::{AppendPermit, DurableCallback},
@@ -103,7 +104,11 @@ impl GroupIndex {
         if self.early_acks.is_empty() {
             return Vec::new();
         }
-        entries.iter().filter_map(as_journal_put).filter_map(|(key, _)| self.early_acks.remove(&key)).collect()
+        entries
+            .iter()
+            .filter_map(as_journal_put)
+            .filter_map(|(key, _)| self.early_acks.remove(&key))
+            .collect()
     }
 
     /// Records the positions of these entries in the shared log, and caches them.

@@ -11,8 +11,8 @@ use klamm_store::{Value, value_bytes};
 use openraft::EntryPayload;
 
 use super::{
-    GroupIndex, RECORD_BYTES_MAX, SNAPSHOT_RECORD_TAG, SNAPSHOT_END_RECORD_TAG, SNAPSHOT_PART_RECORD_TAG, VALUES_RECORD_TAG,
-    record,
+    GroupIndex, RECORD_BYTES_MAX, SNAPSHOT_END_RECORD_TAG, SNAPSHOT_PART_RECORD_TAG, SNAPSHOT_RECORD_TAG,
+    VALUES_RECORD_TAG, record,
 };
 use crate::{
     pieces::{Location, Piece, StoredValue},
@@ -111,7 +111,8 @@ pub(crate) fn snapshot_records(
         part.iter().for_each(|piece| out.shared(piece));
         records.push(out.finish());
     }
-    let mut out = record(group, if records.is_empty() { SNAPSHOT_RECORD_TAG } else { SNAPSHOT_END_RECORD_TAG });
+    let mut out =
+        record(group, if records.is_empty() { SNAPSHOT_RECORD_TAG } else { SNAPSHOT_END_RECORD_TAG });
     out.u8(1);
     wire::write_vote(&mut out, &Vote::new_committed(term, disk));
     wire::write_log_id(&mut out, Some(&id));

@@ -30,7 +30,11 @@ enum JobCompletion {
 }
 
 /// Runs jobs until the queue is closed, or until the log is fenced. All slots below `durable` are synced.
-pub(super) async fn run(store: ShardStore, mut jobs: mpsc::Receiver<WriterJob>, durable: watch::Sender<Slot>) {
+pub(super) async fn run(
+    store: ShardStore,
+    mut jobs: mpsc::Receiver<WriterJob>,
+    durable: watch::Sender<Slot>,
+) {
     let mut in_flight = FuturesOrdered::<BoxFuture<'static, JobCompletion>>::new();
     let mut is_closed = false;
     while !(is_closed && in_flight.is_empty()) {

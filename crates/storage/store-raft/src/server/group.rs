@@ -18,9 +18,9 @@ use crate::{
     node::Node,
     placement::NodeInfo,
     rpc::{
-        AppendEntries, AwaitReplicas, FetchValue, FetchValues, Get, InstallSnapshot, Kind, List, Members,
-        VALUE_TRANSFER_PART_BYTES, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, DoneOrRedirect, SetNode,
-        TransferLeader, ValueRange,
+        AppendEntries, AwaitReplicas, DoneOrRedirect, FetchValue, FetchValues, Get, InstallSnapshot, Kind,
+        List, Members, PreVote, Propose, ReadIndex, RequestLeadership, RequestVote, SetNode, TransferLeader,
+        VALUE_TRANSFER_PART_BYTES, ValueRange,
     },
     types::Types,
     wire::Manifest,
@@ -140,7 +140,11 @@ async fn transfer_if_caught_up(group: &Group, to: u64) -> HandlerResult<()> {
     Ok(())
 }
 
-async fn update_member_info(group: &Arc<Group>, disk: u64, info: NodeInfo) -> HandlerResult<DoneOrRedirect<String>> {
+async fn update_member_info(
+    group: &Arc<Group>,
+    disk: u64,
+    info: NodeInfo,
+) -> HandlerResult<DoneOrRedirect<String>> {
     if !group.is_leader() {
         return Ok(DoneOrRedirect::Redirect(group.raft.current_leader().await));
     }
@@ -155,7 +159,11 @@ async fn update_member_info(group: &Arc<Group>, disk: u64, info: NodeInfo) -> Ha
     }
 }
 
-async fn linearizable_get(node: &Weak<Node>, group: &Group, request: ValueRange) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
+async fn linearizable_get(
+    node: &Weak<Node>,
+    group: &Group,
+    request: ValueRange,
+) -> HandlerResult<DoneOrRedirect<Option<Value>>> {
     let ValueRange { name, start, bytes } = request;
     group.ensure_linearizable().await?;
     let end = start.saturating_add(bytes.min(VALUE_TRANSFER_PART_BYTES));
@@ -166,7 +174,11 @@ async fn linearizable_get(node: &Weak<Node>, group: &Group, request: ValueRange)
     Ok(DoneOrRedirect::Done(group.read_or_repair(&node, &name, range).await?))
 }
 
-async fn list_values(group: &Group, start: ValueName, end: ValueName) -> HandlerResult<DoneOrRedirect<Manifest>> {
+async fn list_values(
+    group: &Group,
+    start: ValueName,
+    end: ValueName,
+) -> HandlerResult<DoneOrRedirect<Manifest>> {
     group.ensure_linearizable().await?;
     Ok(DoneOrRedirect::Done(group.list(start..end)))
 }

@@ -50,7 +50,9 @@ async fn log(folder: &Path) -> OpenedStore {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk::default());
     let fatal = Arc::new(|reason| panic!("{reason}"));
     let options = Options { file_bytes: FILE_BYTES, ..Options::default() };
-    FileStore::open(disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal).await.expect("the log opens")
+    FileStore::open(disk, &folder.join("log"), SHARED_LOG_SHARD_ID, options, fatal)
+        .await
+        .expect("the log opens")
 }
 
 /// A running broker of the test cluster.

@@ -98,8 +98,9 @@ struct FailoverFixture {
 impl FailoverFixture {
     async fn new(connect: DriverFactory) -> Self {
         let primary = Arc::new(SimulatedPrimary::default());
-        let open =
-            || -> Arc<dyn Journal> { journal_over(&Arc::new(connect(Arc::<SimulatedPrimary>::clone(&primary)))) };
+        let open = || -> Arc<dyn Journal> {
+            journal_over(&Arc::new(connect(Arc::<SimulatedPrimary>::clone(&primary))))
+        };
         let (journal, other) = (open(), open());
         let mut owner = Owner::take_over(&*journal, 1, 0).await;
         owner.append(&*journal, "a").await;

@@ -161,8 +161,14 @@ impl<H: Harness<Driver: Segments>> Fixture<H> {
         assert_eq!(bases, expected.collect::<Vec<_>>(), "partition {number}");
         let values = self.store.read(&batches).await.unwrap();
         for (batch, value) in batches.iter().zip(values) {
-            assert_eq!((batch.last_offset, batch.time), (batch.base_offset + 1, expected_batch_time(batch.base_offset)));
-            assert!(flatten(value) == batch_contents(number, batch.base_offset), "partition {number}, {batch:?}");
+            assert_eq!(
+                (batch.last_offset, batch.time),
+                (batch.base_offset + 1, expected_batch_time(batch.base_offset))
+            );
+            assert!(
+                flatten(value) == batch_contents(number, batch.base_offset),
+                "partition {number}, {batch:?}"
+            );
         }
     }
 }
@@ -337,8 +343,16 @@ pub(super) async fn a_merged_segment_may_have_gaps<H: Harness<Driver: Segments>>
 
 pub(super) async fn merged_segments_merge_again<H: Harness<Driver: Segments>>(harness: H) {
     let mut files = Fixture::with_trimmed_journal(harness, 5).await;
-    let first = files.run_merge(&files.build_merge(&files.segment_ids(0..2), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
-    let second = files.run_merge(&files.build_merge(&files.segment_ids(3..5), &[(1, 0), (2, 30)])).await.unwrap().unwrap();
+    let first = files
+        .run_merge(&files.build_merge(&files.segment_ids(0..2), &[(1, 0), (2, 30)]))
+        .await
+        .unwrap()
+        .unwrap();
+    let second = files
+        .run_merge(&files.build_merge(&files.segment_ids(3..5), &[(1, 0), (2, 30)]))
+        .await
+        .unwrap()
+        .unwrap();
     assert_eq!(files.list().await, [first.clone(), files.infos[2].clone(), second.clone()]);
     // Merge again while the inputs of the first two merges still exist.
     let inputs = [first.id, files.infos[2].id, second.id];

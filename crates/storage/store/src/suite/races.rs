@@ -135,7 +135,8 @@ struct RaceParameters {
 /// Enumerates the pairs of driver calls at which the owner interferes: the index of the first call, and the number of calls between it and
 /// the second.
 fn interruption_points() -> impl Iterator<Item = (RaceParameters, usize, usize)> {
-    let cases = [false, true].map(|trimmed| READ_AHEAD_WINDOWS.map(|gets_ahead| RaceParameters { trimmed, gets_ahead }));
+    let cases = [false, true]
+        .map(|trimmed| READ_AHEAD_WINDOWS.map(|gets_ahead| RaceParameters { trimmed, gets_ahead }));
     cases.into_iter().flatten().flat_map(|case| {
         (0..DRIVER_CALLS_MAX).flat_map(move |first| [0, 1, 2, 5, 9].map(|second| (case, first, second)))
     })

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::future::try_join;
 use klamm_backup_api::{
-    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogBounds, PartitionKey, ReadGroups, ReadLogEnds,
-    ReleaseCommits, Status, Topic,
+    Catalog, Coordinators, ExportCatalog, Group, HoldCommits, LogBounds, PartitionKey, ReadGroups,
+    ReadLogEnds, ReleaseCommits, Status, Topic,
 };
 
 use super::share_groups;
@@ -41,7 +41,8 @@ pub(super) struct ConsistentCut {
 /// Makes one attempt at a cut. Fails with `Error::Changed` if the cluster changed in a way that invalidates the cut.
 pub(super) async fn take_consistent_cut(cluster: &ClusterClient) -> Result<ConsistentCut> {
     let (env, status) = (cluster.env(), cluster.status().await?);
-    let entries = if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
+    let entries =
+        if status.has_table_store { tables::read_catalog_entries(cluster).await? } else { Vec::new() };
     let (lease, started_at) = (env.entropy.u64(), env.clock.monotonic());
     let read = Box::pin(hold_and_read(cluster, &status, lease, tables::tables_in_catalog(&entries))).await;
     let released = cluster.call_each(&status.brokers, &ReleaseCommits { lease }).await;

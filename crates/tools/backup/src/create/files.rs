@@ -15,7 +15,11 @@ use crate::{
 /// The chunks that are already in the archive, by the hash of their file's identity and their byte position in the file.
 type StoredChunks = BTreeMap<(u64, i64), Part>;
 
-pub(super) async fn copy_table_files(run: &BackupRun<'_>, table: &str, files: &[File]) -> Result<Vec<TableFile>> {
+pub(super) async fn copy_table_files(
+    run: &BackupRun<'_>,
+    table: &str,
+    files: &[File],
+) -> Result<Vec<TableFile>> {
     let folder = table_folder(&run.cluster_id, table);
     let parts = run.archive.list_parts(&folder).await?;
     let stored: StoredChunks = parts.into_iter().map(|part| ((part.parent, part.from), part)).collect();

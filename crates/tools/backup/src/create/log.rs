@@ -205,7 +205,11 @@ impl PartitionCopyState {
     }
 }
 
-async fn write_pending_part(run: &BackupRun<'_>, folder: &str, unwritten: Option<(Part, Vec<Bytes>)>) -> Result<()> {
+async fn write_pending_part(
+    run: &BackupRun<'_>,
+    folder: &str,
+    unwritten: Option<(Part, Vec<Bytes>)>,
+) -> Result<()> {
     if let Some((part, contents)) = unwritten {
         run.archive.put_part(folder, &part, contents).await?;
         run.progress.add(part.bytes);

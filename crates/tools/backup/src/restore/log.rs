@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join;
-use klamm_backup_api::{AbortedTransaction, ImportBatches, ImportProgress, LogBounds, PartitionKey, FinalPartitionState};
+use klamm_backup_api::{
+    AbortedTransaction, FinalPartitionState, ImportBatches, ImportProgress, LogBounds, PartitionKey,
+};
 use klamm_records::{EndTxnMarker, PatchedHead, batches};
 
 use super::{RestoreRun, until::truncate_batches};
@@ -70,7 +72,12 @@ pub(super) async fn import_partition(
 
     let markers = abort_open_transactions(offsets, run.manifest.created_ms, &mut aborted)?;
     let next_producer_id = run.manifest.catalog.next_producer_id;
-    let seal = FinalPartitionState { start: offsets.start, end: restored_end_offset(offsets), aborted, next_producer_id };
+    let seal = FinalPartitionState {
+        start: offsets.start,
+        end: restored_end_offset(offsets),
+        aborted,
+        next_producer_id,
+    };
     let position = importer.send(offsets.end, markers, Some(seal)).await?;
     if position.is_sealed { Ok(()) } else { Err(importer.records_lost_error()) }
 }
@@ -90,7 +97,12 @@ impl PartitionImporter<'_> {
         Err(self.records_lost_error())
     }
 
-    async fn send(&self, after: i64, body: Bytes, seal: Option<FinalPartitionState>) -> Result<ImportProgress> {
+    async fn send(
+        &self,
+        after: i64,
+        body: Bytes,
+        seal: Option<FinalPartitionState>,
+    ) -> Result<ImportProgress> {
         let offsets = self.offsets;
         // Start a non-empty log at offset 0, because its first batch may start before the log start offset. The seal then sets the real log
         // start offset.

@@ -104,7 +104,9 @@ pub async fn restore_topics(
 
 fn validate_selection(topics: &[TopicChoice]) -> Result<()> {
     if topics.len() > SELECTED_TOPICS_MAX {
-        return Err(Error::InvalidSelection(format!("one run restores at most {SELECTED_TOPICS_MAX} topics")));
+        return Err(Error::InvalidSelection(format!(
+            "one run restores at most {SELECTED_TOPICS_MAX} topics"
+        )));
     }
     let (mut sources, mut targets) = (BTreeSet::new(), BTreeSet::new());
     for TopicChoice { source, target } in topics {
@@ -159,7 +161,9 @@ fn create_topic_requests(manifest: &Manifest, topic_options: &TopicRestoreOption
     let request = |(topic, choice): (&Topic, &TopicChoice)| CreateClosedTopic {
         restore: format!("{} of backup {}{until}{retention}", topic.name, manifest.id),
         topic: Topic { name: choice.target.clone(), ..topic.clone() },
-        ends: logs_of(manifest, topic).map(|partition| log::restored_end_offset(&partition.offsets)).collect(),
+        ends: logs_of(manifest, topic)
+            .map(|partition| log::restored_end_offset(&partition.offsets))
+            .collect(),
         part_bytes_max: logs_of(manifest, topic)
             .flat_map(|log| &log.parts)
             .map(|part| part.bytes)
@@ -237,7 +241,11 @@ async fn import_topics(run: &RestoreRun<'_>, topic_options: &TopicRestoreOptions
     cluster.retry(async || cluster.refresh().await).await?;
     let logs = manifest.logs.iter().map(|partition| {
         let (request, id) = &created[&partition.offsets.partition.topic_id];
-        log::import_partition(run, partition, TargetTopic { restore: &request.restore, topic: &request.topic.name, id })
+        log::import_partition(
+            run,
+            partition,
+            TargetTopic { restore: &request.restore, topic: &request.topic.name, id },
+        )
     });
     concurrently(logs).await?;
     let ids = created.into_values().map(|(_, id)| id).collect();

@@ -35,7 +35,8 @@ impl<'a> TimestampSearch<'a> {
     /// Scans the batches of the next part. Returns the offsets of the truncated log once it finds a record at or after `time_ms`.
     pub(super) fn scan_part(&mut self, body: &Bytes) -> Result<Option<LogBounds>> {
         for batch in batches(body) {
-            let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
+            let batch =
+                batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
             let header = batch.header();
             if header.next_offset() <= self.end {
                 continue;
@@ -77,7 +78,8 @@ impl<'a> TimestampSearch<'a> {
 pub(super) fn truncate_batches(body: Bytes, end: i64) -> Result<Bytes> {
     let mut kept = Vec::new();
     for batch in batches(&body) {
-        let batch = batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
+        let batch =
+            batch.and_then(|batch| validate(batch, &Limits::broker())).map_err(damaged_batch_error)?;
         let header = batch.header();
         if header.next_offset() <= end {
             kept.extend_from_slice(batch.bytes());

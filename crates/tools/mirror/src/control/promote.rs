@@ -90,7 +90,8 @@ impl MirrorController {
             if force {
                 self.sync_before_forced_promotion(&stored, &mut sync_state, &mut promotion).await;
             } else if let Err(reason) =
-                Box::pin(self.find_promotion_obstacles(patterns, &stored, &mut sync_state, &mut promotion)).await
+                Box::pin(self.find_promotion_obstacles(patterns, &stored, &mut sync_state, &mut promotion))
+                    .await
             {
                 promotion.obstacles.push(reason.to_string());
             }

@@ -22,7 +22,8 @@ pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time window over which rates are averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// The advice that is appended to the error of a failed topic.
-const FAILED_TOPIC_ADVICE: &str = "delete the topic here to copy it again, or promote it by force to keep what it has";
+const FAILED_TOPIC_ADVICE: &str =
+    "delete the topic here to copy it again, or promote it by force to keep what it has";
 
 /// The controller's in-memory status of a mirror: the result of the last sync round, and the copy rate.
 #[derive(Default)]
@@ -112,7 +113,8 @@ fn topics(image: &Cluster, mirror: &Mirror, reports: &ReportsByBroker) -> Vec<To
                 status.error = all().find_map(|report| report.failure.clone().or(report.error.clone()));
             }
             MirrorPhase::Failed(reason) => {
-                (status.state, status.error) = (TopicState::Failed, Some(format!("{reason}; {FAILED_TOPIC_ADVICE}")))
+                (status.state, status.error) =
+                    (TopicState::Failed, Some(format!("{reason}; {FAILED_TOPIC_ADVICE}")))
             }
             MirrorPhase::Promoting => status.state = TopicState::Promoting,
             MirrorPhase::Promoted => status.state = TopicState::Promoted,
@@ -185,7 +187,10 @@ impl MirrorController {
     }
 
     /// Returns a message for each topic with a partition that is stalled, or has not been checked against the source's log yet.
-    pub(super) async fn stalled_or_unchecked_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
+    pub(super) async fn stalled_or_unchecked_topics(
+        &self,
+        topics: &[(String, MirroredTopic)],
+    ) -> Vec<String> {
         let (reports, image) = (self.poll_brokers(None).await, self.host.image());
         let problem = |(name, topic): &(String, MirroredTopic)| {
             let all = || reports_of(&reports, name, topic).map(|(_, report)| report);

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::MirrorController;
 use crate::{
-    compare::{PartitionComparison, COMPARED_KEYS_MAX, Mismatch},
+    compare::{COMPARED_KEYS_MAX, Mismatch, PartitionComparison},
     fetch::{FetchedBatch, PartitionRequest, fetch},
     source,
     stored::StoredMirror,
@@ -156,10 +156,9 @@ impl Verifier {
             (result.records, result.bytes) = (result.records + records, result.bytes + bytes);
         }
         if comparison.is_partial {
-            self.result
-                .lock()
-                .warnings
-                .push(format!("of {topic_partition}, the last values of only {COMPARED_KEYS_MAX} keys were compared"));
+            self.result.lock().warnings.push(format!(
+                "of {topic_partition}, the last values of only {COMPARED_KEYS_MAX} keys were compared"
+            ));
         }
         let Some(difference) = comparison.latest_value_mismatch() else { return Ok(()) };
         // The keys' latest values may differ harmlessly if either side has newer records or a higher log start offset by now, so read the
@@ -306,7 +305,8 @@ impl<'a> LogReader<'a> {
             leader_epoch: -1,
             offset: self.next,
         };
-        let (mut responses, _) = fetch(self.client, partition.leader, &[request], 0, FETCH_RESPONSE_BYTES).await?;
+        let (mut responses, _) =
+            fetch(self.client, partition.leader, &[request], 0, FETCH_RESPONSE_BYTES).await?;
         let Some(response) = responses.pop().flatten() else { return Ok(()) };
         if response.error == ErrorCode::OFFSET_OUT_OF_RANGE {
             self.log_start =

@@ -218,9 +218,9 @@ impl FetchWorker {
                 continue;
             }
             let advanced = cursor.advance(&response);
-            self.copier
-                .progress
-                .update(id, |progress| progress.is_confirmed = advanced.is_ok() && cursor.is_source_log_confirmed());
+            self.copier.progress.update(id, |progress| {
+                progress.is_confirmed = advanced.is_ok() && cursor.is_source_log_confirmed()
+            });
             match advanced {
                 Ok(write) if write.steps.is_empty() => {
                     // A missing marker is only a transient error here, because a new leader's high watermark may lag.

@@ -104,8 +104,10 @@ mod tests {
             value: value.into(),
             is_topic_override,
         });
-        let (desired, skipped) =
-            configs_for_target(&entries, &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]));
+        let (desired, skipped) = configs_for_target(
+            &entries,
+            &configs(&[("retention.ms", "604800000"), ("cleanup.policy", "delete")]),
+        );
         assert_eq!(desired, configs(&[("retention.ms", "-1"), ("segment.bytes", "2000000")]));
         assert!(
             skipped[0].starts_with("remote.storage.enable")

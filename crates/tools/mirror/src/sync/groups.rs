@@ -108,7 +108,9 @@ impl SyncRound<'_> {
         written: Option<&BTreeMap<TopicPartition, Offset>>,
     ) -> Result<GroupSyncResult, SyncError> {
         let (id, is_share) = (group.id.as_str(), group.group_type() == Some(GroupType::Share));
-        let fetched = read_group_offsets(self.source, id, is_share, self.purpose == RoundPurpose::BeforePromotion).await;
+        let fetched =
+            read_group_offsets(self.source, id, is_share, self.purpose == RoundPurpose::BeforePromotion)
+                .await;
         if fetched.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::GROUP_AUTHORIZATION_FAILED)) {
             return Ok(GroupSyncResult { is_denied: true, ..GroupSyncResult::default() });
         }
@@ -175,7 +177,12 @@ impl SyncRound<'_> {
     }
 }
 
-async fn read_group_offsets(client: &Client, group: &str, is_share: bool, is_stable: bool) -> Result<Offsets, Error> {
+async fn read_group_offsets(
+    client: &Client,
+    group: &str,
+    is_share: bool,
+    is_stable: bool,
+) -> Result<Offsets, Error> {
     let offsets = match is_share {
         true => client
             .share_offsets(group)

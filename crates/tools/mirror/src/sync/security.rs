@@ -58,7 +58,10 @@ fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut RoundO
         Ok(found) => return Some(found),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
         Err(error @ (Error::Refused { .. } | Error::NotServed { .. })) if !error.is_retriable() => {
-            outcome.plan.warnings.push(format!("{subject} are not copied: {}", source::describe_error(&error)));
+            outcome
+                .plan
+                .warnings
+                .push(format!("{subject} are not copied: {}", source::describe_error(&error)));
         }
         Err(error) => outcome.errors.push(source::describe_error(&error)),
     }
@@ -159,8 +162,10 @@ impl SyncRound<'_> {
         if self.is_dry_run() {
             return Ok(());
         }
-        let (at_target, imported) =
-            (acls(self.target).await.map_err(SyncError::Target)?, self.imported_keys(IMPORTED_ACL_KEY_PREFIX));
+        let (at_target, imported) = (
+            acls(self.target).await.map_err(SyncError::Target)?,
+            self.imported_keys(IMPORTED_ACL_KEY_PREFIX),
+        );
         let new: Vec<_> = at_source.keys().filter(|key| !at_target.contains_key(*key)).collect();
         let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
         self.set_imported(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
@@ -180,8 +185,10 @@ impl SyncRound<'_> {
         at_source: BTreeMap<String, (QuotaOwner, Quota, f64)>,
         outcome: &mut RoundOutcome,
     ) -> Result<(), SyncError> {
-        let (at_target, imported) =
-            (quotas(self.target).await.map_err(SyncError::Target)?, self.imported_keys(IMPORTED_QUOTA_KEY_PREFIX));
+        let (at_target, imported) = (
+            quotas(self.target).await.map_err(SyncError::Target)?,
+            self.imported_keys(IMPORTED_QUOTA_KEY_PREFIX),
+        );
         let differing = at_source.keys().filter(|key| at_target.get(*key) != at_source.get(*key));
         let (kept, changed): (Vec<_>, Vec<_>) =
             differing.partition(|key| at_target.contains_key(*key) && !imported.contains(*key));

@@ -137,7 +137,8 @@ impl SyncRound<'_> {
         }
         let is_wanted = |topic: &&Topic| match self.mirrored_topic(image, &topic.name) {
             Some(entry @ MirroredTopic { phase: MirrorPhase::Promoting | MirrorPhase::Promoted, .. }) => {
-                let is_missing = image.topic(entry.id).is_none() && patterns::is_topic_selected(settings, &topic.name);
+                let is_missing =
+                    image.topic(entry.id).is_none() && patterns::is_topic_selected(settings, &topic.name);
                 if is_missing && !self.is_dry_run() {
                     warnings.push(format!(
                         "topic {} was promoted and deleted; `klamm mirror start` copies it again",
@@ -199,7 +200,9 @@ impl SyncRound<'_> {
             if image.topic_named(name).is_some() {
                 return Err(TopicSyncError::Exists);
             }
-            self.host.check_topic_creatable(name, count, configs.clone()).map_err(TopicSyncError::Rejected)?;
+            self.host
+                .check_topic_creatable(name, count, configs.clone())
+                .map_err(TopicSyncError::Rejected)?;
             if self.is_dry_run() {
                 return Ok(());
             }

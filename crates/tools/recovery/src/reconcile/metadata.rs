@@ -22,10 +22,17 @@ const MEMORY_OFFSETS_TO_SKIP: Offset = 1000 * OFFSETS_PER_RESERVATION;
 const RECREATED_TOPIC_CONFIGS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-pub(super) fn repair_lost_metadata(shards: &mut RecoveredShards, class: StorageClass, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn repair_lost_metadata(
+    shards: &mut RecoveredShards,
+    class: StorageClass,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     for shard in shards.partitions.keys() {
         if shards.metadata.machine.class_of(*shard).is_none() {
-            shards.metadata.apply_repair_record(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);
+            shards
+                .metadata
+                .apply_repair_record(&ClusterRecord::ShardAdded(*shard, ShardRole::Partitions(class)), owner);
         }
     }
     adopt_orphaned_partitions(shards, owner, report);
@@ -56,7 +63,9 @@ fn adopt_orphaned_partitions(shards: &mut RecoveredShards, owner: &RepairOwner, 
         };
         if let Some(topic) = cluster.topic(id) {
             let partitions = (topic.partitions.len() as i32..=last).map(placement).collect();
-            shards.metadata.apply_repair_record(&ClusterRecord::PartitionsAdded { topic: id, partitions }, owner);
+            shards
+                .metadata
+                .apply_repair_record(&ClusterRecord::PartitionsAdded { topic: id, partitions }, owner);
             report.changes.push(format!("topic {} has {} partitions again", topic.name, last + 1));
         } else if with_records.contains(&id) {
             let name = guess_topic_name(shards, id);
@@ -118,13 +127,17 @@ fn skip_producer_ids(shards: &mut RecoveredShards, owner: &RepairOwner) {
     let Reply::ProducerIds(first) = decision.reply else { unreachable!("a reservation is never refused") };
     let mut ids_in_use = vec![first];
     for state in shards.partitions.values() {
-        ids_in_use.extend(state.machine.iter().flat_map(|(_, partition)| partition.locally_issued_producer_ids()));
+        ids_in_use
+            .extend(state.machine.iter().flat_map(|(_, partition)| partition.locally_issued_producer_ids()));
     }
     for state in shards.groups.values() {
         ids_in_use.extend(state.machine.transactions.iter().map(|(_, transaction)| transaction.producer.id));
     }
-    let highest = ids_in_use.into_iter().filter(|id| *id < PLAUSIBLE_PRODUCER_IDS_END).fold(first, ProducerId::max);
-    shards.metadata.apply_repair_record(&ClusterRecord::ProducerIdsReserved(highest + PRODUCER_IDS_TO_SKIP), owner);
+    let highest =
+        ids_in_use.into_iter().filter(|id| *id < PLAUSIBLE_PRODUCER_IDS_END).fold(first, ProducerId::max);
+    shards
+        .metadata
+        .apply_repair_record(&ClusterRecord::ProducerIdsReserved(highest + PRODUCER_IDS_TO_SKIP), owner);
 }
 
 fn skip_memory_offsets(shards: &mut RecoveredShards, owner: &RepairOwner) {
@@ -134,7 +147,9 @@ fn skip_memory_offsets(shards: &mut RecoveredShards, owner: &RepairOwner) {
             if cluster.class_of(placement.shard) == Some(StorageClass::Memory) {
                 let partition = PartitionId { topic: topic.id, index };
                 let end = placement.reserved_end.saturating_add(MEMORY_OFFSETS_TO_SKIP);
-                shards.metadata.apply_repair_record(&ClusterRecord::OffsetsReserved { partition, end }, owner);
+                shards
+                    .metadata
+                    .apply_repair_record(&ClusterRecord::OffsetsReserved { partition, end }, owner);
             }
         }
     }

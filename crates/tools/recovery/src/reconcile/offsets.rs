@@ -8,7 +8,12 @@ use klamm_model::PartitionId;
 use super::placement::PossiblyTruncatedEnds;
 use crate::{Report, chain::RepairOwner, report, shards::RecoveredShards};
 
-pub(super) fn rewind_committed_offsets(shards: &mut RecoveredShards, ends: &PossiblyTruncatedEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn rewind_committed_offsets(
+    shards: &mut RecoveredShards,
+    ends: &PossiblyTruncatedEnds,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     let cluster = &shards.metadata.machine;
     for (shard, state) in &mut shards.groups {
         let groups = state.machine.groups.clone();
@@ -38,7 +43,10 @@ pub(super) fn rewind_committed_offsets(shards: &mut RecoveredShards, ends: &Poss
                 ));
             }
             if !offsets.is_empty() {
-                state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::Committed { group: group.clone(), offsets }), owner);
+                state.apply_repair_record(
+                    &GroupOrTransaction::Group(GroupRecord::Committed { group: group.clone(), offsets }),
+                    owner,
+                );
             }
         }
     }

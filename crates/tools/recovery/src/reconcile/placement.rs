@@ -133,8 +133,10 @@ fn shard_with_longest_copy(shards: &RecoveredShards, id: PartitionId, home: Shar
 /// Records in the metadata that the partition is now in shard `to`.
 fn record_partition_shard(shards: &mut RecoveredShards, id: PartitionId, to: ShardId, owner: &RepairOwner) {
     let metadata = &mut shards.metadata;
-    metadata
-        .apply_repair_record(&ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] }, owner);
+    metadata.apply_repair_record(
+        &ClusterRecord::PartitionsPlaced { topic: id.topic, placements: vec![(id.index, to)] },
+        owner,
+    );
     metadata.apply_repair_record(
         &ClusterRecord::Moved { partition: id, reserved_end: Offset::MAX, leader_epoch: Epoch(0) },
         owner,
@@ -144,15 +146,27 @@ fn record_partition_shard(shards: &mut RecoveredShards, id: PartitionId, to: Sha
     if let Some((topic, class)) = in_memory.zip(metadata.machine.class_of(to)) {
         let mut configs = topic.configs.clone();
         configs.insert(STORAGE_CLASS.to_owned(), class.name().to_owned());
-        metadata.apply_repair_record(&ClusterRecord::ConfigsSet { topic: id.topic, class: Some(class), configs }, owner);
+        metadata.apply_repair_record(
+            &ClusterRecord::ConfigsSet { topic: id.topic, class: Some(class), configs },
+            owner,
+        );
     }
 }
 
 /// Creates an empty partition. It gets a new stored id, so that batches of an earlier copy in the segments are not mistaken for its own.
-fn create_empty_partition(shards: &mut RecoveredShards, id: PartitionId, shard: ShardId, env: &Env, owner: &RepairOwner) {
+fn create_empty_partition(
+    shards: &mut RecoveredShards,
+    id: PartitionId,
+    shard: ShardId,
+    env: &Env,
+    owner: &RepairOwner,
+) {
     let stored_id = PartitionId { topic: TopicId(env.entropy.bytes16()), index: id.index };
     let state = shards.partitions.get_mut(&shard).expect("the shard is durable");
-    state.apply_repair_record(&PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 }, owner);
+    state.apply_repair_record(
+        &PartitionRecord::Arriving { partition: id, number: 0, stored_id, start: 0 },
+        owner,
+    );
     mark_serving(shards, id, shard, owner);
 }
 

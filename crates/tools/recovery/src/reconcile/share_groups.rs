@@ -14,7 +14,12 @@ use crate::{
     shards::{RecoveredShards, partition_name},
 };
 
-pub(super) fn truncate_share_groups(shards: &mut RecoveredShards, ends: &PossiblyTruncatedEnds, owner: &RepairOwner, report: &mut Report) {
+pub(super) fn truncate_share_groups(
+    shards: &mut RecoveredShards,
+    ends: &PossiblyTruncatedEnds,
+    owner: &RepairOwner,
+    report: &mut Report,
+) {
     let cluster = &shards.metadata.machine;
     for state in shards.groups.values_mut() {
         let groups = state.machine.groups.clone();
@@ -28,7 +33,10 @@ pub(super) fn truncate_share_groups(shards: &mut RecoveredShards, ends: &Possibl
             let mut changes = truncations(id, group, cluster, ends, report);
             changes.extend(drop_deleted_topics_change(group, cluster));
             for change in changes {
-                state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::ShareChanged { group: id.clone(), change }), owner);
+                state.apply_repair_record(
+                    &GroupOrTransaction::Group(GroupRecord::ShareChanged { group: id.clone(), change }),
+                    owner,
+                );
             }
         }
     }

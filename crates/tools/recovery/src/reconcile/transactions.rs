@@ -36,7 +36,8 @@ pub(super) fn end_open_transactions(shards: &mut RecoveredShards, owner: &Repair
     for state in shards.groups.values_mut() {
         let ids: Vec<_> = state.machine.transactions.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {
-            state.apply_repair_record(&GroupOrTransaction::Transaction(TransactionRecord::Expired(id)), owner);
+            state
+                .apply_repair_record(&GroupOrTransaction::Transaction(TransactionRecord::Expired(id)), owner);
         }
     }
     if !coordinated.is_empty() {
@@ -121,7 +122,10 @@ fn end_group_transactions(
                 report.lost.push(format!("group {group}: the offsets in the open transaction of {producer}"));
             }
             let transaction = GroupTransaction { producer, number: ANY_TRANSACTION_NUMBER };
-            state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::TransactionEnded { group, transaction, commit }), owner);
+            state.apply_repair_record(
+                &GroupOrTransaction::Group(GroupRecord::TransactionEnded { group, transaction, commit }),
+                owner,
+            );
         }
     }
 }

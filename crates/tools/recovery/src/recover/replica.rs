@@ -47,7 +47,8 @@ pub(super) async fn replay_local_replica<M: LenientReplay>(
         slot = head.slot;
     }
     while slot < tail.next.slot {
-        let entries = journal.read(slot, JOURNAL_READ_BYTES).await.map_err(|error| failed(error.to_string()))?;
+        let entries =
+            journal.read(slot, JOURNAL_READ_BYTES).await.map_err(|error| failed(error.to_string()))?;
         let last = entries.last().ok_or_else(|| failed(format!("slot {slot} is missing")))?;
         slot = last.header.key.slot.next();
         for Entry { header, payload } in entries {

@@ -16,7 +16,7 @@ use klamm_store_file::{
     OpenError,
     offline::{RawFile, journal_path, list_files, read_head},
 };
-use klamm_store_raft::{SHARED_LOG_SHARD_ID, OfflineLogReader, RaftLogs};
+use klamm_store_raft::{OfflineLogReader, RaftLogs, SHARED_LOG_SHARD_ID};
 
 use crate::RecoveryError;
 

@@ -68,7 +68,12 @@ impl OffsetCoverage {
 
     /// Finds the gaps of all partitions, and adds their filler batches to `files`. If `has_log_starts` is false, the state may not reflect
     /// what retention and compaction removed.
-    pub(super) fn fill_gaps(&self, machine: &Partitions, has_log_starts: bool, files: &mut [SalvagedSegment]) -> Vec<LostOffsetRange> {
+    pub(super) fn fill_gaps(
+        &self,
+        machine: &Partitions,
+        has_log_starts: bool,
+        files: &mut [SalvagedSegment],
+    ) -> Vec<LostOffsetRange> {
         let mut found = Vec::new();
         for (id, partition) in machine.iter() {
             let all = layers::all(&partition.layers, id);
@@ -102,7 +107,12 @@ impl OffsetCoverage {
     }
 }
 
-fn add_filler_batches(file: &mut SalvagedSegment, stored_id: PartitionId, partition: &Partition, gap: &Range<Offset>) {
+fn add_filler_batches(
+    file: &mut SalvagedSegment,
+    stored_id: PartitionId,
+    partition: &Partition,
+    gap: &Range<Offset>,
+) {
     for offset in [gap.start, gap.end - 1] {
         file.fillers
             .entry((stored_id, offset))
@@ -114,7 +124,8 @@ fn add_filler_batches(file: &mut SalvagedSegment, stored_id: PartitionId, partit
         if gap.contains(&offset) {
             let marker = EndTxnMarker { commit: false, coordinator_epoch: 0 }.batch(aborted.producer, 0, 0);
             let marker = marker.expect("a transaction has a producer");
-            let (head, rest) = PatchedHead::assign_offset(&marker, offset, filler_leader_epoch(partition, offset));
+            let (head, rest) =
+                PatchedHead::assign_offset(&marker, offset, filler_leader_epoch(partition, offset));
             file.fillers.insert((stored_id, offset), head.join(&rest));
         }
     }

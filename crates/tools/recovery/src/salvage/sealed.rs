@@ -64,7 +64,8 @@ fn scan_without_index(raw: &RawFile, extent: &Extent) -> Vec<BatchAt> {
     let mut position = extent.index_at.saturating_sub(extent.bytes);
     let (mut next, mut found) = (extent.base_offset, Vec::new());
     for batch in batches(&raw.slice(position, extent.bytes)).map_while(Result::ok) {
-        let at = index_entry_for(batch.header(), raw.listed.id, position, extent.age_from_ms.unwrap_or_default());
+        let at =
+            index_entry_for(batch.header(), raw.listed.id, position, extent.age_from_ms.unwrap_or_default());
         position += u64::from(at.bytes);
         // Check the offsets too, because the batch's checksum does not cover its base offset.
         if next <= at.base_offset

@@ -15,7 +15,7 @@ use klamm_store_file::offline::{
 };
 
 use super::{
-    gaps::{OffsetCoverage, LostOffsetRange},
+    gaps::{LostOffsetRange, OffsetCoverage},
     start::ReplayStart,
     walk::JournalWalk,
 };

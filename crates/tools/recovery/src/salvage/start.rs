@@ -145,7 +145,8 @@ async fn find_checkpoints(
     files: &[ListedFile],
 ) -> Result<BTreeMap<Slot, Checkpoint>, RecoveryError> {
     let mut checkpoints = BTreeMap::new();
-    for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(CHECKPOINT_SEARCH_FILES)) {
+    for (number, listed) in files.iter().enumerate().skip(files.len().saturating_sub(CHECKPOINT_SEARCH_FILES))
+    {
         if listed.id.generation > 0 {
             continue;
         }

@@ -18,7 +18,7 @@ use crate::{
     Report,
     reconcile::reconcile,
     replay::{CommittedTransactions, LenientReplay as _},
-    shards::{ShardState, RecoveredShards},
+    shards::{RecoveredShards, ShardState},
 };
 
 /// Reconciles three shards, each of which may lack its last entries.
@@ -57,7 +57,10 @@ pub(super) fn committed(offset: Offset) -> CommittedOffset {
 pub(super) fn billing_at(offset: Offset) -> ShardState<Coordinators> {
     let mut state = ShardState::new(Coordinators::default());
     let offsets = vec![(orders(), 0, committed(offset))];
-    state.apply_repair_record(&GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets }), &OWNER);
+    state.apply_repair_record(
+        &GroupOrTransaction::Group(GroupRecord::Committed { group: "billing".into(), offsets }),
+        &OWNER,
+    );
     state
 }
 
@@ -80,7 +83,10 @@ fn begin_transaction(state: &mut ShardState<Coordinators>, name: &str, producer:
             previous_producer: None,
             timeout_ms: 60_000,
         }),
-        GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded { id: name.into(), participants }),
+        GroupOrTransaction::Transaction(TransactionRecord::ParticipantsAdded {
+            id: name.into(),
+            participants,
+        }),
         GroupOrTransaction::Group(GroupRecord::CommittedInTransaction {
             group: name.into(),
             producer: producer.id,

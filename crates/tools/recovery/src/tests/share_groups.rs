@@ -4,8 +4,8 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_group::{
-    Coordinator, Event, GroupConfig, GroupRecord, Output, ShareGroup, ShareHeartbeat, ShareOperation, RequestToken,
-    TopicLookup, Topics,
+    Coordinator, Event, GroupConfig, GroupRecord, Output, RequestToken, ShareGroup, ShareHeartbeat,
+    ShareOperation, TopicLookup, Topics,
 };
 use klamm_model::{Offset, TopicId, TopicName};
 use klamm_partition::Partitions;
@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     replay::{CommittedTransactions, LenientReplay as _},
-    shards::{ShardState, RecoveredShards},
+    shards::{RecoveredShards, ShardState},
 };
 
 struct OnlyOrders;

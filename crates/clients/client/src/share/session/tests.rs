@@ -15,8 +15,12 @@ fn wanted(indexes: &[i32]) -> BTreeSet<PartitionId> {
 
 /// Returns a session after its first fetch of partitions 0 and 1, and its inbox.
 fn open() -> (ShareSession, ShareResults) {
-    let session =
-        ShareSession { epoch: 1, version: 2, partitions: wanted(&[0, 1]), ..ShareSession::new(1, "workers", "me") };
+    let session = ShareSession {
+        epoch: 1,
+        version: 2,
+        partitions: wanted(&[0, 1]),
+        ..ShareSession::new(1, "workers", "me")
+    };
     (session, ShareResults { topic_names: [(TOPIC, "jobs".to_owned())].into(), ..ShareResults::default() })
 }
 

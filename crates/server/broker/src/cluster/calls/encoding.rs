@@ -11,8 +11,8 @@ use klamm_registry::Outcome;
 use klamm_transaction::{Participants, Producer};
 
 use super::{
-    MoveBatchesRequest, MoveCopyCursor, DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest,
-    JoinTransactionRequest, Kind, ReplicaPollRequest, RegistryDecision, StartReadReplicaRequest,
+    DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest, JoinTransactionRequest, Kind,
+    MoveBatchesRequest, MoveCopyCursor, RegistryDecision, ReplicaPollRequest, StartReadReplicaRequest,
 };
 use crate::{Principal, ResponseAction};
 
@@ -330,7 +330,8 @@ mod tests {
     #[test]
     fn a_poll_ignores_later_fields_and_refuses_a_short_body() {
         let decode = |body: &[u8]| PollDurable::decode_request(PayloadReader::new(body.to_vec().into()));
-        let poll = ReplicaPollRequest { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
+        let poll =
+            ReplicaPollRequest { shard: ShardId(7), follower: 3, next: Slot(1 << 40), is_serving: true };
         let body = PollDurable::encode_request(&poll);
         assert!(decode(&body[..body.len() - 1]).is_err());
         assert_eq!(decode(&[&body[..], &[8, 1][..]].concat()).ok(), Some(poll));

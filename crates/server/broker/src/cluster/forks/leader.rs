@@ -59,7 +59,11 @@ impl Broker {
     }
 
     /// Finds the offset at which a fork of this partition diverges, calling the partition's leader if that is another broker.
-    pub(super) async fn find_fork_boundary(&self, id: PartitionId, until: ForkPoint) -> Result<ForkBoundary, ErrorCode> {
+    pub(super) async fn find_fork_boundary(
+        &self,
+        id: PartitionId,
+        until: ForkPoint,
+    ) -> Result<ForkBoundary, ErrorCode> {
         let Some((peers, image, leader)) = self.remote_leader(id)? else {
             return self.find_fork_boundary_locally(id, until).await;
         };
@@ -72,7 +76,11 @@ impl Broker {
         Ok(ForkBoundary { end, partial_batch: rest.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)? })
     }
 
-    async fn find_fork_boundary_locally(&self, id: PartitionId, until: ForkPoint) -> Result<ForkBoundary, ErrorCode> {
+    async fn find_fork_boundary_locally(
+        &self,
+        id: PartitionId,
+        until: ForkPoint,
+    ) -> Result<ForkBoundary, ErrorCode> {
         let topic = self.local_shards.image.load().topic(id.topic).cloned();
         let located = self.locate(topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?, id.index)?;
         // The fork must include all records that were acknowledged before this call.
@@ -91,7 +99,8 @@ impl Broker {
             }
         };
         let offset = last_offset_outside_aborted(&view.transactions(), offset).max(watermarks.log_start);
-        let fetched = reader.read(&view, offset, 1, true).await.map_err(|error| errors::read_error_code(&error))?;
+        let fetched =
+            reader.read(&view, offset, 1, true).await.map_err(|error| errors::read_error_code(&error))?;
         if fetched.bytes == 0 {
             return Ok(ForkBoundary { end: offset, partial_batch: None });
         }

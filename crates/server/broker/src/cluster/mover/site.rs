@@ -14,7 +14,9 @@ use tokio::time::timeout;
 use super::error::MoveError;
 use crate::{
     LocalShards, PeerClient,
-    cluster::calls::{MoveBatchesRequest, MoveCopyCursor, GetOffsetRange, PullBatches, ReadBatches, TakeMoveSteps},
+    cluster::calls::{
+        GetOffsetRange, MoveBatchesRequest, MoveCopyCursor, PullBatches, ReadBatches, TakeMoveSteps,
+    },
 };
 
 /// The timeout of one call to a shard.
@@ -237,7 +239,8 @@ impl LocalShards {
         request: MoveBatchesRequest,
     ) -> Result<(Offset, Offset, Bytes), Refusal> {
         let MoveBatchesRequest { shard, id, from, bytes_max } = request;
-        let PartitionChunk { log_start, high_watermark, batches } = self.read(shard, id, from, bytes_max).await?;
+        let PartitionChunk { log_start, high_watermark, batches } =
+            self.read(shard, id, from, bytes_max).await?;
         let bytes: Vec<&[u8]> = batches.iter().map(|batch| &batch.bytes()[..]).collect();
         Ok((log_start, high_watermark, bytes.concat().into()))
     }

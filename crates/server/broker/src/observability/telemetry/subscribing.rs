@@ -169,7 +169,11 @@ fn selectors_match_client_properties() {
         ("client_software_name=apache.*, client_source_address=10\\.0\\.0\\.1", true),
         ("client_id=.*,client_source_port=6", false),
     ] {
-        assert_eq!(client.matches(&[(MATCH_KEY.to_owned(), selectors.to_owned())].into()), fits, "{selectors}");
+        assert_eq!(
+            client.matches(&[(MATCH_KEY.to_owned(), selectors.to_owned())].into()),
+            fits,
+            "{selectors}"
+        );
     }
     assert!(
         check(MATCH_KEY, "client_id=[").is_err()

@@ -67,7 +67,8 @@ impl StreamingValidationBudget {
         serial_lane: &SerialValidationQueue,
     ) -> Result<RecordsInfo, BatchRejection> {
         let bytes = batch.bytes().len();
-        let (usual_bytes, own_bytes) = (bytes.saturating_mul(FAST_PATH_RATIO_MAX), bytes.saturating_mul(COMPRESSION_RATIO_MAX));
+        let (usual_bytes, own_bytes) =
+            (bytes.saturating_mul(FAST_PATH_RATIO_MAX), bytes.saturating_mul(COMPRESSION_RATIO_MAX));
         let limit_bytes = own_bytes.saturating_add(self.excess_bytes);
         // Scans the batch with a limit on its decompressed size. Returns None if the batch outgrew this lane but may fit a later one.
         let mut attempt = |lane_bytes: usize| {
@@ -105,7 +106,8 @@ impl StreamingValidationBudget {
 #[test]
 fn batches_of_a_request_share_the_excess() {
     use klamm_records::{BatchBuilder, Codec, Compression, Limits, single, validate};
-    let mut budget = StreamingValidationBudget { excess_bytes: 25 << 20, ..StreamingValidationBudget::default() };
+    let mut budget =
+        StreamingValidationBudget { excess_bytes: 25 << 20, ..StreamingValidationBudget::default() };
     let codes = [10 << 20, 10 << 20, 10 << 20, 1000].map(|bytes| {
         let mut builder = BatchBuilder::new(Compression::of(Codec::Zstd));
         builder.push(1, None, Some(&vec![0; bytes]), &[]);

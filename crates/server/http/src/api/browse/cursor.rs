@@ -51,7 +51,9 @@ impl FromStr for Cursor {
         };
         let mut parts = text.split('_');
         let window = parts.next().and_then(|window| window.parse().ok());
-        let window = window.filter(|window| (1..=BACKWARD_WINDOW_OFFSETS_MAX).contains(window)).ok_or(InvalidCursor)?;
+        let window = window
+            .filter(|window| (1..=BACKWARD_WINDOW_OFFSETS_MAX).contains(window))
+            .ok_or(InvalidCursor)?;
         Ok(Self { window, unread: parts.map(entry).collect::<Option<_>>().ok_or(InvalidCursor)? })
     }
 }

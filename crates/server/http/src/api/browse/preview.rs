@@ -115,8 +115,10 @@ impl<'a> Previewer<'a> {
             Some(reason) => Err(reason.clone()),
             None => {
                 let subject = side.subject(self.topic);
-                match schemas::decode_off_io_threads(Box::pin(self.registry.decode(&subject, bytes, header, None)))
-                    .await
+                match schemas::decode_off_io_threads(Box::pin(
+                    self.registry.decode(&subject, bytes, header, None),
+                ))
+                .await
                 {
                     Ok(json) => Ok(json),
                     Err(error @ (Error::Record(_) | Error::Invalid(_) | Error::Refused { .. })) => {

@@ -14,7 +14,7 @@ use std::{
 use axum::http::StatusCode;
 use klamm_client::{Client, Error, Fetcher, Filter, Isolation, Record, TopicPartition};
 
-use super::cursor::{Cursor, BACKWARD_WINDOW_OFFSETS_MAX};
+use super::cursor::{BACKWARD_WINDOW_OFFSETS_MAX, Cursor};
 use crate::{api::records::RESPONSE_BYTES_MAX, problem::Problem};
 
 /// The time limit of a step with a filter, after which the step reports its progress.
@@ -74,7 +74,8 @@ impl Scan<'_> {
         let Cursor { mut window, unread } = cursor;
         let source = |(partition, unread)| (partition, PartitionScan { unread, found: VecDeque::new() });
         let mut sources: BTreeMap<i32, PartitionScan> = unread.into_iter().map(source).collect();
-        let time_limit = if self.filter.is_some() { FILTERED_STEP_TIME_MAX } else { UNFILTERED_STEP_TIME_MAX };
+        let time_limit =
+            if self.filter.is_some() { FILTERED_STEP_TIME_MAX } else { UNFILTERED_STEP_TIME_MAX };
         let (started, mut records, mut has_progressed) = (self.now(), Vec::new(), false);
         while records.len() < self.limit && sources.values().any(PartitionScan::needs_reading) {
             let (round_started, deadline) =
@@ -92,8 +93,12 @@ impl Scan<'_> {
             window = match round {
                 _ if !has_progressed => window / 8,
                 FetchRoundOutcome { has_overflowed: true, .. } => window / 2,
-                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 16 => window * 8,
-                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 2 => window * 2,
+                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 16 => {
+                    window * 8
+                }
+                FetchRoundOutcome { is_complete: true, .. } if elapsed < FILTERED_STEP_TIME_MAX / 2 => {
+                    window * 2
+                }
                 _ => window,
             }
             .clamp(1, BACKWARD_WINDOW_OFFSETS_MAX);
@@ -166,7 +171,9 @@ impl Scan<'_> {
             {
                 Err(_) => break,
                 // Retention has advanced a partition's log start offset. The next step starts there.
-                Ok(Err(Error::OutOfRange { .. })) => return Ok(FetchRoundOutcome { has_progressed: true, ..round }),
+                Ok(Err(Error::OutOfRange { .. })) => {
+                    return Ok(FetchRoundOutcome { has_progressed: true, ..round });
+                }
                 Ok(polled) => polled?,
             };
             let mut is_idle = true;

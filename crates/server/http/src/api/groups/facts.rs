@@ -74,7 +74,10 @@ pub(super) async fn gather_facts(
     let mut facts = GroupFacts { state: group.state, is_share, epoch: group.epoch, ..GroupFacts::default() };
     let mut used = BTreeMap::<TopicPartition, PartitionFacts>::new();
     for one in fetch_group_offsets(client, name, is_share).await? {
-        used.insert(one.of, PartitionFacts { committed: Some(one.offset), lag: one.lag, ..PartitionFacts::default() });
+        used.insert(
+            one.of,
+            PartitionFacts { committed: Some(one.offset), lag: one.lag, ..PartitionFacts::default() },
+        );
     }
     for member in group.members {
         member.assigned.into_iter().for_each(|of| used.entry(of).or_default().is_assigned = true);

@@ -7,7 +7,7 @@ use klamm_security::{Named, Quota, QuotaOwner};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::facts::{GroupFacts, Member, PartitionFacts, OpenTransactionFacts};
+use super::facts::{GroupFacts, Member, OpenTransactionFacts, PartitionFacts};
 
 /// The maximum number of evidence lines in a finding. One more line reports how many were omitted.
 const EVIDENCE_LINES_MAX: usize = 20;
@@ -82,7 +82,15 @@ pub(super) fn from_facts(facts: &GroupFacts) -> Vec<Finding> {
     let mut all = Vec::from_iter(offline_partition_finding(facts));
     all.extend(facts.transactions.iter().filter_map(|(producer, one)| transaction(facts, *producer, one)));
     all.extend(
-        [rebalance_finding, no_members_finding, unassigned_partition_finding, offset_out_of_range_finding, quota_finding].iter().filter_map(|check| check(facts)),
+        [
+            rebalance_finding,
+            no_members_finding,
+            unassigned_partition_finding,
+            offset_out_of_range_finding,
+            quota_finding,
+        ]
+        .iter()
+        .filter_map(|check| check(facts)),
     );
     all.sort_by_key(|finding| !finding.observed);
     all
@@ -309,8 +317,12 @@ mod tests {
         for (first, age_ms, observed) in [(5, 9000, true), (5, 10, false), (8, 9000, false), (3, 9000, false)]
         {
             let offsets = vec![(TopicPartition::new("t", 0), first)];
-            let transactions = [(7, OpenTransactionFacts { age_ms, offsets, ..OpenTransactionFacts::default() })].into();
-            assert_eq!(causes(&GroupFacts { transactions, ..healthy() }), [(Cause::OpenTransaction, observed)]);
+            let transactions =
+                [(7, OpenTransactionFacts { age_ms, offsets, ..OpenTransactionFacts::default() })].into();
+            assert_eq!(
+                causes(&GroupFacts { transactions, ..healthy() }),
+                [(Cause::OpenTransaction, observed)]
+            );
         }
     }
 

@@ -61,10 +61,8 @@ impl<'a> GroupSummaries<'a> {
         let mut missing: BTreeMap<_, _> = visible.map(|group| (group.id.as_str(), group)).collect();
         for group in caller.app.broker.group_metrics() {
             if missing.remove(group.name.as_str()).is_some() {
-                let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| PartitionProgress {
-                    of: TopicPartition { topic, partition },
-                    offset,
-                    lag,
+                let offsets = group.offsets.into_iter().map(|(topic, partition, offset, lag)| {
+                    PartitionProgress { of: TopicPartition { topic, partition }, offset, lag }
                 });
                 self.insert(group.name, Some(group.members), offsets.collect());
             }
@@ -152,15 +150,23 @@ impl<'a> GroupSummaries<'a> {
 }
 
 /// Fetches a group's offsets from its coordinator. Returns an empty list if the group no longer exists.
-pub(super) async fn fetch_group_offsets(client: &Client, group: &str, is_share: bool) -> Result<Vec<PartitionProgress>, Error> {
+pub(super) async fn fetch_group_offsets(
+    client: &Client,
+    group: &str,
+    is_share: bool,
+) -> Result<Vec<PartitionProgress>, Error> {
     let all: Result<Vec<_>, _> = if is_share {
         let all = Box::pin(client.share_offsets(group)).await;
         all.map(|all| {
-            all.into_iter().map(|one| PartitionProgress { of: one.of, offset: one.start, lag: one.lag }).collect()
+            all.into_iter()
+                .map(|one| PartitionProgress { of: one.of, offset: one.start, lag: one.lag })
+                .collect()
         })
     } else {
         let all = Box::pin(client.committed(group, None)).await;
-        all.map(|all| all.into_iter().map(|(of, offset)| PartitionProgress { of, offset, lag: None }).collect())
+        all.map(|all| {
+            all.into_iter().map(|(of, offset)| PartitionProgress { of, offset, lag: None }).collect()
+        })
     };
     match all {
         Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(Vec::new()),

@@ -39,7 +39,10 @@ pub(super) fn totals(snapshots: &[&Snapshot]) -> RecordAndLagTotals {
     let mut lagging: Vec<_> = groups.iter().filter(|(_, (_, lag))| *lag > 0).collect();
     lagging.sort_by_key(|(_, (_, lag))| Reverse(*lag));
     RecordAndLagTotals {
-        records: ranges.values().map(|(start, end)| offsets_between(*start, *end)).fold(0, u64::saturating_add),
+        records: ranges
+            .values()
+            .map(|(start, end)| offsets_between(*start, *end))
+            .fold(0, u64::saturating_add),
         groups: groups.len(),
         lag: groups.values().map(|(_, lag)| *lag).fold(0, u64::saturating_add),
         lagging: (lagging.into_iter().take(LAGGING_GROUPS_LISTED_MAX))

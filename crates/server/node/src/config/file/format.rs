@@ -4,7 +4,7 @@ use std::{ffi::OsStr, io, path::Path};
 
 use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
 
-use super::{FILE_BYTES_MAX, SETTINGS_MAX, FILE_TOO_LARGE_ADVICE, find_key, source_at_byte_offset};
+use super::{FILE_BYTES_MAX, FILE_TOO_LARGE_ADVICE, SETTINGS_MAX, find_key, source_at_byte_offset};
 use crate::config::{ConfigError, Setting, kafka::properties};
 
 /// The format of a configuration file.
@@ -66,7 +66,8 @@ fn is_klamm_toml(path: &Path, text: &str) -> bool {
 }
 
 fn file_too_large_error(path: &Path) -> ConfigError {
-    let problem = format!("the file is larger than the limit of {} MiB; {FILE_TOO_LARGE_ADVICE}", FILE_BYTES_MAX >> 20);
+    let problem =
+        format!("the file is larger than the limit of {} MiB; {FILE_TOO_LARGE_ADVICE}", FILE_BYTES_MAX >> 20);
     ConfigError::unreadable(path, problem)
 }
 

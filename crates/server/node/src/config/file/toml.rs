@@ -4,7 +4,7 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::{KEY_BYTES_MAX, SETTINGS_MAX, FILE_TOO_LARGE_ADVICE, join_list};
+use super::{FILE_TOO_LARGE_ADVICE, KEY_BYTES_MAX, SETTINGS_MAX, join_list};
 use crate::config::{ConfigError, Setting, Source};
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Vec<Setting>, ConfigError> {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
-use super::{KEY_BYTES_MAX, join_list, find_key};
+use super::{KEY_BYTES_MAX, find_key, join_list};
 use crate::config::{ConfigError, Kind, Setting, Source};
 
 const DEPTH_MAX: usize = 16;

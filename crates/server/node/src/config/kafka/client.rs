@@ -92,15 +92,16 @@ impl ClientFile {
         let settings = properties::read(path, text).into_iter().map(|one| (one.key.clone(), one)).collect();
         let mut file = Self { settings, ..Self::default() };
         let has_sasl;
-        (file.has_tls, has_sasl) = match file.get(SECURITY_PROTOCOL_KEY).map(str::to_ascii_uppercase).as_deref() {
-            None | Some("PLAINTEXT") => (false, false),
-            Some("SSL") => (true, false),
-            Some("SASL_PLAINTEXT") => (false, true),
-            Some("SASL_SSL") => (true, true),
-            Some(_) => {
-                return Err(file.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
-            }
-        };
+        (file.has_tls, has_sasl) =
+            match file.get(SECURITY_PROTOCOL_KEY).map(str::to_ascii_uppercase).as_deref() {
+                None | Some("PLAINTEXT") => (false, false),
+                Some("SSL") => (true, false),
+                Some("SASL_PLAINTEXT") => (false, true),
+                Some("SASL_SSL") => (true, true),
+                Some(_) => {
+                    return Err(file.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
+                }
+            };
         let mut unused = Vec::new();
         for Setting { key, value, source } in file.settings.values() {
             let is_among =
@@ -174,9 +175,12 @@ impl ClientFile {
                 return Err(self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
             }
         };
-        let text = self.get(JAAS_CONFIG_KEY).ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
+        let text = self
+            .get(JAAS_CONFIG_KEY)
+            .ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
         let login = jaas::entry(text).and_then(|entry| jaas::login(&entry));
-        let (user, password) = login.map_err(|bad| self.rejection_error(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
+        let (user, password) =
+            login.map_err(|bad| self.rejection_error(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
         Ok((mechanism, user, password))
     }
 

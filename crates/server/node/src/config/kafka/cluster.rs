@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::Fate;
 use crate::config::{
     SECRET_BYTES_MIN, Setting,
-    address::{split_listener_list, is_address, is_loopback, is_wildcard_address},
+    address::{is_address, is_loopback, is_wildcard_address, split_listener_list},
 };
 
 const PROCESS_ROLES_KEY: &str = "process.roles";
@@ -52,9 +52,11 @@ pub(super) fn fates(kafka: &[Setting], klamm: &[Setting]) -> BTreeMap<&'static s
 pub(super) fn adjust_for_seed_node(fate: Fate) -> Fate {
     const SEED_KEY_PREFIXES: [&str; 6] = ["cluster.", "data", "insecure", "klamm.log", "peer.", "ssl."];
     match fate {
-        Fate::Applies { key, .. } if !SEED_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => Fate::Ignored(
-            "a dedicated controller is only a seed, which serves no clients; the brokers' settings count",
-        ),
+        Fate::Applies { key, .. } if !SEED_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) => {
+            Fate::Ignored(
+                "a dedicated controller is only a seed, which serves no clients; the brokers' settings count",
+            )
+        }
         fate => fate,
     }
 }
@@ -149,16 +151,21 @@ impl<'a> NodeTranslator<'a> {
     }
 
     fn controller_listener(&self) -> &'a str {
-        self.kafka_value(CONTROLLER_LISTENERS_KEY).and_then(|names| names.split(',').next()).map_or("CONTROLLER", str::trim)
+        self.kafka_value(CONTROLLER_LISTENERS_KEY)
+            .and_then(|names| names.split(',').next())
+            .map_or("CONTROLLER", str::trim)
     }
 
     fn inter_broker_listener(&self) -> &'a str {
-        self.kafka_value(INTER_BROKER_LISTENER).or(self.kafka_value(INTER_BROKER_PROTOCOL)).unwrap_or("PLAINTEXT")
+        self.kafka_value(INTER_BROKER_LISTENER)
+            .or(self.kafka_value(INTER_BROKER_PROTOCOL))
+            .unwrap_or("PLAINTEXT")
     }
 
     /// Returns the host and port of a listener in `listeners` or `advertised.listeners`. The host is `None` if it binds all interfaces.
     fn listener(&self, key: &str, name: &str) -> Option<(Option<&'a str>, u16)> {
-        let (_, address) = split_listener_list(self.kafka_value(key)?).find(|(other, _)| other.eq_ignore_ascii_case(name))?;
+        let (_, address) = split_listener_list(self.kafka_value(key)?)
+            .find(|(other, _)| other.eq_ignore_ascii_case(name))?;
         let (host, port) = host_and_port(address)?;
         Some(((!is_wildcard_address(address)).then_some(host), port))
     }
@@ -182,9 +189,17 @@ impl<'a> NodeTranslator<'a> {
 
     /// Translates the controller quorum into seeds and peer settings. Returns whether the quorum makes this broker a member of a cluster.
     fn translate_quorum(&mut self) -> bool {
-        let quorum = [QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY].into_iter().find_map(|key| Some((key, self.kafka_value(key)?)));
+        let quorum = [QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY]
+            .into_iter()
+            .find_map(|key| Some((key, self.kafka_value(key)?)));
         if self.has_klamm_peer_settings() || (quorum.is_none() && self.expects_several_brokers()) {
-            let keys = [INTER_BROKER_PROTOCOL, INTER_BROKER_LISTENER, QUORUM_VOTERS_KEY, QUORUM_BOOTSTRAP_KEY, ZOOKEEPER_CONNECT_KEY];
+            let keys = [
+                INTER_BROKER_PROTOCOL,
+                INTER_BROKER_LISTENER,
+                QUORUM_VOTERS_KEY,
+                QUORUM_BOOTSTRAP_KEY,
+                ZOOKEEPER_CONNECT_KEY,
+            ];
             if let Some(key) = keys.into_iter().find(|key| self.kafka_value(key).is_some()) {
                 self.secure_peer_traffic(key);
             }
@@ -224,7 +239,9 @@ impl<'a> NodeTranslator<'a> {
             }
             return false;
         }
-        if voters.iter().any(|voter| !is_address(voter.address, 1) || voter.id.is_some() != (key == QUORUM_VOTERS_KEY))
+        if voters
+            .iter()
+            .any(|voter| !is_address(voter.address, 1) || voter.id.is_some() != (key == QUORUM_VOTERS_KEY))
             || voters.is_empty()
         {
             self.block(key, if key == QUORUM_VOTERS_KEY { "ID@HOST:PORT,…" } else { "HOST:PORT,…" });
@@ -267,7 +284,9 @@ impl<'a> NodeTranslator<'a> {
     }
 
     fn advertised(&self) -> Vec<&'a str> {
-        split_listener_list(self.kafka_value("advertised.listeners").unwrap_or_default()).map(|(_, address)| address).collect()
+        split_listener_list(self.kafka_value("advertised.listeners").unwrap_or_default())
+            .map(|(_, address)| address)
+            .collect()
     }
 
     /// Whether `address` is a loopback address, or has a host that the configuration assigns to this node.
@@ -359,7 +378,8 @@ impl<'a> NodeTranslator<'a> {
         if has_tls && self.klamm_value("peer.ssl").is_none() {
             self.apply(key, "peer.ssl", true);
         }
-        let has_secret = self.klamm_value("cluster.secret").is_some_and(|secret| secret.len() >= SECRET_BYTES_MIN);
+        let has_secret =
+            self.klamm_value("cluster.secret").is_some_and(|secret| secret.len() >= SECRET_BYTES_MIN);
         if (has_tls || protocols.iter().any(|protocol| protocol == "SASL_PLAINTEXT")) && !has_secret {
             let expected = format!(
                 "the same cluster.secret (KLAMM_CLUSTER_SECRET) of at least {SECRET_BYTES_MIN} characters on all nodes, which takes \
@@ -395,7 +415,8 @@ impl<'a> NodeTranslator<'a> {
             return;
         }
         self.apply(key, "data", all[0]);
-        if self.klamm_value("data").or(self.klamm_value("store")).is_some() || !self.klamm_stores().is_empty() {
+        if self.klamm_value("data").or(self.klamm_value("store")).is_some() || !self.klamm_stores().is_empty()
+        {
             self.ignore(key, "Klamm's own data or store takes the place of its further directories");
         } else if is_replicated || self.expects_several_brokers() {
             self.block(

@@ -92,7 +92,9 @@ pub(crate) fn plain_users(entries: &[Entry], expands: bool) -> Result<Users, Bad
 /// Returns the user name and password in a client's entry.
 pub(super) fn login(Entry { line, module, options }: &Entry) -> Result<(String, String), BadJaas> {
     let expected = match (options.get("username"), options.get("password")) {
-        _ if ![PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE].contains(&module.as_str()) => "Kafka's PlainLoginModule or ScramLoginModule",
+        _ if ![PLAIN_LOGIN_MODULE, SCRAM_LOGIN_MODULE].contains(&module.as_str()) => {
+            "Kafka's PlainLoginModule or ScramLoginModule"
+        }
         (Some(user), Some(password)) if options.len() == 2 => return Ok((user.clone(), password.clone())),
         _ => "the options username and password, and no others",
     };

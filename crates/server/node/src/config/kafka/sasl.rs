@@ -62,7 +62,9 @@ impl<'a> SaslTranslator<'a> {
     pub(super) fn fates(&self, key: &str, value: &str) -> Option<Vec<Fate>> {
         let fate = match key {
             JAAS_FILE => translate_jaas_file(value),
-            JAAS_CONFIG_KEY => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
+            JAAS_CONFIG_KEY => {
+                Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM")
+            }
             MECHANISMS if value.contains("GSSAPI") && self.all_listeners_set_mechanisms() => {
                 Fate::Ignored("each listener with SASL has its own")
             }
@@ -95,7 +97,8 @@ impl<'a> SaslTranslator<'a> {
             add("authorizer.class.name", "", fate("authorization", "none"));
         }
         // On a SASL listener, only the listener's own key requests client certificates (KIP-684).
-        if let Some(client_auth) = self.get(CLIENT_AUTH_KEY).filter(|value| !value.eq_ignore_ascii_case("none"))
+        if let Some(client_auth) =
+            self.get(CLIENT_AUTH_KEY).filter(|value| !value.eq_ignore_ascii_case("none"))
             && !klamm_settings.iter().any(|one| one.key == CLIENT_AUTH_KEY)
         {
             let with_tls = listeners.iter().filter(|(_, protocol)| protocol == "SASL_SSL");
@@ -146,14 +149,18 @@ impl<'a> SaslTranslator<'a> {
             (Some(mechanism), _) if !is_enabled(mechanism) => {
                 Fate::Ignored("the listener does not have this mechanism")
             }
-            (None, JAAS_CONFIG_KEY) => Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM"),
+            (None, JAAS_CONFIG_KEY) => {
+                Fate::Ignored("Kafka's brokers read it only behind listener.name.NAME.MECHANISM")
+            }
             (Some(mechanism), JAAS_CONFIG_KEY) => self.translate_jaas(listener, mechanism, value),
             (None, MECHANISMS) => translate_mechanisms(&klamm_key, value),
             (None, _) if is_overridden() => Fate::Ignored("the mechanism's own setting overrides it"),
             (Some(mechanism), REAUTH_MS_KEY) if !is_only(mechanism) => {
                 blocking("one limit for all mechanisms, in listener.name.NAME.connections.max.reauth.ms")
             }
-            (Some(mechanism), _) if *key != REAUTH_MS_KEY && (mechanism != "oauthbearer" || *key == MECHANISMS) => {
+            (Some(mechanism), _)
+                if *key != REAUTH_MS_KEY && (mechanism != "oauthbearer" || *key == MECHANISMS) =>
+            {
                 blocking("this key without the name of a mechanism")
             }
             (_, "sasl.oauthbearer.expected.audience") => translate_audience(&klamm_key, value),
@@ -175,8 +182,9 @@ impl<'a> SaslTranslator<'a> {
     fn parse_scoped_key(&self, name: &str) -> Option<ListenerScopedKey> {
         let rest = name.strip_prefix("listener.name.")?;
         let keys = LISTENER_KEYS.into_iter().filter(|key| key.starts_with("sasl.") || *key == REAUTH_MS_KEY);
-        let (scope, key) =
-            keys.chain([JAAS_CONFIG_KEY]).find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
+        let (scope, key) = keys
+            .chain([JAAS_CONFIG_KEY])
+            .find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))?;
         let is_listener = self.listeners.iter().flatten().any(|(name, _)| *name == normalize_name(scope));
         let mut split =
             scope.match_indices('.').map(|(at, _)| (&scope[..at], normalize_name(&scope[at + 1..])));

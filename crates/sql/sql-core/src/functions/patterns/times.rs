@@ -29,7 +29,8 @@ const MONTH_NAMES: [&str; 12] = [
     "November",
     "December",
 ];
-const WEEKDAY_NAMES: [&str; 7] = ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
+const WEEKDAY_NAMES: [&str; 7] =
+    ["Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 /// The Julian day number of the day before 0001-01-01.
 const JULIAN_DAY_OFFSET: u32 = 1_721_425;
 
@@ -47,7 +48,8 @@ pub(super) fn format(time: DateTime<FixedOffset>, parts: &[PatternToken<'_>]) ->
         return exec_err!("to_char takes no time before the year 1, such as {time}");
     }
     let (year, week, weekday) = (time.year().unsigned_abs(), time.iso_week(), time.weekday());
-    let (month, day) = (MONTH_NAMES[time.month0() as usize], WEEKDAY_NAMES[weekday.num_days_from_monday() as usize]);
+    let (month, day) =
+        (MONTH_NAMES[time.month0() as usize], WEEKDAY_NAMES[weekday.num_days_from_monday() as usize]);
     let offset_minutes = time.offset().local_minus_utc() / 60;
     let (sign, hours, minutes) = (
         if offset_minutes < 0 { '-' } else { '+' },

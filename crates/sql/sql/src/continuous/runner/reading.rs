@@ -98,7 +98,8 @@ impl ViewRunner {
     /// Fetches the records that arrive within one commit interval, up to the size limit of a step.
     pub(super) async fn fetch(&mut self, fetcher: &mut Fetcher) -> Result<Records> {
         let deadline = self.now() + Duration::from_millis(self.view.commit_interval_ms as u64);
-        let bytes_max = STEP_INPUT_BYTES_MAX / self.pipeline.window.map_or(1, |shape| shape.windows_per_row() as usize);
+        let bytes_max =
+            STEP_INPUT_BYTES_MAX / self.pipeline.window.map_or(1, |shape| shape.windows_per_row() as usize);
         let (mut records, mut bytes, mut remaining) = (Records::new(), 0, Duration::MAX);
         while bytes < bytes_max
             && !remaining.is_zero()

@@ -21,7 +21,11 @@ use klamm_sql_core::{
 
 /// Updates `inference` from sample values. The number of columns is the most common field count, and the inference restarts if that
 /// changes. Returns false if no value is a CSV line.
-pub(in crate::topic) fn infer(dialect: &TopicCsvDialect, inference: &mut Inference, values: &[&[u8]]) -> bool {
+pub(in crate::topic) fn infer(
+    dialect: &TopicCsvDialect,
+    inference: &mut Inference,
+    values: &[&[u8]],
+) -> bool {
     let count = |value: &&[u8]| Some(dialect.cells(&dialect.text(value)?)?.len());
     let mut counts: Vec<_> = values.iter().filter_map(count).collect();
     counts.sort_unstable();
@@ -99,10 +103,11 @@ pub(super) fn decode<'a>(
     let mut decoded = DecodedColumns::default();
     for (row, value) in values.enumerate() {
         let text = value.and_then(|value| dialect.text(value));
-        let cells = parse_cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {
-            decoded.errors.extend(value.map(|_| (row, error.to_string())));
-            Vec::new()
-        });
+        let cells =
+            parse_cells(dialect, text.as_deref(), all.len(), earlier_widths).unwrap_or_else(|error| {
+                decoded.errors.extend(value.map(|_| (row, error.to_string())));
+                Vec::new()
+            });
         for (index, is_number, column) in &mut columns {
             match cells.get(*index).filter(|cell| !cell.is_empty()) {
                 Some(cell) if *is_number => column.push(Some(&dialect.normalize(cell))),

@@ -18,8 +18,9 @@ pub(super) fn decode<'a>(
     wanted: &Fields,
     values: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
 ) -> Result<DecodedColumns> {
-    let mut decoded = ObjectDecoder { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }
-        .decode(values)?;
+    let mut decoded =
+        ObjectDecoder { all, wanted: &wanted.iter().map(maps_to_lists).collect(), inference: None }
+            .decode(values)?;
     for (column, field) in decoded.columns.iter_mut().zip(wanted) {
         *column = lists_to_maps(column, field.data_type())?;
     }

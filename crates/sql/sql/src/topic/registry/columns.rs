@@ -108,7 +108,8 @@ pub(super) fn describe_mismatch(reader: &Shape, writer: &Shape, wanted: &Fields)
             let mut read = fields.iter().filter(|field| wanted.find(&field.name).is_some());
             read.find_map(|field| field_incompatibility(field, writer))
         }
-        None => first_incompatibility(reader, writer).map(|(path, problem)| (format!("{VALUE_COLUMN_NAME}{path}"), problem)),
+        None => first_incompatibility(reader, writer)
+            .map(|(path, problem)| (format!("{VALUE_COLUMN_NAME}{path}"), problem)),
     }?;
     Some(format!("field {path:.200} {problem}"))
 }

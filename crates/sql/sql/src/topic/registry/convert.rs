@@ -59,13 +59,14 @@ pub(super) fn object(json: &str, shape: &Shape, fields: &Fields) -> Option<Strin
     let taken = fields.iter().filter_map(|field| {
         let alike = || members.iter().find(|(name, _)| name.eq_ignore_ascii_case(field.name()));
         let (name, member) = members.get_key_value(field.name()).or_else(alike)?;
-        let member = match needs_conversion(field.data_type()) || may_have_imprecise_number(member.get(), true) {
-            true => {
-                let shape = field_named(shape, name).map_or(&Shape::Json, |field| &field.shape);
-                value(member.get(), shape, field.data_type())
-            }
-            false => member.get().to_owned(),
-        };
+        let member =
+            match needs_conversion(field.data_type()) || may_have_imprecise_number(member.get(), true) {
+                true => {
+                    let shape = field_named(shape, name).map_or(&Shape::Json, |field| &field.shape);
+                    value(member.get(), shape, field.data_type())
+                }
+                false => member.get().to_owned(),
+            };
         Some(format!("{}:{member}", Value::from(&**field.name())))
     });
     Some(format!("{{{}}}", taken.collect::<Vec<_>>().join(",")))
@@ -112,13 +113,13 @@ fn value(json: &str, shape: &Shape, data_type: &DataType) -> String {
 /// Returns the path of the first non-null member, at any depth, that is not in `fields`. Names in `aliases`, the earlier names of fields,
 /// are ignored.
 pub(super) fn first_unknown_field(json: &str, fields: &Fields, aliases: &BTreeSet<String>) -> Option<String> {
-    parse_object_members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(|(name, member)| {
-        match fields.find(&name) {
+    parse_object_members(json)?.into_iter().filter(|(_, member)| member.get() != "null").find_map(
+        |(name, member)| match fields.find(&name) {
             Some((_, field)) => first_unknown_nested_field(member.get(), field.data_type(), aliases)
                 .map(|path| format!("{name}.{path}")),
             None => (!aliases.contains(&name)).then_some(name),
-        }
-    })
+        },
+    )
 }
 
 fn first_unknown_nested_field(

@@ -93,7 +93,8 @@ pub(in crate::topic) async fn discover(
         }
     }
     let shapes = distinct.iter().map(|reader| reader.schema.shape(reader.record_type().message()));
-    let shapes = shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.with_message(error))?;
+    let shapes =
+        shapes.collect::<Result<Vec<_>, _>>().map_err(|error| ErrorKind::Invalid.with_message(error))?;
     let readers = distinct
         .into_iter()
         .map(|DiscoveredSchema { id, name, .. }| ReaderSchema { id: id.to_string(), name });
@@ -114,7 +115,10 @@ async fn sampled_writer_schemas(
     for record in newest_first {
         let Some(Ok(framed)) = framed(record) else { continue };
         let id = framed.id;
-        if !schemas.contains_key(&id) && !unknown_ids.contains(&id) && unknown_ids.len() < UNKNOWN_SCHEMA_IDS_MAX {
+        if !schemas.contains_key(&id)
+            && !unknown_ids.contains(&id)
+            && unknown_ids.len() < UNKNOWN_SCHEMA_IDS_MAX
+        {
             match registry.schema(subject, id).await {
                 Ok(schema) => _ = schemas.insert(id, schema),
                 Err(RegistryError::Record(_)) => _ = unknown_ids.insert(id),

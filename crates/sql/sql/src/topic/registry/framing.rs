@@ -19,7 +19,8 @@ pub(super) fn has_schema_id_prefix(record: &Record) -> bool {
 
 /// Returns true if [`framed`] parses the record successfully. It has a fast path for records with neither a prefix nor a schema header.
 pub(super) fn is_framed(record: &Record) -> bool {
-    let may_be = has_schema_id_prefix(record) || record.headers.iter().any(|(name, _)| name == Side::Value.header());
+    let may_be =
+        has_schema_id_prefix(record) || record.headers.iter().any(|(name, _)| name == Side::Value.header());
     may_be && matches!(framed(record), Some(Ok(_)))
 }
 

@@ -26,7 +26,7 @@ use super::{
 };
 use crate::{
     ErrorKind,
-    entry::{ValueFormat, TopicLayout},
+    entry::{TopicLayout, ValueFormat},
     error::{is_absent_or_denied, registry_error},
 };
 
@@ -127,11 +127,15 @@ impl Resolver {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 // Only a header named the schema, and the schema is unavailable. The value may be plain JSON, so pass it through.
-                (Some(Ok(framed)), ValueFormat::Json) if writers[&framed.id].is_err() && !has_schema_id_prefix(record) => {
+                (Some(Ok(framed)), ValueFormat::Json)
+                    if writers[&framed.id].is_err() && !has_schema_id_prefix(record) =>
+                {
                     Ok(ResolvedValue { value: record.value.clone(), ..ResolvedValue::default() })
                 }
                 (Some(Err(reason)), _) => Err(reason),
-                (Some(Ok(framed)), ValueFormat::AvroConfluent(_)) => self.resolve_to_avro(&framed, &writers, readers),
+                (Some(Ok(framed)), ValueFormat::AvroConfluent(_)) => {
+                    self.resolve_to_avro(&framed, &writers, readers)
+                }
                 (Some(Ok(framed)), _) => self.resolve_to_json(&framed, &writers, readers, needs_conversion),
             };
             let ResolvedValue { value, error, unmapped_field } = outcome.unwrap_or_else(|reason| {
@@ -145,7 +149,8 @@ impl Resolver {
             }
             resolved.records.push(Record { value, ..Record::default() });
             resolved.errors.extend(error.map(|reason| (row, reason)));
-            let fault = |column| ValueFault { row, column, value: String::new(), kind: ValueFaultKind::NewField };
+            let fault =
+                |column| ValueFault { row, column, value: String::new(), kind: ValueFaultKind::NewField };
             resolved.unmapped_fields.extend(unmapped_field.map(fault));
         }
         Ok(Some(resolved))
@@ -253,7 +258,8 @@ impl Resolver {
         };
         let is_declared = !matches!(&self.format, ValueFormat::Registry(readers) if !readers.is_empty());
         let is_single = columns::fields_of(shape).is_none() && !(is_declared && json.starts_with('{'));
-        let wrap_in_object = |json: String| if is_single { format!(r#"{{"{VALUE_COLUMN_NAME}":{json}}}"#) } else { json };
+        let wrap_in_object =
+            |json: String| if is_single { format!(r#"{{"{VALUE_COLUMN_NAME}":{json}}}"#) } else { json };
         json = wrap_in_object(json);
         // If the writer schema is the reader schema, only JSON Schema allows a record to have fields without a column.
         let may_have_unmapped =
@@ -266,7 +272,10 @@ impl Resolver {
         };
         if needs_conversion || convert::may_have_imprecise_number(&json, writer.kind() == SchemaType::Json) {
             let single = is_single.then(|| {
-                Shape::Record(vec![klamm_schema::Field { name: VALUE_COLUMN_NAME.to_owned(), shape: shape.clone() }])
+                Shape::Record(vec![klamm_schema::Field {
+                    name: VALUE_COLUMN_NAME.to_owned(),
+                    shape: shape.clone(),
+                }])
             });
             json = convert::object(&json, single.as_ref().unwrap_or(shape), &self.projected_columns)
                 .unwrap_or(json);

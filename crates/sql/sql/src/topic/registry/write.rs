@@ -22,11 +22,11 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     columns::{VALUE_COLUMN_NAME, field_named, fields_of},
-    convert::{parse_array_items, parse_object_members, map_value_type},
+    convert::{map_value_type, parse_array_items, parse_object_members},
 };
 use crate::{
     ErrorKind,
-    entry::{ValueFormat, TopicLayout},
+    entry::{TopicLayout, ValueFormat},
     error::registry_error,
 };
 
@@ -76,7 +76,8 @@ impl Encoder {
         let mut names = readers.iter().filter_map(|reader| reader.name.clone());
         let message =
             names.find(|name| schema.kind() == SchemaType::Protobuf && schema.shape(Some(name)).is_ok());
-        let shape = schema.shape(message.as_deref()).map_err(|error| ErrorKind::Invalid.with_message(error))?;
+        let shape =
+            schema.shape(message.as_deref()).map_err(|error| ErrorKind::Invalid.with_message(error))?;
         let may_be_object = matches!(shape, Shape::Record(_) | Shape::Map(_) | Shape::Json);
         let is_single_column = fields_of(&shape).is_none() && !(readers.is_empty() && may_be_object);
         Ok(Self { subject, version, message, shape, is_single_column, omitted_fields: HashSet::new() })
@@ -103,9 +104,9 @@ impl Encoder {
             let mut rewriter = JsonRewriter { omitted_fields: &self.omitted_fields, nulls: Vec::new() };
             let json = match self.is_single_column {
                 true => rewriter.rewrite_single_column(row, &self.shape, fields)?,
-                false => {
-                    rewriter.rewrite_object(row, &self.shape, fields, &FieldLocation::default()).unwrap_or_default()
-                }
+                false => rewriter
+                    .rewrite_object(row, &self.shape, fields, &FieldLocation::default())
+                    .unwrap_or_default(),
             };
             let nulls = rewriter.nulls;
             let mismatch = match self.version.schema.encode(&json, self.message.as_deref()) {
@@ -132,14 +133,21 @@ struct JsonRewriter<'a> {
 }
 
 impl JsonRewriter<'_> {
-    fn rewrite_single_column(&mut self, row: &str, shape: &Shape, fields: &Fields) -> Result<String, Mismatch> {
+    fn rewrite_single_column(
+        &mut self,
+        row: &str,
+        shape: &Shape,
+        fields: &Fields,
+    ) -> Result<String, Mismatch> {
         let members = parse_object_members(row).unwrap_or_default();
         let mut non_null = members.iter().filter(|(_, member)| member.get() != "null");
         match (non_null.next(), non_null.next(), fields.find(VALUE_COLUMN_NAME)) {
             (Some((name, member)), None, Some((_, field))) if name == VALUE_COLUMN_NAME => {
                 Ok(self.value(member.get(), shape, field.data_type(), &FieldLocation::default))
             }
-            _ => Err(Mismatch::new(format!("the schema has no fields, and takes only the column {VALUE_COLUMN_NAME}"))),
+            _ => Err(Mismatch::new(format!(
+                "the schema has no fields, and takes only the column {VALUE_COLUMN_NAME}"
+            ))),
         }
     }
 

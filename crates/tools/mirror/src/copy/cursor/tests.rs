@@ -7,7 +7,11 @@ use crate::fixtures::{batch, fetch_response, fetched_batch, marker, single_recor
 
 fn cursor_after(last: Bytes) -> Cursor {
     let last = fetched_batch(last).batch;
-    Cursor::at(LogEndState { offsets: 0..last.header().next_offset(), last: Some(last), aborting: Vec::new() })
+    Cursor::at(LogEndState {
+        offsets: 0..last.header().next_offset(),
+        last: Some(last),
+        aborting: Vec::new(),
+    })
 }
 
 fn empty_cursor() -> Cursor {

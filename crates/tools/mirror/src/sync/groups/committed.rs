@@ -60,7 +60,11 @@ fn check_error_code(code: ErrorCode, what: &str) -> Result<(), Error> {
 }
 
 /// Fetches all committed offsets of a group. With `require_stable`, it fails while an open transaction has pending offsets of the group.
-pub(super) async fn fetch_offsets(client: &Client, group: &str, require_stable: bool) -> Result<Offsets, Error> {
+pub(super) async fn fetch_offsets(
+    client: &Client,
+    group: &str,
+    require_stable: bool,
+) -> Result<Offsets, Error> {
     let version = client.version_at(None, ApiKey::OffsetFetch, LAST_VERSION_WITH_TOPIC_NAMES).await?;
     let mut request = OffsetFetchRequest {
         require_stable: require_stable && version >= FIRST_VERSION_WITH_REQUIRE_STABLE,

@@ -56,7 +56,11 @@ fn errors_name_the_line_and_no_token() {
         ("; };\nKafkaServer { };", 3, "each section once"),
         ("user_a=\"${hunter2}\"; };", 2, "not expanded"),
         (";\nhunter2.Krb5LoginModule required; };", 3, "PlainLoginModule"),
-        (&format!(";\n{OAUTHBEARER_LOGIN_MODULE} required unsecuredValidatorRequiredScope=hunter2; }};"), 3, "validate"),
+        (
+            &format!(";\n{OAUTHBEARER_LOGIN_MODULE} required unsecuredValidatorRequiredScope=hunter2; }};"),
+            3,
+            "validate",
+        ),
     ] {
         let error = users_in_file(&format!("KafkaServer {{\n{PLAIN_LOGIN_MODULE} required {rest}"));
         assert!(error.contains(expected) && error.contains(&format!("line {line} ")), "{rest}: {error}");

@@ -42,7 +42,10 @@ fn settings_record_their_first_line() {
 #[test]
 fn malformed_escapes_are_marked() {
     for bad in [r"\u", r"\u12", r"\u+123", r"C:\users", r"\uD83D", r"\uDE00\uD83D", "\x000041"] {
-        assert!(read(Path::new("f"), &format!("a={bad}"))[0].value.contains(MALFORMED_ESCAPE_MARKER), "{bad}");
+        assert!(
+            read(Path::new("f"), &format!("a={bad}"))[0].value.contains(MALFORMED_ESCAPE_MARKER),
+            "{bad}"
+        );
     }
 }
 

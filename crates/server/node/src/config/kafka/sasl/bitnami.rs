@@ -3,7 +3,9 @@
 //!
 //! Left out: the image's default password. A user without an explicit password is not created.
 
-use super::{Fate, JAAS_CONFIG_KEY, JAAS_FILE, SaslTranslator, Source, blocking, fate, join, normalize_name, users};
+use super::{
+    Fate, JAAS_CONFIG_KEY, JAAS_FILE, SaslTranslator, Source, blocking, fate, join, normalize_name, users,
+};
 
 /// The image's default of `sasl.enabled.mechanisms`.
 pub(super) const MECHANISMS: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
@@ -66,9 +68,12 @@ impl SaslTranslator<'_> {
             return Vec::new();
         }
         let between_brokers = normalize_name(self.get("inter.broker.listener.name").unwrap_or("INTERNAL"));
-        let has_jaas =
-            |name: &str| self.scoped_values(name, JAAS_CONFIG_KEY).any(|(of, _)| of.as_deref() == Some("plain"));
-        let listeners = self.sasl_listeners().filter(|name| self.listener_offers_mechanism(name, "plain") && !has_jaas(name));
+        let has_jaas = |name: &str| {
+            self.scoped_values(name, JAAS_CONFIG_KEY).any(|(of, _)| of.as_deref() == Some("plain"))
+        };
+        let listeners = self
+            .sasl_listeners()
+            .filter(|name| self.listener_offers_mechanism(name, "plain") && !has_jaas(name));
         let of_listener = |name: &str| {
             let own = self.inter_broker_user().filter(|_| name == between_brokers);
             let all: Vec<_> = clients.iter().cloned().chain(own).collect();
