@@ -275,7 +275,7 @@ impl Decoder<'_> {
                         .map(|()| true);
                 }
             },
-            Some(LogicalType::TemporalType(temporal)) => {
+            Some(LogicalType::Temporal(temporal)) => {
                 match [0, 1, 2, 3].map(|position| integer_field(items, position)) {
                     [Some(a), Some(b), Some(c), Some(d)] => {
                         temporal.print([a, b, c, d]).map(|text| format!("\"{text}\""))

@@ -125,7 +125,7 @@ impl Encoder<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), Mismatch> {
         match logical {
-            LogicalType::TemporalType(temporal) => {
+            LogicalType::Temporal(temporal) => {
                 let fields = temporal.parse(&unquoted(json)?);
                 put_varint_fields(
                     out,

@@ -13,7 +13,7 @@ const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LogicalType {
-    TemporalType(TemporalType),
+    Temporal(TemporalType),
     Decimal,
     Wrapper,
     /// `Struct` and `ListValue`, whose JSON form is that of their only field.
@@ -37,11 +37,11 @@ impl LogicalType {
     /// Recognizes a well-known message type. The fields must match as well as the name, because a reference may redefine a well-known name.
     pub(super) fn of(message: &MessageDescriptor) -> Option<Self> {
         let (logical, types) = match message.full_name() {
-            "google.protobuf.Timestamp" => (Self::TemporalType(TemporalType::Timestamp), "int64 int32"),
-            "google.protobuf.Duration" => (Self::TemporalType(TemporalType::Duration), "int64 int32"),
-            "google.type.Date" => (Self::TemporalType(TemporalType::Date), "int32 int32 int32"),
+            "google.protobuf.Timestamp" => (Self::Temporal(TemporalType::Timestamp), "int64 int32"),
+            "google.protobuf.Duration" => (Self::Temporal(TemporalType::Duration), "int64 int32"),
+            "google.type.Date" => (Self::Temporal(TemporalType::Date), "int32 int32 int32"),
             "google.type.TimeOfDay" => {
-                (Self::TemporalType(TemporalType::TimeOfDay), "int32 int32 int32 int32")
+                (Self::Temporal(TemporalType::TimeOfDay), "int32 int32 int32 int32")
             }
             "confluent.type.Decimal" => (Self::Decimal, "bytes uint32 int32"),
             "google.protobuf.DoubleValue" => (Self::Wrapper, "double"),

@@ -7,7 +7,7 @@ use prost_reflect::{DynamicMessage, Kind, Value};
 /// # Errors
 /// The field number of an option that no imported file declares.
 pub(super) fn format_assignments(options: &DynamicMessage, package: &str) -> Result<Vec<String>, u32> {
-    let mut format_assignments = Vec::new();
+    let mut assignments = Vec::new();
     for PresentField { name, is_extension, kind, value } in present_fields(options)? {
         let is_shadowed = package.split('.').skip(1).any(|part| name.split('.').next() == Some(part));
         let name =
@@ -15,11 +15,11 @@ pub(super) fn format_assignments(options: &DynamicMessage, package: &str) -> Res
         for item in literals(value, &kind)? {
             // Outside braces the parser does not accept `inf`, so write infinity as a number that overflows.
             let is_float = matches!(kind, Kind::Float | Kind::Double);
-            format_assignments
+            assignments
                 .push(format!("{name} = {}", if is_float { item.replace("inf", "1e999") } else { item }));
         }
     }
-    Ok(format_assignments)
+    Ok(assignments)
 }
 
 /// A field or extension that is set in an options message.

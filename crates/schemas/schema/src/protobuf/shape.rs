@@ -26,10 +26,10 @@ struct ShapeBuilder<'a> {
 impl<'a> ShapeBuilder<'a> {
     fn message_shape(&mut self, message: &'a Message, digits: Option<(u32, u32)>) -> Shape {
         match message.logical {
-            Some(LogicalType::TemporalType(TemporalType::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
-            Some(LogicalType::TemporalType(TemporalType::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
-            Some(LogicalType::TemporalType(TemporalType::Date)) => Shape::Date,
-            Some(LogicalType::TemporalType(TemporalType::Duration)) => Shape::Text,
+            Some(LogicalType::Temporal(TemporalType::Timestamp)) => Shape::Timestamp(TimeUnit::Nanos),
+            Some(LogicalType::Temporal(TemporalType::TimeOfDay)) => Shape::Time(TimeUnit::Nanos),
+            Some(LogicalType::Temporal(TemporalType::Date)) => Shape::Date,
+            Some(LogicalType::Temporal(TemporalType::Duration)) => Shape::Text,
             Some(LogicalType::Decimal) => {
                 digits.map_or(Shape::Json, |(precision, scale)| Shape::Decimal { precision, scale })
             }
