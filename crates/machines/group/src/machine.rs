@@ -49,15 +49,15 @@ impl Group {
         }
     }
 
-    /// Returns the partitions whose offsets have expired. For an empty group, the retention time counts from when it became empty
-    /// (KIP-211).
+    /// Returns the partitions whose offsets have expired. The retention time counts from the commit, or from when the group became empty
+    /// (KIP-211) if that is later.
     fn expired_offsets(
         &self,
         expiry: &ExpiryScope,
         wall_ms: i64,
         retention_ms: i64,
     ) -> Vec<(TopicName, i32)> {
-        let since_ms = match expiry {
+        let emptied_ms = match expiry {
             ExpiryScope::Empty if self.has_members() => return Vec::new(),
             ExpiryScope::Empty => {
                 (self.generation.is_some() || self.consumer.is_some()).then_some(self.since_ms)
@@ -67,7 +67,10 @@ impl Group {
         let is_subscribed = |topic: &TopicName| matches!(expiry, ExpiryScope::Subscribed(topics) if topics.contains(topic.as_str()));
         let is_expired = |offset: &CommittedOffset| match offset.expire_ms {
             Some(expire_ms) => wall_ms >= expire_ms,
-            None => wall_ms.saturating_sub(since_ms.unwrap_or(offset.committed_ms)) >= retention_ms,
+            None => {
+                let retained_since_ms = offset.committed_ms.max(emptied_ms.unwrap_or(i64::MIN));
+                wall_ms.saturating_sub(retained_since_ms) >= retention_ms
+            }
         };
         let topics = self.offsets.iter().filter(|(topic, _)| !is_subscribed(topic));
         let partitions = topics.flat_map(|(topic, offsets)| {

@@ -226,6 +226,23 @@ fn offsets_expire_after_the_group_is_empty_for_the_retention_time() {
 }
 
 #[test]
+fn a_commit_to_an_empty_group_is_kept_for_the_whole_retention_time() {
+    for emptied in [
+        "a joins; 3s; a leaves => a joined 1 range a-1[a-1]; a left ok",
+        "a polls; a polls epoch=-1 => a at 2 [t:0 t:1 t:2 t:3]; a at -1",
+    ] {
+        let script = format!(
+            "{emptied}
+            - commits t:0=1; 50m; - commits t:1=2 => - offsets ok; - offsets ok
+            fails over; 15m; offsets => t:1=2
+            40m; offsets        => t:1=2
+            10m; offsets; list  => none"
+        );
+        check_with(short_retention(), &script);
+    }
+}
+
+#[test]
 fn topics_that_members_are_subscribed_to_do_not_expire() {
     check_with(
         short_retention(),
