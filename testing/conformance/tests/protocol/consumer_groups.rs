@@ -1,16 +1,19 @@
-//! Groups of the consumer protocol (KIP-848): every version of both APIs, and what a pattern may match.
+//! Groups of the consumer protocol (KIP-848): every version of both APIs, what a pattern may match, and the downgrade.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use klamm_conformance::{Raw, Server, unique};
 use klamm_protocol::create_acls::AclCreation;
+use klamm_protocol::join_group::JoinGroupRequestProtocol;
 use klamm_protocol::{
-    ApiKey, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
-    CreateAclsRequest, ErrorCode, Uuid,
+    ApiKey, Blob, ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest,
+    ConsumerGroupHeartbeatResponse, CreateAclsRequest, ErrorCode, HeartbeatRequest, JoinGroupRequest,
+    JoinGroupResponse, Uuid,
 };
 
 const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// The first heartbeat of the member `m`.
 fn join(group: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest<'static> {
@@ -138,4 +141,66 @@ fn subscribe(raw: &mut Raw, pattern: &'static str) -> ConsumerGroupHeartbeatResp
         response = raw.ask(1, &heartbeat("by-pattern", response.member_epoch));
     }
     response
+}
+
+/// Joins the group `g` as a static member of the classic protocol.
+fn join_classic(
+    raw: &mut Raw,
+    instance: &str,
+    member: &str,
+    subscription: &'static [u8],
+) -> JoinGroupResponse<'static> {
+    let request = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        member_id: member.to_owned().into(),
+        group_instance_id: Some(instance.to_owned().into()),
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupRequestProtocol {
+            name: "range".into(),
+            metadata: Blob::Borrowed(subscription),
+        }],
+        ..Default::default()
+    };
+    let response = raw.ask(9, &request);
+    assert_eq!(response.error_code, ErrorCode::NONE);
+    response
+}
+
+fn classic_heartbeat(raw: &mut Raw, joined: &JoinGroupResponse<'_>) -> ErrorCode {
+    let request = HeartbeatRequest {
+        group_id: "g".into(),
+        generation_id: joined.generation_id,
+        member_id: joined.member_id.to_string().into(),
+        ..Default::default()
+    };
+    raw.ask(4, &request).error_code
+}
+
+#[test]
+fn a_downgrade_fences_no_member() {
+    const TOPIC_T: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
+    const TOPICS_T_AND_U: &[u8] = b"\0\0\0\0\0\x02\0\x01t\0\x01u\xff\xff\xff\xff";
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    raw.create("t", 2, &[]);
+    let as_static = |request| ConsumerGroupHeartbeatRequest { instance_id: Some("b".into()), ..request };
+    assert_eq!(raw.ask(1, &as_static(join("g", &["t"]))).error_code, ErrorCode::NONE);
+    let bystander = join_classic(&mut raw, "a", "", TOPIC_T);
+    assert_eq!(raw.ask(1, &as_static(heartbeat("g", STATIC_LEAVE_EPOCH))).error_code, ErrorCode::NONE);
+
+    // The new subscription raises the group's epoch above the bystander's.
+    let replacement = join_classic(&mut raw, "b", "", TOPICS_T_AND_U);
+    assert_eq!(classic_heartbeat(&mut raw, &bystander), ErrorCode::REBALANCE_IN_PROGRESS);
+    let bystander = join_classic(&mut raw, "a", &bystander.member_id, TOPIC_T);
+    let describe = ConsumerGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    assert_eq!(
+        raw.ask(1, &describe).groups[0].error_code,
+        ErrorCode::GROUP_ID_NOT_FOUND,
+        "the group is classic"
+    );
+    for member in [bystander, replacement] {
+        assert_eq!(classic_heartbeat(&mut raw, &member), ErrorCode::REBALANCE_IN_PROGRESS);
+    }
 }

@@ -1,5 +1,5 @@
 //! Online migration. A classic group is upgraded to a consumer group when a member that uses the consumer protocol joins, and downgraded
-//! when the last such member has left. Members keep their partitions in both directions.
+//! when the last such member has left and the others have the same epoch. Members keep their partitions in both directions.
 
 use std::sync::Arc;
 
@@ -73,14 +73,21 @@ pub(super) fn empty_generation() -> Generation {
 }
 
 impl ConsumerGroupDraft<'_> {
-    /// Returns the classic generation to downgrade the group to, if only classic members are left and the migration policy allows it. The
-    /// generation id is the highest member epoch.
+    /// Returns the classic generation to downgrade the group to, if only classic members are left and the migration policy allows it.
+    ///
+    /// The members' epoch becomes the generation id, so the downgrade waits until they all have the same one. A member with another epoch
+    /// would get ILLEGAL_GENERATION, and lose its partitions without a chance to commit.
     pub(super) fn downgrade_generation(&self) -> Option<Generation> {
         let members = &self.group.members;
         if members.len() != self.group.classic_members
             || members.len() > self.config.members_max
             || !self.config.consumer.migration.allows_downgrade()
         {
+            return None;
+        }
+        let mut epochs = members.values().map(|member| member.progress.epoch);
+        let epoch = epochs.next()?;
+        if epochs.any(|other| other != epoch) {
             return None;
         }
         let classics = || members.values().filter_map(|member| member.profile.classic.as_ref());
@@ -106,7 +113,7 @@ impl ConsumerGroupDraft<'_> {
             })
         };
         Some(Generation {
-            id: members.values().map(|member| member.progress.epoch).max()?,
+            id: epoch,
             protocol_type: CONSUMER_PROTOCOL_TYPE.into(),
             protocol: Some(Arc::clone(name)),
             leader: members.keys().next().cloned(),

@@ -30,6 +30,18 @@ fn a_group_is_upgraded_and_downgraded_with_its_members() {
 }
 
 #[test]
+fn a_downgrade_waits_until_all_members_have_the_same_epoch() {
+    check(
+        "n polls; a joins; b joins => n at 2 [t:0 t:1 t:2 t:3]; a joined 3 range []; b joined 4 range []
+        n polls epoch=-1; fails over => n at -1
+        a beats; a commits t:0=1 => a beat RebalanceInProgress; a offsets ok
+        a joins; b beats => a joined 5 range []; b beat RebalanceInProgress
+        b joins; look => b joined 5 range []; PreparingRebalance 5 a-1
+        a beats; a commits t:0=2 => a beat RebalanceInProgress; a offsets ok",
+    );
+}
+
+#[test]
 fn an_upgrade_during_a_rebalance_keeps_what_members_still_own() {
     check(&format!(
         "{CLASSIC}
@@ -121,7 +133,8 @@ fn a_removed_classic_member_does_not_return_with_its_partitions() {
 fn sync_after_a_downgrade_may_name_the_members_own_protocol() {
     check(
         "n polls; a joins knows=range,rr => n at 2 [t:0 t:1 t:2 t:3]; a joined 3 range []
-        b joins knows=rr,range; n polls epoch=-1 => b joined 4 rr []; n at -1
+        b joins knows=rr,range; a joins knows=range,rr => b joined 4 rr []; a joined 4 range []
+        n polls epoch=-1 => n at -1
         b syncs knows=rr => b sync RebalanceInProgress",
     );
 }
