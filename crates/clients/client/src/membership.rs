@@ -20,7 +20,7 @@ use crate::{
 /// The highest version of OffsetCommit and OffsetFetch that identifies topics by name.
 pub(crate) const OFFSET_COMMIT_FETCH_VERSION_MAX: i16 = 9;
 const ASSIGNOR_NAME: &str = "range";
-const PROTOCOL_TYPE: &str = "consumer";
+pub(crate) const PROTOCOL_TYPE: &str = "consumer";
 /// The version in which subscriptions are encoded. Every client can decode it.
 const SUBSCRIPTION_VERSION: i16 = 1;
 

@@ -1,11 +1,16 @@
-//! `/api/v1/groups` with share groups and groups of the consumer protocol.
+//! `/api/v1/groups` with share groups, groups of the consumer protocol, and groups whose members are not consumers.
 
+use klamm::protocol::{
+    Blob, JoinGroupRequest, SyncGroupRequest, join_group::JoinGroupRequestProtocol,
+    sync_group::SyncGroupRequestAssignment,
+};
 use klamm_testing::TempDir;
 use serde_json::{Value, json};
 
 use crate::{
     common::stores::Broker,
     members::{MEMBER, Worker, join_consumer_group},
+    wire::send_request,
 };
 
 fn start(folder: &TempDir) -> Broker {
@@ -87,4 +92,35 @@ fn share_offsets_are_reset_and_deleted() {
     assert_eq!(get(&broker, "/idle/offsets"), json!({"lag": 0, "offsets": []}));
     call(&broker, "DELETE", "/idle", None, 204);
     call(&broker, "GET", "/idle", None, 404);
+}
+
+#[test]
+fn assignments_of_other_protocol_types_are_not_decoded() {
+    let folder = TempDir::new();
+    let broker = start(&folder);
+    broker.run("klamm group list");
+    let join = JoinGroupRequest {
+        group_id: "workers".into(),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "connect".into(),
+        protocols: vec![JoinGroupRequestProtocol { name: "sessioned".into(), ..Default::default() }],
+        ..Default::default()
+    };
+    let joined = send_request(&broker, 3, &join).unwrap();
+    let member_id = joined.member_id.to_string();
+    let assignment = SyncGroupRequestAssignment {
+        member_id: member_id.clone().into(),
+        assignment: Blob::Borrowed(b"tasks"),
+    };
+    let sync = SyncGroupRequest {
+        group_id: "workers".into(),
+        generation_id: joined.generation_id,
+        member_id: member_id.clone().into(),
+        assignments: vec![assignment],
+        ..Default::default()
+    };
+    assert!(send_request(&broker, 2, &sync).unwrap().error_code.is_ok(), "{joined:?}");
+    assert_eq!(get(&broker, "/workers")["members"][0]["partitions"], json!([]));
+    assert!(broker.run("klamm group describe workers -o json").contains(&member_id));
 }

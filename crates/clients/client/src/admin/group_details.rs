@@ -5,7 +5,10 @@ use klamm_protocol::{
     DescribeGroupsResponse, ErrorCode, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use crate::{Client, Error, GroupType, Result, TopicPartition, membership::decode_assignment};
+use crate::{
+    Client, Error, GroupType, Result, TopicPartition,
+    membership::{PROTOCOL_TYPE, decode_assignment},
+};
 
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +19,7 @@ pub struct GroupMember {
     pub client: String,
     /// The host from which the member connects.
     pub host: String,
-    /// The partitions that are assigned to the member.
+    /// The partitions that are assigned to the member; empty if it is not a consumer, such as a Kafka Connect worker.
     pub assigned: Vec<TopicPartition>,
 }
 
@@ -45,7 +48,7 @@ pub struct MemberDetails {
     pub client: String,
     /// The host from which the member connects.
     pub host: String,
-    /// The partitions that are assigned to the member.
+    /// The partitions that are assigned to the member; empty if it is not a consumer, such as a Kafka Connect worker.
     pub assigned: Vec<TopicPartition>,
 }
 
@@ -109,6 +112,8 @@ impl Client {
             return Ok(None);
         }
         Error::check(found.error_code, found.error_message.as_deref(), || describe_error_context(group))?;
+        // Other protocol types, such as Kafka Connect's, assign something other than partitions, in their own formats.
+        let assigns_partitions = &*found.protocol_type == PROTOCOL_TYPE;
         let mut members = Vec::new();
         for member in &found.members {
             members.push(MemberDetails {
@@ -117,7 +122,11 @@ impl Client {
                 epoch: None,
                 client: member.client_id.to_string(),
                 host: strip_leading_slash(&member.client_host),
-                assigned: decode_assignment(&member.member_assignment)?,
+                assigned: if assigns_partitions {
+                    decode_assignment(&member.member_assignment)?
+                } else {
+                    Vec::new()
+                },
             });
         }
         Ok(Some(GroupDetails {
