@@ -6,6 +6,7 @@
 mod access;
 mod compare;
 mod normal;
+mod random;
 mod reader;
 mod rows;
 mod run;

@@ -186,7 +186,7 @@ fn nameless(run: &mut Run) {
 }
 
 /// What the consumer protocol says of a subscription to one topic.
-pub(super) fn subscription(topic: &str) -> Value {
+pub(crate) fn subscription(topic: &str) -> Value {
     let mut bytes = vec![0, 0, 0, 0, 0, 1];
     bytes.extend((topic.len() as i16).to_be_bytes());
     bytes.extend(topic.as_bytes());
