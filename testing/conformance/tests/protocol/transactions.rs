@@ -72,6 +72,23 @@ pub(crate) fn exercise(raw: &mut Raw, topic: &str, api: ApiKey, version: i16, wh
             let told = raw.ask(version, &request);
             let found = told.transaction_states.iter().find(|one| one.transactional_id == me.id);
             assert_eq!(found.map(|one| &*one.transaction_state), Some("Empty"), "{what}: {told:?}");
+            if version >= 1 {
+                let listed =
+                    raw.ask(version, &ListTransactionsRequest { duration_filter: 0, ..Default::default() });
+                assert!(
+                    listed.transaction_states.iter().any(|one| one.transactional_id == me.id),
+                    "{what}: {listed:?}"
+                );
+            }
+            if version >= 2 {
+                let unbalanced =
+                    ListTransactionsRequest { transactional_id_pattern: Some("a)|(b".into()), ..request };
+                assert_eq!(
+                    raw.ask(version, &unbalanced).error_code,
+                    ErrorCode::INVALID_REGULAR_EXPRESSION,
+                    "{what}"
+                );
+            }
         }
         _ => return false,
     }

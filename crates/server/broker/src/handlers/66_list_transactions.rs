@@ -1,5 +1,5 @@
-//! ListTransactions v0-2 (KIP-664): lists the transactional ids that this broker coordinates. v1: a filter for transactions that have been
-//! running longer than a duration. v2: a filter by pattern (KIP-1152).
+//! ListTransactions v0-2 (KIP-664): lists the transactional ids that this broker coordinates. v1: a duration filter, which omits the ids
+//! whose last transaction began within that duration, whatever their state. v2: a filter by pattern (KIP-1152).
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,6 @@ use klamm_protocol::{
     ErrorCode, ListTransactionsRequest, ListTransactionsResponse, list_transactions::TransactionState,
 };
 use klamm_transaction::{Stage, Transaction};
-use regex::RegexBuilder;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
@@ -30,18 +29,17 @@ pub(crate) async fn handle<'a>(
     if incoming.broker.local_shards.is_cut_off() {
         return refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     }
-    let compile = |pattern: &str| {
-        RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(COMPILED_REGEX_BYTES_MAX).build()
-    };
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
         Some(pattern) if pattern.len() > PATTERN_BYTES_MAX => {
             return refuse(ErrorCode::INVALID_REGULAR_EXPRESSION);
         }
-        Some(pattern) => match klamm_env::offload(|| compile(pattern)).await {
-            Ok(pattern) => Some(pattern),
-            Err(_) => return refuse(ErrorCode::INVALID_REGULAR_EXPRESSION),
-        },
+        Some(pattern) => {
+            match klamm_env::offload(|| matching::compile_anchored(pattern, COMPILED_REGEX_BYTES_MAX)).await {
+                Ok(pattern) => Some(pattern),
+                Err(_) => return refuse(ErrorCode::INVALID_REGULAR_EXPRESSION),
+            }
+        }
     };
     let stage = |name: &str| Stage::ALL.into_iter().find(|stage| stage.name() == name);
     let (known, unknown): (Vec<_>, Vec<_>) =
@@ -53,8 +51,8 @@ pub(crate) async fn handle<'a>(
     let any_stage = stages.is_empty() && unknown.is_empty();
     let now_ms = incoming.broker.env.clock.steady_ms();
     let matches_filters = |transaction: &Transaction| {
-        let age_ms = now_ms.saturating_sub(transaction.started_ms);
-        let is_old = transaction.stage == Stage::Ongoing && age_ms > request.duration_filter;
+        // An id that has had no transaction has the start time -1, so it passes the duration filter, as in Kafka.
+        let is_old = now_ms.saturating_sub(transaction.started_ms) > request.duration_filter;
         (any_stage || stages.contains(&transaction.stage))
             && (producer_ids.is_empty() || producer_ids.contains(&transaction.producer.id))
             && (request.duration_filter < 0 || is_old)

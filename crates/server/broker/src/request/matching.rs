@@ -1,11 +1,20 @@
-//! Matches a client's pattern against many names, off the I/O threads.
+//! Compiles a client's pattern, and matches it against many names off the I/O threads.
 
 use std::time::Duration;
 
 use klamm_env::{Clock, offload};
+use regex::{Regex, RegexBuilder};
 
 /// The time slice of one offloaded matching job, after which other clients' offloaded jobs get a turn.
 const TIME_SLICE: Duration = Duration::from_millis(5);
+
+/// Compiles a pattern that must match a whole name. `bytes_max` limits the size of the compiled pattern.
+pub(crate) fn compile_anchored(pattern: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
+    let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(bytes_max).build();
+    // Validate the pattern by itself first, because `a)|(b` would be valid between parentheses.
+    build(pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
 
 /// Returns the items that match, in their original order. The matching is offloaded in short time slices.
 pub(crate) async fn filter_offloaded<T>(

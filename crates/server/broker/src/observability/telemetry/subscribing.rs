@@ -2,9 +2,12 @@
 
 use klamm_cluster::{Cluster, ConfigOwner, topic_config::Configs};
 use klamm_protocol::{ErrorCode, Uuid};
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 
-use crate::config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT};
+use crate::{
+    config::entries::{ConfigRow, ConfigType, Refusal, SOURCE_DEFAULT},
+    request::matching::compile_anchored,
+};
 
 /// The largest push, in bytes (Kafka's `telemetry.max.bytes`).
 pub(crate) const PUSH_BYTES_MAX: i32 = 1 << 20;
@@ -61,8 +64,7 @@ fn split_list(text: &str) -> impl Iterator<Item = &str> {
 
 fn parse_selector(text: &str) -> Option<(&str, Regex)> {
     let (name, pattern) = text.split_once('=')?;
-    let pattern =
-        RegexBuilder::new(&format!("^(?:{})$", pattern.trim())).size_limit(PATTERN_BYTES_MAX).build().ok()?;
+    let pattern = compile_anchored(pattern.trim(), PATTERN_BYTES_MAX).ok()?;
     MATCH_PROPERTIES.contains(&name.trim()).then_some((name.trim(), pattern))
 }
 
@@ -177,6 +179,7 @@ fn selectors_match_client_properties() {
     }
     assert!(
         check(MATCH_KEY, "client_id=[").is_err()
+            && check(MATCH_KEY, "client_id=a)|(b").is_err()
             && check(MATCH_KEY, "color=red").is_err()
             && check(INTERVAL_KEY, "5").is_err()
     );
