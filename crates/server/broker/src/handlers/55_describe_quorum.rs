@@ -1,7 +1,7 @@
 //! DescribeQuorum v0-2. The quorum is shard 0, which holds the cluster's metadata, and its leader is the controller. The voters are the
 //! brokers that have replicas of the shard, or only the controller if the metadata is in a shared store. Offsets are the shard's slots, and
-//! the epoch is the shard's epoch. v1: fetch times, which are the current time for in-sync replicas. v2: nodes; there is no controller
-//! listener, so the client listener is reported.
+//! the epoch is the shard's epoch. v1: fetch times, which are the current time for in-sync replicas. v2: the voters' addresses. There is
+//! no controller listener, so they are those of the listener that received the request.
 
 use klamm_model::ShardId;
 use klamm_protocol::{
@@ -73,10 +73,17 @@ pub(crate) async fn handle<'a>(
         current_voters: voters,
         ..Default::default()
     };
-    let (host, port) = incoming.endpoint.address();
-    let port = u16::try_from(port).unwrap_or_default();
-    let listener = Listener { name: "PLAINTEXT".into(), host: host.into(), port };
-    let nodes = vec![Node { node_id: id, listeners: vec![listener] }];
+    let endpoint = &incoming.endpoint;
+    let nodes = broker.nodes(endpoint).into_iter().chain(broker.fenced_nodes(endpoint));
+    let nodes = nodes
+        .filter(|node| partition.current_voters.iter().any(|voter| voter.replica_id == node.id))
+        .map(|node| {
+            let port = u16::try_from(node.port).unwrap_or_default();
+            let listener =
+                Listener { name: endpoint.listener.name.clone().into(), host: node.host.into(), port };
+            Node { node_id: node.id, listeners: vec![listener] }
+        })
+        .collect();
     Ok(DescribeQuorumResponse {
         topics: vec![ResponseTopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] }],
         nodes: if incoming.version >= NODES_SINCE { nodes } else { Vec::new() },
