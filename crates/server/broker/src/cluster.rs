@@ -7,6 +7,7 @@ pub(crate) mod effects;
 mod factors;
 pub(crate) mod followers;
 pub(crate) mod forks;
+pub(crate) mod leader_query;
 pub(crate) mod local_shards;
 pub(crate) mod mover;
 pub(crate) mod nodes;

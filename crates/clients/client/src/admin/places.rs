@@ -20,15 +20,14 @@ pub struct Place {
 }
 
 impl Client {
-    /// Returns the storage locations of a topic's partitions, or of all topics, as the leaders report them.
+    /// Returns the storage locations of a topic's partitions, or of all topics. Each partition is listed for only one of its replicas.
     pub async fn places(&self, topic: Option<&str>) -> Result<Vec<Place>> {
         let mut places = Vec::new();
         self.visit_log_dir_partitions(topic, |_, place| places.push(place)).await?;
         Ok(places)
     }
 
-    /// Returns each topic's size in bytes, summed over the brokers that respond. Klamm reports a partition once, however many replicas it
-    /// has.
+    /// Returns each topic's size in bytes, as the brokers that respond report it. A partition counts once, however many replicas it has.
     pub async fn topic_sizes(&self) -> Result<BTreeMap<String, u64>> {
         let mut sizes = BTreeMap::new();
         self.visit_log_dir_partitions(None, |topic, place| {
@@ -49,6 +48,8 @@ impl Client {
             topics = Some(vec![DescribableLogDirTopic { topic: topic.into(), partitions }]);
         }
         let request = DescribeLogDirsRequest { topics, ..Default::default() };
+        // The first broker that has listed each partition, by topic and index.
+        let mut reporters = BTreeMap::<String, BTreeMap<i32, i32>>::new();
         for broker in self.refresh(Some(&[]), false).await?.brokers.keys() {
             // Skip a broker that has just gone down. A later call reports its partitions.
             let Ok(connection) = self.broker_connection(*broker).await else { continue };
@@ -60,6 +61,10 @@ impl Client {
                     .iter()
                     .flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
                 for (topic, partition) in partitions {
+                    let reporters = reporters.entry(topic.to_string()).or_default();
+                    if *reporters.entry(partition.partition_index).or_insert(*broker) != *broker {
+                        continue;
+                    }
                     visit(
                         topic,
                         Place {

@@ -3,7 +3,7 @@
 //! directory that DescribeLogDirs may list. If a request lists a partition twice, the last entry wins.
 
 use indexmap::IndexMap;
-use klamm_model::StorageClass;
+use klamm_model::{PartitionId, StorageClass};
 use klamm_protocol::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, ErrorCode, Str, Uuid,
     alter_replica_log_dirs::{AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult},
@@ -12,7 +12,7 @@ use klamm_protocol::{
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
-    handlers::describe_log_dirs::log_dir_holds_shard,
+    handlers::describe_log_dirs::{has_disk_replica, log_dir_holds_shard},
     request::context::{Incoming, NoResponse},
 };
 
@@ -54,13 +54,19 @@ fn check_log_dir(
     class: StorageClass,
     dir: &str,
 ) -> Result<(), ErrorCode> {
-    // As in DescribeLogDirs, only the leader has a partition in its directories.
-    let located = broker.locate(broker.topic(topic, Uuid::ZERO)?, index).map_err(|code| match code {
-        ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
-        other => other,
-    })?;
-    let image = broker.local_shards.image.load();
-    let shard = image.move_of(located.id).map_or(located.shard_id, |moving| moving.to);
+    let (topic, image) = (broker.topic(topic, Uuid::ZERO)?, broker.local_shards.image.load());
+    let id = PartitionId { topic: topic.id, index };
+    // As in DescribeLogDirs, the leader and the brokers with a replica on disk have a partition in their directories.
+    let current = match broker.locate(topic, index) {
+        Ok(located) => located.shard_id,
+        Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) => image
+            .partition(id)
+            .map(|location| location.shard)
+            .filter(|shard| has_disk_replica(broker, &image, *shard))
+            .ok_or(ErrorCode::REPLICA_NOT_AVAILABLE)?,
+        Err(other) => return Err(other),
+    };
+    let shard = image.move_of(id).map_or(current, |moving| moving.to);
     if log_dir_holds_shard(broker, &image, class, dir, shard) {
         Ok(())
     } else {

@@ -1,26 +1,40 @@
 //! DescribeLogDirs v1-5: reports each record store as a log directory, with the size of each partition in it. A partition that is moving to
 //! another storage class appears there as a future replica, with its lag. v4: the size of the disk (KIP-827). v5: no directory is cordoned.
+//!
+//! A broker lists the partitions that it leads, and those of which its disk has a replica, with the sizes that their leaders report. A
+//! partition in a shared store is stored once, so only its leader lists it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
+    sync::Arc,
 };
 
-use klamm_cluster::Cluster;
+use klamm_cluster::{Cluster, Topic};
 use klamm_model::{PartitionId, ShardId, StorageClass};
 use klamm_protocol::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, ErrorCode,
-    describe_log_dirs::{DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic},
+    describe_log_dirs::{
+        DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+    },
 };
 
 use crate::{
     Broker,
     auth::authorizer::{Operation, Resource},
+    cluster::leader_query::{self, LeaderQuery, PartitionsByTopic},
     request::context::{Incoming, NoResponse},
 };
 
 /// The size that is reported if a log directory's capacity is unknown.
 const UNKNOWN_CAPACITY: i64 = -1;
+/// The version in which a follower asks a leader. Every release serves it.
+const LEADER_QUERY_VERSION: i16 = 4;
+/// The client id of Klamm's command line. Up to 0.1.2 it expects each partition once, and `klamm topic move` would otherwise wait forever.
+const COMMAND_LINE_CLIENT_ID: &str = "klamm";
+
+/// The leaders' entries for the partitions that this broker follows: the current replica, and the future replica of a move.
+type FollowedPartitions = BTreeMap<PartitionId, Vec<DescribeLogDirsPartition>>;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -31,7 +45,7 @@ pub(crate) async fn handle<'a>(
         let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
         return Ok(DescribeLogDirsResponse { error_code, ..Default::default() });
     }
-    let requested: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
+    let requested: Option<PartitionsByTopic> = request.topics.map(|topics| {
         let mut requested = BTreeMap::<_, BTreeSet<_>>::new();
         for topic in topics {
             requested.entry(topic.topic.into_owned()).or_default().extend(topic.partitions);
@@ -39,9 +53,14 @@ pub(crate) async fn handle<'a>(
         requested
     });
     let image = broker.local_shards.image.load();
+    let selected = select_partitions(&image, requested.as_ref());
+    let followed = match &*incoming.client.name {
+        COMMAND_LINE_CLIENT_ID => FollowedPartitions::new(),
+        _ => describe_followed_partitions(incoming, &image, &selected).await,
+    };
     let mut results = Vec::new();
     for (class, name) in &broker.config.log_dirs {
-        let topics = describe_topics(broker, &image, *class, name, requested.as_ref());
+        let topics = describe_topics(broker, &image, *class, name, &selected, &followed);
         // The memory store is listed only if it holds partitions.
         if *class == StorageClass::Memory && topics.is_empty() {
             continue;
@@ -75,41 +94,112 @@ pub(crate) fn log_dir_holds_shard(
     image.class_of(shard) == Some(class) && (class != StorageClass::Disk || dir.is_none_or(|dir| dir == name))
 }
 
+/// Returns whether this broker's disk has a replica of the shard.
+pub(crate) fn has_disk_replica(broker: &Broker, image: &Cluster, shard: ShardId) -> bool {
+    image.replicas(shard).iter().any(|replica| replica.broker == broker.config.id)
+}
+
+/// A topic, with the id and the shard of each of its requested partitions.
+struct SelectedTopic {
+    topic: Arc<Topic>,
+    partitions: Vec<(PartitionId, ShardId)>,
+}
+
+fn select_partitions(image: &Cluster, requested: Option<&PartitionsByTopic>) -> Vec<SelectedTopic> {
+    let select = |topic: &Arc<Topic>, indexes: Option<&BTreeSet<i32>>| {
+        let partitions = (0..)
+            .zip(&topic.partitions)
+            .filter(|(index, _)| indexes.is_none_or(|indexes| indexes.contains(index)))
+            .map(|(index, partition)| (PartitionId { topic: topic.id, index }, partition.shard));
+        SelectedTopic { topic: Arc::clone(topic), partitions: partitions.collect() }
+    };
+    // If the request lists topics, look up only those, so that the cost does not depend on the other topics.
+    match requested {
+        Some(requested) => requested
+            .iter()
+            .filter_map(|(name, indexes)| Some(select(image.topic_named(name)?, Some(indexes))))
+            .collect(),
+        None => image.topics().map(|topic| select(topic, None)).collect(),
+    }
+}
+
+/// Asks the leaders about the partitions that are on this broker's disk or are moving to it. A partition whose leader does not respond is
+/// missing from the result.
+async fn describe_followed_partitions(
+    incoming: &Incoming,
+    image: &Cluster,
+    selected: &[SelectedTopic],
+) -> FollowedPartitions {
+    let (broker, mut query) = (&incoming.broker, LeaderQuery::default());
+    for SelectedTopic { topic, partitions } in selected {
+        for &(id, shard) in partitions {
+            if let Some((leader, _)) = image.owner(shard)
+                && leader != broker.config.id
+                && (has_disk_replica(broker, image, shard)
+                    || image.move_of(id).is_some_and(|moving| has_disk_replica(broker, image, moving.to)))
+            {
+                query.add(leader, topic.name.as_str(), id.index);
+            }
+        }
+    }
+    let requests = query.encode(incoming, LEADER_QUERY_VERSION, |partitions| {
+        let topics = partitions.into_iter().map(|(name, indexes)| DescribableLogDirTopic {
+            topic: name.into(),
+            partitions: indexes.into_iter().collect(),
+        });
+        DescribeLogDirsRequest { topics: Some(topics.collect()) }
+    });
+    let mut followed = FollowedPartitions::new();
+    for frame in leader_query::send(incoming, requests).await {
+        let response = leader_query::decode::<DescribeLogDirsRequest<'_>>(&frame, LEADER_QUERY_VERSION);
+        for described in response.into_iter().flat_map(|response| response.results).flat_map(|dir| dir.topics)
+        {
+            let Some(topic) = image.topic_named(&described.name) else { continue };
+            for partition in described.partitions {
+                let id = PartitionId { topic: topic.id, index: partition.partition_index };
+                followed.entry(id).or_default().push(partition);
+            }
+        }
+    }
+    followed
+}
+
 /// Describes the partitions that are in a log directory or are moving to it, grouped by topic.
 fn describe_topics<'a>(
     broker: &Broker,
     image: &Cluster,
     class: StorageClass,
     name: &str,
-    requested: Option<&BTreeMap<String, BTreeSet<i32>>>,
+    selected: &[SelectedTopic],
+    followed: &FollowedPartitions,
 ) -> Vec<DescribeLogDirsTopic<'a>> {
     let is_here = |shard: ShardId| log_dir_holds_shard(broker, image, class, name, shard);
     let mut topics = Vec::new();
-    // If the request lists topics, look up only those, so that the cost does not depend on the other topics.
-    let selected: Vec<_> = match requested {
-        Some(requested) => requested
-            .iter()
-            .filter_map(|(name, indexes)| Some((image.topic_named(name)?, Some(indexes))))
-            .collect(),
-        None => image.topics().map(|topic| (topic, None)).collect(),
-    };
-    for (topic, requested_indexes) in selected {
+    for SelectedTopic { topic, partitions: selected_partitions } in selected {
         let mut partitions = Vec::new();
-        for (index, partition) in (0..).zip(&topic.partitions) {
-            if requested_indexes.is_some_and(|indexes| !indexes.contains(&index)) {
-                continue;
-            }
-            let id = PartitionId { topic: topic.id, index };
+        for &(id, shard) in selected_partitions {
             let view = |shard: ShardId| broker.local_shards.shard(shard)?.view.get(id);
-            // In a cluster, only the partition's leader reports it.
-            let Some(current) = view(partition.shard) else { continue };
+            let Some(current) = view(shard) else {
+                for entry in followed.get(&id).into_iter().flatten() {
+                    let holder = if entry.is_future_key {
+                        image.move_of(id).map(|moving| moving.to)
+                    } else {
+                        Some(shard)
+                    };
+                    if holder.is_some_and(|holder| is_here(holder) && has_disk_replica(broker, image, holder))
+                    {
+                        partitions.push(entry.clone());
+                    }
+                }
+                continue;
+            };
             let describe = |bytes: u64, offset_lag: i64, is_future_key| DescribeLogDirsPartition {
-                partition_index: index,
+                partition_index: id.index,
                 partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
                 offset_lag,
                 is_future_key,
             };
-            if is_here(partition.shard) {
+            if is_here(shard) {
                 partitions.push(describe(current.bytes(), 0, false));
             }
             // Kafka calls a replica that is moving to this directory a future replica.

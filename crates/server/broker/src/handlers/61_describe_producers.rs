@@ -1,17 +1,19 @@
-//! DescribeProducers v0 (KIP-664): lists the producers for which a partition has state, and their open transactions.
+//! DescribeProducers v0 (KIP-664): lists the producers for which a partition has state, and their open transactions. As in Kafka,
+//! every replica responds; a follower gets the state from the leader.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use klamm_cluster::Topic;
 use klamm_model::{PartitionId, TopicName};
 use klamm_partition::{Command, Reply};
 use klamm_protocol::{
     DescribeProducersRequest, DescribeProducersResponse, ErrorCode, Str, Uuid,
-    describe_producers::{PartitionResponse, ProducerState, TopicResponse},
+    describe_producers::{PartitionResponse, ProducerState, TopicRequest, TopicResponse},
 };
 
 use crate::{
     auth::authorizer::{Operation, Resource},
+    cluster::leader_query::{self, LeaderQuery},
     offsets_topic,
     request::{
         context::{Incoming, NoResponse},
@@ -20,10 +22,14 @@ use crate::{
     },
 };
 
+/// The version in which a follower asks a leader.
+const LEADER_QUERY_VERSION: i16 = 0;
+
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: DescribeProducersRequest<'a>,
 ) -> Result<DescribeProducersResponse<'a>, NoResponse> {
+    let followed = describe_followed_partitions(incoming, &request).await;
     let mut topics = Vec::with_capacity(request.topics.len());
     let (mut repeats, mut unknown) = (RepeatedNameBudget::of(incoming), UnknownPartitionCounter::default());
     for topic in request.topics {
@@ -35,7 +41,13 @@ pub(crate) async fn handle<'a>(
             }
             let found = match &found {
                 Ok(found) => {
-                    describe_producers(incoming, found, partition_index).await.map_err(|code| (code, None))
+                    let id = PartitionId { topic: found.id, index: partition_index };
+                    match followed.get(&id) {
+                        Some(producers) => Ok((id, producers.clone())),
+                        None => describe_producers(incoming, found, partition_index)
+                            .await
+                            .map_err(|code| (code, None)),
+                    }
                 }
                 Err(refusal) => Err(refusal.clone()),
             };
@@ -57,6 +69,52 @@ pub(crate) async fn handle<'a>(
         topics.push(TopicResponse { name: topic.name, partitions });
     }
     Ok(DescribeProducersResponse { topics, ..Default::default() })
+}
+
+/// Returns the producers of the requested partitions that this broker follows. A partition whose leader does not respond is missing.
+async fn describe_followed_partitions(
+    incoming: &Incoming,
+    request: &DescribeProducersRequest<'_>,
+) -> BTreeMap<PartitionId, Vec<ProducerState>> {
+    let (broker, mut query) = (&incoming.broker, LeaderQuery::default());
+    let image = broker.local_shards.image.load();
+    for requested in &request.topics {
+        let Some(topic) = image.topic_named(&requested.name) else { continue };
+        if !incoming.may(Operation::Read, Resource::Topic(&requested.name)) {
+            continue;
+        }
+        for &index in &requested.partition_indexes {
+            let id = PartitionId { topic: topic.id, index };
+            let Some(location) = image.partition(id) else { continue };
+            let leadership = broker.leadership(id, location);
+            if let Some((leader, _)) = leadership.leader
+                && leader != broker.config.id
+                && leadership.replicas.contains(&broker.config.id)
+            {
+                query.add(leader, &requested.name, index);
+            }
+        }
+    }
+    let requests = query.encode(incoming, LEADER_QUERY_VERSION, |partitions| {
+        let topics = partitions.into_iter().map(|(name, indexes)| TopicRequest {
+            name: name.into(),
+            partition_indexes: indexes.into_iter().collect(),
+        });
+        DescribeProducersRequest { topics: topics.collect() }
+    });
+    let mut producers = BTreeMap::new();
+    for frame in leader_query::send(incoming, requests).await {
+        let response = leader_query::decode::<DescribeProducersRequest<'_>>(&frame, LEADER_QUERY_VERSION);
+        for described in response.into_iter().flat_map(|response| response.topics) {
+            let Some(topic) = image.topic_named(&described.name) else { continue };
+            for partition in described.partitions.into_iter().filter(|partition| partition.error_code.is_ok())
+            {
+                let id = PartitionId { topic: topic.id, index: partition.partition_index };
+                producers.insert(id, partition.active_producers);
+            }
+        }
+    }
+    producers
 }
 
 /// Authorizes and looks up a topic. The error has Kafka's code and message.
