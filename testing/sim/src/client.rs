@@ -35,8 +35,13 @@ pub(crate) enum Lost {
 
 /// Whether an error of a broker that just starts, or waits for its disk, so that the same may be asked again.
 pub(crate) fn passes(error: ErrorCode) -> bool {
-    [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::REQUEST_TIMED_OUT, ErrorCode::KAFKA_STORAGE_ERROR]
-        .contains(&error)
+    [
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::NOT_CONTROLLER,
+        ErrorCode::REQUEST_TIMED_OUT,
+        ErrorCode::KAFKA_STORAGE_ERROR,
+    ]
+    .contains(&error)
 }
 
 /// A connection to the broker.

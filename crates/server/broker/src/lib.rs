@@ -60,6 +60,7 @@ pub use observability::telemetry::ClientMetric;
 pub use observability::traffic::TrafficMetrics;
 pub use request::apis::{ServedApi, served};
 pub use request::context::ResponseAction;
+pub use request::error_response::error_response;
 pub use request::in_process::IN_PROCESS_ADDRESS;
 pub use request::listener::{Listener, Listeners, LoginConfig, Sasl, TokenValidator};
 pub use request::session::Session;

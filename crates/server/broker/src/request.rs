@@ -4,6 +4,7 @@ pub(crate) mod apis;
 pub(crate) mod client_id;
 pub(crate) mod context;
 pub(crate) mod dispatch;
+pub(crate) mod error_response;
 pub(crate) mod errors;
 pub(crate) mod in_process;
 pub(crate) mod listener;

@@ -13,7 +13,6 @@ use crate::{
 pub(super) fn passes(error: ErrorCode) -> bool {
     crate::client::passes(error)
         || [
-            ErrorCode::NOT_CONTROLLER,
             ErrorCode::COORDINATOR_NOT_AVAILABLE,
             ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
             ErrorCode::NETWORK_EXCEPTION,

@@ -1,5 +1,6 @@
 //! Tests of membership in clusters on their own disks: brokers join, leave and lose their disks.
 
+mod admin_apis;
 mod factors;
 
 use std::{

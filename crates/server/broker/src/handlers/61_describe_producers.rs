@@ -86,7 +86,7 @@ async fn describe_followed_partitions(
         for &index in &requested.partition_indexes {
             let id = PartitionId { topic: topic.id, index };
             let Some(location) = image.partition(id) else { continue };
-            let leadership = broker.leadership(id, location);
+            let leadership = broker.leadership(id, &location);
             if let Some((leader, _)) = leadership.leader
                 && leader != broker.config.id
                 && leadership.replicas.contains(&broker.config.id)

@@ -2,6 +2,7 @@
 //! controller.
 
 use std::{
+    fmt::Display,
     net::SocketAddr,
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
@@ -12,7 +13,9 @@ use futures_util::{
     FutureExt as _,
     future::{self, BoxFuture, Either},
 };
+use klamm_env::Backoff;
 use klamm_model::{Bug, planted};
+use klamm_peer::PeerError;
 use klamm_protocol::{
     ApiKey, ApiVersionsResponse, Decoder, ErrorCode, decode_request_header, encode_response_frame,
 };
@@ -36,6 +39,7 @@ use crate::{
         client_id::ClientId,
         context::{CompletedRequest, Incoming, ResponseAction},
         dispatch,
+        error_response::error_response,
         listener::Endpoint,
         private_api::{Caller, PrivateApi},
         quotas::MutedUntil,
@@ -75,6 +79,9 @@ const CONTROLLER_APIS: [ApiKey; 17] = [
     ApiKey::AlterClientQuotas,
 ];
 
+/// How long a request waits for a controller that it can be forwarded to. It covers a failover, which some clients would not retry.
+const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The size limit of a request before the client has logged in. SASL tokens are much smaller than this.
 const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
 
@@ -98,7 +105,7 @@ fn peer_client_if_forwarded(incoming: &Incoming) -> Option<PeerClient> {
     if !is_for_controller || local_shards.cluster().is_ok() { None } else { local_shards.peers() }
 }
 
-async fn forward(incoming: &Incoming, peers: &PeerClient) -> CompletedRequest {
+async fn forward(incoming: &Incoming, peers: &PeerClient) -> Result<ResponseAction, PeerError> {
     let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),
@@ -106,13 +113,54 @@ async fn forward(incoming: &Incoming, peers: &PeerClient) -> CompletedRequest {
         peer: incoming.peer,
         frame: incoming.frame.clone(),
     };
-    match peers.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await {
-        Ok(action) => CompletedRequest { action, error: ErrorCode::NONE },
-        // Closing the connection makes the client reconnect and look up the controller again.
-        Err(error) => {
-            let action = ResponseAction::Close(format!("the controller does not respond: {error}"));
-            CompletedRequest { action, error: ErrorCode::NOT_CONTROLLER }
+    peers.forward_to_controller(&incoming.broker.local_shards.image.load(), &request).await
+}
+
+/// Forwards the request if it is for the controller, and retries while no controller accepts it. Returns None if this broker must handle
+/// the request.
+async fn forward_if_needed(incoming: &Incoming) -> Option<CompletedRequest> {
+    let clock = &incoming.broker.env.clock;
+    let (mut deadline, mut failures) = (None, 0);
+    loop {
+        let peers = peer_client_if_forwarded(incoming)?;
+        let error = match forward(incoming, &peers).await {
+            Ok(action) => return Some(CompletedRequest { action, error: ErrorCode::NONE }),
+            // The local handler describes the existing topics, and reports the missing ones as LEADER_NOT_AVAILABLE.
+            Err(_) if incoming.api == ApiKey::Metadata => return None,
+            Err(error) => error,
+        };
+        // The controller may have executed the request, so it must not be sent again.
+        if matches!(error, PeerError::NoResponse(_) | PeerError::BadResponse(_)) {
+            return Some(fail_request(incoming, ErrorCode::REQUEST_TIMED_OUT, &error));
         }
+        let now = clock.monotonic();
+        if now >= *deadline.get_or_insert(now + CONTROLLER_WAIT_MAX) {
+            return Some(fail_request(incoming, ErrorCode::NOT_CONTROLLER, &error));
+        }
+        failures += 1;
+        tokio::time::sleep(Backoff::BROKER.delay(failures)).await;
+    }
+}
+
+/// Fails a request with a retriable error. The connection stays open, because closing it would fail its other requests too.
+fn fail_request(incoming: &Incoming, error: ErrorCode, cause: &dyn Display) -> CompletedRequest {
+    let (api, mut body) = (incoming.api, Decoder::new(&incoming.frame));
+    tracing::debug!(%api, %cause, "the controller or a shard is unavailable");
+    let frame = incoming
+        .skip_header(&mut body)
+        .ok()
+        .and_then(|()| error_response(api, incoming.version, incoming.correlation_id, body, error));
+    let action =
+        frame.map_or_else(|| ResponseAction::Close(format!("a bad {api} request")), ResponseAction::Frame);
+    CompletedRequest { action, error }
+}
+
+/// Returns the error with which a broker that can't confirm its ownership makes the client look for the owner again.
+fn not_owner_error(api: ApiKey) -> ErrorCode {
+    match api {
+        ApiKey::ListOffsets => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        _ if CONTROLLER_APIS.contains(&api) => ErrorCode::NOT_CONTROLLER,
+        _ => ErrorCode::NOT_COORDINATOR,
     }
 }
 
@@ -142,20 +190,15 @@ async fn handle_request(incoming: Incoming) -> ResponseAction {
         tokio::time::sleep(wait).await;
     }
     let started = broker.env.clock.monotonic();
-    let completed = match (restoring::refusal(&incoming), peer_client_if_forwarded(&incoming)) {
-        (Some(reason), _) => {
-            CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
-        }
-        (None, Some(peers)) => forward(&incoming, &peers).await,
-        (None, None) => match confirm_freshness(&incoming).await {
+    let completed = if let Some(reason) = restoring::refusal(&incoming) {
+        CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
+    } else if let Some(forwarded) = forward_if_needed(&incoming).await {
+        forwarded
+    } else {
+        match confirm_freshness(&incoming).await {
             Ok(()) => dispatch::dispatch(&incoming).await,
-            Err(error) => {
-                let reason = format!(
-                    "another broker may have taken over, and the store can't confirm ownership: {error}"
-                );
-                CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::NOT_COORDINATOR }
-            }
-        },
+            Err(error) => fail_request(&incoming, not_owner_error(incoming.api), &error),
+        }
     };
     broker.request_log.log_completed(&incoming, started, &completed);
     if completed.error != ErrorCode::NONE {

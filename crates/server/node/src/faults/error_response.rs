@@ -114,14 +114,10 @@ pub(super) fn injection_for(
             let has_topics = version == 0 || request.topics.is_none_or(|topics| !topics.is_empty());
             return has_topics.then_some(Injection::FailTopics { version, code: error_code });
         }
-        ApiKey::ListOffsets => encode_response(header, &list_offsets_error(request!(), error_code)),
         ApiKey::OffsetCommit => encode_response(header, &offset_commit_error(request!(), error_code)),
-        ApiKey::OffsetFetch => encode_response(header, &offset_fetch_error(request!(), version, error_code)),
         ApiKey::FindCoordinator => {
             encode_response(header, &find_coordinator_error(request!(), version, error_code))
         }
-        ApiKey::CreateTopics => encode_response(header, &create_topics_error(request!(), error_code)),
-        ApiKey::DeleteTopics => encode_response(header, &delete_topics_error(request!(), error_code)),
         ApiKey::AddPartitionsToTxn => {
             encode_response(header, &add_partitions_error(request!(), version, error_code))
         }
@@ -148,7 +144,7 @@ pub(super) fn injection_for(
         }
         ApiKey::ShareFetch => encode_response(header, &with!(ShareFetchResponse { error_code })),
         ApiKey::ShareAcknowledge => encode_response(header, &with!(ShareAcknowledgeResponse { error_code })),
-        _ => None,
+        _ => klamm_broker::error_response(api, version, header.correlation_id, body, error_code),
     };
     frame.map(Injection::Respond)
 }
@@ -202,20 +198,6 @@ fn fetch_error(request: protocol::FetchRequest<'_>, error_code: ErrorCode) -> pr
     with!(FetchResponse { responses })
 }
 
-fn list_offsets_error(
-    request: protocol::ListOffsetsRequest<'_>,
-    error_code: ErrorCode,
-) -> protocol::ListOffsetsResponse<'_> {
-    let topics = map_all(request.topics, |topic| {
-        let partitions = map_all(topic.partitions, |partition| {
-            let partition_index = partition.partition_index;
-            with!(list_offsets::ListOffsetsPartitionResponse { partition_index, error_code })
-        });
-        with!(list_offsets::ListOffsetsTopicResponse { name: topic.name, partitions })
-    });
-    with!(ListOffsetsResponse { topics })
-}
-
 fn offset_commit_error(
     request: protocol::OffsetCommitRequest<'_>,
     error_code: ErrorCode,
@@ -249,36 +231,6 @@ fn txn_offset_commit_error(
     with!(TxnOffsetCommitResponse { topics })
 }
 
-fn offset_fetch_error(
-    request: protocol::OffsetFetchRequest<'_>,
-    version: i16,
-    error_code: ErrorCode,
-) -> protocol::OffsetFetchResponse<'_> {
-    match version {
-        ..=1 => {
-            let topics = map_all(request.topics.unwrap_or_default(), |topic| {
-                let partitions = map_all(topic.partition_indexes, |partition_index| {
-                    let committed_offset = -1;
-                    with!(offset_fetch::OffsetFetchResponsePartition {
-                        partition_index,
-                        committed_offset,
-                        error_code
-                    })
-                });
-                with!(offset_fetch::OffsetFetchResponseTopic { name: topic.name, partitions })
-            });
-            with!(OffsetFetchResponse { topics })
-        }
-        2..=7 => with!(OffsetFetchResponse { error_code }),
-        _ => {
-            let groups = map_all(request.groups, |group| {
-                with!(offset_fetch::OffsetFetchResponseGroup { group_id: group.group_id, error_code })
-            });
-            with!(OffsetFetchResponse { groups })
-        }
-    }
-}
-
 fn find_coordinator_error(
     request: protocol::FindCoordinatorRequest<'_>,
     version: i16,
@@ -291,28 +243,6 @@ fn find_coordinator_error(
         with!(find_coordinator::Coordinator { key, error_code, node_id: -1, port: -1 })
     });
     with!(FindCoordinatorResponse { coordinators })
-}
-
-fn create_topics_error(
-    request: protocol::CreateTopicsRequest<'_>,
-    error_code: ErrorCode,
-) -> protocol::CreateTopicsResponse<'_> {
-    let topics = map_all(request.topics, |topic| {
-        with!(create_topics::CreatableTopicResult { name: topic.name, error_code })
-    });
-    with!(CreateTopicsResponse { topics })
-}
-
-fn delete_topics_error(
-    request: protocol::DeleteTopicsRequest<'_>,
-    error_code: ErrorCode,
-) -> protocol::DeleteTopicsResponse<'_> {
-    let mut responses = map_all(request.topics, |topic| {
-        with!(delete_topics::DeletableTopicResult { name: topic.name, topic_id: topic.topic_id, error_code })
-    });
-    let by_name = |name| with!(delete_topics::DeletableTopicResult { name: Some(name), error_code });
-    responses.extend(request.topic_names.into_iter().map(by_name));
-    with!(DeleteTopicsResponse { responses })
 }
 
 fn add_partitions_error(
