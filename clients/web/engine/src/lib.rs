@@ -132,7 +132,8 @@ impl Engine {
             }
             outcome => outcome?,
         };
-        Ok(Outcome { result: result.render(form.parse().map_err(Failure)?)?, write })
+        let format = form.parse::<ResultFormat>().map_err(|error| Failure(error.to_string()))?;
+        Ok(Outcome { result: result.render(format)?, write })
     }
 
     /// Returns the write that appends a JSON array of objects to a table. It fails unless all of them fit the columns.

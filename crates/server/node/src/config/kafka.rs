@@ -188,7 +188,7 @@ fn fate(name: &str, value: &str) -> Fate {
     if let Some(expected) = blocking::accepted_values_if_blocking(name, &value) {
         return Fate::Unfit { expected: expected.to_owned() };
     }
-    // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.SASL_MECHANISM_KEY`.
+    // Kafka also has `listener.name.NAME.MECHANISM.KEY`, which must not be mistaken for a listener named `NAME.MECHANISM`.
     let is_whole_listener_name = |listener: &str| {
         klamm_key.split('.').nth(2).is_some_and(|name| overrides::normalize_name(name) == listener)
     };

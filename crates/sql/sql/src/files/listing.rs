@@ -85,7 +85,7 @@ pub(super) async fn list(scope: &Scope, location: &str, is_recursive: bool) -> R
     Ok(files)
 }
 
-fn parts<'a>(url: &'a ListingTableUrl, path: &'a Path) -> Vec<&'a str> {
+fn relative_path_parts<'a>(url: &'a ListingTableUrl, path: &'a Path) -> Vec<&'a str> {
     url.strip_prefix(path).into_iter().flatten().collect()
 }
 

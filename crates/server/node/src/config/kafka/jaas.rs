@@ -174,7 +174,7 @@ impl Tokens {
         }
     }
 
-    /// Parses `MODULE EXPECTED_CONTROL_FLAG OPTION=VALUE … ;`.
+    /// Parses `MODULE FLAG OPTION=VALUE … ;`.
     fn entry(&mut self) -> Result<Entry, BadJaas> {
         const EXPECTED_CONTROL_FLAG: &str =
             "a login module and its flag, such as required; a ; stands only after the last option";
