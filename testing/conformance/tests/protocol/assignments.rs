@@ -101,6 +101,12 @@ fn obeys_assignments(brokers: &[Server]) {
     let made = create(&mut raw, assigned("placed", &lists[..3]), false);
     assert_eq!((made.error_code, made.replication_factor), (ErrorCode::NONE, 3));
     await_replicas(&mut raw, "placed", &lists[..3]);
+    let uneven = [vec![1, 2, 3], vec![2]];
+    assert_eq!(grow(&mut raw, "placed", 5, &uneven), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(
+        create(&mut raw, assigned("uneven", &uneven), false).error_code,
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT
+    );
     assert_eq!(grow(&mut raw, "placed", 5, &lists[3..]), ErrorCode::NONE);
     await_replicas(&mut raw, "placed", &lists);
 }
@@ -171,6 +177,7 @@ fn lists_of_one_broker_give_single_replicas() {
     await_replicas(&mut raw, "single", &[vec![1], vec![3], vec![2]]);
 
     assert_eq!(create(&mut raw, counted("three", 1, 3), false).error_code, ErrorCode::NONE);
+    assert_eq!(grow(&mut raw, "three", 2, &[vec![1]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
     assert_eq!(reassign(&mut raw, "three", &[2]), ErrorCode::NONE);
     await_replicas(&mut raw, "three", &[vec![2, 1, 3]]);
 }

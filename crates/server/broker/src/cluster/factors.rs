@@ -4,12 +4,23 @@
 //! Invariant: a topic has fewer than three replicas only if a client has explicitly requested that for this topic, or for the source of a
 //! fork.
 
-use klamm_cluster::{Command, NewTopic, Pool, Topic, topic_config::REPLICATION_FACTOR};
+use klamm_cluster::{Cluster, Command, NewTopic, Pool, Topic, topic_config::REPLICATION_FACTOR};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{Ack, ShardError};
 
-use crate::Broker;
+use crate::{
+    Broker,
+    cluster::topics::{TopicError, inconsistent_replica_list},
+};
+
+/// Whether a replica list of this length describes the topic's replication factor. In a cluster with too few brokers for the factor, so does
+/// the number of replicas that the partition has.
+pub(crate) fn matches_factor(image: &Cluster, topic: &Topic, index: usize, length: usize) -> bool {
+    let (pool, shard) = (topic.pool(), topic.partitions[index].shard);
+    Pool::replicas_for(length) == pool.replicas
+        || (image.pool_of(shard) == Some(pool) && image.replicas(shard).len() == length)
+}
 
 impl Broker {
     /// Whether topics of this storage class can choose their replication factor.
@@ -68,6 +79,16 @@ impl Broker {
              {REPLICATION_FACTOR} first"
         );
         Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
+    }
+
+    /// Rejects the replica list of a new partition if its length differs from the topic's replication factor.
+    pub(crate) fn check_new_replica_list(&self, topic: &Topic, list: &[BrokerId]) -> Result<(), TopicError> {
+        let image = self.local_shards.image.load();
+        let (factor, requested) = (topic.pool().replicas, list.len());
+        if !self.supports_replication_factor(topic.class) || matches_factor(&image, topic, 0, requested) {
+            return Ok(());
+        }
+        Err(inconsistent_replica_list(requested, factor))
     }
 
     /// Adds a shard to the pool for each broker that has none in it. Effects on the new shards wait until they are served.

@@ -35,6 +35,15 @@ fn create_error(name: &TopicName, error: &CreateError) -> TopicError {
     }
 }
 
+/// Returns the error for a manual assignment that gives a partition `actual` replicas, while the others have `expected`.
+pub(crate) fn inconsistent_replica_list(actual: usize, expected: usize) -> TopicError {
+    let reason = format!(
+        "The manual partition assignment includes a partition with {actual} replica(s), but this is not consistent with previous \
+         partitions, which have {expected} replica(s)."
+    );
+    (ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason)
+}
+
 /// Converts shard 0's reply to a topic creation into a result.
 pub(crate) fn create_reply_to_result(name: &TopicName, reply: Reply) -> Result<(), TopicError> {
     match reply {
@@ -97,6 +106,22 @@ impl Broker {
         let ids: Vec<_> =
             self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
         if ids.is_empty() { vec![self.config.id] } else { ids }
+    }
+
+    /// Checks the manual replica lists of new partitions: each must be valid, and all must have the same length.
+    pub(crate) fn check_assignments<'a>(
+        &self,
+        lists: impl Iterator<Item = &'a [i32]>,
+    ) -> Result<(), TopicError> {
+        let mut first_length = None;
+        for list in lists {
+            self.check_assignment(list)?;
+            let expected = *first_length.get_or_insert(list.len());
+            if list.len() != expected {
+                return Err(inconsistent_replica_list(list.len(), expected));
+            }
+        }
+        Ok(())
     }
 
     /// Checks a partition's manual replica list: it must be non-empty, and name distinct, registered brokers. Nothing more is required,

@@ -79,8 +79,8 @@ async fn create(
     }
     let class = fork.as_ref().map_or(broker.config.storage_class, Fork::class);
     let mut plan = broker.plan_topic(&topic.name, partitions, configs.clone(), class)?;
-    let longest = topic.assignments.iter().map(|assignment| assignment.broker_ids.len()).max();
-    let factor = longest.or(usize::try_from(topic.replication_factor).ok());
+    let assigned = topic.assignments.first().map(|assignment| assignment.broker_ids.len());
+    let factor = assigned.or(usize::try_from(topic.replication_factor).ok());
     if let Some(factor) = factor
         && topic.configs.iter().any(|config| &*config.name == REPLICATION_FACTOR)
     {
@@ -141,9 +141,9 @@ fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i3
     if let Some(duplicate) = indexes.windows(2).find(|pair| pair[0] == pair[1]) {
         return refuse(format!("Found multiple manual partition assignments for partition {}", duplicate[0]));
     }
-    for assignment in &topic.assignments {
-        incoming.broker.check_assignment(&assignment.broker_ids)?;
-    }
+    incoming
+        .broker
+        .check_assignments(topic.assignments.iter().map(|assignment| &assignment.broker_ids[..]))?;
     if !indexes.iter().copied().eq(0..i32::try_from(indexes.len()).unwrap_or(i32::MAX)) {
         return refuse("partitions should be a consecutive 0-based integer sequence".to_owned());
     }

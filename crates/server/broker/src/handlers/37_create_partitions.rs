@@ -76,9 +76,10 @@ async fn add_partitions(
         .load()
         .check_add_partitions(topic.id, requested.count, assigned)
         .map_err(refused)?;
-    for assignment in requested.assignments.iter().flatten() {
-        broker.check_assignment(&assignment.broker_ids)?;
-        broker.check_replica_list_length(&topic, &assignment.broker_ids, &[])?;
+    let lists = || requested.assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]);
+    broker.check_assignments(lists())?;
+    if let Some(list) = lists().next() {
+        broker.check_new_replica_list(&topic, list)?;
     }
     if validate_only {
         return Ok(());
