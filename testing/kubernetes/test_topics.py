@@ -55,12 +55,12 @@ def test_a_topic_follows_its_resource(ns):
     admin = Admin(ns)
     ns.wait("the topic", lambda: admin.topics() == {"Orders_v1": [1, 1]})
     canonical = {"retention.ms": "31536000000", "cleanup.policy": "delete", "min.cleanable.dirty.ratio": "0.5"}
-    ns.wait("its configuration", lambda: admin.config("Orders_v1") == canonical | {"klamm.replication.factor": "1"})
+    ns.wait("its configuration", lambda: admin.config("Orders_v1") == canonical)
     assert produce(client_config(ns), "Orders_v1", "first") == "ok"
 
     orders.change(partitions=3, replicas=3, config={"retention.ms": -1, "min.cleanable.dirty.ratio": None}).ready()
     ns.wait("three partitions with three replicas", lambda: admin.topics() == {"Orders_v1": [3, 3, 3]})
-    changed = {"retention.ms": "-1", "cleanup.policy": "delete", "klamm.replication.factor": "3"}
+    changed = {"retention.ms": "-1", "cleanup.policy": "delete"}
     ns.wait("the new configuration", lambda: admin.config("Orders_v1") == changed)
     assert consume(ns, client_config(ns), "Orders_v1") == "first"
 

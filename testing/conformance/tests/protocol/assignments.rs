@@ -12,6 +12,8 @@ use klamm_protocol::{
 };
 use klamm_testing::servers::{self, free_port};
 
+use crate::configs::{DELETE, TOPIC, change, describe};
+
 fn eventually(mut look: impl FnMut() -> Result<(), String>) {
     let deadline = Instant::now() + Duration::from_secs(90);
     while let Err(found) = look() {
@@ -157,6 +159,30 @@ fn reassign(raw: &mut Raw, name: &str, replicas: &[i32]) -> ErrorCode {
     let topics = vec![ReassignableTopic { name: name.into(), partitions: vec![partition] }];
     let response = raw.ask(0, &AlterPartitionReassignmentsRequest { topics, ..Default::default() });
     response.responses[0].partitions[0].error_code
+}
+
+#[test]
+fn replication_factor_is_not_a_topic_override() {
+    const FACTOR: &str = "klamm.replication.factor";
+    let brokers = on_disks(3);
+    let klamm = |words: &[&str]| {
+        let output = run_klamm(&[words, &["-b", brokers[0].addr()]].concat(), &[]).expect_success("klamm");
+        String::from_utf8(output).expect("it is text")
+    };
+    let mut raw = Raw::connect(brokers[0].addr());
+    assert_eq!(create(&mut raw, assigned("single", &[vec![2]]), false).error_code, ErrorCode::NONE);
+    await_replicas(&mut raw, "single", &[vec![2]]);
+    let configs = describe(&mut raw, 4, TOPIC, "single", None).configs;
+    assert!(configs.iter().all(|config| config.config_source != 1), "{configs:?}");
+    assert_eq!(change(&mut raw, "single", &[(FACTOR, DELETE, None)]).0, ErrorCode::INVALID_CONFIG);
+
+    // Klamm's own tools still show the key, and can reset it.
+    assert!(klamm(&["topic", "describe", "single"]).contains(FACTOR));
+    klamm(&["topic", "alter", "single", "--unset", FACTOR]);
+    eventually(|| match raw.topic("single").partitions[0].isr_nodes.len() {
+        3 => Ok(()),
+        count => Err(format!("{count} replicas are in sync")),
+    });
 }
 
 #[test]

@@ -18,7 +18,7 @@ use crate::pair;
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 pub(crate) const SET: i8 = 0;
-const DELETE: i8 = 1;
+pub(crate) const DELETE: i8 = 1;
 const LOGGER: i8 = 8;
 pub(crate) const APPEND: i8 = 2;
 pub(crate) const SUBTRACT: i8 = 3;

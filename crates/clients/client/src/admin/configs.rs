@@ -13,6 +13,8 @@ use crate::{Client, Error, Result, connection::Connection};
 const CONFIG_OPERATION_SET: i8 = 0;
 const CONFIG_OPERATION_DELETE: i8 = 1;
 const RESOURCE_TYPE_BROKER_LOGGER: i8 = 8;
+/// Brokers list this key only for topics that set it, but report it as a default, so that Kafka's tools leave it alone.
+const REPLICATION_FACTOR_KEY: &str = "klamm.replication.factor";
 
 /// The resource that a configuration belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,9 +133,9 @@ impl Client {
             let what = || format!("describing the configuration of {}", resource.description);
             Error::check(result.error_code, result.error_message.as_deref(), what)?;
             entries.extend(result.configs.into_iter().map(|config| ConfigEntry {
+                own: config.config_source == resource.own_source || config.name == REPLICATION_FACTOR_KEY,
                 name: config.name.into_owned(),
                 value: config.value.map(|value| value.into_owned()),
-                own: config.config_source == resource.own_source,
             }));
         }
         entries.sort_by(|a, b| a.name.cmp(&b.name));

@@ -12,7 +12,14 @@ use klamm_shard::{Ack, ShardError};
 use crate::{
     Broker,
     cluster::topics::{TopicError, inconsistent_replica_list},
+    request::client_id::ClientId,
 };
+
+/// Whether a request comes from Klamm's command line, its library or its REST API, judging by their default client ids. Their releases rely
+/// on behavior that differs from Kafka's. Unlike the client's software name, the id survives forwarding to the controller.
+pub(crate) fn is_klamm_client(client: &ClientId) -> bool {
+    matches!(&*client.name, "klamm" | "http")
+}
 
 /// Whether a replica list of this length describes the topic's replication factor. In a cluster with too few brokers for the factor, so does
 /// the number of replicas that the partition has.
@@ -79,6 +86,20 @@ impl Broker {
              {REPLICATION_FACTOR} first"
         );
         Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
+    }
+
+    /// Rejects the deletion of `klamm.replication.factor` if that would change the topic's replicas. Kafka's tools delete the keys that they
+    /// don't know, whereas the users of Klamm's own clients mean the change.
+    pub(crate) fn check_factor_deletion(&self, topic: &Topic, client: &ClientId) -> Result<(), TopicError> {
+        let (replicas, default) = (topic.pool().replicas, ShardId::REPLICAS_DEFAULT);
+        if replicas == default || is_klamm_client(client) || !self.supports_replication_factor(topic.class) {
+            return Ok(());
+        }
+        let reason = format!(
+            "{REPLICATION_FACTOR} can't be deleted, because the topic would go from {replicas} replica(s) to {default}; to change \
+             its replicas, set the key or reassign the partitions"
+        );
+        Err((ErrorCode::INVALID_CONFIG, reason))
     }
 
     /// Rejects the replica list of a new partition if its length differs from the topic's replication factor.

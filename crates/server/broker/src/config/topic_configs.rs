@@ -1,6 +1,6 @@
 //! The configurations of topics as DescribeConfigs and CreateTopics report them: each value with its source.
 
-use klamm_cluster::topic_config::{CONFIGS, Config, Configs, STORAGE_CLASS, ValueType};
+use klamm_cluster::topic_config::{CONFIGS, Config, Configs, REPLICATION_FACTOR, STORAGE_CLASS, ValueType};
 use klamm_model::StorageClass;
 
 use crate::{
@@ -28,6 +28,8 @@ fn is_klamm_key(config: &Config) -> bool {
 /// Klamm's own keys mean nothing to Kafka's tools, so except for the storage class they are listed only if the topic sets them. They are
 /// marked read-only although they can be changed: MirrorMaker skips only read-only keys, and Kafka rejects a topic's whole configuration if
 /// it has one unknown key.
+///
+/// The replication factor is reported as a default. In Kafka it is no configuration, so tools would take an override for drift.
 pub(crate) fn rows(
     overrides: &Configs,
     class: StorageClass,
@@ -37,8 +39,9 @@ pub(crate) fn rows(
         !is_klamm_key(config) || config.name == STORAGE_CLASS || overrides.contains_key(config.name)
     };
     CONFIGS.iter().filter(is_shown).map(move |config| {
+        let own_source = if config.name == REPLICATION_FACTOR { SOURCE_DEFAULT } else { SOURCE_TOPIC };
         let overrides =
-            overrides.get(config.name).map(|value| (config.name, Some(value.clone()), SOURCE_TOPIC));
+            overrides.get(config.name).map(|value| (config.name, Some(value.clone()), own_source));
         let is_set = |key: &&str| broker.settings.iter().any(|setting| setting.name == *key);
         let inherited = match config.broker_key {
             Some(key) if is_set(&key) => synonyms(&broker.settings, key),

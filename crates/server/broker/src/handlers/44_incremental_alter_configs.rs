@@ -58,6 +58,12 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
     };
     match alter::target(incoming, resource.resource_type, &resource.resource_name)? {
         ConfigResource::Topic(topic) => {
+            let deletes_factor = |config: &AlterableConfig<'_>| {
+                config.config_operation == DELETE && config.name == topic_config::REPLICATION_FACTOR
+            };
+            if resource.configs.iter().any(deletes_factor) {
+                incoming.broker.check_factor_deletion(&topic, &incoming.client)?;
+            }
             let changes = resource
                 .configs
                 .iter()
