@@ -154,11 +154,47 @@ fn assignments_are_obeyed_over_a_shared_store() {
     }
 }
 
-fn reassign(raw: &mut Raw, name: &str, replicas: &[i32]) -> ErrorCode {
-    let partition = ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) };
-    let topics = vec![ReassignableTopic { name: name.into(), partitions: vec![partition] }];
-    let response = raw.ask(0, &AlterPartitionReassignmentsRequest { topics, ..Default::default() });
-    response.responses[0].partitions[0].error_code
+/// Reassigns the first partitions of a topic, one for each list.
+fn reassign(
+    raw: &mut Raw,
+    name: &str,
+    lists: &[Vec<i32>],
+    allow_replication_factor_change: bool,
+) -> ErrorCode {
+    let partition = |(partition_index, list): (i32, &Vec<i32>)| ReassignablePartition {
+        partition_index,
+        replicas: Some(list.clone()),
+    };
+    let topics =
+        vec![ReassignableTopic { name: name.into(), partitions: (0..).zip(lists).map(partition).collect() }];
+    let request =
+        AlterPartitionReassignmentsRequest { topics, allow_replication_factor_change, ..Default::default() };
+    raw.ask(1, &request).responses[0].partitions[0].error_code
+}
+
+#[test]
+fn reassignment_raises_and_lowers_the_replication_factor() {
+    let brokers = on_disks(3);
+    let mut raw = Raw::connect(brokers[1].addr());
+    assert_eq!(create(&mut raw, assigned("orders", &[vec![2], vec![3]]), false).error_code, ErrorCode::NONE);
+    eventually(|| match raw.produce("orders", 0, batch(&["kept"])).error_code {
+        ErrorCode::NONE => Ok(()),
+        code => Err(format!("{code:?}")),
+    });
+    let (three, one) = ([vec![3, 2, 1], vec![1, 3, 2]], [vec![2], vec![1]]);
+    assert_eq!(reassign(&mut raw, "orders", &three, false), ErrorCode::INVALID_REPLICATION_FACTOR);
+    // Some tools reassign a topic in batches. The first batch raises the factor, and the second still chooses its leaders.
+    assert_eq!(reassign(&mut raw, "orders", &three[..1], true), ErrorCode::NONE);
+    assert_eq!(reassign(&mut raw, "orders", &three, true), ErrorCode::NONE);
+    await_replicas(&mut raw, "orders", &three);
+
+    assert_eq!(reassign(&mut raw, "orders", &one[..1], true), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(reassign(&mut raw, "orders", &one, true), ErrorCode::NONE);
+    await_replicas(&mut raw, "orders", &one);
+    eventually(|| match raw.offset("orders", 0, -1, -1).offset {
+        1.. => Ok(()),
+        end => Err(format!("the end offset is {end}")),
+    });
 }
 
 #[test]
@@ -198,12 +234,9 @@ fn lists_of_one_broker_give_single_replicas() {
     assert_eq!(grow(&mut raw, "single", 3, &[vec![2]]), ErrorCode::NONE);
     await_replicas(&mut raw, "single", &[vec![2], vec![3], vec![2]]);
 
-    assert_eq!(reassign(&mut raw, "single", &[1, 2]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-    assert_eq!(reassign(&mut raw, "single", &[1]), ErrorCode::NONE);
+    assert_eq!(reassign(&mut raw, "single", &[vec![1]], false), ErrorCode::NONE);
     await_replicas(&mut raw, "single", &[vec![1], vec![3], vec![2]]);
 
     assert_eq!(create(&mut raw, counted("three", 1, 3), false).error_code, ErrorCode::NONE);
     assert_eq!(grow(&mut raw, "three", 2, &[vec![1]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
-    assert_eq!(reassign(&mut raw, "three", &[2]), ErrorCode::NONE);
-    await_replicas(&mut raw, "three", &[vec![2, 1, 3]]);
 }

@@ -3,6 +3,7 @@
 use klamm_protocol::{
     AlterPartitionReassignmentsRequest, ErrorCode, MetadataRequest,
     alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
+    metadata::MetadataRequestTopic,
 };
 
 use super::admin::passes;
@@ -42,6 +43,8 @@ impl Reassigner {
                 // The broker has gone, or has no shard yet; or there is nothing to give up.
                 Ok(ErrorCode::INVALID_REPLICA_ASSIGNMENT | ErrorCode::NO_REASSIGNMENT_IN_PROGRESS) => {}
                 Ok(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
+                // The metadata was stale, or the topic's factor is changing.
+                Ok(ErrorCode::INVALID_REPLICATION_FACTOR) => {}
                 Ok(error) if passes(error) => {}
                 Ok(error) => {
                     self.model.borrow_mut().refuse(format!("a partition can't be reassigned: {error:?}"));
@@ -53,15 +56,29 @@ impl Reassigner {
 
     /// To one of the first two brokers, so that it often comes back, to another one, or to where it is.
     async fn reassign(&mut self, client: &mut Client, name: String, index: i32) -> Result<ErrorCode, Lost> {
-        let answer =
-            client.ask(12, &MetadataRequest { topics: Some(Vec::new()), ..Default::default() }).await?;
-        let brokers = answer.decode::<MetadataRequest<'_>>()?.brokers;
-        let brokers: Vec<i32> = brokers.iter().map(|broker| broker.node_id).collect();
+        let topics =
+            Some(vec![MetadataRequestTopic { name: Some(name.clone().into()), ..Default::default() }]);
+        let answer = client
+            .ask(12, &MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() })
+            .await?;
+        let metadata = answer.decode::<MetadataRequest<'_>>()?;
+        let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+        let current = partitions.find(|partition| partition.partition_index == index);
+        let current = current.map(|partition| partition.replica_nodes.clone()).unwrap_or_default();
+        let brokers: Vec<i32> = metadata.brokers.iter().map(|broker| broker.node_id).collect();
         let near = if self.guide.dice.one_in(4) { &brokers } else { &brokers[..brokers.len().min(2)] };
-        let replicas = (!self.guide.dice.one_in(8)).then(|| vec![*self.guide.dice.pick(near)]);
+        let replicas = (!self.guide.dice.one_in(8)).then(|| {
+            let leader = *self.guide.dice.pick(near);
+            let others = current.iter().copied().filter(|broker| *broker != leader);
+            [leader].into_iter().chain(others).take(current.len().max(1)).collect()
+        });
         let partitions = vec![ReassignablePartition { partition_index: index, replicas }];
         let topics = vec![ReassignableTopic { name: name.into(), partitions }];
-        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let request = AlterPartitionReassignmentsRequest {
+            topics,
+            allow_replication_factor_change: false,
+            ..Default::default()
+        };
         let answer = client.ask(1, &request).await?;
         let response = answer.decode::<AlterPartitionReassignmentsRequest<'_>>()?;
         let told = response.responses.first().and_then(|topic| topic.partitions.first());

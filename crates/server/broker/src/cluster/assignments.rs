@@ -29,7 +29,8 @@ pub(crate) struct ManualAssignment {
     replica_lists: Vec<Vec<BrokerId>>,
     /// The shard chosen for each list. None lets the cluster pick any shard.
     pub(crate) shards: Vec<Option<ShardId>>,
-    pins: BTreeMap<ShardId, BrokerId>,
+    /// The leader that each chosen shard must be pinned to.
+    pub(crate) pins: BTreeMap<ShardId, BrokerId>,
 }
 
 impl Broker {

@@ -67,27 +67,6 @@ impl Broker {
         Err((ErrorCode::INVALID_REPLICATION_FACTOR, reason))
     }
 
-    /// Rejects a replica list that is longer than the topic's replication factor. `current` is the partition's current replica list.
-    pub(crate) fn check_replica_list_length(
-        &self,
-        topic: &Topic,
-        list: &[BrokerId],
-        current: &[BrokerId],
-    ) -> Result<(), (ErrorCode, String)> {
-        let replicas = topic.pool().replicas;
-        // Earlier releases of `klamm cluster balance` send the new leader followed by all current replicas.
-        let adds_leader = replicas > 1 && list.iter().skip(1).all(|broker| current.contains(broker));
-        if list.len() <= replicas || adds_leader || !self.supports_replication_factor(topic.class) {
-            return Ok(());
-        }
-        let (name, requested) = (&topic.name, list.len());
-        let reason = format!(
-            "topic {name} has {replicas} replica(s), and the list names {requested}; to change that, set the topic's configuration \
-             {REPLICATION_FACTOR} first"
-        );
-        Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason))
-    }
-
     /// Rejects the deletion of `klamm.replication.factor` if that would change the topic's replicas. Kafka's tools delete the keys that they
     /// don't know, whereas the users of Klamm's own clients mean the change.
     pub(crate) fn check_factor_deletion(&self, topic: &Topic, client: &ClientId) -> Result<(), TopicError> {

@@ -4,8 +4,8 @@
 //! If all partitions of a shard go to one broker, the shard is transferred instead, and nothing is copied. Either way the shard is pinned,
 //! so that the controller does not undo the reassignment. Metadata lists the replicas in the requested order.
 //!
-//! Left out: changing the replication factor. A shorter list leaves it unchanged. A longer list is refused for topics on the brokers' own
-//! disks.
+//! On the brokers' own disks, lists of another length change the replication factor (`cluster/factor_change.rs`). v1: the request can forbid
+//! that.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use klamm_shard::Ack;
 
 use crate::{
     auth::authorizer::{Operation, Resource},
-    cluster::topics::TopicError,
+    cluster::{factor_change::FactorChange, topics::TopicError},
     observability::audit,
     offsets_topic,
     request::{
@@ -45,10 +45,25 @@ pub(crate) async fn handle<'a>(
         return Ok(response);
     }
     let image = incoming.broker.local_shards.image.load();
-    let transfers = image.transferable_shards(&requested_leaders(incoming, &image, &request.topics));
+    let plan = |requested: &ReassignableTopic<'_>| match image.topic_named(&requested.name) {
+        Some(topic) => {
+            FactorChange::plan(incoming, &image, topic, requested, request.allow_replication_factor_change)
+        }
+        None => Ok(None),
+    };
+    let factor_changes: Vec<_> = request.topics.iter().map(plan).collect();
+    let keeping_factor =
+        request.topics.iter().zip(&factor_changes).filter(|(_, change)| matches!(change, Ok(None)));
+    let leaders = requested_leaders(incoming, &image, keeping_factor.map(|(topic, _)| topic));
+    let transfers = image.transferable_shards(&leaders);
     let mut shard_loads = ShardPartitionCounts::new(&image, &transfers);
-    for topic in request.topics {
-        response.responses.push(reassign(incoming, &mut shard_loads, topic).await);
+    for (topic, factor_change) in request.topics.into_iter().zip(factor_changes) {
+        let results = match factor_change {
+            Ok(None) => reassign(incoming, &mut shard_loads, &topic).await,
+            Ok(Some(change)) => vec![Box::pin(change.apply(incoming)).await; topic.partitions.len()],
+            Err(error) => vec![Err(error); topic.partitions.len()],
+        };
+        response.responses.push(topic_response(topic, results));
     }
     // Wait for the shard transfers before responding, because ListPartitionReassignments does not show them.
     incoming.wait_for(incoming.broker.await_pinned_leaders(&transfers)).await;
@@ -56,17 +71,17 @@ pub(crate) async fn handle<'a>(
 }
 
 /// Returns the requested leader of each partition whose replica list is valid.
-fn requested_leaders(
+fn requested_leaders<'a, 'b: 'a>(
     incoming: &Incoming,
     image: &Cluster,
-    topics: &[ReassignableTopic<'_>],
+    topics: impl Iterator<Item = &'a ReassignableTopic<'b>>,
 ) -> BTreeMap<PartitionId, BrokerId> {
     let mut leaders = BTreeMap::new();
     for requested in topics {
         let Some(topic) = image.topic_named(&requested.name) else { continue };
         for partition in &requested.partitions {
             if let Some(replicas) = &partition.replicas
-                && check_replica_list(incoming, image, topic, partition.partition_index, replicas).is_ok()
+                && incoming.broker.check_assignment(replicas).is_ok()
             {
                 leaders
                     .insert(PartitionId { topic: topic.id, index: partition.partition_index }, replicas[0]);
@@ -74,20 +89,6 @@ fn requested_leaders(
         }
     }
     leaders
-}
-
-fn check_replica_list(
-    incoming: &Incoming,
-    image: &Cluster,
-    topic: &Topic,
-    index: i32,
-    replicas: &[BrokerId],
-) -> Result<(), TopicError> {
-    incoming.broker.check_assignment(replicas)?;
-    let partition = image.partition(PartitionId { topic: topic.id, index });
-    let current = partition.map_or(&[][..], |partition| image.replicas(partition.shard));
-    let current: Vec<BrokerId> = current.iter().map(|replica| replica.broker).collect();
-    incoming.broker.check_replica_list_length(topic, replicas, &current)
 }
 
 /// The pool, owner and partition count of each partition shard, including the changes that this request is about to make.
@@ -115,11 +116,12 @@ impl ShardPartitionCounts {
     }
 }
 
-async fn reassign<'a>(
+/// Moves partitions of a topic that keeps its replication factor. Returns the result for each requested partition.
+async fn reassign(
     incoming: &Incoming,
     shard_loads: &mut ShardPartitionCounts,
-    requested: ReassignableTopic<'a>,
-) -> ReassignableTopicResponse<'a> {
+    requested: &ReassignableTopic<'_>,
+) -> Vec<Result<(), TopicError>> {
     let unknown =
         |subject: String| (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, format!("Unable to find {subject}."));
     let topic = incoming.broker.topic(&requested.name, Uuid::ZERO);
@@ -149,15 +151,22 @@ async fn reassign<'a>(
             .filter(|placement| placement.is_ok())
             .for_each(|placement| *placement = Err(error.clone()));
     }
-    let to_response = |(partition, placement): (&ReassignablePartition, Result<_, TopicError>)| {
+    placements.into_iter().map(|placement| placement.map(drop)).collect()
+}
+
+fn topic_response(
+    requested: ReassignableTopic<'_>,
+    results: Vec<Result<(), TopicError>>,
+) -> ReassignableTopicResponse<'_> {
+    let to_response = |(partition, result): (&ReassignablePartition, Result<(), TopicError>)| {
         let (error_code, message) =
-            placement.err().map_or((ErrorCode::NONE, None), |(code, message)| (code, Some(message)));
+            result.err().map_or((ErrorCode::NONE, None), |(code, message)| (code, Some(message)));
         // As in Kafka, the error has no message if there is no reassignment to cancel.
         let message = message.filter(|_| error_code != ErrorCode::NO_REASSIGNMENT_IN_PROGRESS);
         let partition_index = partition.partition_index;
         ReassignablePartitionResponse { partition_index, error_code, error_message: message.map(Into::into) }
     };
-    let partitions = requested.partitions.iter().zip(placements).map(to_response).collect();
+    let partitions = requested.partitions.iter().zip(results).map(to_response).collect();
     ReassignableTopicResponse { name: requested.name, partitions }
 }
 
@@ -179,9 +188,12 @@ fn target_shard(
         return if is_moving { Ok((index, current_shard)) } else { Err((code, code.text().to_owned())) };
     };
     offsets_topic::require_stored_topic(topic.id, "reassigned")?;
-    check_replica_list(incoming, &image, topic, index, replicas)?;
+    broker.check_assignment(replicas)?;
     let (leader, class) = (replicas[0], topic.class);
-    if broker.local_shards.peers().is_none() || shard_loads.owner(current_shard) == Some(leader) {
+    // A partition outside its topic's pool has to leave its shard, whoever owns that.
+    let may_stay = image.pool_of(current_shard) == Some(topic.pool())
+        && shard_loads.owner(current_shard) == Some(leader);
+    if broker.local_shards.peers().is_none() || may_stay {
         return Ok((index, current_shard));
     }
     let shard = shard_loads.allocate(topic.pool(), leader).ok_or_else(|| {

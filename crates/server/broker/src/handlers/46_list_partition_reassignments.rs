@@ -1,7 +1,7 @@
 //! ListPartitionReassignments v0 (KIP-455): lists the partitions that are moving to another broker. Moves to another storage class are not
 //! reassignments.
 
-use klamm_model::PartitionId;
+use klamm_model::{BrokerId, PartitionId};
 use klamm_protocol::{
     ErrorCode, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, Str,
     list_partition_reassignments::{OngoingPartitionReassignment, OngoingTopicReassignment},
@@ -32,17 +32,17 @@ pub(crate) async fn handle<'a>(
         if !is_requested(topic.name.as_str(), partition_index) {
             continue;
         }
-        let adding = image.owner(reassignment.to).map(|(owner, _)| owner);
         let mut replicas = incoming.broker.leadership(id, &metadata).replicas;
-        // As in Kafka, the replicas include those that are being added, even if Metadata does not list them yet.
-        let unlisted = adding.filter(|adding| !replicas.contains(adding));
-        replicas.extend(unlisted);
-        let partition = OngoingPartitionReassignment {
-            partition_index,
-            replicas,
-            adding_replicas: adding.into_iter().collect(),
-            removing_replicas: Vec::new(),
+        let target: Vec<_> = image.replicas(reassignment.to).iter().map(|replica| replica.broker).collect();
+        let changes_factor = metadata.shard.replicas() != reassignment.to.replicas() && !target.is_empty();
+        let (adding_replicas, removing_replicas) = match changes_factor {
+            true => (difference(&target, &replicas), difference(&replicas, &target)),
+            false => (image.owner(reassignment.to).map(|(owner, _)| owner).into_iter().collect(), Vec::new()),
         };
+        // As in Kafka, the replicas include those that are being added, even if Metadata does not list them yet.
+        replicas.extend(difference(&adding_replicas, &replicas));
+        let partition =
+            OngoingPartitionReassignment { partition_index, replicas, adding_replicas, removing_replicas };
         let name: Str<'_> = topic.name.to_string().into();
         match response.topics.last_mut().filter(|last| last.name == name) {
             Some(last) => last.partitions.push(partition),
@@ -50,4 +50,9 @@ pub(crate) async fn handle<'a>(
         }
     }
     Ok(response)
+}
+
+/// Returns the brokers of `left` that are not in `right`.
+fn difference(left: &[BrokerId], right: &[BrokerId]) -> Vec<BrokerId> {
+    left.iter().copied().filter(|broker| !right.contains(broker)).collect()
 }
