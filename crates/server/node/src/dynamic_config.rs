@@ -17,7 +17,11 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use crate::{
-    config::{CLEANABLE_RATIO_KEY, Config, KEYS, Key, Kind, Value},
+    config::{
+        CLEANABLE_RATIO_KEY, Config, KEYS, Key, Kind, Value,
+        kafka::inert::{INERT_KEYS, InertKey},
+    },
+    memory::MemoryBudget,
     stores::Stores,
 };
 
@@ -70,6 +74,10 @@ impl ClientOverrides {
         let mut effective = |configs: &Configs| {
             let mut effective = Configs::default();
             for (name, value) in configs {
+                if InertKey::named(name).is_some() {
+                    effective.insert(name.clone(), value.trim().to_owned());
+                    continue;
+                }
                 match config.change(name, value) {
                     Ok(()) => drop(effective.insert(name.clone(), config.get(name).unwrap_or_default())),
                     Err(error) => {
@@ -81,6 +89,20 @@ impl ClientOverrides {
         };
         let (cluster_wide, this_broker) = (effective(&self.cluster_wide), effective(&self.this_broker));
         (config, Self { cluster_wide, this_broker, by_broker: self.by_broker.clone() })
+    }
+
+    /// Logs each override that is only stored, unless `known` had it already.
+    fn warn_of_inert_keys(&self, known: Option<&Self>) {
+        for key in INERT_KEYS {
+            let value_in =
+                |overrides: &Self| overrides.values_of(key.name).next().and_then(|(_, value)| value);
+            if let Some(value) = value_in(self)
+                && known.and_then(value_in).as_ref() != Some(&value)
+                && let Ok(why) = key.check(&value)
+            {
+                tracing::warn!(key = %key.name, %why, "a setting for Kafka has no effect");
+            }
+        }
     }
 
     /// Returns the replication throttles of all brokers. The static configuration of other brokers is not known here, so this broker's is
@@ -139,12 +161,14 @@ impl DynamicConfig {
         });
         let mut changes = state.parts.image.changes();
         let mut known = ClientOverrides::of(&state.parts, id);
+        known.warn_of_inert_keys(None);
         state.apply(&known);
         let watched = Arc::clone(&state);
         let task = tokio::spawn(async move {
             while changes.changed().await.is_ok() {
                 let now = ClientOverrides::of(&watched.parts, watched.id);
                 if now != known {
+                    now.warn_of_inert_keys(Some(&known));
                     watched.apply(&now);
                     known = now;
                 }
@@ -198,12 +222,15 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
         let values = own.values.into_iter().map(|(by, value)| (by, reported(value))).collect();
         settings.push(Setting { name, values, default: reported(own.default), kind, ..own });
     }
+    settings.extend(INERT_KEYS.iter().map(|key| describe_inert_key(key, overrides)));
     Tunables {
         auto_create_topics: config.auto_create_topics_enable,
         delete_topics: config.delete_topic_enable,
         partitions_default: config.num_partitions,
         replication_factor_default: config.default_replication_factor,
         log: LogConfig::from_settings(&settings),
+        compaction_backoff: Duration::from_millis(config.log_cleaner_backoff_ms),
+        compaction_memory_bytes: MemoryBudget::of(config).compaction_bytes,
         producer_expiration_ms: i64::try_from(config.producer_id_expiration_ms).unwrap_or(i64::MAX),
         transaction_timeout_max_ms: config.transaction_max_timeout_ms,
         transactional_id_expiration_ms: config.transactional_id_expiration_ms,
@@ -248,9 +275,23 @@ fn describe_key(key: &Key, static_config: &Config, overrides: &ClientOverrides) 
         values: overrides.values_of(key.name).chain(at_start).collect(),
         default,
         is_dynamic: key.is_dynamic(),
+        has_effect: true,
         kind: if key.name == CLEANABLE_RATIO_KEY { ConfigType::Double } else { config_type(&key.kind) },
         doc: key.doc(),
         sensitive: matches!(key.kind, Kind::Stores | Kind::Secret),
+    }
+}
+
+fn describe_inert_key(key: &InertKey, overrides: &ClientOverrides) -> Setting {
+    Setting {
+        name: key.name,
+        values: overrides.values_of(key.name).collect(),
+        default: (!key.default.is_empty()).then(|| key.default.to_owned()),
+        is_dynamic: true,
+        has_effect: false,
+        kind: key.kind,
+        doc: "A key of Apache Kafka. Klamm stores its value, which has no effect.",
+        sensitive: false,
     }
 }
 

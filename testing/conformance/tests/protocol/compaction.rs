@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
 fn a_log_that_begins_with_a_gap_moves() {
-    let settings = ["klamm.journal.file.bytes=1MiB", "log.cleaner.backoff.ms=100"];
+    let settings = ["klamm.journal.file.bytes=1MiB", "log.cleaner.backoff.ms=1h"];
     let server = Server::start(&["-c", settings[0], "-c", settings[1]]);
     let mut raw = Raw::connect(server.addr());
     let configs =
@@ -33,6 +33,8 @@ fn a_log_that_begins_with_a_gap_moves() {
     let filler: String = (0..count).map(|key| format!("{key}:{}\n", "x".repeat(1000))).collect();
     fs::write(&file, filler).expect("space");
     klamm(&["produce", "gaps", &file, "-q", "-K", ":"]);
+    // The new value also ends the pause that is under way.
+    klamm(&["config", "set", "log.cleaner.backoff.ms=100"]);
     let first = |raw: &mut Raw, from| records(&raw.fetch("gaps", 0, from)).first().map(|(offset, _)| *offset);
     let deadline = Instant::now() + LIMIT;
     // The first batch stays, without records.

@@ -310,6 +310,32 @@ fn a_brokers_configuration_changes_while_it_runs() {
 }
 
 #[test]
+fn dynamic_keys_of_kafka_are_stored_with_a_warning_or_refused() {
+    let server = Server::start(&[]);
+    let mut raw = Raw::connect(server.addr());
+    let set = |raw: &mut Raw, key: &str, value: &str| {
+        change_as(raw, 1, (BROKER, "1"), &[(key, SET, Some(value))], false).0
+    };
+    for (key, value) in [("num.io.threads", "16"), ("sasl.kerberos.min.time.before.relogin", "45000")] {
+        assert_eq!(set(&mut raw, key, value), ErrorCode::NONE, "{key}");
+        until(|| {
+            let row = describe(&mut raw, 4, BROKER, "1", Some(&[key])).configs.remove(0);
+            (row.value.as_deref(), row.config_source, row.read_only) == (Some(value), 2, false)
+        });
+        until(|| server.whole_log().contains(&format!("has no effect key={key}")));
+    }
+    for (key, value) in [
+        ("num.io.threads", "0"),
+        ("max.connection.creation.rate", "10"),
+        ("sasl.kerberos.service.name", "kafka"),
+        ("principal.builder.class", "com.example.Builder"),
+        ("ssl.client.auth", "required"),
+    ] {
+        assert_eq!(set(&mut raw, key, value), ErrorCode::INVALID_REQUEST, "{key}");
+    }
+}
+
+#[test]
 fn the_log_of_a_broker_changes_while_it_runs() {
     let server = Server::start(&[]);
     let mut raw = Raw::connect(server.addr());

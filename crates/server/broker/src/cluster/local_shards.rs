@@ -15,6 +15,7 @@ use klamm_model::{BrokerId, Bug, ShardId, planted};
 use klamm_partition::Partitions as PartitionMachine;
 use klamm_records::crc32c;
 use klamm_shard::{Image, Partitions, Replication, Shard, ShardError};
+use tokio::sync::Notify;
 
 use crate::{GroupShard, PeerClient, Tunables};
 
@@ -49,6 +50,7 @@ struct ServingState {
     catching_up_shards: ArcSwap<BTreeMap<ShardId, ()>>,
     peers: ArcSwapOption<PeerClient>,
     tunables: ArcSwapOption<Tunables>,
+    tunables_changed: Notify,
     /// Whether this broker has been out of contact with the controller for so long that other brokers may own its shards.
     is_cut_off: AtomicBool,
     /// See [`LocalShards::set_unfenced_until`].
@@ -96,6 +98,12 @@ impl LocalShards {
 
     pub(crate) fn set_tunables(&self, tunables: Tunables) {
         self.served.tunables.store(Some(Arc::new(tunables)));
+        self.served.tunables_changed.notify_waiters();
+    }
+
+    /// Returns a future that completes at the first change of the tunables after this call.
+    pub(crate) fn tunables_changed(&self) -> impl Future<Output = ()> {
+        self.served.tunables_changed.notified()
     }
 
     /// Returns the client for calling other brokers, or None if this broker is standalone and can't have peers.

@@ -1,6 +1,6 @@
 //! The configuration that handlers and tasks look up each time they need it, so that it can change while the broker runs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use klamm_cluster::balancing::Policy;
 use klamm_model::BrokerId;
@@ -20,6 +20,10 @@ pub struct Tunables {
     pub replication_factor_default: i16,
     /// The default log configuration, which each topic can override.
     pub log: LogConfig,
+    /// The pause between two rounds of log compaction.
+    pub compaction_backoff: Duration,
+    /// The memory for the offset maps of log compaction, in bytes.
+    pub compaction_memory_bytes: usize,
     /// How long the state of an idle producer is retained, in milliseconds.
     pub producer_expiration_ms: i64,
     /// The maximum timeout of a transaction, in milliseconds.
@@ -45,6 +49,8 @@ impl Default for Tunables {
             partitions_default: 1,
             replication_factor_default: 1,
             log: LogConfig::default(),
+            compaction_backoff: Duration::from_secs(15),
+            compaction_memory_bytes: 128 << 20,
             producer_expiration_ms: 86_400_000,
             transaction_timeout_max_ms: 900_000,
             transactional_id_expiration_ms: 7 * 86_400_000,

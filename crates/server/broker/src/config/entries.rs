@@ -62,6 +62,8 @@ pub struct Setting {
     pub default: Option<String>,
     /// Whether the value can change while the broker runs.
     pub is_dynamic: bool,
+    /// False for a key of Kafka that Klamm only stores and describes.
+    pub has_effect: bool,
     /// The type of the value.
     pub kind: ConfigType,
     /// A one-line description of the key.

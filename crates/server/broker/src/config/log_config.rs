@@ -251,6 +251,7 @@ mod tests {
             values: vec![(ConfigSource::Static, Some(value.to_owned()).filter(|value| !value.is_empty()))],
             default: None,
             is_dynamic: true,
+            has_effect: true,
             kind: ConfigType::Long,
             doc: "",
             sensitive: false,

@@ -17,7 +17,7 @@ use klamm_model::{Offset, PartitionId, ShardId};
 use klamm_partition::{Command, Compaction as Rules, KeyOffsetMap, MovePhase};
 use klamm_records::{Limits, batches, validate};
 use klamm_shard::{Ack, CompactionPlan, ReadError, ReadLimits, ShardState};
-use tokio::{sync::Mutex, task::JoinHandle};
+use tokio::{sync::Mutex, task::JoinHandle, time::timeout};
 
 use self::schedule::{CompactionSchedule, CompactionTrigger};
 use crate::{Broker, PartitionShard};
@@ -37,16 +37,15 @@ pub struct Compaction {
     broker: Arc<Broker>,
     /// Locked for a whole round, because two rounds must not rewrite the same segments.
     schedules: Arc<Mutex<SchedulesByShard>>,
-    keys_max: usize,
     tasks: Vec<JoinHandle<()>>,
 }
 
 impl Compaction {
-    /// Starts the compaction task. It sleeps for `interval` between rounds, and uses at most `memory_bytes` for its offset maps.
-    pub fn start(broker: Arc<Broker>, interval: Duration, memory_bytes: usize) -> Self {
-        let (schedules, keys_max) = (Arc::default(), memory_bytes / OFFSET_MAP_ENTRY_BYTES);
-        let rounds = Arc::clone(&broker).compaction_loop(interval, Arc::clone(&schedules), keys_max);
-        Self { broker, schedules, keys_max, tasks: vec![tokio::spawn(rounds)] }
+    /// Starts the compaction task. The broker's tunables have its pause between rounds and its memory.
+    pub fn start(broker: Arc<Broker>) -> Self {
+        let schedules = Arc::default();
+        let rounds = Arc::clone(&broker).compaction_loop(Arc::clone(&schedules));
+        Self { broker, schedules, tasks: vec![tokio::spawn(rounds)] }
     }
 
     /// Compacts all partitions of compacted topics now, whether or not they are due. The journals are sealed first, so the newest records
@@ -68,7 +67,7 @@ impl Compaction {
                     due.push((CompactionTrigger::Lag(i64::MIN), schedule));
                 }
             }
-            self.broker.compact_shard(&shard, due, self.keys_max).await;
+            self.broker.compact_shard(&shard, due).await;
         }
     }
 
@@ -88,21 +87,29 @@ impl Drop for Compaction {
 }
 
 impl Broker {
-    /// Runs a compaction round after each `interval`, forever. The offset maps hold at most `keys_max` keys at a time.
-    async fn compaction_loop(
-        self: Arc<Self>,
-        interval: Duration,
-        schedules: Arc<Mutex<SchedulesByShard>>,
-        keys_max: usize,
-    ) {
+    /// Waits for `log.cleaner.backoff.ms`. A change of that key also applies to the current wait.
+    async fn await_compaction_backoff(&self) {
+        let started_at = self.env.clock.monotonic();
         loop {
-            tokio::time::sleep(interval).await;
+            let changed = self.local_shards.tunables_changed();
+            let waited = self.env.clock.monotonic().saturating_sub(started_at);
+            let remaining = self.tunables().compaction_backoff.saturating_sub(waited);
+            if timeout(remaining, changed).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Runs compaction rounds forever, with a pause before each.
+    async fn compaction_loop(self: Arc<Self>, schedules: Arc<Mutex<SchedulesByShard>>) {
+        loop {
+            self.await_compaction_backoff().await;
             let mut schedules = schedules.lock().await;
             *schedules = self.refresh_schedules(std::mem::take(&mut schedules));
             for (id, partitions) in schedules.iter_mut() {
                 let Some(shard) = self.local_shards.shard(*id) else { continue };
                 let due = self.due_for_compaction(&shard, partitions).await;
-                self.compact_shard(&shard, due, keys_max).await;
+                self.compact_shard(&shard, due).await;
             }
         }
     }
@@ -170,8 +177,8 @@ impl Broker {
         &self,
         shard: &PartitionShard,
         due: Vec<(CompactionTrigger, &mut CompactionSchedule)>,
-        keys_max: usize,
     ) {
+        let keys_max = self.tunables().compaction_memory_bytes / OFFSET_MAP_ENTRY_BYTES;
         let state @ ShardState::Serving(_) = shard.shard.state() else { return };
         // Tombstone expiry and the minimum compaction lag depend on the clock, so skip the round while the clock is not trusted.
         if !self.env.clock.may_expire() {

@@ -138,6 +138,7 @@ async fn group_config_is_validated_against_broker_config() {
         values: vec![(ConfigSource::Static, Some(value.to_owned()))],
         default: None,
         is_dynamic: false,
+        has_effect: true,
         kind: ConfigType::Int,
         doc: "",
         sensitive: false,

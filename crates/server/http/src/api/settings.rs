@@ -1,6 +1,7 @@
 //! `/api/v1/configs/details`: the brokers' configuration with each key's description, default and origin.
 //!
 //! Contract: values come from DescribeConfigs, with the caller's permissions. Descriptions and defaults are those of this broker's release.
+//! Kafka's keys that have no effect are listed only if a client has set them.
 
 use std::collections::BTreeMap;
 
@@ -51,6 +52,10 @@ pub(super) async fn list_settings(
             all.into_iter().map(|(name, value)| ConfigEntry { name, value, own: false }).collect()
         }
     };
+    let is_listed = |entry: &ConfigEntry| {
+        let has_effect = settings.get(entry.name.as_str()).is_none_or(|setting| setting.has_effect);
+        has_effect || entry.own || for_all.contains_key(&entry.name)
+    };
     let describe = |ConfigEntry { name, value, own }| {
         let setting = settings.get(name.as_str());
         BrokerSetting {
@@ -63,5 +68,5 @@ pub(super) async fn list_settings(
             name,
         }
     };
-    Ok(Json(entries.into_iter().map(describe).collect()))
+    Ok(Json(entries.into_iter().filter(is_listed).map(describe).collect()))
 }

@@ -1,6 +1,6 @@
 //! Dynamic configuration: the keys that can change while the broker runs, and how such changes are applied.
 
-use super::{Config, KEYS, Key, Setting, Source, overrides};
+use super::{Config, KEYS, Key, Setting, Source, kafka::inert::InertKey, overrides};
 
 /// The keys that take effect immediately when a client sets them or the configuration is reloaded. All others need a restart.
 const DYNAMIC_KEYS: &[&str] = &[
@@ -26,6 +26,8 @@ const DYNAMIC_KEYS: &[&str] = &[
     "log.message.timestamp.before.max.ms",
     "log.message.timestamp.after.max.ms",
     "min.insync.replicas",
+    "log.cleaner.backoff.ms",
+    "log.cleaner.dedupe.buffer.size",
     "log.cleaner.delete.retention.ms",
     "log.cleaner.min.cleanable.ratio",
     "log.cleaner.min.compaction.lag.ms",
@@ -35,6 +37,8 @@ const DYNAMIC_KEYS: &[&str] = &[
     "leader.replication.throttled.rate",
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "producer.id.expiration.ms",
+    "group.consumer.assignment.interval.ms",
+    "errors.deadletterqueue.topic.name.prefix",
     "fetch.max.bytes",
     "max.connections",
     "max.connections.per.ip",
@@ -54,6 +58,9 @@ impl Config {
     /// # Errors
     /// A human-readable reason why the change is not allowed.
     pub fn check_change(name: &str, value: &str) -> Result<(), String> {
+        if let Some(key) = InertKey::named(name) {
+            return key.check(value).map(drop);
+        }
         if Key::named(name).is_some_and(|key| !key.is_dynamic()) || overrides::split(name).is_some() {
             return Err(format!(
                 "Cannot update these configs dynamically: {name}; set it where the broker is started, and start it again"

@@ -7,6 +7,7 @@ mod cluster;
 mod container;
 mod equivalents;
 mod ignored;
+pub(crate) mod inert;
 pub(crate) mod jaas;
 pub(super) mod properties;
 mod sasl;

@@ -202,9 +202,7 @@ impl Klamm {
         let server = server.map_err(|error| StartError::Listen { address: config.listen.clone(), error })?;
         let interval = Duration::from_millis(config.log_retention_check_interval_ms);
         let retention = Retention::start(Arc::clone(&broker), interval);
-        let interval = Duration::from_millis(config.log_cleaner_backoff_ms);
-        let memory_bytes = stores.memory.compaction_bytes;
-        let compaction = Compaction::start(Arc::clone(&broker), interval, memory_bytes)
+        let compaction = Compaction::start(Arc::clone(&broker))
             .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms));
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);

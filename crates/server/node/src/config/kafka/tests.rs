@@ -95,7 +95,7 @@ fn each_key_of_kafka_applies_or_has_a_reason() {
             Fate::Ignored(_) if security::is_security_key(key) => {}
             Fate::Ignored(reason) => {
                 assert_ne!(reason, UNKNOWN_KEY_REASON, "{key}");
-                let refusal = Config::check_change(key, "1").expect_err(key);
+                let refusal = Config::default().change(key, "1").expect_err(key).to_string();
                 assert!(refusal.contains(reason), "Klamm's own layers give the reason too: {refusal}");
             }
         }
