@@ -15,8 +15,8 @@ const REPLICA_START_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Replicas {
     /// Completes when this broker's replica of a shard has applied everything that its group had committed at the time of the call. It
-    /// waits as long as the group has a leader. It does not wait if the shard's replicas are on other brokers, or if it has only one
-    /// replica.
+    /// waits as long as the group has a leader. It does not wait if the shard's replicas are on other brokers, if it has only one
+    /// replica, or if this replica is paused because its disk is full.
     pub fn caught_up(&self, shard: ShardId) -> impl Future<Output = ()> + Send + use<> {
         wait_until_caught_up(Arc::clone(&self.node), shard.0)
     }
@@ -36,6 +36,14 @@ async fn wait_until_caught_up(node: Arc<Node>, id: u32) {
             // Keep the first commit index as the target. Under load, a replica that chased the newest one would never catch up.
             let index = *target.get_or_insert(index);
             if group.wait_for_applied(index).await.is_ok() {
+                return;
+            }
+            // A paused replica gets no entries until someone frees space. Its broker still serves reads and deletions.
+            if node.is_replica_paused(id, node.disk) {
+                tracing::warn!(
+                    shard = id,
+                    "a replica is paused on a full disk; readiness does not wait for it"
+                );
                 return;
             }
             last_had_leader = node.env.clock.monotonic();

@@ -65,6 +65,13 @@ fn fill(brokers: &[Broker]) {
     });
 }
 
+fn wait_until_ready(broker: &Broker) {
+    eventually(|| match broker.get("/readyz") {
+        body if body == "ok\n" => Ok(()),
+        reasons => Err(reasons),
+    });
+}
+
 fn create_topics(broker: &Broker) {
     broker.run(
         "klamm topic create keep -p 3 && klamm topic create junk -p 3 && seq 100 | klamm produce keep -q",
@@ -136,9 +143,7 @@ fn three_full_disks_allow_a_restart_and_a_deletion() {
         fill(&brokers);
         brokers.clear();
         brokers = start_all(&nodes);
-        eventually(|| {
-            (brokers[0].get("/readyz") == "ok\n").then_some(()).ok_or("it is not ready".to_owned())
-        });
+        wait_until_ready(&brokers[0]);
         check_recovery(&brokers, "klamm topic delete junk");
     }
 }
@@ -161,6 +166,13 @@ fn one_full_disk_of_three_stops_no_producer_and_catches_up_after_a_deletion() {
         assert!(nodes[2].log().contains("the disk is full"));
         brokers[0].run("seq 100 | klamm produce keep -q");
         assert_eq!(brokers[2].count("keep"), 200);
+
+        if !is_foreign {
+            // The paused replicas can't catch up, which must not keep a restarted broker unready.
+            drop(brokers.pop());
+            brokers.push(nodes[2].start());
+            wait_until_ready(&brokers[2]);
+        }
 
         brokers[0].run("klamm topic delete junk");
         eventually(|| {
