@@ -1,10 +1,14 @@
-//! Share groups (KIP-932): every version of their APIs.
+//! Share groups (KIP-932): every version of their APIs, and a member for the tests in the submodules.
 
-use klamm_conformance::{Raw, unique};
+mod quotas;
+
+use std::ops::Range;
+
+use klamm_conformance::{Raw, Server, run_klamm, unique};
 use klamm_protocol::{
     AlterShareGroupOffsetsRequest, ApiKey, DeleteShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest,
     ErrorCode, ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupDescribeRequest,
-    ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatRequest, Uuid,
     alter_share_group_offsets::{AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic},
     delete_share_group_offsets::DeleteShareGroupOffsetsRequestTopic,
     describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup,
@@ -88,6 +92,76 @@ impl<'a> Queue<'a> {
         let response = self.raw.ask(version, &DescribeShareGroupOffsetsRequest { groups });
         let partitions = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
         partitions.map(|partition| (partition.start_offset, partition.lag)).collect()
+    }
+}
+
+/// Runs a command of the command line against the server.
+fn klamm(server: &Server, line: &str) {
+    let words: Vec<_> = line.split(' ').chain(["-b", server.addr()]).collect();
+    run_klamm(&words, &[]).expect_success(line);
+}
+
+/// The share session of a member of the group `workers` in partition 0 of the topic `jobs`.
+struct Worker {
+    raw: Raw,
+    member: String,
+    topic_id: Uuid,
+    next_epoch: i32,
+}
+
+impl Worker {
+    /// Connects with the client id `worker`, and joins the group.
+    fn join(server: &Server) -> Self {
+        let (mut raw, member) = (Raw::connect(server.addr()), unique("m"));
+        let topic_id = raw.topic_id("jobs");
+        let request = ShareGroupHeartbeatRequest {
+            group_id: "workers".into(),
+            member_id: member.clone().into(),
+            subscribed_topic_names: Some(vec!["jobs".into()]),
+            ..Default::default()
+        };
+        assert_eq!(raw.ask(1, &request).error_code, ErrorCode::NONE);
+        "worker".clone_into(&mut raw.client_id);
+        Self { raw, member, topic_id, next_epoch: 0 }
+    }
+
+    /// Returns the number of acquired records, and the throttle time.
+    fn fetch(&mut self, max_wait_ms: i32) -> (i64, i32) {
+        let request = ShareFetchRequest {
+            group_id: Some("workers".into()),
+            member_id: Some(self.member.clone().into()),
+            share_session_epoch: self.next_epoch,
+            max_wait_ms,
+            min_bytes: 1,
+            max_records: 100,
+            topics: vec![FetchTopic { topic_id: self.topic_id, partitions: vec![FetchPartition::default()] }],
+            ..Default::default()
+        };
+        self.next_epoch += 1;
+        let response = self.raw.ask(1, &request);
+        assert_eq!(response.error_code, ErrorCode::NONE);
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let acquired = partitions.flat_map(|partition| &partition.acquired_records);
+        (acquired.map(|range| range.last_offset + 1 - range.first_offset).sum(), response.throttle_time_ms)
+    }
+
+    /// Acknowledges the offsets with one type, and expects a confirmation.
+    fn acknowledge(&mut self, offsets: Range<i64>, acknowledge_type: i8) {
+        let acknowledgement_batches = vec![AcknowledgementBatch {
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+            acknowledge_types: vec![acknowledge_type],
+        }];
+        let partitions = vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }];
+        let request = ShareAcknowledgeRequest {
+            group_id: Some("workers".into()),
+            member_id: Some(self.member.clone().into()),
+            share_session_epoch: self.next_epoch,
+            topics: vec![AcknowledgeTopic { topic_id: self.topic_id, partitions }],
+            ..Default::default()
+        };
+        self.next_epoch += 1;
+        assert_eq!(self.raw.ask(1, &request).responses[0].partitions[0].error_code, ErrorCode::NONE);
     }
 }
 

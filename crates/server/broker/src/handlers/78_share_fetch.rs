@@ -14,7 +14,6 @@ use klamm_protocol::{
         ShareFetchableTopicResponse,
     },
 };
-use klamm_security::Quota;
 
 use crate::{
     cluster::nodes::{LeaderHints, Node},
@@ -62,6 +61,7 @@ pub(crate) async fn handle<'a>(
     session.update_partitions(requested_partitions(&request).map(|(id, _)| id), forgotten);
 
     let settings = incoming.broker.share_settings(session.group().as_str());
+    incoming.share_sessions.set_lock_duration(settings.rules.lock_ms);
     let acknowledged = requested_partitions(&request).map(|(id, partition)| {
         let batches = partition.acknowledgement_batches.iter();
         (
@@ -86,7 +86,11 @@ pub(crate) async fn handle<'a>(
             outcome.fetch_error.is_some() || outcome.acknowledged.is_some() || !outcome.acquired.is_empty()
         });
     }
-    charge_quota(incoming, &outcomes);
+    if outcomes.values().all(|outcome| outcome.acquired.is_empty()) {
+        // A brief throttle time shows the client why it gets no records, and slows down one that fetches without waiting.
+        incoming.mute_briefly(incoming.remaining_fetch_pause(&session.quota_pause));
+    }
+    count_traffic(incoming, &outcomes);
     Ok(ShareFetchResponse {
         acquisition_lock_timeout_ms: settings.rules.lock_ms,
         ..build_response(incoming, outcomes)
@@ -143,17 +147,13 @@ fn fetch_limits(incoming: &Incoming, request: &ShareFetchRequest<'_>) -> FetchLi
     }
 }
 
-/// Charges the acquired records to the client's quota and adds them to the metrics. The member has already acquired them, so a client over
-/// its quota still receives them, and is throttled afterwards.
-fn charge_quota(incoming: &Incoming, outcomes: &PartitionOutcomes) {
-    let mut total = 0;
+/// Adds the acquired records to the metrics.
+fn count_traffic(incoming: &Incoming, outcomes: &PartitionOutcomes) {
     for (id, outcome) in outcomes.iter().filter(|(_, outcome)| !outcome.acquired.is_empty()) {
         let bytes = outcome.pieces.iter().map(Bytes::len).sum();
         let records = outcome.acquired.iter().map(|(offsets, _)| offsets.end - offsets.start).sum();
         incoming.broker.traffic.count(id.topic, Direction::Out, bytes, records);
-        total += bytes;
     }
-    incoming.charge(Quota::Fetch, total as f64);
 }
 
 fn build_response<'a>(incoming: &Incoming, outcomes: PartitionOutcomes) -> ShareFetchResponse<'a> {

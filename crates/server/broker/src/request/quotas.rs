@@ -66,6 +66,14 @@ impl QuotaAccounts {
         Ok(paid_at.saturating_sub(now + BURST_ALLOWANCE))
     }
 
+    /// Takes `amount` of an earlier charge back, and returns how long the account's client must still wait.
+    pub(super) fn refund(&self, key: AccountKey, amount: f64, rate: f64, now: Duration) -> Duration {
+        let mut ledger = self.0.lock();
+        let paid_at = ledger.account_mut(key, now);
+        *paid_at = paid_at.saturating_sub(time_to_pay_off(amount, rate));
+        paid_at.saturating_sub(now + BURST_ALLOWANCE)
+    }
+
     /// Charges one unit to an account and returns true, unless its client would then have to wait.
     fn try_charge_one(&self, key: AccountKey, rate: f64, now: Duration) -> bool {
         let mut ledger = self.0.lock();
@@ -108,7 +116,8 @@ impl Broker {
     }
 }
 
-/// The time until which a connection's requests are delayed by throttling, in microseconds of the monotonic clock.
+/// The time until which throttling delays a connection's requests or a share session's acquisitions, in microseconds of the monotonic
+/// clock.
 #[derive(Default)]
 pub(crate) struct MutedUntil(AtomicU64);
 
@@ -118,7 +127,7 @@ impl MutedUntil {
         Duration::from_micros(self.0.load(Relaxed)).saturating_sub(now)
     }
 
-    /// Whether the connection was throttled, and has waited for all of that time.
+    /// Whether the client was throttled, and has waited for all of that time.
     pub(super) fn has_waited(&self, now: Duration) -> bool {
         self.0.load(Relaxed) > 0 && self.remaining(now).is_zero()
     }

@@ -3,6 +3,9 @@
 //! are refused instead (KIP-599).
 //!
 //! A fetch returns at most one burst of its quota, and no records while the quota is overdrawn, so a client gains nothing by reconnecting.
+//!
+//! A member of a share group must acknowledge its records before their locks expire, so its requests are delayed only briefly. The fetch
+//! quota pauses its session's acquisitions instead.
 
 use std::{future::poll_fn, mem, pin::Pin, time::Duration};
 
@@ -15,12 +18,15 @@ use crate::{
     request::{
         apis::APIS_ALLOWED_BEFORE_LOGIN,
         context::Incoming,
-        quotas::{AccountKey, BURST_ALLOWANCE, THROTTLE_TIME_MAX},
+        quotas::{AccountKey, BURST_ALLOWANCE, MutedUntil, THROTTLE_TIME_MAX},
     },
 };
 
 /// The longest throttle time for the request quota (Kafka's `quota.window.size.seconds`). It is short because heartbeats are delayed too.
 const REQUEST_QUOTA_THROTTLE_MAX: Duration = Duration::from_secs(1);
+
+/// A share consumer's request is delayed by at most the duration of its acquisition locks divided by this number.
+const THROTTLES_PER_LOCK_MIN: u32 = 10;
 
 /// The longest delay of a throttled request that came from an in-process client or through another broker.
 const PROXIED_THROTTLE_MAX: Duration = Duration::from_secs(5);
@@ -111,7 +117,6 @@ impl Incoming {
     /// Returns how long this request must be delayed for the client's earlier usage. A proxied request lacks the state of the client's own
     /// connection, so it checks the quota accounts instead. Its delay is capped, because the sender would otherwise consider it lost.
     pub(crate) fn throttle_delay(&self) -> Duration {
-        let now = self.broker.env.clock.monotonic();
         if self.is_proxied {
             for quota in
                 Quota::ALL.into_iter().filter(|quota| *quota != Quota::Mutations || self.mutates_partitions())
@@ -119,14 +124,33 @@ impl Incoming {
                 self.charge(quota, 0.0);
             }
         }
-        let remaining = self.muted.remaining(now);
+        let remaining = self.remaining_throttle();
         if self.is_proxied { remaining.min(PROXIED_THROTTLE_MAX) } else { remaining }
     }
 
     /// Returns the `throttle_time_ms` for the response, which is how long the client should wait for all of its usage so far.
     pub(crate) fn throttle_ms(&self) -> i32 {
-        let wait = self.muted.remaining(self.broker.env.clock.monotonic());
-        i32::try_from(wait.as_millis()).unwrap_or(i32::MAX)
+        i32::try_from(self.remaining_throttle().as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// Returns the part of the connection's remaining throttle time that applies to this request's API.
+    fn remaining_throttle(&self) -> Duration {
+        let remaining = self.muted.remaining(self.broker.env.clock.monotonic());
+        match self.api {
+            ApiKey::ShareFetch | ApiKey::ShareAcknowledge => remaining.min(self.brief_throttle_max()),
+            _ => remaining,
+        }
+    }
+
+    /// Returns the longest throttle time that endangers neither the client's group membership nor its acquisition locks.
+    fn brief_throttle_max(&self) -> Duration {
+        let lock = self.share_sessions.lock_duration().unwrap_or(Duration::MAX);
+        REQUEST_QUOTA_THROTTLE_MAX.min(lock / THROTTLES_PER_LOCK_MIN)
+    }
+
+    /// Delays the connection's next requests by `wait`, but by no more than [`Self::brief_throttle_max`].
+    pub(crate) fn mute_briefly(&self, wait: Duration) {
+        self.mute(wait.min(self.brief_throttle_max()));
     }
 
     /// Charges `amount` to one of the client's quotas, and mutes the connection if the client is now in debt.
@@ -135,7 +159,7 @@ impl Incoming {
         match quota {
             // Don't mute: the client's next partition mutation is refused instead.
             Quota::Mutations if self.supports_quota_exceeded_error() => {}
-            Quota::Requests => self.mute(wait.min(REQUEST_QUOTA_THROTTLE_MAX)),
+            Quota::Requests => self.mute_briefly(wait),
             _ => self.mute(wait),
         }
     }
@@ -149,15 +173,43 @@ impl Incoming {
     /// Charges the client for fetched records. Returns false, and charges nothing, if its quota is overdrawn; the records must then be
     /// withheld.
     pub(crate) fn try_charge_fetched_bytes(&self, bytes: usize) -> bool {
-        let Some((key, rate)) = self.account(Quota::Fetch) else { return true };
-        let now = self.broker.env.clock.monotonic();
-        // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
-        let debt_max =
-            if self.muted.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
-        let charged = self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max);
+        let charged = self.charge_unless_overdrawn(bytes, &self.muted);
         let (Ok(wait) | Err(wait)) = charged;
         self.mute(wait);
         charged.is_ok()
+    }
+
+    /// Charges the client for records that a share session is about to acquire. Returns false, and pauses the session, if the quota is
+    /// overdrawn. Otherwise the caller must call [`Self::settle_fetch_quota`] after the acquisition.
+    pub(crate) fn try_reserve_fetch_quota(&self, bytes: usize, pause: &MutedUntil) -> bool {
+        let charged = self.charge_unless_overdrawn(bytes, pause);
+        charged.inspect_err(|wait| pause.extend(self.broker.env.clock.monotonic() + *wait)).is_ok()
+    }
+
+    /// Refunds the reserved bytes that a share session did not acquire, and pauses the session if the client is still in debt.
+    pub(crate) fn settle_fetch_quota(&self, unused_bytes: usize, pause: &MutedUntil) {
+        let Some((key, rate)) = self.account(Quota::Fetch) else { return };
+        let now = self.broker.env.clock.monotonic();
+        let wait = self.broker.accounts.refund(key, unused_bytes as f64, rate, now);
+        if !wait.is_zero() {
+            pause.extend(now + wait);
+        }
+    }
+
+    /// Returns how long a share session must still wait before it acquires records. Deleting the quota ends the pause.
+    pub(crate) fn remaining_fetch_pause(&self, pause: &MutedUntil) -> Duration {
+        let remaining = pause.remaining(self.broker.env.clock.monotonic());
+        if remaining.is_zero() || self.has_quota(Quota::Fetch) { remaining } else { Duration::ZERO }
+    }
+
+    /// Charges `bytes` to the fetch quota, or returns an error if it is overdrawn. Both results hold the time to wait.
+    fn charge_unless_overdrawn(&self, bytes: usize, throttled: &MutedUntil) -> Result<Duration, Duration> {
+        let Some((key, rate)) = self.account(Quota::Fetch) else { return Ok(Duration::ZERO) };
+        let now = self.broker.env.clock.monotonic();
+        // Consumers that share a quota wake at the same time. Without this allowance, the fastest would starve the others.
+        let debt_max =
+            if throttled.has_waited(now) { THROTTLE_TIME_MAX - BURST_ALLOWANCE } else { Duration::ZERO };
+        self.broker.accounts.try_charge(key, bytes as f64, rate, now, debt_max)
     }
 
     /// Refuses to create or delete partitions while the client's mutation quota is overdrawn (KIP-599).

@@ -91,7 +91,10 @@ impl ShareRequestState<'_> {
             let changes: Vec<_> = parts.iter().map(|part| Box::pin(part.cursor.changed.notified())).collect();
             let is_due = has_failed || clock.monotonic() >= deadline;
             let was_known = parts.iter().all(|part| part.cursor.has_start_offset());
-            let Some(has_response) = self.run_round(&parts, is_first, is_due).await else {
+            let pause = incoming.remaining_fetch_pause(&self.session.quota_pause);
+            let pause_end = (!pause.is_zero()).then(|| clock.monotonic() + pause);
+            let wants_records = pause_end.is_none() && (is_due || self.has_min_bytes(&parts));
+            let Some(has_response) = self.run_round(&parts, is_first, wants_records).await else {
                 let retry_time = if self.acknowledgements.is_empty() {
                     Duration::ZERO
                 } else {
@@ -109,8 +112,8 @@ impl ShareRequestState<'_> {
             if has_response || changes.is_empty() || self.fetched.is_empty() || is_due && !has_just_learned {
                 break;
             }
-            let wake =
-                parts.iter().filter_map(|part| part.cursor.next_lock_expiry()).fold(deadline, Ord::min);
+            let lock_expiries = parts.iter().filter_map(|part| part.cursor.next_lock_expiry());
+            let wake = lock_expiries.chain(pause_end).fold(deadline, Ord::min);
             let next = async {
                 tokio::select! { biased;
                     _ = select_all(changes) => {}
@@ -186,10 +189,16 @@ impl ShareRequestState<'_> {
 
     /// Sends one delivery with offers and acknowledgements to the coordinator. Returns whether there are records or errors to respond with,
     /// or `None` if the coordinator did not reply.
-    async fn run_round(&mut self, parts: &[RoundPartition], is_first: bool, is_due: bool) -> Option<bool> {
-        let broker = &self.incoming.broker;
+    async fn run_round(
+        &mut self,
+        parts: &[RoundPartition],
+        is_first: bool,
+        wants_records: bool,
+    ) -> Option<bool> {
+        let (incoming, session) = (self.incoming, self.session);
+        let broker = &incoming.broker;
         let FetchLimits { bytes_max: bytes, records_max, splits_batches, .. } = self.bounds;
-        let records = if is_due || self.has_min_bytes(parts) { records_max } else { 0 };
+        let records = if wants_records { records_max } else { 0 };
         let mut budget = ResponseBudget {
             records,
             bytes,
@@ -223,12 +232,19 @@ impl ShareRequestState<'_> {
         if deliveries.is_empty() {
             return Some(has_response);
         }
-        let delivery = self.session.delivery(self.settings.rules, deliveries);
-        match self
-            .session
-            .deliver(broker, DeliveryRequest { splits_batches, is_final: self.is_final, ..delivery })
-            .await
-        {
+        // The quota is charged before the records are locked, so that concurrent fetches can't all pass on the same balance.
+        let mut reserved_bytes: usize =
+            offers.iter().filter_map(|(_, offer)| offer.as_ref()).map(|(offer, _)| offer.bytes()).sum();
+        if reserved_bytes > 0 && !incoming.try_reserve_fetch_quota(reserved_bytes, &session.quota_pause) {
+            for (delivery, (_, offer)) in deliveries.iter_mut().zip(&mut offers) {
+                delivery.offered.clear();
+                *offer = None;
+            }
+            reserved_bytes = 0;
+        }
+        let delivery = session.delivery(self.settings.rules, deliveries);
+        let delivery = DeliveryRequest { splits_batches, is_final: self.is_final, ..delivery };
+        let result = match session.deliver(broker, delivery).await {
             Ok(replies) => {
                 for ((part, offer), reply) in offers.into_iter().zip(replies) {
                     has_response |= self.apply_reply(part, offer.map(|(offer, _)| offer), reply);
@@ -241,7 +257,13 @@ impl ShareRequestState<'_> {
                 }
                 None
             }
+        };
+        if reserved_bytes > 0 {
+            let acquired_bytes: usize =
+                self.outcomes.values().flat_map(|outcome| &outcome.pieces).map(Bytes::len).sum();
+            incoming.settle_fetch_quota(reserved_bytes.saturating_sub(acquired_bytes), &session.quota_pause);
         }
+        result
     }
 
     /// Adds to a partition's delivery the reset offset, if the cursor is still unknown, and an offer, if records are available.

@@ -139,6 +139,11 @@ impl Offer {
         count
     }
 
+    /// Returns the size of the batches that contain the offered records.
+    pub(super) fn bytes(&self) -> usize {
+        self.batches.iter().flat_map(|(_, pieces)| pieces).map(Bytes::len).sum()
+    }
+
     /// Returns the bytes of the batches that contain at least one acquired record.
     pub(super) fn into_acquired_batches(self, acquired: &[(Range<Offset>, i16)]) -> Vec<Bytes> {
         let acquired: Vec<_> = acquired.iter().map(|(offsets, _)| offsets.clone()).collect();

@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -17,7 +17,7 @@ use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
 
 use super::{coordinator::DeliveryError, cursor::ShareCursor, dead_letters};
-use crate::Broker;
+use crate::{Broker, request::quotas::MutedUntil};
 
 /// The session epoch of a request that opens a session. `FINAL_EPOCH` closes one.
 pub(crate) const OPENING_EPOCH: i32 = 0;
@@ -54,6 +54,8 @@ pub(crate) struct ShareSession {
     has_connection: bool,
     /// Counts the session's fetches, starting at a random number. It selects the partition that a fetch reads first.
     fetch_count: AtomicU64,
+    /// The time until which the session acquires no records, because its client has exceeded the fetch quota.
+    pub(crate) quota_pause: MutedUntil,
     state: Mutex<SessionState>,
 }
 
@@ -71,7 +73,23 @@ struct SessionState {
 
 /// The share sessions that one connection has opened. Dropping this value closes them.
 #[derive(Default)]
-pub(crate) struct ConnectionShareSessions(Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>);
+pub(crate) struct ConnectionShareSessions {
+    opened: Mutex<Vec<(Arc<Broker>, Weak<ShareSession>)>>,
+    /// The duration of acquisition locks in the connection's last ShareFetch request; 0 before the first.
+    lock_ms: AtomicU32,
+}
+
+impl ConnectionShareSessions {
+    pub(crate) fn set_lock_duration(&self, lock_ms: i32) {
+        self.lock_ms.store(lock_ms.unsigned_abs(), Relaxed);
+    }
+
+    /// Returns the duration of the acquisition locks that the connection's client takes, or None if it is not a share consumer.
+    pub(crate) fn lock_duration(&self) -> Option<Duration> {
+        let lock_ms = self.lock_ms.load(Relaxed);
+        (lock_ms > 0).then(|| Duration::from_millis(lock_ms.into()))
+    }
+}
 
 impl ShareSessions {
     pub(crate) fn new() -> Self {
@@ -145,12 +163,13 @@ impl Broker {
             id,
             has_connection,
             fetch_count: id.into(),
+            quota_pause: MutedUntil::default(),
             state: Mutex::new(state),
         });
         sessions.insert(key, Arc::clone(&session));
         drop(sessions);
         if let Some(connection) = connection {
-            let mut opened = connection.0.lock();
+            let mut opened = connection.opened.lock();
             opened.retain(|(_, session)| session.strong_count() > 0);
             opened.push((Arc::clone(self), Arc::downgrade(&session)));
         }
@@ -274,7 +293,7 @@ impl ShareSession {
 
 impl Drop for ConnectionShareSessions {
     fn drop(&mut self) {
-        for (broker, session) in self.0.get_mut().drain(..) {
+        for (broker, session) in self.opened.get_mut().drain(..) {
             let Some(session) = session.upgrade() else { continue };
             let mut sessions = broker.share_sessions.sessions.lock();
             if !sessions.get(&session.key).is_some_and(|current| Arc::ptr_eq(current, &session)) {
