@@ -4,11 +4,14 @@
 //! 2. `admission` checks each batch, with `validation`, `schemas` and `inflate_budget`. Its result is a `plan`.
 //! 3. `append` submits the plan to the shards and collects their replies.
 //! 4. `response` builds the response.
+//!
+//! `internal` appends the batches that the broker builds itself.
 
 pub(crate) mod admission;
 pub(crate) mod append;
 mod failed_batches;
 pub(crate) mod inflate_budget;
+mod internal;
 pub(crate) mod loading;
 pub(crate) mod order;
 pub(crate) mod plan;

@@ -1,5 +1,6 @@
 //! Share groups (KIP-932): every version of their APIs, and a member for the tests in the submodules.
 
+mod dead_letters;
 mod quotas;
 
 use std::ops::Range;

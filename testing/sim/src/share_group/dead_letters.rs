@@ -46,7 +46,8 @@ async fn read_all(queue: &Queue, client: &mut Client) -> Result<Option<i64>, Los
 fn tell(queue: &Queue, letter: Record<'_>) -> Result<(), Lost> {
     let part = queue.part(number(letter, "__dlq.errors.partition")? as i32);
     let offset = number(letter, "__dlq.errors.offset")?;
-    if letter.value.is_some() != queue.shape.copies_dead_records {
+    let may_be_compacted = queue.shape.is_compacted && letter.value.is_none();
+    if letter.value.is_some() != queue.shape.copies_dead_records && !may_be_compacted {
         queue.refuse(format!(
             "the dead letter of offset {offset} of {part:?} has the value {:?}",
             letter.value

@@ -212,7 +212,9 @@ impl WindowDraft<'_> {
         let (DeliveryRequest { rules, session, .. }, request, wall_ms) =
             (self.delivery, self.request, self.wall_ms);
         let is_own = |span: &RecordSpan| span.lock().is_some_and(|lock| lock.session == *session);
-        self.window.move_start(self.window.start.max(request.log_start));
+        if !rules.has_dead_letter_topic {
+            self.window.move_start(self.window.start.max(request.log_start));
+        }
         for span in &mut self.window.spans {
             if span.lock().is_some_and(|lock| request.unsent.contains(&lock.offer)) {
                 (span.state, span.deliveries) = (RecordState::Available, span.deliveries - 1);
@@ -237,8 +239,21 @@ impl WindowDraft<'_> {
                 span.finish();
             }
         }
+        self.skip_removed_records();
         self.window.normalize();
         acknowledged
+    }
+
+    /// Finishes the available records below the log start offset. Held records and pending dead letters stay in the window, because a dead
+    /// letter does not need its record.
+    fn skip_removed_records(&mut self) {
+        let removed = self.window.start..self.request.log_start;
+        self.window.extend_to(removed.end);
+        self.window.update_ranges([(removed, ())], |span, ()| {
+            if span.state == RecordState::Available {
+                span.finish();
+            }
+        });
     }
 
     fn release_where(&mut self, is_released: impl Fn(&RecordSpan) -> bool) {

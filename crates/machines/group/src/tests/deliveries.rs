@@ -193,6 +193,22 @@ fn skipped_and_deleted_offsets_count_as_done() {
 }
 
 #[test]
+fn deleted_offsets_stay_while_they_may_need_a_dead_letter() {
+    let mut queue = ShareFixture::new();
+    queue.rules.has_dead_letter_topic = true;
+    queue.offer("a", &[0..6]);
+    queue.acknowledge("a", &[(0..1, Release), (1..2, Reject)]).unwrap();
+    queue.log_start = 9;
+    queue.acknowledge("a", &[(2..3, Reject), (3..4, Release)]).unwrap();
+    let left = summary(queue.deliver("b", false, |_| ()));
+    let letters = DeadLetterRange { offsets: 1..3, deliveries: 1, cause: DeadLetterCause::Rejected };
+    assert_eq!((left.dead_letters, left.available), (vec![letters], vec![9..Offset::MAX]));
+    queue.story.advance_clock(LOCK_MS);
+    queue.deliver("b", false, |request| request.archived = vec![1..3]);
+    assert_eq!(queue.window().start(), 9);
+}
+
+#[test]
 fn first_fetch_sets_the_start_offset() {
     let mut queue = ShareFixture::new();
     let mut query = |change: fn(&mut PartitionDelivery)| queue.deliver("a", false, change).availability;

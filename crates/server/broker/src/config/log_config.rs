@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use klamm_cluster::topic_config::{CONFIGS, Configs};
-use klamm_records::{Codec, TimestampType};
+use klamm_records::{BatchBuilder, BatchError, Codec, Compression, TimestampType};
 
 use crate::{
     Setting,
@@ -143,6 +143,25 @@ impl LogConfig {
     /// Whether keys or values are validated at this level or a stricter one.
     pub(crate) fn validates(&self, level: SchemaValidation) -> bool {
         self.key_schema.validation.max(self.value_schema.validation) >= level
+    }
+
+    /// Returns the codec with its configured level.
+    pub(crate) fn compression_for(&self, codec: Codec) -> Result<Compression, BatchError> {
+        match codec {
+            Codec::None | Codec::Snappy => Ok(Compression::of(codec)),
+            Codec::Gzip => Compression::with_level(codec, self.gzip_level),
+            Codec::Lz4 => Compression::with_level(codec, self.lz4_level),
+            Codec::Zstd => Compression::with_level(codec, self.zstd_level),
+        }
+    }
+
+    /// Starts a batch that the broker itself appends at `now_ms`, with the topic's compression and timestamp type.
+    pub(crate) fn batch_builder(&self, now_ms: i64) -> Result<BatchBuilder, BatchError> {
+        let builder = BatchBuilder::new(self.compression_for(self.compression.unwrap_or(Codec::None))?);
+        Ok(match self.timestamp_type {
+            TimestampType::CreateTime => builder,
+            TimestampType::LogAppendTime => builder.append_time(now_ms),
+        })
     }
 
     /// Applies one key. Values were validated when they were set, so a value that can't be parsed is ignored.

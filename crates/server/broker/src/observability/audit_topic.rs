@@ -6,10 +6,10 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::topic_config::Configs;
-use klamm_env::{Backoff, LogLimit};
+use klamm_env::{Backoff, LogLimit, offload};
 use klamm_model::{BrokerId, PartitionId, TopicName};
 use klamm_protocol::{ErrorCode, Uuid};
-use klamm_records::{BatchBuilder, BatchError, Compression, Limits, single, validate};
+use klamm_records::{BatchBuilder, BatchError, Limits, ValidBatch, single, validate};
 use serde_json::Map;
 
 use super::{
@@ -104,8 +104,13 @@ impl Broker {
         self.audit.wait_until(true).await;
         let topic = self.topic(name.as_str(), Uuid::ZERO).map_err(AuditWriteError::Append)?;
         self.require_not_mirrored(&topic)?;
+        let log = self.tunables().log.with(&topic.configs).into_owned();
         let events = self.audit.oldest_events(BATCH_BYTES);
-        let batch = build_batch(&events).and_then(|bytes| validate(single(&bytes)?, &Limits::broker()))?;
+        let builder = log.batch_builder(self.env.clock.wall_ms())?;
+        let batch = match log.compression {
+            Some(_) => offload(|| build_batch(builder, &events)).await?,
+            None => build_batch(builder, &events)?,
+        };
         let partition = PartitionId { topic: topic.id, index: 0 };
         self.append_internal_batch(partition, batch).await.map_err(AuditWriteError::Append)?;
         let count = self.audit.remove(events.len());
@@ -133,10 +138,9 @@ impl Broker {
     }
 }
 
-fn build_batch(events: &[(i64, Bytes)]) -> Result<Bytes, BatchError> {
-    let mut batch = BatchBuilder::new(Compression::default());
+fn build_batch(mut batch: BatchBuilder, events: &[(i64, Bytes)]) -> Result<ValidBatch, BatchError> {
     for (time_ms, json) in events {
         batch.push(*time_ms, None, Some(json), &[]);
     }
-    batch.build()
+    validate(single(&batch.build()?)?, &Limits::broker())
 }

@@ -242,7 +242,12 @@ fn merge_duplicate_entries(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduc
 
 /// Applies `min.insync.replicas`, which is capped at the number of replicas as in Kafka. Returns the replicas that must hold a batch
 /// before the response is sent, or 0 if the majority that makes it durable is enough.
-fn required_replicas(broker: &Broker, topic: &Topic, index: i32, acks: i16) -> Result<usize, BatchRejection> {
+pub(super) fn required_replicas(
+    broker: &Broker,
+    topic: &Topic,
+    index: i32,
+    acks: i16,
+) -> Result<usize, BatchRejection> {
     let image = broker.local_shards.image.load();
     let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
     let replicas = partition.map_or(&[][..], |partition| image.replicas(partition.shard));

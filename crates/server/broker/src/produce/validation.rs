@@ -12,9 +12,8 @@ use bytes::Bytes;
 use klamm_env::busy;
 use klamm_protocol::ErrorCode;
 use klamm_records::{
-    BatchError, BatchHeader, Codec, Compression, DecompressCap, HEAD_BYTES, Limits, NO_TIMESTAMP,
-    PatchedHead, RecordIter, RecordsInfo, TimestampType, ValidBatch, recompress, single, validate, walk,
-    walk_records_with,
+    BatchError, BatchHeader, Codec, DecompressCap, HEAD_BYTES, Limits, NO_TIMESTAMP, PatchedHead, RecordIter,
+    RecordsInfo, TimestampType, ValidBatch, recompress, single, validate, walk, walk_records_with,
 };
 
 use crate::{
@@ -121,7 +120,7 @@ impl LogValidator<'_> {
         }
         schemas.map_or(Ok(()), |schemas| schemas.finish(budget))?;
         let limits = Limits::client(self.log.message_bytes_max);
-        let batch = recompress(&batch, plain, self.compression(target_codec)?, &limits)?;
+        let batch = recompress(&batch, plain, self.log.compression_for(target_codec)?, &limits)?;
         self.correct_max_timestamp(batch, &info)
     }
 
@@ -152,15 +151,6 @@ impl LogValidator<'_> {
         let limits = Limits::client(self.log.message_bytes_max);
         let (head, rest) = PatchedHead::split(&batch);
         Ok(validate(single(&head.with_max_timestamp(info.max_timestamp).join(&rest))?, &limits)?)
-    }
-
-    fn compression(&self, target_codec: Codec) -> Result<Compression, BatchError> {
-        match target_codec {
-            Codec::None | Codec::Snappy => Ok(Compression::of(target_codec)),
-            Codec::Gzip => Compression::with_level(target_codec, self.log.gzip_level),
-            Codec::Lz4 => Compression::with_level(target_codec, self.log.lz4_level),
-            Codec::Zstd => Compression::with_level(target_codec, self.log.zstd_level),
-        }
     }
 
     fn checks_timestamps(&self) -> bool {
@@ -259,7 +249,7 @@ impl LogValidator<'_> {
 
 #[cfg(test)]
 mod tests {
-    use klamm_records::BatchBuilder;
+    use klamm_records::{BatchBuilder, Compression};
 
     use super::*;
     use crate::produce::inflate_budget::OutOfFrameMemory;

@@ -1,5 +1,6 @@
 //! Copies the records that a share group has given up on to its dead-letter topic (KIP-1191). The records stay in the group's window until
-//! the topic has stored them, so a crash in between can duplicate a dead letter but never loses one.
+//! the topic has stored them, so a crash in between can duplicate a dead letter but never loses one. A record that the log has removed in
+//! the meantime gets a dead letter without key and value.
 
 use std::{
     ops::Range,
@@ -12,22 +13,23 @@ use klamm_group::{DeadLetterCause, DeadLetterRange, DeliveryRequest, GroupId, Pa
 use klamm_model::{Offset, PartitionId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_records::{
-    BatchBuilder, BatchError, BatchHeader, Compression, DecompressCap, Limits, RecordIter, decompress,
-    single, validate,
+    BatchBuilder, BatchError, BatchHeader, DecompressCap, Limits, RecordIter, decompress, single, validate,
 };
-use klamm_shard::ReadLimits;
+use klamm_shard::{ReadError, ReadLimits};
 
 use super::{cursor::ShareCursor, leading::LeaderPartition};
 use crate::{
-    Broker, Operation,
+    Broker, LogConfig, Operation,
     config::share_settings::DeadLetterTopic,
     fetch::batches::{StoredBatch, batches},
     produce::schemas::{BatchSchemaCheck, RegistryView},
     request::errors,
 };
 
-/// The size at which a batch of dead letters is full.
-const BATCH_FULL_BYTES: usize = 512 << 10;
+/// The maximum size of a batch with several dead letters, unless the topic's `max.message.bytes` is lower.
+const BATCH_BYTES_MAX: usize = 512 << 10;
+/// An upper bound for the lengths and deltas in the encoding of a dead letter and its headers.
+const LETTER_FRAMING_BYTES_MAX: usize = 64;
 
 /// Spawns a task that copies a partition's dead letters, unless there are none or such a task is already running.
 pub(super) fn spawn_copy_task(
@@ -59,7 +61,7 @@ pub(super) fn spawn_copy_task(
 
 /// Copies one batch of dead letters, then reports their offsets to the coordinator as archived.
 async fn copy_and_archive_batch(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     group: &GroupId,
     id: PartitionId,
     cursor: &ShareCursor,
@@ -99,7 +101,7 @@ async fn copy_and_archive_batch(
 /// Copies pending records to the dead-letter topic, or drops them if no usable topic is configured. Returns the offsets that no longer need
 /// a dead letter.
 async fn copy_or_drop(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetterRange],
     config: Option<&DeadLetterTopic>,
@@ -158,7 +160,7 @@ fn destination(broker: &Broker, config: &DeadLetterTopic) -> Result<Arc<Topic>, 
 
 /// Appends one batch of dead letters to `topic`. Returns the source offsets that the batch covers.
 async fn append_dead_letters(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     (group, leading): (&GroupId, &LeaderPartition),
     pending: &[DeadLetterRange],
     (topic, config): (&Topic, &DeadLetterTopic),
@@ -167,82 +169,96 @@ async fn append_dead_letters(
     let source = broker.topic("", Uuid(id.topic.0))?;
     let copies_records =
         config.copies_records && config.authorize_owner(broker, Operation::Read, source.name.as_str());
-    let origin = [source.name.to_string(), id.index.to_string(), group.to_string()];
-    let batch = BatchBuilder::new(Compression::default());
+    let index = id.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+    broker.require_min_insync_replicas(topic, index)?;
+    let (log, wall_ms) =
+        (broker.tunables().log.with(&topic.configs).into_owned(), broker.env.clock.wall_ms());
     let mut letters = DeadLetterBatch {
         broker,
         destination: topic,
-        batch,
-        origin,
-        copies_records,
-        wall_ms: broker.env.clock.wall_ms(),
+        log: &log,
+        batch: log.batch_builder(wall_ms).map_err(|_| ErrorCode::INVALID_CONFIG)?,
+        is_full: false,
+        origin: [source.name.to_string(), id.index.to_string(), group.to_string()],
+        wall_ms,
     };
     let mut archived = Vec::new();
     for pending in pending {
         let Range { start, end } = pending.offsets;
-        let marks = leading.view.watermarks();
-        if end > marks.high_watermark {
+        if end > leading.view.watermarks().high_watermark {
             // These offsets are beyond this broker's high watermark, so a later leader delivered them.
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let mut next_offset = start.max(marks.log_start).min(end);
-        while next_offset < end && letters.batch.bytes() < BATCH_FULL_BYTES {
-            let fetched = leading
-                .partitions
-                .read(&leading.view, next_offset, ReadLimits { end, ..ReadLimits::from(0) }, true)
-                .await;
-            let first = batches(fetched.map_err(|error| errors::read_error_code(&error))?.pieces).next();
-            next_offset = match first {
-                Some(stored) => offload(|| letters.add_batch(&stored, next_offset..end, pending)).await,
-                None => end,
+        let mut next_offset = start;
+        while next_offset < end && !letters.is_full {
+            next_offset = match copies_records {
+                true => letters.add_from_log(leading, next_offset..end, pending).await?,
+                false => letters.add_without_contents(next_offset..end, pending),
             };
         }
         archived.extend((start < next_offset).then_some(start..next_offset));
     }
-    if letters.batch.record_count() > 0 {
-        let batch = letters.batch.build().and_then(|bytes| validate(single(&bytes)?, &Limits::broker()));
-        let index = id.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        broker
-            .append_internal_batch(
-                PartitionId { topic: topic.id, index },
-                batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?,
-            )
-            .await?;
+    let batch = letters.batch;
+    if batch.record_count() > 0 {
+        let batch = offload(|| validate(single(&batch.build()?)?, &Limits::broker())).await;
+        let batch = batch.map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
+        broker.append_internal_batch(PartitionId { topic: topic.id, index }, batch).await?;
     }
     Ok(archived)
 }
 
-/// Builds one record batch for the dead-letter topic.
+/// Builds one record batch for the dead-letter topic. The methods that take a range of offsets add dead letters from its start on, and
+/// return the first offset that has none yet.
 struct DeadLetterBatch<'a> {
     broker: &'a Broker,
     destination: &'a Topic,
+    /// The destination's configuration.
+    log: &'a LogConfig,
     batch: BatchBuilder,
+    /// True once a dead letter did not fit.
+    is_full: bool,
     /// The source topic, the source partition and the group id, for the headers.
     origin: [String; 3],
-    copies_records: bool,
     wall_ms: i64,
 }
 
 impl DeadLetterBatch<'_> {
-    /// Adds a dead letter for each record of `stored` within `offsets`, until the batch is full. Returns the first offset that was not
-    /// processed.
+    /// Reads the first batch within `offsets`, and adds the dead letters up to its end.
+    async fn add_from_log(
+        &mut self,
+        leading: &LeaderPartition,
+        offsets: Range<Offset>,
+        pending: &DeadLetterRange,
+    ) -> Result<Offset, ErrorCode> {
+        let limits = ReadLimits { end: offsets.end, ..ReadLimits::from(0) };
+        let read = leading.partitions.read(&leading.view, offsets.start, limits, true).await;
+        let log_start = leading.view.watermarks().log_start;
+        let first = match read {
+            Ok(fetched) => batches(fetched.pieces).next(),
+            Err(ReadError::OutOfRange) if offsets.start < log_start => {
+                return Ok(self.add_without_contents(offsets.start..offsets.end.min(log_start), pending));
+            }
+            Err(error) => return Err(errors::read_error_code(&error)),
+        };
+        Ok(match first {
+            Some(stored) => offload(|| self.add_batch(&stored, offsets, pending)).await,
+            // Compaction has removed all of these records.
+            None => self.add_without_contents(offsets, pending),
+        })
+    }
+
+    /// Adds the dead letters up to the end of `stored`.
     fn add_batch(
         &mut self,
         stored: &StoredBatch,
         offsets: Range<Offset>,
         pending: &DeadLetterRange,
     ) -> Offset {
-        let Some(header) = stored.header() else { return offsets.end };
-        let offsets = offsets.start.max(header.base_offset)..offsets.end.min(header.next_offset());
-        let mut next_offset = offsets.start;
-        if self.add_records(stored, &header, &mut next_offset, offsets.end, pending).is_err() {
-            // Unreadable records are a likely cause of dead letters, so they still get one, without key or value.
-            while next_offset < offsets.end && self.batch.bytes() < BATCH_FULL_BYTES {
-                self.add(next_offset, (None, None), pending);
-                next_offset += 1;
-            }
-        }
-        next_offset
+        let Some(header) = stored.header() else { return self.add_without_contents(offsets, pending) };
+        let (mut next_offset, end) = (offsets.start, offsets.end.min(header.next_offset()));
+        // Unreadable records are a likely cause of dead letters, so after an error they still get one, like the records that are missing.
+        let _ = self.add_records(stored, &header, &mut next_offset, end, pending);
+        self.add_without_contents(next_offset..end, pending)
     }
 
     fn add_records(
@@ -254,9 +270,8 @@ impl DeadLetterBatch<'_> {
         pending: &DeadLetterRange,
     ) -> Result<(), BatchError> {
         let payload = decompress(header.attributes.codec()?, &stored.payload(), DecompressCap::default())?;
-        let Self { broker, destination, .. } = *self;
-        let (image, tunables) = (broker.local_shards.image.load(), broker.tunables());
-        let log = tunables.log.with(&destination.configs);
+        let Self { broker, destination, log, .. } = *self;
+        let image = broker.local_shards.image.load();
         let view = RegistryView {
             registry: image.registry(),
             cache: &broker.schemas,
@@ -265,36 +280,40 @@ impl DeadLetterBatch<'_> {
             arrived: broker.env.clock.monotonic(),
             may_read: &|_| false,
         };
-        let mut schemas = BatchSchemaCheck::new(view, destination.name.as_str(), &log);
+        let mut schemas = BatchSchemaCheck::new(view, destination.name.as_str(), log);
         for record in RecordIter::new(&payload, header.record_count) {
             let record = record?;
             let offset = record.offset(header);
             if (*next_offset..end).contains(&offset) {
+                *next_offset = self.add_without_contents(*next_offset..offset, pending);
                 // The destination's schema validation also applies to dead letters. A dead letter without key and value always passes, and
                 // its headers still identify the record.
-                let has_contents = self.copies_records && schemas.accepts(record.key, record.value);
-                self.add(
+                let is_valid = schemas.accepts(record.key, record.value);
+                if !self.try_add(
                     offset,
-                    if has_contents { (record.key, record.value) } else { (None, None) },
+                    if is_valid { (record.key, record.value) } else { (None, None) },
                     pending,
-                );
-                *next_offset = offset + 1;
-                if self.batch.bytes() >= BATCH_FULL_BYTES {
-                    return Ok(());
+                ) {
+                    break;
                 }
+                *next_offset = offset + 1;
             }
         }
-        *next_offset = end;
         Ok(())
     }
 
-    /// Adds one dead letter, with the same headers as in Kafka.
-    fn add(
+    /// Adds dead letters without key and value.
+    fn add_without_contents(&mut self, mut offsets: Range<Offset>, pending: &DeadLetterRange) -> Offset {
+        offsets.find(|offset| !self.try_add(*offset, (None, None), pending)).unwrap_or(offsets.end)
+    }
+
+    /// Adds one dead letter, with the same headers as in Kafka. Returns false if the batch is full. The first letter always fits.
+    fn try_add(
         &mut self,
         offset: Offset,
         (key, value): (Option<&[u8]>, Option<&[u8]>),
         pending: &DeadLetterRange,
-    ) {
+    ) -> bool {
         let [topic, partition, group] = &self.origin;
         let (offset, deliveries) = (offset.to_string(), pending.deliveries.to_string());
         let message = match pending.cause {
@@ -309,11 +328,15 @@ impl DeadLetterBatch<'_> {
             ("__dlq.errors.delivery.count", &deliveries),
             ("__dlq.errors.message", message),
         ];
-        self.batch.push(
-            self.wall_ms,
-            key,
-            value,
-            &headers.map(|(name, text)| (name.as_bytes(), Some(text.as_bytes()))),
-        );
+        let header_bytes: usize = headers.iter().map(|(name, text)| name.len() + text.len()).sum();
+        let content_bytes = key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len);
+        let batch_bytes = self.batch.bytes() + LETTER_FRAMING_BYTES_MAX + header_bytes + content_bytes;
+        self.is_full |=
+            self.batch.record_count() > 0 && batch_bytes > BATCH_BYTES_MAX.min(self.log.message_bytes_max);
+        if !self.is_full {
+            let headers = headers.map(|(name, text)| (name.as_bytes(), Some(text.as_bytes())));
+            self.batch.push(self.wall_ms, key, value, &headers);
+        }
+        !self.is_full
     }
 }

@@ -1,12 +1,12 @@
-//! A partition leader's part in a fork: it finds the offset at which the fork diverges from its source, and appends the first part of a
-//! batch that was split there. The leader may be a different broker from the controller, which creates the fork.
+//! A partition leader's part in a fork: it finds the offset at which the fork diverges from its source, and the first part of a batch
+//! that is split there. The leader may be a different broker from the controller, which creates the fork.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use klamm_cluster::Cluster;
 use klamm_model::{BrokerId, Offset, PartitionId};
-use klamm_partition::{Command, Produce, Reply, Transactions};
+use klamm_partition::Transactions;
 use klamm_peer::{PeerError, Refusal};
 use klamm_protocol::ErrorCode;
 use klamm_records::{BatchError, DecompressCap, Limits, ValidBatch, records_before, single, validate};
@@ -14,7 +14,7 @@ use klamm_shard::TimestampQuery;
 
 use crate::{
     Broker, PeerClient,
-    cluster::calls::{AppendBatch, FindForkCut, ForkPoint},
+    cluster::calls::{FindForkCut, ForkPoint},
     request::errors,
 };
 
@@ -43,7 +43,7 @@ fn last_offset_outside_aborted(transactions: &Transactions, mut end: Offset) -> 
 
 impl Broker {
     /// Returns the peer client, the image and the partition's leader, or None if no other broker leads the partition.
-    fn remote_leader(
+    pub(crate) fn remote_leader(
         &self,
         id: PartitionId,
     ) -> Result<Option<(PeerClient, Arc<Cluster>, BrokerId)>, ErrorCode> {
@@ -112,42 +112,6 @@ impl Broker {
         Ok(ForkBoundary { end, partial_batch: rest.transpose().map_err(damaged)? })
     }
 
-    /// Appends a batch that the broker built itself, calling the partition's leader if that is another broker.
-    pub(crate) async fn append_internal_batch(
-        &self,
-        id: PartitionId,
-        batch: ValidBatch,
-    ) -> Result<(), ErrorCode> {
-        let Some((peers, image, leader)) = self.remote_leader(id)? else {
-            return self.append_locally(id, batch).await;
-        };
-        let request = (id, batch.bytes().clone());
-        let response = peers.call(AppendBatch, &image, leader, &request, CALL_TIMEOUT).await;
-        response.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)
-    }
-
-    async fn append_locally(&self, partition: PartitionId, batch: ValidBatch) -> Result<(), ErrorCode> {
-        let location = self.local_shards.image.load().partition(partition);
-        let location = location.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let shard = self.local_shards.shard(location.shard).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let produce = Command::Produce(Produce {
-            partition,
-            batch,
-            append_time: false,
-            producer_expiration_ms: match self.env.clock.may_expire() {
-                true => self.tunables().producer_expiration_ms,
-                false => i64::MAX,
-            },
-            foreign_producer: false,
-            transaction: None,
-        });
-        match shard.shard.submit_one(produce).await.map_err(|error| errors::shard_error_code(&error))? {
-            Reply::Produced(Ok(_)) => Ok(()),
-            Reply::Produced(Err(error)) => Err(errors::produce_error(error).0),
-            _ => Err(ErrorCode::KAFKA_STORAGE_ERROR),
-        }
-    }
-
     /// Serves [`FindForkCut`].
     pub(crate) async fn handle_find_fork_boundary(
         &self,
@@ -156,11 +120,5 @@ impl Broker {
         let ForkBoundary { end, partial_batch } =
             self.find_fork_boundary_locally(id, until).await.map_err(|code| Refusal::new(code.text()))?;
         Ok((end, partial_batch.map(|batch| batch.bytes().clone()).unwrap_or_default()))
-    }
-
-    /// Serves [`AppendBatch`].
-    pub(crate) async fn handle_append_batch(&self, (id, batch): (PartitionId, Bytes)) -> Result<(), Refusal> {
-        let batch = validate_batch(&batch)?;
-        self.append_locally(id, batch).await.map_err(|code| Refusal::new(code.text()))
     }
 }
