@@ -157,16 +157,22 @@ impl Transaction {
     }
 
     fn write(&self, raw: &mut Raw) -> i64 {
+        let (error_code, base_offset) = self.try_write(raw, 9, 0);
+        assert_eq!(error_code, ErrorCode::NONE);
+        base_offset
+    }
+
+    /// Produces one record, and returns the error code and the offset.
+    fn try_write(&self, raw: &mut Raw, version: i16, sequence: i32) -> (ErrorCode, i64) {
         let mut batch = BatchBuilder::new(Compression::of(Codec::None));
-        batch = batch.producer(self.producer_id, self.epoch, 0).transactional();
+        batch = batch.producer(self.producer_id, self.epoch, sequence).transactional();
         batch.push(1_790_000_000_000, Some(b"key"), Some(b"transacted"), &[]);
         let request = ProduceRequest {
             transactional_id: Some(self.id.clone().into()),
             ..to_produce(&self.topic, 0, batch.build().expect("a batch"))
         };
-        let answer = raw.ask(9, &request).responses.remove(0).partition_responses.remove(0);
-        assert_eq!(answer.error_code, ErrorCode::NONE, "{answer:?}");
-        answer.base_offset
+        let response = raw.ask(version, &request).responses.remove(0).partition_responses.remove(0);
+        (response.error_code, response.base_offset)
     }
 
     fn end(&self, raw: &mut Raw, version: i16, committed: bool) -> ErrorCode {

@@ -17,6 +17,7 @@ pub(crate) fn rows(run: &mut Run) {
     offsets_by_id(run);
     beginning_again(run);
     by_hand(run);
+    recreated_topic(run);
 }
 
 /// A producer with a transactional id.
@@ -293,4 +294,17 @@ fn by_hand(run: &mut Run) {
     run.ask("an unknown partition", "WriteTxnMarkers", 1, marker(me.epoch, json!([7]), &topic));
     run.ask("an open transaction", "WriteTxnMarkers", 1, marker(me.epoch, json!([0]), &topic));
     look(run, "ended by hand", &topic);
+}
+
+/// A topic is deleted and created again between two batches of a transaction.
+fn recreated_topic(run: &mut Run) {
+    let topic = run.topic("recreated", 1);
+    let me = begin(run, "recreated");
+    run.prepare("AddPartitionsToTxn", 3, me.add(json!([{"name": topic, "partitions": [0]}])));
+    run.prepare("Produce", 9, me.produce(run, &topic, 0, true));
+    run.delete(&topic);
+    run.topic("recreated", 1);
+    run.ask("a batch for a recreated topic", "Produce", 9, me.produce(run, &topic, 1, true));
+    run.ask("an abort with a recreated topic", "EndTxn", 3, me.end(false));
+    settle(run, &me);
 }

@@ -64,13 +64,28 @@ fn crash(server: &mut Server) -> Raw {
     raw
 }
 
-#[test]
-fn a_recreated_topic_inherits_nothing() {
-    let (mut server, mut raw, old) = start();
+fn recreate_topic(raw: &mut Raw) {
     let delete =
         DeleteTopicsRequest { topic_names: vec![TOPIC.into()], timeout_ms: 30_000, ..Default::default() };
     assert_eq!(raw.ask(5, &delete).responses[0].error_code, ErrorCode::NONE);
     raw.create(TOPIC, 1, &[]);
+}
+
+/// Kafka accepts the batch (`transactions/recreated-topic` in `docs/reference/differences.md`).
+#[test]
+fn writing_to_a_recreated_topic_fails_the_transaction() {
+    let (_server, mut raw, open) = start();
+    recreate_topic(&mut raw);
+    assert_eq!(open.try_write(&mut raw, 9, 1).0, ErrorCode::INVALID_TXN_STATE);
+    assert_eq!(open.try_write(&mut raw, 11, 1).0, ErrorCode::TRANSACTION_ABORTABLE);
+    open.abort(&mut raw);
+    assert_eq!(raw.end(TOPIC, 0), 0, "the new topic gets neither a record nor a marker");
+}
+
+#[test]
+fn a_recreated_topic_inherits_nothing() {
+    let (mut server, mut raw, old) = start();
+    recreate_topic(&mut raw);
     let new = pending(&mut raw, 1);
     commit_fully(&mut raw, &new);
     let before = stable_offset(&mut raw);
