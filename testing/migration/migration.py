@@ -58,6 +58,13 @@ KLAMM = ["klamm.journal.file.bytes=1MiB"]
 THROTTLE = "256KiB"
 KILLS_IN_PROMOTE = 3
 DOWN_S_MAX = 4
+# Groups without members, which have an offset in this partition: one is rewound at the source, one is deleted there, and one is also used
+# on Klamm too early.
+IDLE_PARTITION = ("history", 0)
+REWOUND, RETIRED, EARLY = "replay", "retired", "early-reader"
+# The topic that is deleted at the source, and the one that a client creates on Klamm before the mirror does.
+DELETED_TOPIC, TAKEN_TOPIC = "obsolete", "taken"
+ACCEPT = ("--accept", f"group:{RETIRED}")
 BEGAN = time.monotonic()
 
 
@@ -151,11 +158,17 @@ class Migration:
         for topic, (partitions, config) in workload.TOPICS.items():
             self.kafka.create(topic, partitions, config)
         workload.fill(self.kafka, "history", workload.BACKLOG_RECORDS, self.rng)
+        for topic in (DELETED_TOPIC, TAKEN_TOPIC):
+            self.kafka.create(topic, 1, {})
+            workload.fill(self.kafka, topic, 100, self.rng)
+        for group in (REWOUND, RETIRED, EARLY):
+            self.kafka.commit(group, IDLE_PARTITION, 90)
         self.start_clients(self.kafka)
         self.wait_for_counts(self.kafka)
         self.gaps_at_start = wait_for("Kafka compacts", lambda: max(self.compacted_away(self.kafka), 0), 1)
         self.trim_audit()
         wait_for("Klamm has three brokers", lambda: len(self.klamm.metadata().brokers) == 3)
+        self.klamm.create(TAKEN_TOPIC, 1, {})
         say(f"Kafka is live, and has compacted {self.gaps_at_start:,} records of profiles away")
 
     def copy_under_kills(self, kills: int) -> None:
@@ -178,6 +191,41 @@ class Migration:
             self.trim_audit()
         self.mirror("start", "--from", self.kafka.bootstrap)
 
+    def diverge(self) -> None:
+        """A rewind that no controller sees happen, deletions at the source, and an early consumer."""
+        for group in (REWOUND, RETIRED, EARLY):
+            wait_for(f"the offset of {group} is copied", partial(self.has_offset, group, 90))
+        self.klamm.commit(EARLY, IDLE_PARTITION, 95)
+        for broker in self.target.brokers:
+            broker.kill()
+        self.kafka.commit(REWOUND, IDLE_PARTITION, 10)
+        self.kafka.delete_group(RETIRED)
+        self.kafka.delete(DELETED_TOPIC)
+        for broker in self.target.brokers:
+            broker.start()
+        wait_for_listeners(self.target)
+        wait_for("the rewind is copied", partial(self.has_offset, REWOUND, 10))
+        say("while all of Klamm was down, Kafka rewound a group, and deleted a group and a topic")
+
+    def has_offset(self, group: str, offset: int) -> bool:
+        return self.klamm.committed(group) == {IDLE_PARTITION: offset}
+
+    def resolve_differences(self) -> None:
+        """Both gates must name each difference. All but one are then resolved, and that one is accepted."""
+        expected = {f"topic:{DELETED_TOPIC}", f"topic:{TAKEN_TOPIC}", f"group:{RETIRED}", f"group:{EARLY}"}
+
+        def is_refused(gate: str) -> bool:
+            done = subprocess.run(self.command(gate, "-o", "json"), env=ENVIRONMENT, capture_output=True, text=True, check=False)
+            require(done.returncode == 1, f"{gate} ended with status {done.returncode}: {done.stdout}{done.stderr}")
+            return bool(done.stdout) and {each["name"] for each in json.loads(done.stdout)["discrepancies"]} == expected
+
+        for gate in ("verify", "promote"):
+            wait_for(f"{gate} names exactly {sorted(expected)}", partial(is_refused, gate))
+        self.verdict.append(f"verify and promote refused {', '.join(sorted(expected))}")
+        for topic in (DELETED_TOPIC, TAKEN_TOPIC):
+            self.klamm.delete(topic)
+        self.klamm.commit(EARLY, IDLE_PARTITION, 90)
+
     def stop_clients(self) -> None:
         """The readers stop first, so that input is left over in each partition."""
         ends = self.kafka.ends(*INPUTS)
@@ -192,7 +240,7 @@ class Migration:
         say("the clients have stopped")
 
     def verify(self, when: str) -> None:
-        found = self.mirror("verify")
+        found = self.mirror("verify", *ACCEPT)
         require(found["records"] and not found["differences"] and not found["lag"], f"verify {when}: {found}")
         self.verdict.append(f"klamm mirror verify {when}: {found['records']:,} records in {found['partitions']} partitions, no difference")
         say(self.verdict[-1])
@@ -200,7 +248,7 @@ class Migration:
     def promote_under_kills(self) -> None:
         """The idle consumers hold the promotion up for two kills. The third comes as soon as a topic has changed its state."""
         with (self.folder / "promote.log").open("w") as log:
-            command = self.command("promote", "--wait", f"{DEADLINE_S}s")
+            command = self.command("promote", *ACCEPT, "--wait", f"{DEADLINE_S}s")
             promote = self.stack.enter_context(subprocess.Popen(command, env=ENVIRONMENT, stdout=log, stderr=log))
         self.stack.callback(promote.kill)
 
@@ -239,11 +287,11 @@ class Migration:
         require_equal("end offsets", kafka.ends(), klamm.ends())
         starts = [{each: start for each, start in side.starts().items() if each[0] not in COMPACTED} for side in (kafka, klamm)]
         require_equal("log starts", *starts)
-        for group in (*GROUPS, APPLICATION):
+        for group in (*GROUPS, APPLICATION, REWOUND, EARLY):
             require_equal(f"offsets of {group}", kafka.committed_with_metadata(group), klamm.committed_with_metadata(group))
         trimmed = sum(start > 0 for start in starts[0].values())
         require(trimmed and (REPARTITION, 0) in starts[0], "the source has no log that starts above zero, or no repartition topic")
-        self.verdict.append(f"ends, starts ({trimmed} above zero) and the offsets of {len(GROUPS) + 1} groups are equal")
+        self.verdict.append(f"ends, starts ({trimmed} above zero) and the offsets of {len(GROUPS) + 3} groups are equal")
         read = {isolation: (kafka.read(isolation), klamm.read(isolation)) for isolation in ("read_uncommitted", "read_committed")}
         self.verdict += [checks.equal_logs(isolation, *logs) for isolation, logs in read.items()]
         everything, committed = (logs[1] for logs in read.values())
@@ -298,6 +346,8 @@ class Migration:
         self.prepare()
         self.copy_under_kills(kills)
         self.stop_clients()
+        self.diverge()
+        self.resolve_differences()
         self.mirror("status", "--wait", f"{DEADLINE_S}s")
         self.verify("before the promotion")
         self.promote_under_kills()

@@ -69,6 +69,20 @@ class Side:
         new = NewTopic(topic, partitions, config=config)
         self.ask(f"create {topic}", lambda admin: results(admin.create_topics([new], request_timeout=DEADLINE_S)))
 
+    def delete(self, topic: str) -> None:
+        self.ask(f"delete {topic}", lambda admin: results(admin.delete_topics([topic], request_timeout=DEADLINE_S)))
+
+    def delete_group(self, group: str) -> None:
+        """By kafka-python, because librdkafka's admin can crash while it looks for a coordinator."""
+        with closing(kafka.KafkaAdminClient(bootstrap_servers=self.bootstrap)) as admin:
+            admin.delete_groups([group])
+        wait_for(f"{self.name} deletes {group}", lambda: not self.committed(group))
+
+    def commit(self, group: str, partition: Partition, offset: int) -> None:
+        wanted = [TopicPartition(*partition, offset)]
+        with closing(Consumer(self.config(group_id=group))) as consumer:
+            wait_for(f"{group} commits on {self.name}", lambda: not consumer.commit(offsets=wanted, asynchronous=False)[0].error)
+
     def grow(self, topic: str, partitions: int) -> None:
         new = NewPartitions(topic, partitions)
         self.ask(f"grow {topic}", lambda admin: results(admin.create_partitions([new], request_timeout=DEADLINE_S)))

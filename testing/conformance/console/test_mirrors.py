@@ -114,7 +114,8 @@ def test_start_verify_promote_and_remove(start, visit, tmp_path):
 
     console.click("Verify")
     console.click("Verify")
-    console.sees("No differences")
+    console.sees("1 difference")
+    console.sees("topic:taken")
     console.sees("2 of 2 partitions compared, with 4 records")
     link(console, "Topics")
     link(console, "orders")
@@ -131,6 +132,9 @@ def test_start_verify_promote_and_remove(start, visit, tmp_path):
     console.click("Promote")
     console.sees("This promotes 1 topic, and ends the mirror")
     console.click("Promote")
+    refused(console, "topic:taken")
+    console.field("Accept topic:taken").click()
+    console.click("Try again")
     console.click("Done")
     expect(actions(console)).to_have_text(["Verify", "Remove"])
     console.click("Remove")
@@ -199,17 +203,17 @@ def test_thousands_of_topics_foreign_text_and_large_offsets(broker, visit):
     topics[4999] |= {"state": "failed", "lag": None, "error": MARKUP}
     mirror = {"name": "big", "state": "running", "source": [MARKUP], "source_cluster_id": MARKUP, "security_protocol": "SSL", "skip": []}
     mirror |= {"include_topics": [MARKUP], "exclude_topics": [], "throttle": None, "lag": large, "bytes_per_second": 3 << 20}
-    mirror |= {"seconds_left": 90, "synced_at_ms": 0, "error": MARKUP, "topics": topics}
+    mirror |= {"seconds_left": 90, "synced_at_ms": 0, "error": MARKUP, "topics": topics, "missing_topics": []}
     mirror["warnings"] = [f"{n} \u202e{MARKUP}" for n in range(300)]
     verification = {"is_running": True, "started_at_ms": 0, "partitions": 8, "compared_partitions": 2, "records": 7, "bytes": 70, "lag": 0}
-    verification |= {"differences": [], "warnings": []}
+    verification |= {"differences": [], "discrepancies": [], "warnings": []}
     gaps = [{"topic": "t0001", "partition": n, "from": odd, "source_end": end} for n, end in enumerate([large, None])]
     sent = []
 
     def promote(route):
         sent.append(body := route.request.post_data_json)
         outcome = {"promoted": ["t0001"], "missing": gaps} if body["force"] else {"obstacles": [MARKUP]}
-        route.fulfill(json={"promoted": [], "obstacles": [], "missing": [], "warnings": []} | outcome)
+        route.fulfill(json={"promoted": [], "obstacles": [], "discrepancies": [], "missing": [], "warnings": []} | outcome)
 
     console = visit(broker, "nowhere")
     console.page.route(f"**{MIRRORS}/big", lambda route: route.fulfill(json=mirror))

@@ -16,6 +16,8 @@ class Mirror:
         self.name, self.source, self.target = name, source, target
         self.path = f"/api/v1/mirrors/{name}"
         self.address = source.address
+        # Kafka is shared. Another test's quota would stay in the target after this mirror, and differ for the next one.
+        self.skipped = [] if isinstance(source, Klamm) else ["--skip", "quotas"]
 
     def run(self, command: str, *arguments: object, **environment: str) -> subprocess.CompletedProcess[str]:
         return klamm(self.target, "mirror", command, "--name", self.name, *arguments, **environment)
@@ -26,7 +28,7 @@ class Mirror:
         return json.loads(done.stdout)
 
     def flags(self, interval: str = "200ms") -> list[str]:
-        return ["--from", self.address, "--topics", f"{self.name}*", "--sync-interval", interval]
+        return ["--from", self.address, "--topics", f"{self.name}*", "--sync-interval", interval, *self.skipped]
 
     def start(self, *arguments: object, interval: str = "200ms") -> Any:
         """Returns the plan."""
@@ -60,6 +62,10 @@ class Mirror:
         promotion = self.json("promote", *arguments, exits_with=1)
         assert promotion["promoted"] == []
         return "\n".join(promotion["obstacles"])
+
+    def discrepancies(self, *arguments: object) -> list[str]:
+        """The names of those that make `verify` fail."""
+        return sorted(each["name"] for each in self.json("verify", *arguments, exits_with=1)["discrepancies"])
 
     def promote(self, *arguments: object) -> Any:
         return self.json("promote", "--wait", f"{WAIT_SECONDS}s", *arguments)

@@ -20,6 +20,9 @@ def test_a_mirror_does_not_write_the_audit_topic(start, name):
     mirror = Mirror(name, source, target)
     warnings = mirror.start()["warnings"]
     assert any(f"topic {name} is not mirrored" in warning for warning in warnings), warnings
+    mirror.sync()
+    assert mirror.status()["missing_topics"] == [name]
+    mirror.start("--exclude-topics", name)
     mirror.catch_up()
     assert [topic["name"] for topic in mirror.status()["topics"]] == [f"{name}.other"]
     assert target.values(f"{name}.other") == [b"forged"]

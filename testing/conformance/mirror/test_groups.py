@@ -57,7 +57,7 @@ def test_a_group_that_moved_to_the_target_keeps_its_own_offsets(kafka, start, mi
         assert target.committed(name) == {(name, 0): (7, "")}
         kafka.commit(name, name, 3)
         mirror.sync()
-    for then in [mirror.sync, target.restart, mirror.sync, mirror.promote]:
+    for then in [mirror.sync, target.restart, mirror.sync, lambda: mirror.promote("--accept", f"group:{name}")]:
         then()
         assert target.committed(name) == {(name, 0): (7, "")}, then
 

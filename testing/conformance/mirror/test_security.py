@@ -62,7 +62,7 @@ def test_tls_scram_and_a_certificate_and_no_output_has_a_secret(secured, start, 
     source.produce(name, numbered(3, "later"))
     assert_equal(source, target, name)
     assert mirror.status()["security_protocol"] == "SASL_SSL"
-    runs += [mirror.run(command, *form) for command in ["status", "verify"] for form in [[], ["-o", "json"]]]
+    runs += [mirror.run(*command, *form) for command in [["status"], ["verify", "--accept", "acls"]] for form in [[], ["-o", "json"]]]
     shown = [target.klamm("config", "show"), target.klamm("topic", "describe", name, "--defaults"), json.dumps(mirror.status())]
     runs.append(mirror.run("stop"))
     assert [run.returncode for run in runs[3:]] == [0] * 6
@@ -170,7 +170,9 @@ def test_quotas_come_from_kafka(kafka, start, mirror_of, name):
     kafka.create(name)
     assert klamm(kafka, "quota", "set", "--client", name, "--fetch", 1_000_000).returncode == 0
     try:
-        mirror_of(kafka, target).start()
+        mirror = mirror_of(kafka, target)
+        mirror.skipped = []
+        mirror.start()
         eventually(lambda: name in target.klamm("quota", "list"))
     finally:
         klamm(kafka, "quota", "delete", "--client", name)

@@ -121,6 +121,8 @@ def test_verify_finds_a_difference_before_the_last_batch(start, target, mirror_o
     (difference,) = mirror.json("verify", exits_with=1)["differences"]
     assert (difference["topic"], difference["partition"]) == (name, 1)
     assert "offset 1" in difference["reason"]
+    assert f"records:{name}" in mirror.obstacles()
+    assert mirror.json("verify", "--accept", f"records:{name}")["differences"] == []
 
 
 def test_verify_finds_a_tombstone_that_expired_before_it_was_copied(source, target, mirror_of, name):

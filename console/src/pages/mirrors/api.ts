@@ -64,11 +64,17 @@ export interface Mirror {
   error: string | null;
   warnings: string[];
   topics: MirrorTopic[];
+  missing_topics: string[];
 }
 
 export interface Difference {
   topic: string;
   partition: number;
+  reason: string;
+}
+
+export interface Discrepancy {
+  name: string;
   reason: string;
 }
 
@@ -81,6 +87,7 @@ export interface Verification {
   bytes: Int;
   lag: Int;
   differences: Difference[];
+  discrepancies: Discrepancy[];
   warnings: string[];
 }
 
@@ -94,6 +101,7 @@ export interface Gap {
 export interface Promotion {
   promoted: string[];
   obstacles: string[];
+  discrepancies: Discrepancy[];
   missing: Gap[];
   warnings: string[];
 }
@@ -128,6 +136,6 @@ export async function lastVerification(name: string, signal: AbortSignal): Promi
 }
 
 /** No patterns mean all topics, and the end of the mirror. */
-export function promote(name: string, topics: string[], force: boolean): Promise<Promotion> {
-  return call<Promotion>("POST", path`api/v1/mirrors/${name}/promotion`, { body: { topics, force }, timeoutMs: CHANGE_TIMEOUT_MS });
+export function promote(name: string, topics: string[], accept: string[], force: boolean): Promise<Promotion> {
+  return call<Promotion>("POST", path`api/v1/mirrors/${name}/promotion`, { body: { topics, accept, force }, timeoutMs: CHANGE_TIMEOUT_MS });
 }

@@ -93,6 +93,7 @@ export function MirrorPage({ name, tab }: { name: string; tab: string }): VNode 
           <>
             {data.error !== null && <Notice tone="bad" title="The last sync with the source failed"><Text value={sentence(data.error)} /></Notice>}
             <Summary mirror={data} />
+            <Messages tone="bad" title="Selected topics that are not copied" messages={data.missing_topics.map((topic) => `topic ${topic}`)} />
             <Messages title="What does not carry over" messages={data.warnings} />
             <Tabs label="Views of the mirror" tabs={TABS.map(([each, text]) => [text, url(each), each === current])} />
             {current === "" && <TopicsTab mirror={data} onPromote={(topic) => setStep({ kind: "promote", topic })} />}

@@ -5,6 +5,7 @@ import { csvLine, download } from "../../core/download";
 import { count, plural } from "../../core/format";
 import { Button } from "../../ui/button";
 import { Dialog, FormDialog } from "../../ui/dialog";
+import { Checkbox } from "../../ui/fields";
 import { Notice } from "../../ui/layout";
 import { type Column, Table } from "../../ui/table";
 import { Text } from "../../ui/text";
@@ -89,13 +90,16 @@ interface Props {
 export function PromoteDialog({ mirror, topic, onDone, onClose }: Props): VNode {
   const readOnly = mirror.topics.filter(isReadOnly);
   const { patterns, fields } = useChoice(readOnly, topic);
-  const [last, setLast] = useState<{ patterns: string[]; obstacles: string[] }>();
+  const [last, setLast] = useState<{ patterns: string[]; obstacles: string[]; names: string[] }>();
+  const [accepted, setAccepted] = useState<string[]>([]);
   const [isForcing, setForcing] = useState(false);
   const refusal = last && last.patterns.join() === patterns?.join() ? last : undefined;
   const submit = async (force: boolean): Promise<boolean> => {
     if (patterns === null) return false;
-    const promotion = await promote(mirror.name, patterns, force);
-    if (promotion.obstacles.length > 0) setLast({ patterns, obstacles: promotion.obstacles });
+    const promotion = await promote(mirror.name, patterns, refusal ? accepted : [], force);
+    const names = [...new Set([...(refusal ? accepted : []), ...promotion.discrepancies.map(({ name }) => name)])];
+    if (!refusal) setAccepted([]);
+    if (promotion.obstacles.length > 0) setLast({ patterns, obstacles: promotion.obstacles, names });
     else onDone(promotion);
     return false;
   };
@@ -126,6 +130,14 @@ export function PromoteDialog({ mirror, topic, onDone, onClose }: Props): VNode 
       {fields}
       {patterns?.length === 0 && <p>This promotes {plural(readOnly.length, "topic")}{mirror.state === "running" && ", and ends the mirror"}.</p>}
       {refusal && <Messages tone="bad" title="Nothing was promoted" messages={refusal.obstacles} />}
+      {refusal?.names.map((name) => (
+        <Checkbox
+          key={name}
+          label={`Accept ${name}`}
+          value={accepted.includes(name)}
+          onChange={(isOn) => setAccepted(isOn ? [...accepted, name] : accepted.filter((other) => other !== name))}
+        />
+      ))}
     </FormDialog>
   );
 }

@@ -30,17 +30,18 @@ export function VerifyDialog({ mirror, onDone, onClose }: { mirror: Mirror; onDo
   };
   return (
     <FormDialog title={`Verify ${mirror.name}`} action="Verify" disabled={!patterns} onSubmit={submit} onClose={onClose}>
-      <p class="muted">The brokers read the topics on both sides, and compare them batch by batch. This takes the place of an earlier verification.</p>
+      <p class="muted">The brokers compare the metadata of both sides, and then their records batch by batch. This takes the place of an earlier verification.</p>
       {fields}
     </FormDialog>
   );
 }
 
 function Outcome({ verification }: { verification: Verification }): VNode {
-  const { is_running, started_at_ms, partitions, compared_partitions, records, lag, differences } = verification;
-  const differ = plural(differences.length, "partition differs", "partitions differ");
-  const title = is_running ? "Comparing" : differences.length > 0 ? differ : partitions === 0 ? "Nothing was compared" : "No differences";
-  const tone = is_running || partitions === 0 ? "info" : differences.length > 0 ? "bad" : "good";
+  const { is_running, started_at_ms, partitions, compared_partitions, records, lag, differences, discrepancies } = verification;
+  const found = differences.length + discrepancies.length;
+  const differ = discrepancies.length > 0 ? plural(found, "difference") : plural(found, "partition differs", "partitions differ");
+  const title = is_running ? "Comparing" : found > 0 ? differ : partitions === 0 ? "Nothing was compared" : "No differences";
+  const tone = is_running ? "info" : found > 0 ? "bad" : partitions === 0 ? "info" : "good";
   return (
     <Notice tone={tone} title={<span role="status">{title}</span>}>
       {count(compared_partitions)} of {plural(partitions, "partition")} compared, with {plural(records, "record")} in {bytes(verification.bytes)}. Begun at{" "}
@@ -57,7 +58,7 @@ export function VerificationTab({ name }: { name: string }): VNode {
   const empty = (
     <Card>
       <Empty icon="check" title="No verification">
-        A verification compares the records of both sides. Its result is kept until the next one, or until another broker becomes the controller.
+        A verification compares the records and the metadata of both sides. Its result is kept until the next one, or until another broker becomes the controller.
       </Empty>
     </Card>
   );
@@ -67,6 +68,7 @@ export function VerificationTab({ name }: { name: string }): VNode {
         verification === null ? empty : (
           <>
             <Outcome verification={verification} />
+            <Messages tone="bad" title="Differences in the metadata" messages={verification.discrepancies.map(({ name, reason }) => `difference ${name}: ${reason}`)} />
             <Messages title="Warnings of the verification" messages={verification.warnings} />
             {verification.differences.length > 0 && (
               <Card flush><Table label="Differences" columns={COLUMNS} rows={verification.differences} rowKey={(_, index) => index} /></Card>

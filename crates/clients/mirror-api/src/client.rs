@@ -55,9 +55,19 @@ impl MirrorClient {
     }
 
     /// Starts comparing the topics that match these patterns, or all topics, with the source. This replaces an earlier verification.
-    /// [`Self::verification`] returns the result.
-    pub async fn verify(&self, name: &str, topics: &[String]) -> Result<Verification, Error> {
-        self.call(&Request::Verify { name: name.to_owned(), topics: topics.to_vec() }).await
+    /// [`Self::verification`] returns the result. `accept` has the names of the differences that do not count.
+    pub async fn verify(
+        &self,
+        name: &str,
+        topics: &[String],
+        accept: &[String],
+    ) -> Result<Verification, Error> {
+        self.call(&Request::Verify {
+            name: name.to_owned(),
+            topics: topics.to_vec(),
+            accept: accept.to_vec(),
+        })
+        .await
     }
 
     /// Returns the latest verification. A controller change discards it, and it is then not found.
@@ -66,9 +76,21 @@ impl MirrorClient {
     }
 
     /// Makes the topics that match these patterns writable, unless there are obstacles. Without patterns it promotes all topics, which ends
-    /// the mirror. `force` ignores the obstacles.
-    pub async fn promote(&self, name: &str, topics: &[String], force: bool) -> Result<Promotion, Error> {
-        self.call(&Request::Promote { name: name.to_owned(), topics: topics.to_vec(), force }).await
+    /// the mirror. `accept` has the names of the differences that are no obstacles, and `force` ignores all obstacles.
+    pub async fn promote(
+        &self,
+        name: &str,
+        topics: &[String],
+        accept: &[String],
+        force: bool,
+    ) -> Result<Promotion, Error> {
+        self.call(&Request::Promote {
+            name: name.to_owned(),
+            topics: topics.to_vec(),
+            force,
+            accept: accept.to_vec(),
+        })
+        .await
     }
 
     /// Stops a mirror. Returns the topics that stay read-only; if there are none, the mirror is deleted.

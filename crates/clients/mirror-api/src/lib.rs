@@ -15,8 +15,8 @@ mod settings;
 
 pub use client::{CLIENT_ID, Error, MirrorClient};
 pub use reports::{
-    Difference, Gap, MirrorState, MirrorStatus, Plan, PlannedTopic, Promotion, TopicState, TopicStatus,
-    Verification,
+    Difference, Discrepancy, Gap, MirrorState, MirrorStatus, Plan, PlannedTopic, Promotion, TopicState,
+    TopicStatus, Verification,
 };
 pub use request::{API, Failure, FailureKind, Request};
 pub use settings::{

@@ -86,6 +86,9 @@ pub struct MirrorStatus {
     pub warnings: Vec<String>,
     /// The mirror's topics, sorted by name.
     pub topics: Vec<TopicStatus>,
+    /// The topics of the source that the patterns select, and of which this cluster has no copy.
+    #[serde(default)]
+    pub missing_topics: Vec<String>,
 }
 
 /// The state of a mirrored topic.
@@ -122,7 +125,7 @@ pub struct TopicStatus {
     pub error: Option<String>,
 }
 
-/// A batch-by-batch comparison of the mirrored topics with their source.
+/// A comparison of the records and the metadata with the source's. It has passed if it has ended without `differences` and `discrepancies`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorVerification)]
 pub struct Verification {
@@ -142,6 +145,12 @@ pub struct Verification {
     pub lag: u64,
     /// The first difference of each partition. A partition that could not be read counts as one.
     pub differences: Vec<Difference>,
+    /// The differences in topics, configurations, groups, ACLs, quotas and schemas that were not accepted.
+    #[serde(default)]
+    pub discrepancies: Vec<Discrepancy>,
+    /// The differences that were accepted.
+    #[serde(default)]
+    pub accepted: Vec<Discrepancy>,
     /// Warnings about other differences, and about data that was not compared.
     pub warnings: Vec<String>,
 }
@@ -158,6 +167,16 @@ pub struct Difference {
     pub reason: String,
 }
 
+/// A difference between the two clusters that the mirror does not resolve by itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[schema(as = MirrorDiscrepancy)]
+pub struct Discrepancy {
+    /// The name by which it is accepted, such as `topic:orders` or `group:billing`.
+    pub name: String,
+    /// A description of the difference.
+    pub reason: String,
+}
+
 /// The result of a promotion. Either all requested topics were promoted, or none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[schema(as = MirrorPromotion)]
@@ -166,6 +185,12 @@ pub struct Promotion {
     pub promoted: Vec<String>,
     /// The reasons why no topic was promoted, each with a remedy.
     pub obstacles: Vec<String>,
+    /// Those of the obstacles that can be accepted by name.
+    #[serde(default)]
+    pub discrepancies: Vec<Discrepancy>,
+    /// The differences that were accepted.
+    #[serde(default)]
+    pub accepted: Vec<Discrepancy>,
     /// The partitions that lack, or may lack, records of the source.
     pub missing: Vec<Gap>,
     /// Warnings about other data that is missing or differs.

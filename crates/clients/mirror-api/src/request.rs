@@ -24,6 +24,8 @@ pub enum Request {
     Verify {
         name: String,
         topics: Vec<String>,
+        #[serde(default)]
+        accept: Vec<String>,
     },
     Verification {
         name: String,
@@ -32,6 +34,8 @@ pub enum Request {
         name: String,
         topics: Vec<String>,
         force: bool,
+        #[serde(default)]
+        accept: Vec<String>,
     },
     Stop {
         name: String,

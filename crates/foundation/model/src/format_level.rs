@@ -52,6 +52,8 @@ impl FormatLevel {
     pub const SHARED_SESSIONS: Self = Self(3);
     /// The entry of a group's configuration that names the owner of its dead letters.
     pub const DEAD_LETTER_OWNERS: Self = Self(3);
+    /// The marks of the committed offsets that a mirror wrote (`docs/adr/0057`).
+    pub const MIRRORED_OFFSET_MARKS: Self = Self(3);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

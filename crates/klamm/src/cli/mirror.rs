@@ -69,21 +69,26 @@ Examples:
 
 The lag counts offsets up to the source's end. Records of an open transaction, and those after it, are copied when it has ended.")]
     Status {
-        /// Wait this long for a lag of 0; fail if it is not reached, or if a topic has failed
+        /// Wait this long for a lag of 0; fail if it is not reached, or if a topic has failed or is not copied
         #[arg(long, value_name = "DURATION", value_parser = units::duration)]
         wait: Option<Duration>,
     },
-    /// Compare the copied records with the source's
+    /// Compare the records and the metadata with the source's
     #[command(after_help = "\
 Examples:
   klamm mirror verify
   klamm mirror verify --topics orders
+  klamm mirror verify --accept group:billing     this group has moved already
 
-It reads all records on both sides. The exit code is 1 if they differ. What is not copied yet is no difference.")]
+It compares the topics, configurations, group offsets, ACLs, quotas and schemas, and reads all records on both sides.
+The exit code is 1 if there is a difference that is not accepted. Records that are not copied yet are no difference.")]
     Verify {
         /// The topics to compare; * stands for any characters [default: all]
         #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::parse_topic_pattern)]
         topics: Vec<String>,
+        /// Accept the difference with this name, such as group:billing or 'acl:*'; may be repeated
+        #[arg(long, value_name = "NAME")]
+        accept: Vec<String>,
     },
     /// Make the topics writable, once the source is quiet and all is copied
     #[command(after_help = "\
@@ -93,11 +98,15 @@ Examples:
   klamm mirror promote --force                   the source is lost
 
 Stop the topics' producers and consumers at the source first. Either all of the topics are promoted, or none.
+Each difference that the mirror does not resolve by itself is an obstacle, until --accept names it.
 A promoted topic does not follow the source again.")]
     Promote {
         /// The topics to promote; * stands for any characters [default: all, which ends the mirror]
         #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = settings::parse_topic_pattern)]
         topics: Vec<String>,
+        /// Accept the difference with this name, such as group:billing or 'acl:*'; may be repeated
+        #[arg(long, value_name = "NAME", conflicts_with = "force")]
+        accept: Vec<String>,
         /// Promote despite any obstacles, and list the offsets that are missing
         #[arg(long)]
         force: bool,
@@ -135,21 +144,21 @@ pub(super) async fn run(args: MirrorArgs, remote: &ConnectionArgs) -> Result<(),
         MirrorCommand::Status { wait } => {
             status::run(&env, &mirrors, args.name.as_deref(), wait, &list).await
         }
-        MirrorCommand::Verify { topics } => {
-            let verification = verify(&env, &mirrors, name, &topics).await?;
+        MirrorCommand::Verify { topics, accept } => {
+            let verification = verify(&env, &mirrors, name, &topics, &accept).await?;
             print_json_or_text(&list, &json!(verification), &report::format_verification(&verification))?;
-            match verification.differences.len() {
+            match verification.differences.len() + verification.discrepancies.len() {
                 0 => Ok(()),
                 count => Err(CliError::failed(format!(
-                    "the mirror differs from its source, or could not be compared with it, in {}",
-                    plural(count, "partition")
+                    "the mirror differs from its source, or could not be compared with it: {}; resolve each, or name it with --accept",
+                    plural(count, "difference")
                 ))),
             }
         }
-        MirrorCommand::Promote { topics, force, wait } => {
+        MirrorCommand::Promote { topics, accept, force, wait } => {
             let mut progress = ProgressPoller::new(&env, wait.or(Some(Duration::ZERO)));
             let promotion = loop {
-                let promotion = mirrors.promote(name, &topics, force).await?;
+                let promotion = mirrors.promote(name, &topics, &accept, force).await?;
                 let Some(obstacle) = promotion.obstacles.first() else { break promotion };
                 if !progress.wait_for_next_poll(&format!("waiting: {obstacle}")).await {
                     break promotion;
@@ -184,9 +193,10 @@ async fn verify(
     mirrors: &MirrorClient,
     name: &str,
     topics: &[String],
+    accept: &[String],
 ) -> Result<Verification, CliError> {
     let mut progress = ProgressPoller::new(env, None);
-    let mut last = mirrors.verify(name, topics).await?;
+    let mut last = mirrors.verify(name, topics, accept).await?;
     while last.is_running {
         progress.wait_for_next_poll(&report::format_verification_progress(&last)).await;
         last = match mirrors.verification(name).await {
@@ -195,7 +205,7 @@ async fn verify(
                 return Err(CliError::failed("another verification of this mirror has replaced this one"));
             }
             Err(Error::Refused(failure)) if failure.kind == FailureKind::NotFound => {
-                mirrors.verify(name, topics).await?
+                mirrors.verify(name, topics, accept).await?
             }
             Err(error) => return Err(error.into()),
         };

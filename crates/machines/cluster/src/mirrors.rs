@@ -34,7 +34,7 @@ pub struct Mirror {
     pub settings: MirrorSettings,
     /// The mirrored topics, by name. A deleted topic keeps its entry until another topic of that name replaces it.
     pub topics: OrdMap<String, MirroredTopic>,
-    /// The keys of the ACLs and quotas that the mirror has imported. It may remove only these.
+    /// The keys of the ACLs, quotas and committed offsets that the mirror has imported. It may remove or rewind only these.
     pub imported: OrdSet<String>,
 }
 
@@ -81,7 +81,7 @@ pub enum MirrorChange {
     Remove,
     /// Adds or updates the mirrored topic with this name.
     Topic(String, MirroredTopic),
-    /// Marks the ACL or quota with this key as imported by the mirror (true), or removes the mark (false).
+    /// Marks the ACL, quota or offsets with this key as imported by the mirror (true), or removes the mark (false).
     Imported(String, bool),
 }
 

@@ -24,7 +24,7 @@ use tokio::{
     time::sleep,
 };
 
-use self::status::ObservedStatus;
+use self::{status::ObservedStatus, verify::RecordDifferences};
 use crate::{
     error::SyncError,
     peer::Peers,
@@ -62,6 +62,7 @@ pub(crate) struct MirrorController {
     settings_changed: Notify,
     observed: Mutex<ObservedStatus>,
     verification: Mutex<Option<(Arc<Mutex<Verification>>, ScopedTask)>>,
+    record_differences: RecordDifferences,
 }
 
 fn unavailable(reason: impl ToString) -> Failure {
@@ -82,6 +83,7 @@ impl MirrorController {
             settings_changed: Notify::new(),
             observed: Mutex::default(),
             verification: Mutex::default(),
+            record_differences: RecordDifferences::default(),
         }
     }
 
@@ -174,6 +176,7 @@ impl MirrorController {
         let error = match result {
             Ok(outcome) => {
                 observed.warnings.clone_from(&outcome.plan.warnings);
+                observed.selected_topics.clone_from(&outcome.selected_topics);
                 (!outcome.errors.is_empty()).then(|| crate::sync::summarize_names(&outcome.errors))
             }
             Err(error) => Some(error.to_string()),

@@ -5,7 +5,7 @@
 //!
 //! Code map: `service` handles API calls and runs the tasks. Each broker runs `copy` for the partitions that it leads. The controller also
 //! runs `control`, which copies the source's metadata periodically with `sync`, polls the brokers, verifies the copy and promotes topics.
-//! `copy::cursor`, `compare`, `patterns` and `sync::configs` do no I/O.
+//! `copy::cursor`, `compare`, `findings`, `patterns` and `sync::configs` do no I/O.
 
 #![allow(clippy::needless_update, reason = "the protocol's messages gain fields with new versions")]
 
@@ -14,6 +14,7 @@ mod control;
 mod copy;
 mod error;
 mod fetch;
+mod findings;
 #[cfg(test)]
 mod fixtures;
 mod patterns;

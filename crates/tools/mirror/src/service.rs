@@ -200,16 +200,18 @@ impl Service {
                 json(all.into_iter().collect::<Result<Vec<_>, _>>()?)
             }
             Request::Status { name } => json(self.control(&name)?.status().await?),
-            Request::Verify { name, topics } => json(self.control(&name)?.verify(&topics)?),
+            Request::Verify { name, topics, accept } => {
+                json(Box::pin(self.control(&name)?.verify(&topics, &accept)).await?)
+            }
             Request::Verification { name } => json(self.control(&name)?.verification()?),
-            Request::Promote { name, topics, force } => {
-                let promotion = Box::pin(self.control(&name)?.promote(&topics, force)).await?;
+            Request::Promote { name, topics, force, accept } => {
+                let promotion = Box::pin(self.control(&name)?.promote(&topics, &accept, force)).await?;
                 if promotion.obstacles.is_empty() {
-                    audit(
-                        if force { "promoted by force" } else { "promoted" },
-                        &name,
-                        &summarize_names(&promotion.promoted),
-                    );
+                    let mut detail = summarize_names(&promotion.promoted);
+                    if !promotion.accepted.is_empty() {
+                        detail = format!("{detail}; accepted: {}", summarize_names(&accept));
+                    }
+                    audit(if force { "promoted by force" } else { "promoted" }, &name, &detail);
                 }
                 json(promotion)
             }

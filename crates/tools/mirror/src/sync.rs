@@ -4,19 +4,20 @@
 //! Contract: a round may be cancelled at any point, because each step depends only on the current state of the two clusters.
 
 mod configs;
+pub(crate) mod coverage;
 mod groups;
 mod schemas;
 mod security;
 mod topics;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use klamm_broker::mirror::Host;
 use klamm_client::{Client, TopicPartition};
 use klamm_mirror_api::{Part, Plan};
 use klamm_model::Offset;
 
-use crate::{error::SyncError, source, stored::StoredMirror};
+use crate::{error::SyncError, findings::Finding, source, stored::StoredMirror};
 
 /// The number of topics or groups that are synchronized concurrently.
 const SYNC_CONCURRENCY: usize = 16;
@@ -43,6 +44,8 @@ pub(crate) enum RoundPurpose {
     Plan,
     /// A periodic round. Reading a whole schema registry costs more than all other steps, so only rounds with `with_schemas` do it.
     Follow { with_schemas: bool },
+    /// The round of a verification. Like the final round, it also looks for the groups and schemas that only this cluster has.
+    Verify,
     /// The final round before a promotion. It requires stable offsets, so it detects offsets that open transactions are about to commit.
     BeforePromotion,
 }
@@ -64,6 +67,10 @@ pub(crate) struct RoundOutcome {
     pub(crate) plan: Plan,
     /// The errors of the steps that failed in this round.
     pub(crate) errors: Vec<String>,
+    /// The differences between the clusters that remain after this round.
+    pub(crate) findings: Vec<Finding>,
+    /// The source's topics that the mirror's patterns select.
+    pub(crate) selected_topics: Vec<String>,
     /// True if a group's committed offset was beyond the copied records, and was clamped to their end.
     pub(crate) has_clamped_offsets: bool,
     /// The groups that have members at the source, each with its mirrored topics. Only the final round before a promotion fills this.
@@ -88,6 +95,11 @@ impl SyncRound<'_> {
         {
             outcome.errors.push(error.to_string());
         }
+        let settings = &self.stored.settings;
+        outcome.selected_topics = coverage::selected_topics(settings, &metadata);
+        let mut findings = coverage::topic_findings(&self.host.image(), self.name, settings, &metadata);
+        findings.append(&mut outcome.findings);
+        outcome.findings = findings;
         truncate_messages(&mut outcome.plan.warnings);
         truncate_messages(&mut outcome.errors);
         Ok(outcome)
@@ -95,6 +107,18 @@ impl SyncRound<'_> {
 
     fn is_dry_run(&self) -> bool {
         self.purpose == RoundPurpose::Plan
+    }
+
+    /// Returns true if the round's findings decide a verification or a promotion, and so must be complete.
+    fn compares_everything(&self) -> bool {
+        matches!(self.purpose, RoundPurpose::Verify | RoundPurpose::BeforePromotion)
+    }
+
+    /// Returns the keys with this prefix that the mirror has marked as imported.
+    fn imported_keys(&self, prefix: &str) -> BTreeSet<String> {
+        let image = self.host.image();
+        let keys = image.mirrors().get(self.name).into_iter().flat_map(|mirror| &mirror.imported);
+        keys.filter(|key| key.starts_with(prefix)).cloned().collect()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Contract: the source cluster controls names and messages, so their control characters never reach a terminal.
 
-use klamm_mirror_api::{DEFAULT_NAME, Plan, Promotion, Verification};
+use klamm_mirror_api::{DEFAULT_NAME, Difference, Discrepancy, Plan, Promotion, Verification};
 use serde_json::json;
 
 use crate::cli::{listing::OutputTable, say::plural};
@@ -72,12 +72,22 @@ pub(super) fn format_verification_progress(so_far: &Verification) -> String {
     )
 }
 
+fn format_accepted(accepted: &[Discrepancy]) -> String {
+    let lines: Vec<String> = accepted.iter().map(|one| format!("{}: {}", one.name, one.reason)).collect();
+    labeled_lines("accepted ", &lines)
+}
+
 pub(super) fn format_verification(found: &Verification) -> String {
-    let mut listing = OutputTable::new(&["topic", "partition", "difference"]);
-    for difference in &found.differences {
-        listing.push(vec![json!(difference.topic), json!(difference.partition), json!(difference.reason)]);
+    let mut listing = OutputTable::new(&["name", "difference"]);
+    for Discrepancy { name, reason } in &found.discrepancies {
+        listing.push(vec![json!(name), json!(reason)]);
     }
-    let result = match found.differences.len() {
+    for Difference { topic, partition, reason } in &found.differences {
+        listing
+            .push(vec![json!(format!("records:{topic}")), json!(format!("partition {partition}: {reason}"))]);
+    }
+    let result = match found.differences.len() + found.discrepancies.len() {
+        0 if !found.accepted.is_empty() => "no other difference".to_owned(),
         0 if found.partitions == 0 => "the mirror has no topic".to_owned(),
         0 => "no difference".to_owned(),
         differences => plural(differences, "difference"),
@@ -87,8 +97,9 @@ pub(super) fn format_verification(found: &Verification) -> String {
         lag => format!("; not compared: a lag of {}", count(lag, "offset")),
     };
     format!(
-        "{}{}compared {} ({}) in {}: {result}{lag}\n",
+        "{}{}{}compared {} ({}) in {}: {result}{lag}\n",
         table(&listing),
+        format_accepted(&found.accepted),
         labeled_lines("warning: ", &found.warnings),
         count(found.records, "record"),
         format_size(found.bytes),
@@ -110,14 +121,20 @@ pub(super) fn format_promotion(promotion: &Promotion) -> String {
         ([], []) => "no topic was left to promote\n".to_owned(),
         (topics, _) => labeled_lines("promoted topic ", topics),
     };
-    format!("{result}{}{}", table(&listing), labeled_lines("warning: ", &promotion.warnings))
+    format!(
+        "{result}{}{}{}",
+        table(&listing),
+        format_accepted(&promotion.accepted),
+        labeled_lines("warning: ", &promotion.warnings)
+    )
 }
 
 pub(super) fn format_promotion_obstacles(promotion: &Promotion, has_waited: bool) -> String {
     let (when, wait) = if has_waited { (" in time", "") } else { ("", "--wait DURATION keeps trying; ") };
     let obstacles = labeled_lines("  ", &promotion.obstacles);
+    let accept = if promotion.discrepancies.is_empty() { "" } else { "--accept NAME accepts a difference; " };
     format!(
-        "nothing was promoted{when}:\n{obstacles}{wait}--force promotes all the same, and loses what is not copied"
+        "nothing was promoted{when}:\n{obstacles}{wait}{accept}--force promotes all the same, and loses what is not copied"
     )
 }
 

@@ -78,6 +78,10 @@ fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
         let reason = topic.error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
         return Some(LagReason::Stuck(format!("topic {} of mirror {name} has failed{reason}", topic.name)));
     }
+    // The next sync round copies a missing topic once its cause is removed, so keep waiting.
+    if let (Some(topic), None) = (mirror.missing_topics.first(), &mirror.error) {
+        return Some(LagReason::Transient(format!("mirror {name} does not copy topic {topic}")));
+    }
     Some(match (mirror.state, &mirror.error, mirror.synced_at_ms, mirror.lag) {
         (MirrorState::Promoted, ..) | (MirrorState::Running, None, Some(_), Some(0)) => return None,
         (MirrorState::Stopped, ..) => LagReason::Stuck(format!("mirror {name} is stopped")),
@@ -143,7 +147,9 @@ fn format_status(mirror: &MirrorStatus, now_ms: i64) -> String {
         0 => format!("topic {}: {error}", names[0]),
         others => format!("topic {} and {}: {error}", names[0], plural(others, "other")),
     });
-    let errors: Vec<_> = errors.chain(mirror.error.clone()).collect();
+    let missing =
+        mirror.missing_topics.iter().map(|topic| format!("topic {topic} is selected, but not copied"));
+    let errors: Vec<_> = missing.chain(errors).chain(mirror.error.clone()).collect();
     let source = printable(&format!("{} ({})", mirror.source.join(","), mirror.security_protocol));
     let state = match mirror.state {
         MirrorState::Running => {
@@ -181,11 +187,15 @@ fn next_step_advice(mirror: &MirrorStatus) -> String {
         MirrorState::Running if failed > 0 => format!(
             "{} failed; delete a topic here to copy it again, or keep it as it is with {}",
             plural(failed, "topic"),
-            command_hint("promote --force --topics TOPIC", name)
+            command_hint("promote --accept topic:TOPIC", name)
         ),
         MirrorState::Running if has_error => format!(
             "the mirror keeps trying; if the source is lost, {} makes the topics writable",
             command_hint("promote --force", name)
+        ),
+        MirrorState::Running if !mirror.missing_topics.is_empty() => format!(
+            "remove the cause that each warning names, or leave those topics out with {}",
+            command_hint("start --from … --exclude-topics …", name)
         ),
         MirrorState::Running if mirror.topics.is_empty() => {
             format!("it has no topic yet; {} chooses others", command_hint("start --from … --topics …", name))

@@ -39,6 +39,9 @@ pub(super) struct Verify {
     /// The topics; `*` matches any characters. An empty list selects all topics.
     #[serde(default)]
     topics: Vec<String>,
+    /// The names of the differences to accept, such as `group:billing`; `*` matches any characters after the colon.
+    #[serde(default)]
+    accept: Vec<String>,
 }
 
 /// The topics to promote.
@@ -52,6 +55,9 @@ pub(super) struct Promote {
     /// Promote in spite of obstacles, and list what is missing.
     #[serde(default)]
     force: bool,
+    /// The names of the differences to accept, such as `group:billing`; `*` matches any characters after the colon.
+    #[serde(default)]
+    accept: Vec<String>,
 }
 
 /// The topics that a stopped mirror leaves read-only.
@@ -112,7 +118,7 @@ pub(super) async fn stop_mirror(caller: Caller, Path(name): Path<String>) -> Res
     Ok(Json(Stopped { read_only_topics: mirrors(&caller).stop(&name).await? }))
 }
 
-/// Start comparing a mirror's records with the source's
+/// Start comparing a mirror's records and metadata with the source's
 #[utoipa::path(post, path = "/api/v1/mirrors/{name}/verification", tag = "mirrors", params(("name" = String, Path)),
     request_body = Verify, responses((status = 200, body = Verification), Problem, MirrorSourceProblem))]
 pub(super) async fn verify_mirror(
@@ -120,7 +126,7 @@ pub(super) async fn verify_mirror(
     Path(name): Path<String>,
     Body(verify): Body<Verify>,
 ) -> Result<Json<Verification>, Problem> {
-    Ok(Json(mirrors(&caller).verify(&name, &verify.topics).await?))
+    Ok(Json(mirrors(&caller).verify(&name, &verify.topics, &verify.accept).await?))
 }
 
 /// Show the last comparison, which may still be running
@@ -141,5 +147,5 @@ pub(super) async fn promote_mirror(
     Path(name): Path<String>,
     Body(promote): Body<Promote>,
 ) -> Result<Json<Promotion>, Problem> {
-    Ok(Json(mirrors(&caller).promote(&name, &promote.topics, promote.force).await?))
+    Ok(Json(mirrors(&caller).promote(&name, &promote.topics, &promote.accept, promote.force).await?))
 }

@@ -1,5 +1,5 @@
-//! Promotes mirrored topics: checks that all records are copied, copies the committed offsets one last time, seals the partitions, and
-//! makes the topics writable.
+//! Promotes mirrored topics: checks that all records are copied, copies the metadata one last time, checks that the user has accepted each
+//! difference that remains, seals the partitions, and makes the topics writable.
 //!
 //! Invariant: a topic becomes writable only once all its partitions are sealed. Once the cluster's metadata marks a topic as being
 //! promoted, any controller can finish the promotion.
@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_broker::mirror::ChangeError;
-use klamm_client::{At, Client, TopicPartition};
+use klamm_client::{At, Client, Metadata, TopicPartition};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_env::Backoff;
 use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
@@ -20,9 +20,10 @@ use tokio::time::{sleep, timeout};
 use super::{MirrorController, status::POLL_TIMEOUT, unavailable};
 use crate::{
     error::SyncError,
+    findings::Acceptance,
     peer::{EndOffsets, PeerCall},
     stored::StoredMirror,
-    sync::{RoundPurpose, SyncState, summarize_names, truncate_messages},
+    sync::{RoundPurpose, SyncState, coverage::missing_topics, summarize_names, truncate_messages},
 };
 
 /// The source counts as idle if its end offsets do not change for this long.
@@ -78,20 +79,33 @@ fn flatten_end_offsets(ends: BTreeMap<i32, EndOffsets>) -> impl Iterator<Item = 
 }
 
 impl MirrorController {
-    pub(crate) async fn promote(&self, patterns: &[String], force: bool) -> Result<Promotion, Failure> {
+    pub(crate) async fn promote(
+        &self,
+        patterns: &[String],
+        accept: &[String],
+        force: bool,
+    ) -> Result<Promotion, Failure> {
+        let acceptance = Acceptance::new(accept)?;
         let mut sync_state = self.cancel_round_and_lock().await;
         // Finish an interrupted promotion first, so that a retried call sees its topics as promoted.
         self.finish_promotion(&mut sync_state).await.map_err(unavailable)?;
         let (_, stored) = StoredMirror::find(&self.host.image(), &self.name)?;
         let is_done = stored.state == MirrorState::Promoted
-            || (!patterns.is_empty() && self.unpromoted_topics(patterns)?.is_empty());
+            || (!patterns.is_empty()
+                && self.unpromoted_topics(patterns)?.is_empty()
+                && (force || !self.has_missing_topics(patterns, &stored)));
         let mut promotion = Promotion::default();
         if !is_done {
             if force {
                 self.sync_before_forced_promotion(&stored, &mut sync_state, &mut promotion).await;
-            } else if let Err(reason) =
-                Box::pin(self.find_promotion_obstacles(patterns, &stored, &mut sync_state, &mut promotion))
-                    .await
+            } else if let Err(reason) = Box::pin(self.find_promotion_obstacles(
+                patterns,
+                &acceptance,
+                &stored,
+                &mut sync_state,
+                &mut promotion,
+            ))
+            .await
             {
                 promotion.obstacles.push(reason.to_string());
             }
@@ -138,6 +152,22 @@ impl MirrorController {
             .collect())
     }
 
+    /// Returns the topics that match `patterns` and still follow the source. Each other unpromoted topic has a finding.
+    fn following_topics(&self, patterns: &[String], source: &Metadata) -> Result<MirroredTopics, Failure> {
+        let mut topics = self.unpromoted_topics(patterns)?;
+        topics.retain(|(name, topic)| {
+            topic.phase == MirrorPhase::Mirroring && source.topics.contains_key(name)
+        });
+        Ok(topics)
+    }
+
+    /// Returns true if the mirror is running, and lacks a selected topic that matches `patterns`.
+    fn has_missing_topics(&self, patterns: &[String], stored: &StoredMirror) -> bool {
+        let missing = missing_topics(&self.host.image(), &self.name, &self.observed.lock().selected_topics);
+        stored.state == MirrorState::Running
+            && missing.iter().any(|name| crate::patterns::matches_any_or_empty(patterns, name))
+    }
+
     fn partitions(&self, topics: &MirroredTopics) -> Vec<TopicPartition> {
         let image = self.host.image();
         let count =
@@ -153,6 +183,7 @@ impl MirrorController {
     async fn find_promotion_obstacles(
         &self,
         patterns: &[String],
+        acceptance: &Acceptance,
         stored: &StoredMirror,
         sync_state: &mut SyncState,
         promotion: &mut Promotion,
@@ -167,24 +198,8 @@ impl MirrorController {
             .run(sync_state)
             .await
             .map_err(source_unavailable)?;
-        let topics = self.unpromoted_topics(patterns)?;
-        let (obstacles, metadata) = (&mut promotion.obstacles, source.known());
-        for (name, topic) in &topics {
-            match &topic.phase {
-                MirrorPhase::Failed(reason) => {
-                    obstacles.push(format!("topic {name} has failed: {reason}; delete it, or use --force"))
-                }
-                _ if !metadata.topics.contains_key(name) => {
-                    obstacles.push(format!(
-                        "the source no longer has topic {name}; delete it, or promote it with --force"
-                    ));
-                }
-                _ => {}
-            }
-        }
-        if !obstacles.is_empty() {
-            return Ok(());
-        }
+        let (topics, obstacles) =
+            (self.following_topics(patterns, &source.known())?, &mut promotion.obstacles);
         let partitions = self.partitions(&topics);
         let ends =
             async |client: &Client, committed| client.offsets(&partitions, At::Latest, committed).await;
@@ -201,7 +216,7 @@ impl MirrorController {
         let started_ms = self.env.clock.wall_ms();
         let last = self.round(stored, &source, RoundPurpose::BeforePromotion).run(sync_state).await;
         self.record_round_outcome(started_ms, &last);
-        let (last, after) = (last.map_err(source_unavailable)?, source_ends(false).await?);
+        let (mut last, after) = (last.map_err(source_unavailable)?, source_ends(false).await?);
 
         if let Some(listed) = differing_partitions(&before, &after, |before, after| before != after) {
             obstacles.push(format!("the source is still written to; stop its producers: {listed}"));
@@ -210,8 +225,8 @@ impl MirrorController {
         } else if let Some(listed) = differing_partitions(&after, &here, |end, here| end != here) {
             obstacles.push(format!("the lag is not zero yet: {listed}"));
         }
-        if self.partitions(&self.unpromoted_topics(patterns)?) != partitions {
-            obstacles.push("the source has got new topics or partitions just now; try again".to_owned());
+        if self.partitions(&self.following_topics(patterns, &source.known())?) != partitions {
+            obstacles.push("the source's topics or partitions have changed just now; try again".to_owned());
         }
         // Equal end offsets are not enough: the source's log may have been replaced by another of the same length.
         obstacles.extend(self.stalled_or_unchecked_topics(&topics).await);
@@ -226,7 +241,16 @@ impl MirrorController {
             ));
         }
         obstacles.extend(last.errors);
-        promotion.warnings = last.plan.warnings;
+        last.findings.extend(self.record_findings(&topics));
+        let review = acceptance.review(&last.findings, patterns);
+        obstacles.extend(
+            review
+                .unaccepted
+                .iter()
+                .map(|one| format!("the difference {} is not accepted: {}", one.name, one.reason)),
+        );
+        (promotion.discrepancies, promotion.accepted) = (review.unaccepted, review.accepted);
+        promotion.warnings = [last.plan.warnings, review.warnings].concat();
         sync_state.ends.extend(after);
         Ok(())
     }

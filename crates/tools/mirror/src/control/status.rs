@@ -13,7 +13,7 @@ use super::MirrorController;
 use crate::{
     peer::{BrokerReport, PeerCall, TopicReport},
     stored::StoredMirror,
-    sync::summarize_names,
+    sync::{coverage::missing_topics, summarize_names},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -23,7 +23,7 @@ pub(super) const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 /// The advice that is appended to the error of a failed topic.
 const FAILED_TOPIC_ADVICE: &str =
-    "delete the topic here to copy it again, or promote it by force to keep what it has";
+    "delete the topic here to copy it again, or accept the difference in the promotion to keep what it has";
 
 /// The controller's in-memory status of a mirror: the result of the last sync round, and the copy rate.
 #[derive(Default)]
@@ -31,6 +31,8 @@ pub(super) struct ObservedStatus {
     pub(super) synced_at_ms: Option<i64>,
     pub(super) error: Option<String>,
     pub(super) warnings: Vec<String>,
+    /// The source's topics that the mirror's patterns selected in the last round.
+    pub(super) selected_topics: Vec<String>,
     meter: RateMeter,
 }
 
@@ -244,6 +246,10 @@ impl MirrorController {
             error: observed.error.clone().filter(|_| is_running || is_promoting),
             warnings,
             topics,
+            missing_topics: match is_running {
+                true => missing_topics(&image, &self.name, &observed.selected_topics),
+                false => Vec::new(),
+            },
         })
     }
 }

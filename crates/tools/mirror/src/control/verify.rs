@@ -1,29 +1,41 @@
-//! Verifies a mirror: reads both clusters as a `read_committed` consumer does, and compares their records. The verification runs as a
-//! background task on the controller.
+//! Verifies a mirror. A sync round finds the differences in the metadata. A background task on the controller then reads both clusters as a
+//! `read_committed` consumer does, and compares their records.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::try_join;
 use klamm_client::{At, Client, Error, ErrorCode, TopicPartition};
-use klamm_cluster::MirrorPhase;
+use klamm_cluster::{MirrorPhase, MirroredTopic};
 use klamm_env::{Backoff, busy};
-use klamm_mirror_api::{Difference, Failure, FailureKind, MirrorState, Verification};
-use klamm_model::Offset;
+use klamm_mirror_api::{Difference, Discrepancy, Failure, FailureKind, MirrorState, Verification};
+use klamm_model::{Offset, PartitionId};
 use parking_lot::Mutex;
 
 use super::MirrorController;
 use crate::{
     compare::{COMPARED_KEYS_MAX, Mismatch, PartitionComparison},
+    error::SyncError,
     fetch::{FetchedBatch, PartitionRequest, fetch},
+    findings::{Acceptance, Finding},
     source,
     stored::StoredMirror,
-    sync::truncate_messages,
+    sync::{RoundPurpose, coverage::topic_findings, truncate_messages},
     task::ScopedTask,
 };
 
 const FETCH_RESPONSE_BYTES: usize = 4 << 20;
 /// The delay before a fetch is retried.
 const FETCH_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
+
+/// The name under which a verification reports that it could not compare the metadata. It can't be accepted.
+const SYNC_ERROR_NAME: &str = "sync";
+
+/// The first difference of each partition whose last comparison found one. It is lost when the controller changes.
+pub(super) type RecordDifferences = Arc<Mutex<BTreeMap<PartitionId, String>>>;
 
 /// Why a partition fails its verification.
 #[derive(Debug, thiserror::Error)]
@@ -32,6 +44,8 @@ enum VerifyError {
     Mismatch(#[from] Mismatch),
     #[error("the source ends at offset {source_end}, and {copied} were copied")]
     SourceBehind { source_end: Offset, copied: Offset },
+    #[error("the source ends at offset {source_end}, and the promoted partition at {end}")]
+    SourceAhead { source_end: Offset, end: Offset },
     #[error("the cluster at {address} no longer has this topic")]
     TopicDeleted { address: String },
     /// A request to the source failed.
@@ -44,6 +58,7 @@ enum VerifyError {
 
 /// A partition to verify.
 struct PartitionToVerify {
+    id: PartitionId,
     topic_partition: TopicPartition,
     is_compacted: bool,
     /// True if the topic is promoted, so this cluster may have records that the source lacks.
@@ -51,22 +66,50 @@ struct PartitionToVerify {
 }
 
 impl MirrorController {
-    pub(crate) fn verify(&self, patterns: &[String]) -> Result<Verification, Failure> {
-        let image = self.host.image();
-        let (_, stored) = StoredMirror::find(&image, &self.name)?;
+    pub(crate) async fn verify(
+        &self,
+        patterns: &[String],
+        accept: &[String],
+    ) -> Result<Verification, Failure> {
+        let acceptance = Acceptance::new(accept)?;
+        let mut sync_state = self.cancel_round_and_lock().await;
+        let (_, stored) = StoredMirror::find(&self.host.image(), &self.name)?;
         if stored.state == MirrorState::Stopped {
             return Err(FailureKind::Conflict
                 .because("the mirror is stopped, and can't reach its source; start it again"));
         }
-        let (defaults, mut jobs) = (self.host.default_configs(), Vec::new());
+        let (source, started_at_ms) = (self.source_client(&stored)?, self.env.clock.wall_ms());
+        let compared = if stored.state == MirrorState::Running {
+            let result = self.round(&stored, &source, RoundPurpose::Verify).run(&mut sync_state).await;
+            self.record_round_outcome(started_at_ms, &result);
+            result.map(|outcome| (outcome.findings, outcome.errors))
+        } else {
+            // After the promotion, the groups, configurations, ACLs, quotas and schemas are this cluster's own.
+            let metadata = source.refresh(None, false).await.map_err(SyncError::Source);
+            let image = self.host.image();
+            metadata
+                .map(|metadata| (topic_findings(&image, &self.name, &stored.settings, &metadata), Vec::new()))
+        };
+        let (findings, errors) = compared.unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]));
+        let review = acceptance.review(&findings, patterns);
+        let errors =
+            errors.into_iter().map(|reason| Discrepancy { name: SYNC_ERROR_NAME.to_owned(), reason });
+
+        let (image, defaults, mut jobs) = (self.host.image(), self.host.default_configs(), Vec::new());
+        self.record_differences.lock().retain(|id, _| image.topic(id.topic).is_some());
         for (name, entry) in self.matching_topics(patterns)? {
             let Some(topic) = image.topic(entry.id) else { continue };
+            // A topic that has failed, or that the source has deleted, is accepted with the records that it has.
+            if review.accepted.iter().any(|one| one.name.strip_prefix("topic:") == Some(name.as_str())) {
+                continue;
+            }
             let policy = topic.configs.get("cleanup.policy").or(defaults.get("cleanup.policy"));
             let (is_compacted, is_promoted) = (
                 policy.is_some_and(|policy| policy.contains("compact")),
                 entry.phase == MirrorPhase::Promoted,
             );
             let job = |index| PartitionToVerify {
+                id: PartitionId { topic: entry.id, index },
                 topic_partition: TopicPartition::new(&name, index),
                 is_compacted,
                 is_promoted,
@@ -75,18 +118,33 @@ impl MirrorController {
         }
         let initial = Verification {
             is_running: true,
-            started_at_ms: self.env.clock.wall_ms(),
+            started_at_ms,
             partitions: jobs.len() as u64,
+            discrepancies: errors.chain(review.unaccepted).collect(),
+            accepted: review.accepted,
             ..Verification::default()
         };
         let result = Arc::new(Mutex::new(initial.clone()));
         let verifier = Verifier {
-            source: self.source_client(&stored)?,
+            source,
             target: self.target.apart(),
             result: Arc::clone(&result),
+            record_differences: Arc::clone(&self.record_differences),
+            acceptance,
+            patterns: patterns.to_vec(),
         };
-        *self.verification.lock() = Some((result, ScopedTask::spawn(verifier.run(jobs))));
+        *self.verification.lock() = Some((result, ScopedTask::spawn(verifier.run(jobs, findings))));
         Ok(initial)
+    }
+
+    /// Returns a finding for each of the topics in whose records a verification has found a difference.
+    pub(super) fn record_findings(&self, topics: &[(String, MirroredTopic)]) -> Vec<Finding> {
+        let differences = self.record_differences.lock();
+        let finding = |(name, entry): &(String, MirroredTopic)| {
+            let (id, reason) = differences.iter().find(|(id, _)| id.topic == entry.id)?;
+            Some(record_finding(name, id.index, reason))
+        };
+        topics.iter().filter_map(finding).collect()
     }
 
     pub(crate) fn verification(&self) -> Result<Verification, Failure> {
@@ -97,14 +155,23 @@ impl MirrorController {
     }
 }
 
+fn record_finding(topic: &str, partition: i32, reason: &str) -> Finding {
+    Finding::of_topic("records", topic, format!("partition {partition}: {reason}"))
+}
+
 struct Verifier {
     source: Client,
     target: Client,
     result: Arc<Mutex<Verification>>,
+    record_differences: RecordDifferences,
+    acceptance: Acceptance,
+    /// The patterns of the topics to verify.
+    patterns: Vec<String>,
 }
 
 impl Verifier {
-    async fn run(self, jobs: Vec<PartitionToVerify>) {
+    /// Compares the partitions. `findings` are those of the metadata.
+    async fn run(self, jobs: Vec<PartitionToVerify>, mut findings: Vec<Finding>) {
         // Once the source is found to be unreachable, the remaining partitions fail at once instead of each waiting for a timeout.
         let mut unreachable = None;
         for job in jobs {
@@ -117,10 +184,25 @@ impl Verifier {
             }
             let (TopicPartition { topic, partition }, mut result) = (job.topic_partition, self.result.lock());
             result.compared_partitions += 1;
-            let reason = compared.err().map(|error| error.to_string());
-            result.differences.extend(reason.map(|reason| Difference { topic, partition, reason }));
+            let Err(error) = compared else {
+                self.record_differences.lock().remove(&job.id);
+                continue;
+            };
+            let reason = error.to_string();
+            // A partition that could not be read is not known to differ, and can't be accepted.
+            if !matches!(error, VerifyError::Source(_) | VerifyError::Target(_)) {
+                self.record_differences.lock().insert(job.id, reason.clone());
+                let finding = record_finding(&topic, partition, &reason);
+                if self.acceptance.accepts(&finding.discrepancy.name) {
+                    findings.push(finding);
+                    continue;
+                }
+            }
+            result.differences.push(Difference { topic, partition, reason });
         }
-        let mut result = self.result.lock();
+        let (review, mut result) = (self.acceptance.review(&findings, &self.patterns), self.result.lock());
+        result.accepted = review.accepted;
+        result.warnings.extend(review.warnings);
         truncate_messages(&mut result.warnings);
         result.is_running = false;
     }
@@ -133,6 +215,9 @@ impl Verifier {
         let mut source = LogReader::open(&self.source, topic_partition, VerifyError::Source).await?;
         if here.end > source.end && !job.is_promoted {
             return Err(VerifyError::SourceBehind { source_end: source.end, copied: here.end });
+        }
+        if source.end > here.end && job.is_promoted {
+            return Err(VerifyError::SourceAhead { source_end: source.end, end: here.end });
         }
         let (from, until) = (here.next.max(source.next), here.stable.min(source.stable));
         if here.next > source.next {

@@ -81,6 +81,26 @@ pub(super) fn diff_configs(desired: &Configs, current: &Configs) -> Vec<(String,
     set.chain(removed.map(|name| (name.clone(), ConfigChange::Delete))).collect()
 }
 
+/// Returns the keys that still differ once a topic's `current` configuration is synchronized, each with the reason. The keys that concern
+/// only one cluster do not count.
+pub(super) fn remaining_differences(
+    entries: &[ConfigEntry],
+    desired: &Configs,
+    current: &Configs,
+) -> Vec<(String, String)> {
+    let is_refused = |entry: &&ConfigEntry| {
+        let ConfigEntry { name, value, is_topic_override } = *entry;
+        (*is_topic_override || ALWAYS_COPIED_KEYS.contains(&name.as_str()))
+            && topic_config::find(name).is_none_or(|config| config.value_type.canonical(name, value).is_err())
+    };
+    let refused = entries.iter().filter(is_refused).map(|ConfigEntry { name, value, .. }| {
+        (name.clone(), format!("the source's value {value:.100?} can't be set here"))
+    });
+    let kept = current.keys().filter(|name| name.starts_with("klamm.") && !desired.contains_key(*name));
+    let kept = kept.map(|name| (name.clone(), "it is set only here".to_owned()));
+    refused.chain(kept).filter(|(name, _)| !is_cluster_specific(name)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -114,6 +134,11 @@ mod tests {
                 && skipped[1].contains("no such key")
                 && skipped.len() == 2
         );
+
+        let current = configs(&[("klamm.sql.format", "csv"), (STORAGE_CLASS, "disk")]);
+        let remaining = remaining_differences(&entries, &desired, &current);
+        let names: Vec<_> = remaining.iter().map(|(name, _)| name.as_str()).collect();
+        assert_eq!(names, ["confluent.placement.constraints", "klamm.sql.format"]);
 
         let current = configs(&[("retention.ms", "-1"), ("flush.ms", "1"), (STORAGE_CLASS, "disk")]);
         let set = ("segment.bytes".to_owned(), ConfigChange::Set("2000000".to_owned()));

@@ -14,7 +14,7 @@ use klamm_security::{
 use serde_json::json;
 
 use super::{RoundOutcome, SyncRound, summarize_names};
-use crate::{error::SyncError, patterns, source};
+use crate::{error::SyncError, findings::Finding, patterns, source};
 
 /// The maximum number of ACLs in one request.
 const ACLS_PER_REQUEST: usize = 500;
@@ -37,6 +37,16 @@ fn quota_key(owner: &QuotaOwner, quota: Quota) -> String {
     json!(["quota", quota.name(), part(&owner.user), part(&owner.client), part(&owner.address)]).to_string()
 }
 
+/// Returns the name of a quota's finding, such as `quota:user=alice/client=batch`. The default entity has an empty name.
+fn quota_finding_name(owner: &QuotaOwner) -> String {
+    let parts = [("user", &owner.user), ("client", &owner.client), ("ip", &owner.address)];
+    let parts = parts.into_iter().filter_map(|(kind, name)| match name.as_ref()? {
+        Named::Exactly(name) => Some(format!("{kind}={name}")),
+        Named::Default => Some(format!("{kind}=")),
+    });
+    format!("quota:{}", parts.collect::<Vec<_>>().join("/"))
+}
+
 async fn acls(client: &Client) -> Result<BTreeMap<String, Acl>, Error> {
     Ok(client.acls(&AclFilter::default()).await?.into_iter().map(|acl| (acl_key(&acl), acl)).collect())
 }
@@ -52,16 +62,20 @@ async fn quotas(client: &Client) -> Result<BTreeMap<String, (QuotaOwner, Quota, 
 }
 
 /// Returns the value of a request to the source. On an error it returns None, and adds a warning or an error to `outcome`, unless the
-/// source simply has security disabled.
-fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut RoundOutcome) -> Option<T> {
+/// source simply has security disabled. With `finding`, the warning also becomes a finding of that name.
+fn ok_or_report<T>(
+    subject: &str,
+    finding: Option<&str>,
+    result: Result<T, Error>,
+    outcome: &mut RoundOutcome,
+) -> Option<T> {
     match result {
         Ok(found) => return Some(found),
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {}
         Err(error @ (Error::Refused { .. } | Error::NotServed { .. })) if !error.is_retriable() => {
-            outcome
-                .plan
-                .warnings
-                .push(format!("{subject} are not copied: {}", source::describe_error(&error)));
+            let warning = format!("{subject} are not copied: {}", source::describe_error(&error));
+            outcome.findings.extend(finding.map(|name| Finding::new(name, warning.clone())));
+            outcome.plan.warnings.push(warning);
         }
         Err(error) => outcome.errors.push(source::describe_error(&error)),
     }
@@ -71,13 +85,14 @@ fn ok_or_report<T>(subject: &str, result: Result<T, Error>, outcome: &mut RoundO
 impl SyncRound<'_> {
     pub(super) async fn sync_security(&self, outcome: &mut RoundOutcome) {
         if self.stored.copies(Part::Acls)
-            && let Some(at_source) = ok_or_report("ACLs", acls(self.source).await, outcome)
+            && let Some(at_source) = ok_or_report("ACLs", Some("acls"), acls(self.source).await, outcome)
             && let Err(reason) = self.sync_acls(at_source, outcome).await
         {
             outcome.errors.push(format!("ACLs are not copied: {reason}"));
         }
         if self.stored.copies(Part::Quotas)
-            && let Some(at_source) = ok_or_report("quotas", quotas(self.source).await, outcome)
+            && let Some(at_source) =
+                ok_or_report("quotas", Some("quotas"), quotas(self.source).await, outcome)
             && let Err(reason) = self.sync_quotas(at_source, outcome).await
         {
             outcome.errors.push(format!("quotas are not copied: {reason}"));
@@ -89,8 +104,9 @@ impl SyncRound<'_> {
         if is_denied && self.stored.copies(Part::Groups) {
             let warning = "the mirror lacks Describe on the source's cluster, so groups that it may not describe are hidden, and not copied";
             outcome.plan.warnings.push(warning.to_owned());
+            outcome.findings.push(Finding::new("groups", warning));
         }
-        if let Some(at_source) = ok_or_report("SCRAM users", users, outcome)
+        if let Some(at_source) = ok_or_report("SCRAM users", None, users, outcome)
             && let Ok(at_target) = self.target.users().await
         {
             let at_target: BTreeSet<_> = at_target.into_iter().map(|user| user.name).collect();
@@ -108,10 +124,35 @@ impl SyncRound<'_> {
         }
     }
 
-    fn imported_keys(&self, kind: &str) -> BTreeSet<String> {
-        let image = self.host.image();
-        let keys = image.mirrors().get(self.name).into_iter().flat_map(|mirror| &mirror.imported);
-        keys.filter(|key| key.starts_with(kind)).cloned().collect()
+    /// Returns true if any mirror of this cluster has imported the ACL or quota with this key, and so follows its removal.
+    fn is_imported_by_any_mirror(&self, key: &str) -> bool {
+        self.host.image().mirrors().values().any(|mirror| mirror.imported.contains(key))
+    }
+
+    /// Returns the finding for an ACL that the source lacks, or None if the ACL applies only to topics that are not mirrored.
+    fn local_acl_finding(&self, acl: &Acl) -> Option<Finding> {
+        let mut topics = Vec::new();
+        if acl.resource == ResourceType::Topic {
+            let applies = |name: &&String| match acl.pattern {
+                Pattern::Literal => acl.name == "*" || acl.name == **name,
+                Pattern::Prefixed => name.starts_with(acl.name.as_str()),
+            };
+            let image = self.host.image();
+            topics = image.mirrors().get(self.name)?.topics.keys().filter(applies).cloned().collect();
+            if topics.is_empty() {
+                return None;
+            }
+        }
+        let reason = format!(
+            "only this cluster has the ACL {} {} on {} {} {} from host {}",
+            acl.permission.name(),
+            acl.operation.name(),
+            acl.pattern.name(),
+            acl.resource.name(),
+            acl.name,
+            acl.host
+        );
+        Some(Finding::new(format!("acl:{}", acl.principal), reason).only_for(topics))
     }
 
     async fn set_imported(&self, keys: Vec<&String>, is_imported: bool) -> Result<(), SyncError> {
@@ -128,6 +169,7 @@ impl SyncRound<'_> {
         let is_mirrored = |name: &str| {
             image.mirrors().get(self.name).is_some_and(|mirror| mirror.topics.contains_key(name))
         };
+        let all_source_keys: BTreeSet<String> = at_source.keys().cloned().collect();
         at_source.retain(|_, acl| {
             let names_a_topic =
                 acl.resource == ResourceType::Topic && acl.pattern == Pattern::Literal && acl.name != "*";
@@ -155,7 +197,10 @@ impl SyncRound<'_> {
                 "{} ACLs are not copied: this cluster does not authorize clients (docs/operate/security.md)",
                 at_source.len()
             );
-            outcome.plan.warnings.extend((!at_source.is_empty()).then_some(warning));
+            if !at_source.is_empty() {
+                outcome.findings.push(Finding::new("acls", warning.clone()));
+                outcome.plan.warnings.push(warning);
+            }
             return Ok(());
         }
         outcome.plan.acls = at_source.len() as u64;
@@ -166,6 +211,13 @@ impl SyncRound<'_> {
             acls(self.target).await.map_err(SyncError::Target)?,
             self.imported_keys(IMPORTED_ACL_KEY_PREFIX),
         );
+        if self.compares_everything() {
+            for (key, acl) in &at_target {
+                if !all_source_keys.contains(key) && !self.is_imported_by_any_mirror(key) {
+                    outcome.findings.extend(self.local_acl_finding(acl));
+                }
+            }
+        }
         let new: Vec<_> = at_source.keys().filter(|key| !at_target.contains_key(*key)).collect();
         let removed: Vec<_> = imported.iter().filter(|key| !at_source.contains_key(*key)).collect();
         self.set_imported(new.iter().copied().filter(|key| !imported.contains(*key)).collect(), true).await?;
@@ -197,6 +249,21 @@ impl SyncRound<'_> {
                 "{} quotas are not copied: this cluster has set other rates for them",
                 kept.len()
             ));
+        }
+        for (key, (owner, quota, rate)) in &at_target {
+            let finding = |there: &str| {
+                let reason = format!("{} is {rate} here, and {there} at the source", quota.name());
+                Finding::new(quota_finding_name(owner), reason)
+            };
+            match at_source.get(key) {
+                Some((.., there)) if there != rate && !imported.contains(key) => {
+                    outcome.findings.push(finding(&there.to_string()))
+                }
+                None if !self.is_imported_by_any_mirror(key) => {
+                    outcome.findings.push(finding("not set").only_for(Vec::new()))
+                }
+                _ => {}
+            }
         }
         outcome.plan.quotas = (at_source.len() - kept.len()) as u64;
         if self.is_dry_run() {

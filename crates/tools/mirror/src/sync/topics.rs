@@ -18,6 +18,7 @@ use super::{
 use crate::{
     error::SyncError,
     fetch::{PartitionRequest, PartitionResponse, fetch},
+    findings::Finding,
     patterns, source,
 };
 
@@ -77,6 +78,7 @@ impl SyncRound<'_> {
                         let (configs, keys) = configs::configs_for_target(entries, &defaults);
                         keys.into_iter()
                             .for_each(|key| skipped_configs.entry(key).or_default().push(&topic.name));
+                        outcome.findings.extend(self.config_findings(&image, &topic.name, entries, &configs));
                         ready.push((*topic, configs));
                     }
                     // Skip a topic whose configuration is unknown: without its retention settings, this cluster might delete its records.
@@ -112,6 +114,25 @@ impl SyncRound<'_> {
             outcome.errors.push(error.to_string());
         }
         copied.iter().flat_map(|topic| partitions_of(topic)).collect()
+    }
+
+    fn config_findings(
+        &self,
+        image: &Cluster,
+        topic: &str,
+        entries: &[ConfigEntry],
+        desired: &Configs,
+    ) -> Vec<Finding> {
+        let none = Configs::new();
+        let here = self.mirrored_topic(image, topic).and_then(|entry| image.topic(entry.id));
+        let current: &Configs = match here {
+            Some(here) => &here.configs,
+            None => &none,
+        };
+        let finding = |(key, reason): (String, String)| {
+            Finding::new(format!("config:{topic}:{key}"), reason).only_for(vec![topic.to_owned()])
+        };
+        configs::remaining_differences(entries, desired, current).into_iter().map(finding).collect()
     }
 
     fn mirrored_topic<'a>(&self, image: &'a Cluster, topic: &str) -> Option<&'a MirroredTopic> {
