@@ -80,6 +80,9 @@ pub struct MirrorStatus {
     pub seconds_left: Option<u64>,
     /// The start time of the last complete synchronization of topics, offsets, ACLs and quotas, in milliseconds since 1970.
     pub synced_at_ms: Option<i64>,
+    /// The progress of the import of schemas, as a message. Null unless this cluster is waiting for schemas of the source.
+    #[serde(default)]
+    pub schema_progress: Option<String>,
     /// The error of the last synchronization, if it failed.
     pub error: Option<String>,
     /// Warnings about data that is not copied, each with the reason.

@@ -2,7 +2,7 @@
 //! results.
 
 mod client_file;
-mod progress;
+pub(super) mod progress;
 mod report;
 mod settings;
 mod status;

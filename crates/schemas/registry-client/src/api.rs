@@ -1,7 +1,11 @@
 //! Calls to the routes of Confluent's REST API. Schemas are neither parsed nor cached here. If Karapace or Redpanda lacks a route, the call
 //! falls back to working without it.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use klamm_http_client::Method;
@@ -23,9 +27,9 @@ use crate::{
 
 const REQUESTS_IN_FLIGHT_MAX: usize = 8;
 /// The maximum number of pages in one listing, in case a registry never stops returning new items.
-const PAGES_MAX: usize = 1000;
+pub(crate) const PAGES_MAX: usize = 1000;
 /// The page size for listings that include schema texts.
-const SCHEMAS_PER_PAGE: usize = 1000;
+pub(crate) const SCHEMAS_PER_PAGE: usize = 1000;
 
 /// A setting of a subject, a context, or the whole registry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +73,7 @@ fn version_path(subject: &str, version: Option<i32>) -> String {
 }
 
 impl Api {
-    async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
+    pub(crate) async fn get<T: DeserializeOwned>(&self, target: &str) -> Result<T, Error> {
         self.0.call(Method::GET, target, Bytes::new()).await
     }
 
@@ -130,7 +134,7 @@ impl Api {
 
     /// Returns the query parameter that extends a listing to all contexts. It is empty if there are no other contexts, because a registry
     /// without support for contexts would treat the wildcard as a part of a name.
-    async fn all_contexts_parameter(&self) -> Result<&'static str, Error> {
+    pub(crate) async fn all_contexts_parameter(&self) -> Result<&'static str, Error> {
         Ok(if self.contexts().await?.is_empty() { "" } else { "&subjectPrefix=%3A%2A%3A" })
     }
 
@@ -226,13 +230,26 @@ impl Api {
 
     /// Fetches all versions of a subject, oldest first. Soft-deleted versions are included if `include_deleted` is true.
     pub async fn versions(&self, subject: &str, include_deleted: bool) -> Result<Vec<SubjectVersion>, Error> {
+        self.versions_reusing(subject, include_deleted, BTreeMap::new()).await
+    }
+
+    /// Like [`Self::versions`], but does not fetch the schemas of the versions in `known`.
+    pub(crate) async fn versions_reusing(
+        &self,
+        subject: &str,
+        include_deleted: bool,
+        mut known: BTreeMap<i32, SubjectVersion>,
+    ) -> Result<Vec<SubjectVersion>, Error> {
         // List the live versions second, so that a version registered between the two calls is not mistaken for a deleted one.
         let numbers = self.version_numbers(subject, include_deleted).await?;
         let live =
             if include_deleted { self.version_numbers(subject, false).await? } else { numbers.clone() };
         let mut all = Vec::new();
         for number in numbers {
-            let version = self.version(subject, Some(number), include_deleted).await?;
+            let version = match known.remove(&number) {
+                Some(version) => Some(version),
+                None => self.version(subject, Some(number), include_deleted).await?,
+            };
             let (subject, deleted) = (subject.to_owned(), !live.contains(&number));
             all.extend(version.map(|version| SubjectVersion { subject, deleted, ..version }));
         }

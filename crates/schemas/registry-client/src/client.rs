@@ -1,6 +1,6 @@
 //! A client that fetches and parses the schemas of one registry. Lookups by id are cached; a subject's versions are fetched on every call.
 
-use std::{fmt, sync::Arc};
+use std::{fmt, num::NonZeroU32, sync::Arc};
 
 use klamm_client::Client;
 use klamm_env::{Clock, Env};
@@ -74,6 +74,14 @@ impl RegistryClient {
             clock: Arc::clone(&self.clock),
             cache: Arc::new(Mutex::new(Cache::new())),
         }
+    }
+
+    /// Returns a client that sends at most `requests_per_second` to a registry's URL, and slows down if the registry refuses requests. A
+    /// cluster's built-in registry has no rate limit, so its client is not paced.
+    pub(crate) fn paced(&self, requests_per_second: NonZeroU32) -> Self {
+        let Transport::Http(endpoint) = &*self.api.0 else { return self.clone() };
+        let transport = Transport::Http(Box::new(endpoint.paced(requests_per_second)));
+        Self { api: Api(Arc::new(transport), self.api.1.clone()), ..self.clone() }
     }
 
     /// Returns the client for the registry's REST routes, which neither parses nor caches schemas.

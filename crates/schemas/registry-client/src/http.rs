@@ -3,19 +3,19 @@
 //! Invariant: the user and the password are stored only in `authorization`, and are sent only to the URL's host. Redirects are therefore
 //! not followed.
 
-use std::{fmt, time::Duration};
+use std::{fmt, num::NonZeroU32, sync::Arc, time::Duration};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use klamm_env::Env;
 use klamm_http_client::{
-    Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, header,
+    Client, Error as HttpError, Method, Options, ProxySettings, Request, Response, StatusCode, header,
 };
 use klamm_tls::{Connector, Trust};
 use percent_encoding::percent_decode_str;
 use url::Url;
 
-use crate::error::Error;
+use crate::{error::Error, pacer::Pacer};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +41,11 @@ pub enum UrlError {
 }
 
 pub(crate) struct Endpoint {
+    env: Env,
+    options: Options,
     client: Client,
+    /// The schedule of the requests, if their rate is limited.
+    pub(crate) pacer: Option<Pacer>,
     /// The registry's URL, without credentials.
     url: Url,
     authorization: Option<String>,
@@ -105,7 +109,35 @@ impl Endpoint {
         };
         let authorization =
             credentials.map(|credentials| format!("Basic {}", BASE64_STANDARD.encode(credentials)));
-        Ok(Self { client: Client::new(env, options), url, authorization })
+        let client = Client::new(env, options.clone());
+        Ok(Self { env: env.clone(), options, client, pacer: None, url, authorization })
+    }
+
+    /// Returns a transport to the same registry that has a [`Pacer`].
+    pub(crate) fn paced(&self, requests_per_second: NonZeroU32) -> Self {
+        // The pacer must see each refusal, so the HTTP client does not retry.
+        let options = Options { retry_window: Duration::ZERO, ..self.options.clone() };
+        Self {
+            env: self.env.clone(),
+            client: Client::new(&self.env, options.clone()),
+            options,
+            pacer: Some(Pacer::new(Arc::clone(&self.env.clock), requests_per_second)),
+            url: self.url.clone(),
+            authorization: self.authorization.clone(),
+        }
+    }
+
+    /// Reports a response to the pacer, if there is one. Returns true if the request must be sent again when the pacer allows it.
+    pub(crate) fn record_response(&self, response: &Response<Bytes>) -> bool {
+        let Some(pacer) = &self.pacer else { return false };
+        let retry_after = self.client.retry_after(response);
+        let is_refused = retry_after.is_some() || response.status() == StatusCode::TOO_MANY_REQUESTS;
+        if is_refused {
+            pacer.record_refusal(retry_after);
+        } else {
+            pacer.record_acceptance();
+        }
+        is_refused
     }
 
     /// Sends a request to `target`, which is relative to the registry's URL. A `DELETE` request is never retried.

@@ -2,7 +2,7 @@
 //! other registry by its URL.
 //!
 //! Code map: [`Api`] calls the REST routes, and [`RegistryClient`] adds schema parsing and a cache. [`Decoder`] and [`Encoders`] convert
-//! records to JSON and back. [`Import`] copies one registry into another.
+//! records to JSON and back. [`Importer`] copies one registry into another.
 //!
 //! Contract: errors and `Debug` output never show a URL's user or password. Each request has a time limit, and each response a size limit.
 
@@ -14,6 +14,7 @@ mod encoder;
 mod error;
 mod http;
 mod import;
+mod pacer;
 mod references;
 mod rights;
 mod subject;
@@ -26,6 +27,6 @@ pub use decoder::{Decoded, Decoder};
 pub use encoder::{EncodeError, Encoders, SchemaChoice};
 pub use error::Error;
 pub use http::{UrlError, check_url};
-pub use import::{Import, Report};
+pub use import::{Import, ImportProgress, ImportScope, Importer, Report};
 pub use rights::SubjectReadCheck;
 pub use wire::{Definition, Reference, Registered, SubjectVersion};

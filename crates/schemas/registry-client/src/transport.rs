@@ -9,7 +9,7 @@ use klamm_http_client::Method;
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::time::sleep;
 
-use crate::{error::Error, http::Endpoint};
+use crate::{error::Error, http::Endpoint, pacer::Pacer};
 
 /// The backoff before each of the three retries.
 const RETRY_BACKOFFS: [Backoff; 3] = [
@@ -53,6 +53,9 @@ impl Transport {
     ) -> Result<(u16, Bytes), Error> {
         let mut backoffs = RETRY_BACKOFFS.into_iter();
         loop {
+            if let Some(pacer) = self.pacer() {
+                pacer.acquire().await.map_err(|reason| Error::Unavailable(format!("{self} {reason}")))?;
+            }
             let (outcome, is_retriable) = match self {
                 Self::Cluster(client) => {
                     let called = Box::pin(client.call_registry(method.as_str(), target, body.clone())).await;
@@ -61,6 +64,7 @@ impl Transport {
                     (Ok((status, body)), is_transient(status))
                 }
                 Self::Http(endpoint) => match endpoint.send(method, target, body.clone()).await {
+                    Ok(response) if endpoint.record_response(&response) => continue,
                     Ok(response) => {
                         let status = response.status().as_u16();
                         let is_retriable = is_transient(status) && !endpoint.has_retry_after(&response);
@@ -77,6 +81,18 @@ impl Transport {
                 None => return outcome,
             }
         }
+    }
+
+    fn pacer(&self) -> Option<&Pacer> {
+        match self {
+            Self::Cluster(_) => None,
+            Self::Http(endpoint) => endpoint.pacer.as_ref(),
+        }
+    }
+
+    /// Returns whether the registry's refusals currently slow the requests down.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.pacer().is_some_and(Pacer::is_throttled)
     }
 
     fn parse_response<T: DeserializeOwned>(&self, status: u16, body: &[u8]) -> Result<T, Error> {

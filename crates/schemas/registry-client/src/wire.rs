@@ -87,8 +87,8 @@ pub(crate) struct CompatibilityResponse {
 /// One entry of the `/schemas` listing, without the schema's text.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub(crate) struct ListedSchema {
-    subject: String,
-    version: i32,
+    pub(crate) subject: String,
+    pub(crate) version: i32,
     pub(crate) id: i32,
     #[serde(default)]
     pub(crate) guid: Option<String>,

@@ -145,7 +145,7 @@ impl MirrorController {
         let promotion_error = self.finish_promotion(sync_state).await.err().map(|error| error.to_string());
         let stored = StoredMirror::find(&self.host.image(), &self.name).map(|(_, stored)| stored);
         let Some(stored) = stored.ok().filter(|stored| stored.state == MirrorState::Running) else {
-            *connected = None;
+            (*connected, sync_state.schemas) = (None, None);
             self.observed.lock().error = promotion_error;
             return ROUND_BACKOFF.initial();
         };
@@ -170,7 +170,7 @@ impl MirrorController {
         }
     }
 
-    /// Records a round's warnings and error for the mirror's status. Returns true if the round had no errors.
+    /// Records a round's warnings and error for the mirror's status. Returns true if the round was complete.
     fn record_round_outcome(&self, started_ms: i64, result: &Result<RoundOutcome, SyncError>) -> bool {
         let mut observed = self.observed.lock();
         let error = match result {
@@ -181,7 +181,9 @@ impl MirrorController {
             }
             Err(error) => Some(error.to_string()),
         };
+        observed.schema_progress = result.as_ref().ok().and_then(|outcome| outcome.schema_progress.clone());
         match &error {
+            None if observed.schema_progress.is_some() => {}
             None => observed.synced_at_ms = Some(started_ms),
             Some(error) if observed.error.is_none() => {
                 tracing::warn!(mirror = self.name, error, "a mirror can't sync with its source; retrying");
@@ -189,7 +191,7 @@ impl MirrorController {
             Some(_) => {}
         }
         observed.error = error;
-        observed.error.is_none()
+        observed.error.is_none() && observed.schema_progress.is_none()
     }
 
     pub(crate) async fn start(&self, settings: Settings, dry_run: bool) -> Result<Plan, Failure> {

@@ -33,8 +33,8 @@ pub(crate) struct SyncState {
     pub(crate) sealed: BTreeMap<TopicPartition, Offset>,
     /// By group, the local committed offsets that the mirror last wrote, or found equal to the source's.
     written: BTreeMap<String, BTreeMap<TopicPartition, Offset>>,
-    /// The number of schemas and the warnings from the last schema sync.
-    schemas: Option<(u64, Vec<String>)>,
+    /// The import of the source's registry. Dropping it stops the import.
+    pub(crate) schemas: Option<schemas::SchemaImport>,
 }
 
 /// The purpose of a sync round.
@@ -75,6 +75,8 @@ pub(crate) struct RoundOutcome {
     pub(crate) has_clamped_offsets: bool,
     /// The groups that have members at the source, each with its mirrored topics. Only the final round before a promotion fills this.
     pub(crate) active_groups: BTreeMap<String, Vec<String>>,
+    /// The progress of the import of schemas, if this cluster may still lack some.
+    pub(crate) schema_progress: Option<String>,
 }
 
 impl SyncRound<'_> {
@@ -87,6 +89,8 @@ impl SyncRound<'_> {
         // Copy schemas before the records that need them, and ACLs and quotas before the topics that they protect.
         if self.stored.copies(Part::Schemas) {
             Box::pin(self.sync_schemas(&metadata, sync_state, &mut outcome)).await;
+        } else {
+            sync_state.schemas = None;
         }
         Box::pin(self.sync_security(&mut outcome)).await;
         let partitions = Box::pin(self.sync_topics(&metadata, sync_state, &mut outcome)).await;

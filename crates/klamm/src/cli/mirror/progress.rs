@@ -19,7 +19,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const ERASE_LINE: &str = "\r\x1b[K";
 
 /// The state of a polling wait. Dropping it erases its progress line from the terminal.
-pub(super) struct ProgressPoller {
+pub(in crate::cli) struct ProgressPoller {
     env: Env,
     deadline: Option<Duration>,
     polls: u32,
@@ -28,14 +28,14 @@ pub(super) struct ProgressPoller {
 }
 
 impl ProgressPoller {
-    pub(super) fn new(env: &Env, limit: Option<Duration>) -> Self {
+    pub(in crate::cli) fn new(env: &Env, limit: Option<Duration>) -> Self {
         let now = env.clock.monotonic();
         let deadline = limit.map(|limit| now + limit);
         Self { env: env.clone(), deadline, polls: 0, logged_at: now, is_shown: false }
     }
 
     /// Shows the progress line, and sleeps until the next poll. Returns false immediately if the deadline has passed.
-    pub(super) async fn wait_for_next_poll(&mut self, line: &str) -> bool {
+    pub(in crate::cli) async fn wait_for_next_poll(&mut self, line: &str) -> bool {
         let now = self.env.clock.monotonic();
         let remaining = self.deadline.map_or(Duration::MAX, |deadline| deadline.saturating_sub(now));
         if remaining.is_zero() {

@@ -82,6 +82,9 @@ fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
     if let (Some(topic), None) = (mirror.missing_topics.first(), &mirror.error) {
         return Some(LagReason::Transient(format!("mirror {name} does not copy topic {topic}")));
     }
+    if let (Some(progress), None) = (&mirror.schema_progress, &mirror.error) {
+        return Some(LagReason::Transient(format!("mirror {name}: {progress}")));
+    }
     Some(match (mirror.state, &mirror.error, mirror.synced_at_ms, mirror.lag) {
         (MirrorState::Promoted, ..) | (MirrorState::Running, None, Some(_), Some(0)) => return None,
         (MirrorState::Stopped, ..) => LagReason::Stuck(format!("mirror {name} is stopped")),

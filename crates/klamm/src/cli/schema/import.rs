@@ -1,18 +1,21 @@
 //! `klamm schema import`: copies another registry into this one, and reports the result.
 
 use std::{
+    num::NonZeroU32,
     path::PathBuf,
     pin::pin,
     sync::atomic::{AtomicBool, Ordering},
 };
 
 use clap::Args;
-use klamm_registry_client::{Import, RegistryClient, Report};
+use klamm::Env;
+use klamm_registry_client::{Import, ImportProgress, ImportScope, Importer, RegistryClient, Report};
 use serde_json::json;
 
 use crate::cli::{
     CliError,
     listing::{OutputArgs, OutputFormat, print, print_json},
+    mirror::progress::ProgressPoller,
     registry,
     say::{plural, print_stderr},
     signals::Signals,
@@ -33,6 +36,9 @@ pub(super) struct ImportArgs {
     /// Trust the CA certificates in this file for the registry to copy from
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
+    /// Send at most this many requests per second to that registry, whose rate limit its other clients share
+    #[arg(long, value_name = "N", default_value_t = Importer::DEFAULT_RATE)]
+    source_rate: NonZeroU32,
     /// Only report what would be copied
     #[arg(long)]
     dry_run: bool,
@@ -42,8 +48,11 @@ pub(super) struct ImportArgs {
 
 pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(), CliError> {
     let source = registry::client_for_url(&args.url, args.source_ca).await?;
-    let import = Import::prepare(&source, target).await?;
-    let report = if args.dry_run { import.preview() } else { run_import(&import).await? };
+    let mut importer = Importer::new(&source, target, args.source_rate);
+    let progress = importer.progress();
+    let import = with_progress(&progress, importer.prepare(ImportScope::Full)).await?;
+    let report =
+        if args.dry_run { import.preview() } else { with_progress(&progress, run_import(&import)).await? };
     let Report { copied, present, deleted, configs, conflicts, failures, notes } = &report;
     match args.list.output {
         OutputFormat::Json => print_json(&json!(report))?,
@@ -66,6 +75,18 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
             "{}, so nothing was changed; import before any schema is registered here",
             plural(count, "conflict")
         ))),
+    }
+}
+
+/// Shows the import's progress on standard error until `work` is done.
+async fn with_progress<T>(progress: &ImportProgress, work: impl Future<Output = T>) -> T {
+    let (mut poller, mut work) = (ProgressPoller::new(&Env::os(), None), Box::pin(work));
+    loop {
+        let line = format!("progress: {progress}");
+        tokio::select! { biased;
+            result = &mut work => return result,
+            _ = poller.wait_for_next_poll(&line) => {}
+        }
     }
 }
 

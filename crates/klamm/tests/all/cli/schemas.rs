@@ -2,6 +2,7 @@
 
 mod foreign;
 mod import;
+mod large_source;
 
 use std::fs;
 

@@ -7,7 +7,10 @@ use klamm_schema::SchemaId;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::plan::{Plan, Step};
+use super::{
+    plan::{Plan, Step},
+    progress::{ImportProgress, Stage},
+};
 use crate::{
     api::{Api, Setting},
     error::Error,
@@ -74,8 +77,9 @@ pub(super) fn preview(plan: &Plan) -> Report {
     report
 }
 
-pub(super) async fn run(target: &Api, plan: &Plan, stop: &AtomicBool) -> Report {
-    let mut run = ImportRun { target, plan, stop, report: Report::new(plan), unresolved_guids: 0 };
+pub(super) async fn run(target: &Api, plan: &Plan, stop: &AtomicBool, progress: &ImportProgress) -> Report {
+    progress.begin(Stage::Copying, plan.steps.len());
+    let mut run = ImportRun { target, plan, stop, progress, report: Report::new(plan), unresolved_guids: 0 };
     if plan.conflicts.is_empty() && run.run_all().await.is_err() {
         run.report.failures.push("the import was interrupted; run it again to copy the rest".to_owned());
     }
@@ -92,6 +96,7 @@ struct ImportRun<'a> {
     target: &'a Api,
     plan: &'a Plan,
     stop: &'a AtomicBool,
+    progress: &'a ImportProgress,
     report: Report,
     unresolved_guids: usize,
 }
@@ -149,6 +154,7 @@ impl ImportRun<'_> {
             if self.stop.load(Ordering::Relaxed) {
                 return Err(ImportAborted);
             }
+            self.progress.advance(1);
             let (action, result) = match step {
                 Step::Copy(source_version) => (
                     format!("copy version {} of subject {}", source_version.version, source_version.subject),

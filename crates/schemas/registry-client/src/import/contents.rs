@@ -1,4 +1,4 @@
-//! Reads the versions, configurations and modes that an import needs from a registry.
+//! The contents of a registry as an import sees them: how its configurations and modes are read, and how its schemas are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,17 +22,13 @@ pub(super) struct RegistryContents {
 }
 
 impl RegistryContents {
-    pub(super) async fn read(api: &Api) -> Result<Self, Error> {
-        let mut names = api.subjects(true).await?;
-        let versions =
-            api.for_each(&names, |api, subject| async move { api.versions(&subject, true).await }).await?;
-        names.extend(api.contexts().await?);
-        let mut configs: BTreeMap<_, _> = read_settings(api, Setting::Config, names)
-            .await?
-            .map(|(name, config)| (Some(name), config))
-            .collect();
-        configs.extend(api.setting(Setting::Config, None, false).await?.map(|config| (None, config)));
-        Ok(Self { versions: versions.into_iter().flatten().collect(), configs })
+    /// Reads the registry's global configuration, and those of the subjects and contexts in `names`.
+    pub(super) async fn read_configs(&mut self, api: &Api, names: Vec<String>) -> Result<(), Error> {
+        let named = read_settings(api, Setting::Config, names).await?;
+        self.configs.extend(named.map(|(name, config)| (Some(name), config)));
+        let global = api.setting(Setting::Config, None, false).await?;
+        self.configs.extend(global.map(|config| (None, config)));
+        Ok(())
     }
 }
 

@@ -207,6 +207,9 @@ impl MirrorController {
             ends(&source, committed).await.map_err(|error| source_unavailable(SyncError::Source(error)))
         };
         let before = source_ends(false).await?;
+        self.round(stored, &source, RoundPurpose::BeforePromotion)
+            .run_final_schema_pass(&before, sync_state)
+            .await;
         sleep(SOURCE_IDLE_TIME).await;
         let stable = source_ends(true).await?;
         self.target.refresh(None, false).await.map_err(PromoteError::Target)?;
@@ -281,7 +284,13 @@ impl MirrorController {
             _ => Err(SyncError::Stopped),
         };
         match result {
-            Ok(outcome) => promotion.warnings = [outcome.errors, outcome.plan.warnings].concat(),
+            Ok(outcome) => {
+                promotion.warnings = [outcome.errors, outcome.plan.warnings].concat();
+                // The round reports a running pass only if it is the first, or has begun to copy.
+                if let (None, Some(import)) = (outcome.schema_progress, &sync_state.schemas) {
+                    promotion.warnings.extend(import.progress_message());
+                }
+            }
             Err(reason) => {
                 let age = self
                     .observed

@@ -29,6 +29,7 @@ const FAILED_TOPIC_ADVICE: &str =
 #[derive(Default)]
 pub(super) struct ObservedStatus {
     pub(super) synced_at_ms: Option<i64>,
+    pub(super) schema_progress: Option<String>,
     pub(super) error: Option<String>,
     pub(super) warnings: Vec<String>,
     /// The source's topics that the mirror's patterns selected in the last round.
@@ -243,6 +244,7 @@ impl MirrorController {
             bytes_per_second: observed.meter.bytes_per_second(),
             seconds_left: lag.and_then(|lag| observed.meter.seconds_to_catch_up(lag)),
             synced_at_ms,
+            schema_progress: observed.schema_progress.clone().filter(|_| is_running),
             error: observed.error.clone().filter(|_| is_running || is_promoting),
             warnings,
             topics,
