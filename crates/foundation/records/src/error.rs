@@ -187,6 +187,20 @@ pub enum BatchError {
         /// The requested level.
         level: i32,
     },
+    /// A message of format 0 or 1 has a wrong length or checksum.
+    #[error("the message of format 0 or 1 at offset {offset} has a wrong length or checksum")]
+    LegacyDamaged {
+        /// The offset field of the message, which may be relative for an inner message.
+        offset: i64,
+    },
+    /// A message of format 0 or 1 is intact, but can't be converted.
+    #[error("the message of format 0 or 1 at offset {offset} is invalid: {what}")]
+    LegacyInvalid {
+        /// The offset field of the message, which may be relative for an inner message.
+        offset: i64,
+        /// A description of the defect.
+        what: &'static str,
+    },
 }
 
 impl BatchError {
@@ -194,7 +208,8 @@ impl BatchError {
     pub fn class(&self) -> ErrorClass {
         use BatchError::*;
         match self {
-            Truncated { .. } | Length { .. } | Crc { .. } => ErrorClass::Corrupt,
+            Truncated { .. } | Length { .. } | Crc { .. } | LegacyDamaged { .. } => ErrorClass::Corrupt,
+            LegacyInvalid { .. } => ErrorClass::Invalid,
             Magic { magic: 0 | 1, .. } => ErrorClass::UnsupportedFormat,
             Magic { .. } => ErrorClass::Corrupt,
             TooLarge { .. } | Inflated { .. } => ErrorClass::TooLarge,

@@ -15,7 +15,8 @@
 //!
 //! [`RecordIter`] reads records, and [`BatchBuilder`] writes them.
 //!
-//! Message formats 0 and 1 are refused as [`ErrorClass::UnsupportedFormat`]. Kafka 4 dropped them too.
+//! Message formats 0 and 1 are refused as [`ErrorClass::UnsupportedFormat`]. Kafka 4 dropped them too. Only
+//! [`convert_legacy_message`] reads them.
 
 mod builder;
 mod codec;
@@ -24,6 +25,7 @@ mod crc;
 mod cut;
 mod error;
 mod header;
+mod legacy;
 mod patch;
 mod recompress;
 mod record;
@@ -45,6 +47,7 @@ pub use header::{
     Attributes, BatchHeader, HEAD_BYTES, LENGTH_PREFIX_BYTES, MAGIC, NO_TIMESTAMP, TimestampType, field,
     next_sequence,
 };
+pub use legacy::{convert_legacy_message, starts_with_legacy_message};
 pub use patch::PatchedHead;
 pub use recompress::recompress;
 pub use record::{Headers, Record, RecordIter};

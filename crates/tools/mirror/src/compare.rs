@@ -71,8 +71,19 @@ fn is_identical(left: &ValidBatch, right: &ValidBatch) -> bool {
         && left.bytes()[field::CRC..] == right.bytes()[field::CRC..]
 }
 
+/// Returns true if the source's batch is its copy. A converted batch is compared by its records, because another release may have converted
+/// the copy, and compressed it to other bytes.
+fn is_same(source: &FetchedBatch, copy: &ValidBatch) -> bool {
+    let has_same_records = || {
+        let hasher = RandomState::new();
+        digests(&source.batch, &hasher).is_ok_and(|records| Ok(records) == digests(copy, &hasher))
+    };
+    is_identical(&source.batch, copy) || (source.is_converted && has_same_records())
+}
+
 /// Returns true if two batches with overlapping offsets could both be the result of compacting the same original batch.
-pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -> bool {
+pub(crate) fn is_same_modulo_compaction(source: &FetchedBatch, copy: &ValidBatch) -> bool {
+    let (left, right) = (&source.batch, copy);
     if is_identical(left, right) || is_compaction_placeholder(left) || is_compaction_placeholder(right) {
         return true;
     }
@@ -88,7 +99,14 @@ pub(crate) fn is_same_modulo_compaction(left: &ValidBatch, right: &ValidBatch) -
         let right = right_records.binary_search_by_key(&left.offset, |right| right.offset);
         right.is_err() || right.is_ok_and(|at| right_records[at] == *left)
     };
-    frame(left) == frame(right) && left_records.iter().all(agrees)
+    // A message of format 0 or 1 has no offset range of its own, so compaction narrows it to the remaining records. Each replica does that
+    // at its own time, and Kafka 4 writes the result in format 2.
+    let has_no_producer = !left.header().has_producer_id() && !right.header().has_producer_id();
+    let is_narrowed = left.header().base_offset >= right.header().base_offset
+        && left.header().next_offset() <= right.header().next_offset();
+    let has_matching_frame =
+        frame(left) == frame(right) || (has_no_producer && (source.is_converted || is_narrowed));
+    has_matching_frame && left_records.iter().all(agrees)
 }
 
 /// The running comparison of one partition. The caller adds the batches of both sides in offset order.
@@ -117,11 +135,9 @@ impl PartitionComparison {
         match (source, here) {
             (Some(source), Some(here))
                 if is_compaction_placeholder(&source.batch) && is_compaction_placeholder(&here.batch) => {}
-            (
-                Some(FetchedBatch { batch: source_batch, .. }),
-                Some(FetchedBatch { batch: local_batch, .. }),
-            ) if !(is_identical(source_batch, local_batch)
-                || (is_compacted && is_same_modulo_compaction(source_batch, local_batch))) =>
+            (Some(source), Some(here))
+                if !(is_same(source, &here.batch)
+                    || (is_compacted && is_same_modulo_compaction(source, &here.batch))) =>
             {
                 return Err(Mismatch::Differs { offset });
             }

@@ -1,15 +1,20 @@
-//! Fetches complete batches with `read_committed` isolation, and marks those that belong to aborted transactions.
+//! Fetches complete batches with `read_committed` isolation, and marks those that belong to aborted transactions. Messages of the
+//! formats 0 and 1 are converted to batches.
 
 use std::collections::{BTreeSet, HashMap};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use klamm_client::{Client, Error};
+use klamm_env::busy;
 use klamm_model::{Offset, ProducerId};
 use klamm_protocol::{
     ErrorCode, FetchRequest, Uuid,
     fetch::{FetchPartition, FetchTopic},
 };
-use klamm_records::{BatchError, EndTxnMarker, Limits, RecordIter, ValidBatch, batches_lenient, validate};
+use klamm_records::{
+    BatchError, EndTxnMarker, Limits, RawBatch, RecordIter, ValidBatch, batches_lenient,
+    convert_legacy_message, starts_with_legacy_message, validate,
+};
 
 /// The last version of Fetch that identifies topics by name rather than by id.
 const LAST_VERSION_WITH_TOPIC_NAMES: i16 = 12;
@@ -17,6 +22,12 @@ const READ_COMMITTED: i8 = 1;
 /// The minimum for each partition's size limit in a fetch. Brokers truncate each partition's last batch, which is then fetched again, so
 /// small limits waste bandwidth.
 const PARTITION_FETCH_BYTES_MIN: usize = 2 << 20;
+/// The batches converted from a partition's response may take this many times the response's size in memory, and (below) at least this many
+/// bytes. The remaining messages are fetched again.
+const CONVERSION_GROWTH_MAX: usize = 4;
+const CONVERSION_BUDGET_BYTES_MIN: usize = 64 << 10;
+/// The estimated memory that a converted batch takes in addition to its bytes.
+const CONVERTED_BATCH_OVERHEAD_BYTES: usize = 256;
 
 /// One partition of a fetch request.
 #[derive(Debug, Clone)]
@@ -50,6 +61,8 @@ pub(crate) struct FetchedBatch {
     pub(crate) is_aborted: bool,
     /// The commit or abort marker, if the batch ends a transaction.
     pub(crate) marker: Option<EndTxnMarker>,
+    /// True if the broker sent a message of format 0 or 1, from which the batch was built.
+    pub(crate) is_converted: bool,
 }
 
 /// Fetches from one broker. Returns the response for each entry of `requests`, in the same order, and the size of the response's frame.
@@ -132,8 +145,8 @@ impl PartitionResponse {
         let mut upcoming = self.aborted.clone();
         upcoming.sort_unstable_by(|one, other| other.cmp(one));
         let mut aborting = BTreeSet::new();
-        let classify = |raw| {
-            let batch = validate(raw?, &Limits::broker())?;
+        let classify = |(raw, is_converted): (RawBatch, bool)| {
+            let batch = validate(raw, &Limits::broker())?;
             let header = *batch.header();
             while let Some((_, producer)) = upcoming.pop_if(|(first, _)| *first <= header.last_offset()) {
                 aborting.insert(producer);
@@ -146,10 +159,43 @@ impl PartitionResponse {
             let has_records = !is_control && header.record_count > 0;
             let is_aborted =
                 has_records && header.attributes.is_transactional() && aborting.contains(&header.producer_id);
-            Ok(FetchedBatch { batch, is_aborted, marker })
+            Ok(FetchedBatch { batch, is_aborted, marker, is_converted })
         };
-        batches_lenient(&self.records).map(classify).collect()
+        split_batches(self.records.clone())?.into_iter().map(classify).collect()
     }
+}
+
+/// Splits a records field into batches, each with whether it was converted. A log can change its message format at any offset.
+fn split_batches(mut rest: Bytes) -> Result<Vec<(RawBatch, bool)>, BatchError> {
+    let mut batches = Vec::new();
+    let mut budget_bytes = rest.len().saturating_mul(CONVERSION_GROWTH_MAX).max(CONVERSION_BUDGET_BYTES_MIN);
+    loop {
+        if starts_with_legacy_message(&rest) {
+            busy(|| convert_messages(&mut rest, &mut budget_bytes, &mut batches))?;
+        }
+        let Some(batch) = batches_lenient(&rest).next().transpose()? else { return Ok(batches) };
+        rest.advance(batch.bytes().len());
+        batches.push((batch, false));
+    }
+}
+
+/// Converts the messages of format 0 or 1 at the start of `rest`. Clears `rest` at an incomplete message, or once the budget is used up.
+fn convert_messages(
+    rest: &mut Bytes,
+    budget_bytes: &mut usize,
+    batches: &mut Vec<(RawBatch, bool)>,
+) -> Result<(), BatchError> {
+    while starts_with_legacy_message(rest) {
+        let converted = if *budget_bytes > 0 { convert_legacy_message(rest)? } else { None };
+        let Some((batch, message_bytes)) = converted else {
+            rest.clear();
+            break;
+        };
+        rest.advance(message_bytes);
+        *budget_bytes = budget_bytes.saturating_sub(batch.bytes().len() + CONVERTED_BATCH_OVERHEAD_BYTES);
+        batches.push((batch, true));
+    }
+    Ok(())
 }
 
 fn marker(batch: &ValidBatch) -> Option<EndTxnMarker> {

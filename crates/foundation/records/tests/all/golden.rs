@@ -31,7 +31,7 @@ fn rows(big: bool) -> Vec<Row> {
     rows
 }
 
-fn hex(text: &str) -> Bytes {
+pub(crate) fn hex(text: &str) -> Bytes {
     let digit = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
     (0..text.len()).step_by(2).map(digit).collect()
 }

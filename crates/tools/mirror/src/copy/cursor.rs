@@ -138,7 +138,7 @@ impl Cursor {
             let last = self.unconfirmed.take();
             if header.base_offset < self.end {
                 if header.next_offset() > self.end
-                    || last.is_some_and(|last| !is_same_modulo_compaction(&last, &fetched.batch))
+                    || last.is_some_and(|last| !is_same_modulo_compaction(&fetched, &last))
                 {
                     return Err(CopyError::Diverged(header.base_offset));
                 }
@@ -161,7 +161,7 @@ impl Cursor {
     /// Returns whether a batch starts, continues or ends an aborted transaction, and tracks the producers that have one open.
     fn track_aborted_transaction(
         &mut self,
-        FetchedBatch { batch, is_aborted, marker }: &FetchedBatch,
+        FetchedBatch { batch, is_aborted, marker, .. }: &FetchedBatch,
     ) -> Result<bool, CopyError> {
         let header = batch.header();
         if *is_aborted {

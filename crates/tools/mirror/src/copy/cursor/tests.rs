@@ -63,6 +63,12 @@ fn confirms_the_last_batch_before_appending() {
     assert_eq!(cursor.offset(), 4);
     assert_eq!(steps(&mut cursor, &fetch_response(0, 6, &[last.clone(), single_record(5, "k", "w")])), "5");
     assert_eq!(cursor.offset(), 6);
+    // Compaction narrows a batch of format 0 or 1 to the records that remain.
+    let (wide, narrow) = (batch(3, 2, None, &[(0, "j", "v"), (1, "k", "v")]), last.clone());
+    assert_eq!(
+        steps(&mut cursor_after(wide), &fetch_response(0, 6, &[narrow, single_record(5, "j", "w")])),
+        "5"
+    );
     // The source has compacted away the last copied batch.
     assert_eq!(
         steps(&mut cursor_after(last.clone()), &fetch_response(0, 8, &[single_record(7, "k", "w")])),
@@ -106,12 +112,12 @@ fn follows_the_aborted_transactions_that_the_source_reports() {
 }
 
 #[test]
-fn corruption_is_retriable_and_old_formats_are_not() {
+fn corruption_is_retriable() {
     let fault = |at: usize, byte: u8| {
         let mut bytes = single_record(0, "k", "v").to_vec();
         bytes[at] = byte;
         empty_cursor().advance(&fetch_response(0, 1, &[bytes.into()])).unwrap_err()
     };
     assert!(fault(62, 0xff).is_retriable());
-    assert!(!fault(klamm_records::field::MAGIC, 1).is_retriable());
+    assert!(fault(klamm_records::field::MAGIC, 1).is_retriable());
 }
