@@ -56,6 +56,7 @@ pub struct Client {
     /// The `client.id` that is sent in request headers.
     id: Arc<str>,
     token: Option<TokenSource>,
+    obeys_throttle_times: bool,
     connections: Arc<Mutex<BTreeMap<String, Arc<CachedConnection>>>>,
 }
 
@@ -73,12 +74,25 @@ impl Client {
     pub fn new(env: Env, options: Options) -> Self {
         let id = options.client_id.as_str().into();
         let inner = SharedClientState { env, options, metadata: Mutex::default() };
-        Self { inner: Arc::new(inner), id, token: None, connections: Arc::default() }
+        Self {
+            inner: Arc::new(inner),
+            id,
+            token: None,
+            obeys_throttle_times: false,
+            connections: Arc::default(),
+        }
     }
 
     /// Makes the client log in with tokens (OAUTHBEARER) in place of [`Options::login`]. The returned client has its own connections.
     pub fn with_token(self, source: TokenSource) -> Self {
         Self { token: Some(source), connections: Arc::default(), ..self }
+    }
+
+    /// Makes each connection wait for a response's `throttle_time_ms` before it sends its next request (KIP-219). The wait does not count
+    /// towards that request's timeout. The returned client has its own connections. Not a stable interface.
+    #[doc(hidden)]
+    pub fn with_throttling(self) -> Self {
+        Self { obeys_throttle_times: true, connections: Arc::default(), ..self }
     }
 
     /// Returns a clone with its own connections. Brokers respond to a connection's requests in order, so a long fetch or a group join would
@@ -130,7 +144,11 @@ impl Client {
         *cached = None;
         let SharedClientState { env, options, .. } = &*self.inner;
         let opened = Connection::open(env, address, &self.id, options, self.token.as_ref()).await;
-        let connection = Arc::new(opened.map_err(|error| self.add_bootstrap_to_error(error))?);
+        let mut connection = opened.map_err(|error| self.add_bootstrap_to_error(error))?;
+        if self.obeys_throttle_times {
+            connection.obey_throttle_times(env);
+        }
+        let connection = Arc::new(connection);
         *cached = Some(Arc::clone(&connection));
         Ok(connection)
     }

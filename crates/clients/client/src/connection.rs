@@ -5,6 +5,7 @@
 //! leaves a partial frame.
 
 mod sasl;
+mod throttle;
 
 use std::{
     io,
@@ -20,8 +21,8 @@ use bytes::{BufMut as _, Bytes};
 use futures_util::FutureExt as _;
 use klamm_env::Env;
 use klamm_protocol::{
-    ApiKey, ApiVersionsRequest, Decode as _, Decoder, ErrorCode, Request, decode_response_header,
-    encode_request_frame,
+    ApiKey, ApiVersionsRequest, Decode as _, Decoder, ErrorCode, Message as _, Request,
+    decode_response_header, encode_request_frame,
 };
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
@@ -29,7 +30,10 @@ use tokio::{
     time::timeout,
 };
 
-use self::sasl::{Credentials, SaslSession, SendPermit};
+use self::{
+    sasl::{Credentials, SaslSession, SendPermit},
+    throttle::ConnectionThrottle,
+};
 use crate::{
     Error, Options, Result, TokenSource,
     versions::{API_VERSIONS_VERSION_MAX, BrokerApiVersions, Unsupported},
@@ -43,6 +47,9 @@ const QUEUED_REQUESTS_MAX: usize = 64;
 const RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// The maximum memory that is allocated for a response before its bytes have arrived.
 const PREALLOCATED_BYTES_MAX: usize = 16 << 20;
+
+/// Brokers that serve this version of Fetch respond at once and expect the client to wait (KIP-219). Older ones delay the response instead.
+const FIRST_FETCH_VERSION_WITH_CLIENT_THROTTLING: i16 = 8;
 
 /// The reason that is reported when a connection closed without an I/O error.
 const CLOSED_BY_PEER: &str = "closed by the peer";
@@ -59,6 +66,8 @@ pub(crate) struct Connection {
     is_abandoned: AtomicBool,
     /// The SASL session, if it expires and must be renewed.
     session: Option<SaslSession>,
+    /// None if the connection does not wait for throttle times.
+    throttle: Option<ConnectionThrottle>,
 }
 
 struct QueuedRequest {
@@ -130,6 +139,7 @@ impl Connection {
             close_reason,
             is_abandoned: AtomicBool::new(false),
             session: None,
+            throttle: None,
         };
         let advice = "it may require TLS";
         // In TLS 1.3, a server refuses a client's certificate after the handshake.
@@ -189,6 +199,14 @@ impl Connection {
         }
     }
 
+    /// Makes [`Self::request`] wait for the throttle time of the previous response.
+    pub(crate) fn obey_throttle_times(&mut self, env: &Env) {
+        let client_must_wait = self
+            .version(ApiKey::Fetch, i16::MAX)
+            .is_ok_and(|version| version >= FIRST_FETCH_VERSION_WITH_CLIENT_THROTTLING);
+        self.throttle = client_must_wait.then(|| ConnectionThrottle::new(Arc::clone(&env.clock)));
+    }
+
     /// Whether the connection is closed or abandoned, and must not be reused.
     pub(crate) fn is_broken(&self) -> bool {
         self.calls.is_closed() || self.is_abandoned.load(Ordering::Relaxed)
@@ -219,7 +237,14 @@ impl Connection {
         wait_max: Duration,
     ) -> Result<Answer<R>> {
         let version = self.version(R::API, cap)?;
-        self.call(request, version, wait_max).await
+        if let Some(throttle) = &self.throttle {
+            throttle.wait().boxed().await;
+        }
+        let raw_response = self.call(request, version, wait_max).await?;
+        if let Some(throttle) = &self.throttle {
+            throttle.record(raw_response.get()?.throttle_time_ms());
+        }
+        Ok(raw_response)
     }
 
     /// Sends a request that has no response (Produce with acks=0).

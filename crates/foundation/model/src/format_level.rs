@@ -48,6 +48,8 @@ impl FormatLevel {
     pub const MIRRORS: Self = Self(2);
     /// The members of roles, and the groups of a forwarded request (`docs/adr/0055`).
     pub const ROLES: Self = Self(3);
+    /// The source's throttle time in a broker's report about a mirror.
+    pub const MIRROR_THROTTLE_TIME: Self = Self(3);
     /// The record and the call that end a console session on all brokers (`docs/adr/0055`).
     pub const SHARED_SESSIONS: Self = Self(3);
     /// The entry of a group's configuration that names the owner of its dead letters.

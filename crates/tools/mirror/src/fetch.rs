@@ -1,7 +1,10 @@
 //! Fetches complete batches with `read_committed` isolation, and marks those that belong to aborted transactions. Messages of the
 //! formats 0 and 1 are converted to batches.
 
-use std::collections::{BTreeSet, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    time::Duration,
+};
 
 use bytes::{Buf as _, Bytes};
 use klamm_client::{Client, Error};
@@ -28,6 +31,10 @@ const CONVERSION_GROWTH_MAX: usize = 4;
 const CONVERSION_BUDGET_BYTES_MIN: usize = 64 << 10;
 /// The estimated memory that a converted batch takes in addition to its bytes.
 const CONVERTED_BATCH_OVERHEAD_BYTES: usize = 256;
+/// The smallest fetch size to which a quota reduces the requests. A broker returns the first batch even if it is larger.
+const THROTTLED_FETCH_BYTES_MIN: usize = 1024;
+/// The time for which [`fetch_within_quota`] repeats a fetch whose records the broker withholds.
+const WITHHELD_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// One partition of a fetch request.
 #[derive(Debug, Clone)]
@@ -65,14 +72,87 @@ pub(crate) struct FetchedBatch {
     pub(crate) is_converted: bool,
 }
 
-/// Fetches from one broker. Returns the response for each entry of `requests`, in the same order, and the size of the response's frame.
+/// The result of one fetch.
+#[derive(Debug, Default)]
+pub(crate) struct FetchOutcome {
+    /// The response for each requested partition, in the same order. Kafka omits all partitions from a throttled response.
+    pub(crate) responses: Vec<Option<PartitionResponse>>,
+    /// The size of the response's frame.
+    pub(crate) frame_bytes: usize,
+    pub(crate) throttle_time_ms: u32,
+    /// The size limit of the request.
+    requested_bytes: usize,
+}
+
+impl FetchOutcome {
+    fn has_records(&self) -> bool {
+        self.responses.iter().flatten().any(|response| !response.records.is_empty())
+    }
+
+    /// Returns true if the broker throttled the fetch, and returned no records.
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.throttle_time_ms > 0 && !self.has_records()
+    }
+}
+
+/// Adapts the size of fetches to the broker's quota. Kafka withholds a response that exceeds the quota's whole window however long the
+/// client waits, so only a smaller fetch makes progress.
+#[derive(Debug, Default)]
+pub(crate) struct FetchSizeLimit {
+    /// None until the broker has withheld two responses in a row.
+    bytes_max: Option<usize>,
+    was_withheld: bool,
+}
+
+impl FetchSizeLimit {
+    /// Returns the size of the next fetch, which is at most `bytes_max`.
+    pub(crate) fn apply(&self, bytes_max: usize) -> usize {
+        self.bytes_max.map_or(bytes_max, |limit| limit.min(bytes_max))
+    }
+
+    /// Halves the limit if waiting for the throttle time has not helped, and raises it by a quarter if records arrived.
+    pub(crate) fn update(&mut self, outcome: &FetchOutcome) {
+        if outcome.is_withheld() && self.was_withheld {
+            self.bytes_max = Some((outcome.requested_bytes / 2).max(THROTTLED_FETCH_BYTES_MIN));
+        } else if outcome.has_records() {
+            self.bytes_max = self.bytes_max.map(|limit| limit.saturating_add(limit / 4));
+        }
+        self.was_withheld = outcome.is_withheld();
+    }
+}
+
+/// Fetches one partition without waiting for new records, and repeats the fetch while the broker's quota withholds them. `client` must obey
+/// throttle times.
+pub(crate) async fn fetch_within_quota(
+    client: &Client,
+    broker: i32,
+    request: &PartitionRequest,
+    bytes_max: usize,
+    size_limit: &mut FetchSizeLimit,
+) -> Result<Option<PartitionResponse>, Error> {
+    let clock = &client.env().clock;
+    let deadline = clock.monotonic() + WITHHELD_TIME_MAX;
+    while clock.monotonic() < deadline {
+        let mut outcome =
+            fetch(client, broker, std::slice::from_ref(request), 0, size_limit.apply(bytes_max)).await?;
+        size_limit.update(&outcome);
+        let has_error = outcome.responses.iter().flatten().any(|response| response.error.is_err());
+        if has_error || !outcome.is_withheld() {
+            return Ok(outcome.responses.pop().flatten());
+        }
+    }
+    let what = format!("fetching at offset {} within the fetch quota", request.offset);
+    Err(Error::TimedOut { what, after: WITHHELD_TIME_MAX, last: None })
+}
+
+/// Fetches from one broker.
 pub(crate) async fn fetch(
     client: &Client,
     broker: i32,
     requests: &[PartitionRequest],
     wait_ms: i32,
     bytes_max: usize,
-) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
+) -> Result<FetchOutcome, Error> {
     let to_i32 = |bytes: usize| i32::try_from(bytes).unwrap_or(i32::MAX);
     let partition_max_bytes =
         to_i32((bytes_max / requests.len().max(1)).max(PARTITION_FETCH_BYTES_MIN).min(bytes_max));
@@ -135,7 +215,12 @@ pub(crate) async fn fetch(
             });
         }
     }
-    Ok((results, raw_response.frame().len()))
+    Ok(FetchOutcome {
+        responses: results,
+        frame_bytes: raw_response.frame().len(),
+        throttle_time_ms: u32::try_from(response.throttle_time_ms).unwrap_or(0),
+        requested_bytes: bytes_max,
+    })
 }
 
 impl PartitionResponse {

@@ -30,6 +30,9 @@ pub(crate) struct BrokerReport {
     /// The bytes copied since the broker's copy task started.
     pub(crate) copied_bytes: u64,
     pub(crate) topics: BTreeMap<String, TopicReport>,
+    /// The last throttle time of a source broker that currently throttles the fetches; the longest, if there are several.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source_throttle_time_ms: Option<u32>,
 }
 
 /// One broker's progress in copying its partitions of a topic.

@@ -41,8 +41,20 @@ pub(crate) struct ClusterIdMismatch {
     expected: String,
 }
 
-/// Creates a client of the source, without connecting.
+/// Creates a client of the source that obeys its quotas, without connecting.
 pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource> {
+    client_with_credentials(env, source).map(Client::with_throttling)
+}
+
+/// Returns the warning for a mirror whose fetches the source throttles.
+pub(crate) fn throttle_warning(throttle_time_ms: u32) -> String {
+    format!(
+        "the source throttles the mirror, last by {throttle_time_ms} ms; \
+         to copy faster, raise the quotas there for its user or the client id {CLIENT_ID}"
+    )
+}
+
+fn client_with_credentials(env: &Env, source: &Source) -> Result<Client, InvalidSource> {
     if source.bootstrap.is_empty() {
         return Err(InvalidSource::NoAddress);
     }

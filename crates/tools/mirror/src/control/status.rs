@@ -12,6 +12,7 @@ use tokio::time::sleep;
 use super::MirrorController;
 use crate::{
     peer::{BrokerReport, PeerCall, TopicReport},
+    source,
     stored::StoredMirror,
     sync::{coverage::missing_topics, summarize_names},
 };
@@ -224,6 +225,8 @@ impl MirrorController {
         let lost = reports.values().flat_map(|report| &report.topics).filter(|(_, topic)| topic.has_lost);
         let lost = Vec::from_iter(lost.map(|(name, _)| name).collect::<BTreeSet<_>>());
         let mut warnings = observed.warnings.clone();
+        let throttle_time_ms = reports.values().filter_map(|report| report.source_throttle_time_ms).max();
+        warnings.extend(throttle_time_ms.map(source::throttle_warning));
         if !lost.is_empty() {
             warnings.push(format!(
                 "the source has deleted records before they were copied, of topics {}",

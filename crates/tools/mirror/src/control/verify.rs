@@ -19,7 +19,7 @@ use super::MirrorController;
 use crate::{
     compare::{COMPARED_KEYS_MAX, Mismatch, PartitionComparison},
     error::SyncError,
-    fetch::{FetchedBatch, PartitionRequest, fetch},
+    fetch::{FetchSizeLimit, FetchedBatch, PartitionRequest, fetch_within_quota},
     findings::{Acceptance, Finding},
     source,
     stored::StoredMirror,
@@ -315,6 +315,7 @@ struct LogReader<'a> {
     /// The log start offset.
     log_start: Offset,
     batches: VecDeque<FetchedBatch>,
+    size_limit: FetchSizeLimit,
 }
 
 impl<'a> LogReader<'a> {
@@ -347,6 +348,7 @@ impl<'a> LogReader<'a> {
             end,
             log_start: next,
             batches: VecDeque::new(),
+            size_limit: FetchSizeLimit::default(),
         })
     }
 
@@ -390,9 +392,15 @@ impl<'a> LogReader<'a> {
             leader_epoch: -1,
             offset: self.next,
         };
-        let (mut responses, _) =
-            fetch(self.client, partition.leader, &[request], 0, FETCH_RESPONSE_BYTES).await?;
-        let Some(response) = responses.pop().flatten() else { return Ok(()) };
+        let response = fetch_within_quota(
+            self.client,
+            partition.leader,
+            &request,
+            FETCH_RESPONSE_BYTES,
+            &mut self.size_limit,
+        )
+        .await?;
+        let Some(response) = response else { return Ok(()) };
         if response.error == ErrorCode::OFFSET_OUT_OF_RANGE {
             self.log_start =
                 self.client.offsets([topic_partition], At::Earliest, false).await?[topic_partition];

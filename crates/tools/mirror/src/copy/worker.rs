@@ -18,7 +18,7 @@ use super::{
     cursor::{CopyError, Cursor, PartitionWrite},
 };
 use crate::{
-    fetch::{PartitionRequest, PartitionResponse, fetch},
+    fetch::{FetchOutcome, FetchSizeLimit, PartitionRequest, PartitionResponse, fetch},
     source,
 };
 
@@ -31,6 +31,8 @@ const PARTITION_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(300));
 const UNCONFIRMED_BATCH_BYTES_MAX: usize = 16 << 20;
 /// The number of cursors that are opened concurrently.
 const CURSOR_OPEN_CONCURRENCY: usize = 16;
+/// A throttle time is still reported for this long after it has passed, because a source at its quota throttles only some of the fetches.
+const THROTTLE_REPORT_LINGER: Duration = Duration::from_secs(5);
 
 /// The partitions that a worker copies, and its fetch size.
 #[derive(Debug, Clone, Default)]
@@ -60,12 +62,24 @@ pub(super) struct FetchWorker {
     /// The last partition that received records. The next fetch lists the partitions after it first, because brokers fill a response in
     /// request order.
     last_served: Option<PartitionId>,
+    size_limit: FetchSizeLimit,
+    /// The source's last throttle time in milliseconds, and the time on the monotonic clock until which it is reported.
+    last_throttle: Option<(u32, Duration)>,
 }
 
 impl FetchWorker {
     pub(super) fn new(copier: Arc<Copier>, leader: i32) -> Self {
         let source = copier.source.apart();
-        Self { copier, source, leader, partition_states: BTreeMap::new(), bytes_max: 0, last_served: None }
+        Self {
+            copier,
+            source,
+            leader,
+            partition_states: BTreeMap::new(),
+            bytes_max: 0,
+            last_served: None,
+            size_limit: FetchSizeLimit::default(),
+            last_throttle: None,
+        }
     }
 
     pub(super) async fn run(mut self, mut assignments: watch::Receiver<WorkerAssignment>) {
@@ -87,10 +101,46 @@ impl FetchWorker {
                 }
             }
             match fetched {
-                Ok((responses, frame_bytes)) => {
-                    pending = (self.process_responses(ids, responses).await, frame_bytes)
+                Ok(outcome) => {
+                    self.size_limit.update(&outcome);
+                    self.report_throttle_time(outcome.throttle_time_ms);
+                    if outcome.is_withheld() && outcome.responses.iter().any(Option::is_none) {
+                        Box::pin(self.refresh_source_ends()).await;
+                    }
+                    pending = (self.process_responses(ids, outcome.responses).await, outcome.frame_bytes)
                 }
-                Err(error) => self.handle_source_error(&error),
+                Err(error) => {
+                    self.report_throttle_time(0);
+                    self.handle_source_error(&error);
+                }
+            }
+        }
+    }
+
+    /// Records the throttle time of the last fetch for the mirror's status.
+    fn report_throttle_time(&mut self, throttle_time_ms: u32) {
+        let now = self.now();
+        if throttle_time_ms > 0 {
+            let until = now + Duration::from_millis(throttle_time_ms.into()) + THROTTLE_REPORT_LINGER;
+            self.last_throttle = Some((throttle_time_ms, until));
+        }
+        let recent = self.last_throttle.filter(|(_, until)| now < *until).map(|(time_ms, _)| time_ms);
+        for id in self.partition_states.keys() {
+            self.copier.progress.update(*id, |progress| progress.source_throttle_time_ms = recent);
+        }
+    }
+
+    /// Requests the end offsets that a throttled response has omitted, so that the lag does not stay at its last value. The request uses
+    /// the shared connection, because the worker's own is throttled. If it fails, the next fetch reports the cause.
+    async fn refresh_source_ends(&self) {
+        let named = |(id, slot): (&PartitionId, &PartitionState)| {
+            (TopicPartition::new(&slot.request.topic, id.index), *id)
+        };
+        let ids: BTreeMap<_, _> = self.partition_states.iter().map(named).collect();
+        let ends = self.copier.source.offsets(ids.keys(), At::Latest, false).await.unwrap_or_default();
+        for (topic_partition, end) in ends {
+            if let Some(id) = ids.get(&topic_partition) {
+                self.copier.progress.update(*id, |progress| progress.source_end = Some(end));
             }
         }
     }
@@ -157,27 +207,23 @@ impl FetchWorker {
         ready.into_iter().unzip()
     }
 
-    async fn fetch(
-        &self,
-        requests: &[PartitionRequest],
-    ) -> Result<(Vec<Option<PartitionResponse>>, usize), Error> {
+    async fn fetch(&self, requests: &[PartitionRequest]) -> Result<FetchOutcome, Error> {
         if requests.is_empty() {
             sleep(PARTITION_BACKOFF.initial()).await;
             return Ok(Default::default());
         }
         let (throttle, started_at) = (&self.copier.throttle, self.now());
-        let bytes_max = self.bytes_max.min(throttle.bytes_max());
-        let (responses, frame_bytes) =
-            fetch(&self.source, self.leader, requests, FETCH_WAIT_MS, bytes_max).await?;
+        let bytes_max = self.size_limit.apply(self.bytes_max.min(throttle.bytes_max()));
+        let outcome = fetch(&self.source, self.leader, requests, FETCH_WAIT_MS, bytes_max).await?;
         // Record the source's end offsets before waiting for the throttle, so that the lag is known during the wait.
-        for (response, id) in responses.iter().zip(self.fetch_requests().0) {
+        for (response, id) in outcome.responses.iter().zip(self.fetch_requests().0) {
             if let Some(response) = response.as_ref().filter(|response| response.error.is_ok()) {
                 self.copier.progress.update(id, |progress| progress.source_end = Some(response.end));
             }
         }
-        let bytes = responses.iter().flatten().map(|response| response.records.len()).sum();
+        let bytes = outcome.responses.iter().flatten().map(|response| response.records.len()).sum();
         throttle.acquire(bytes, started_at, &*self.source.env().clock).await;
-        Ok((responses, frame_bytes))
+        Ok(outcome)
     }
 
     async fn write(&self, (writes, frame_bytes): PendingWrites) -> BTreeMap<PartitionId, WriteError> {

@@ -330,8 +330,8 @@ impl SyncRound<'_> {
             by_leader.entry(first.leader).or_default().push(request);
         }
         for (leader, requests) in by_leader {
-            let (responses, _) =
-                fetch(self.source, leader, &requests, 0, 1).await.map_err(SyncError::Source)?;
+            let responses =
+                fetch(self.source, leader, &requests, 0, 1).await.map_err(SyncError::Source)?.responses;
             let is_refused = |response: &Option<PartitionResponse>| {
                 response
                     .as_ref()
