@@ -51,6 +51,27 @@ fn unsupported_security_settings_stop_the_start() {
 }
 
 #[test]
+fn security_settings_of_reporters_and_loggers_are_harmless() {
+    let folder = TempDir::new();
+    for (key, is_harmless) in [
+        ("cruise.control.metrics.reporter.security.protocol", true),
+        ("cruise.control.metrics.reporter.ssl.truststore.password", true),
+        ("confluent.telemetry.exporter.local.producer.sasl.jaas.config", true),
+        ("log4j.logger.org.apache.kafka.common.security.ssl.SslFactory", true),
+        ("log4j.logger.kafka.authorizer.logger", true),
+        ("remote.log.metadata.common.client.security.protocol", true),
+        ("listener.name.metrics.ssl.engine.factory.class", false),
+        ("confluent.security.event.logger.enable", false),
+    ] {
+        fs::write(folder.file("server.properties"), format!("{key}=hunter2")).unwrap();
+        let (out, err, succeeded) =
+            run(klamm().args(["config", "check"]).arg(folder.file("server.properties")), b"");
+        assert_eq!(succeeded, is_harmless, "{key}: {err}");
+        assert!(out.contains(key) && !out.contains("hunter2") && !err.contains("hunter2"), "{out}{err}");
+    }
+}
+
+#[test]
 fn log_dirs_do_not_hide_existing_data() {
     let folder = TempDir::new();
     Process::spawn(&mut entry(&folder)).unwrap().ready(LIMIT).unwrap();

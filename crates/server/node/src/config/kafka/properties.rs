@@ -9,7 +9,7 @@ use std::{fmt::Write as _, path::Path};
 use encoding_rs::{UTF_8, mem::decode_latin1};
 use java_properties::{LineContent, PropertiesIter};
 
-use super::security::is_security_key;
+use super::security::{is_monitoring_key, is_security_key};
 use crate::config::{Setting, Source};
 
 /// Marks an invalid `\u` escape, for which Java rejects the whole file. No valid value may contain this character.
@@ -42,7 +42,7 @@ pub(super) fn unescape_variable(key: &str, value: &str) -> String {
 /// Whether the key's value is compared with data from clients, so that its encoding matters. Paths are exempt: Kafka would not have found a
 /// file with a wrongly decoded path.
 fn is_encoding_sensitive(key: &str) -> bool {
-    is_security_key(key) && !key.ends_with(".location")
+    is_security_key(key) && !is_monitoring_key(key) && !key.ends_with(".location")
 }
 
 /// Resolves `\t`, `\n`, `\r`, `\f` and `\uXXXX`, and drops the backslash before any other character.

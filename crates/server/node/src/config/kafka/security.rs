@@ -26,6 +26,20 @@ const SECURITY_WORDS: &[&str] = &[
     "users",
 ];
 
+/// A key in which one of these words precedes all security words configures a logger or a metrics reporter.
+const MONITORING_WORDS: &[&str] = &[
+    "appender",
+    "exporter",
+    "log4j",
+    "log4j2",
+    "logger",
+    "metric",
+    "metrics",
+    "reporter",
+    "reporters",
+    "telemetry",
+];
+
 /// Kafka's authorizers that use access control lists, as Klamm's does.
 const ACL_AUTHORIZERS: &[&str] = &[
     "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -49,7 +63,9 @@ const OUTGOING_CONNECTION_KEY_PREFIXES: &[&str] = &[
     "confluent.metrics.",
     "controller.",
     "inter.broker.",
+    "remote.log.metadata.",
     "rest.",
+    "rlmm.config.",
     "sasl.client.",
     "sasl.login.",
     "sasl.mechanism.controller.",
@@ -73,6 +89,13 @@ pub(super) fn is_security_key(key: &str) -> bool {
         || key.split('.').any(|word| SECURITY_WORDS.contains(&word))
 }
 
+/// Whether a key belongs to a logger or a metrics reporter, whose own security settings protect nothing at the broker. A listener may have
+/// any name, so its keys never do.
+pub(super) fn is_monitoring_key(key: &str) -> bool {
+    let mut namespace = key.split('.').take_while(|word| !SECURITY_WORDS.contains(word));
+    !key.starts_with("listener.name.") && namespace.any(|word| MONITORING_WORDS.contains(&word))
+}
+
 pub(super) fn is_acl_authorizer(class: &str) -> bool {
     ACL_AUTHORIZERS.contains(&class)
 }
@@ -90,6 +113,9 @@ pub(super) fn fate(key: &str, value: &str) -> Fate {
         return Fate::Ignored(
             "it is not about clients; cluster.secret and peer.ssl protect connections between brokers",
         );
+    }
+    if is_monitoring_key(key) {
+        return Fate::Ignored("it configures a logger or a metrics reporter, which Klamm does not load");
     }
     if matches!(key, "sasl.mechanism" | "security.protocol") {
         return Fate::Ignored("it is a setting of clients, which Kafka's brokers do not read either");
