@@ -172,10 +172,10 @@ fn picks_the_data_directory_on_a_volume() {
             &points.iter().flat_map(|point| ["/dev/a ", point, " ext4 rw 0 0\n"]).collect::<String>(),
         )
     };
-    assert_eq!(read_mounted_properties(&["/", "/proc", "/var/lib/kafka/data-old"]), None);
-    assert_eq!(read_mounted_properties(&["/", "/bitnami"]), Some("/bitnami/kafka/data"));
-    assert_eq!(read_mounted_properties(&["/", "/var/lib/kafka/data"]), Some("/var/lib/kafka/data"));
-    assert_eq!(read_mounted_properties(&["/", "/bitnami/kafka", "/var/lib/klamm"]), None);
+    assert_eq!(mounted(&["/", "/proc", "/var/lib/kafka/data-old"]), None);
+    assert_eq!(mounted(&["/", "/bitnami"]), Some("/bitnami/kafka/data"));
+    assert_eq!(mounted(&["/", "/var/lib/kafka/data"]), Some("/var/lib/kafka/data"));
+    assert_eq!(mounted(&["/", "/bitnami/kafka", "/var/lib/klamm"]), None);
 }
 
 #[cfg(test)]

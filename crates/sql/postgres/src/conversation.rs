@@ -10,7 +10,7 @@ use datafusion::{
     arrow::datatypes::{Schema, SchemaRef},
     common::ScalarValue,
 };
-use klamm_sql::{Answer, Session, Statement, StatementDescription};
+use klamm_sql::{Answer, Description, Session, Statement};
 use pgwire::{
     api::Type,
     error::{PgWireError, PgWireResult},
@@ -54,7 +54,7 @@ pub(crate) struct QueryHandler {
 
 struct PreparedStatement {
     command: Command,
-    description: StatementDescription,
+    description: Description,
     parameters: Vec<Type>,
     bytes: usize,
 }
@@ -294,7 +294,7 @@ impl QueryHandler {
                 .describe(statement.clone(), declared_arrow_types)
                 .await
                 .map_err(sql_to_wire_error)?,
-            _ => StatementDescription::default(),
+            _ => Description::default(),
         };
         let inferred = description.parameters.iter().enumerate();
         let parameters: Vec<_> = inferred

@@ -115,7 +115,7 @@ impl Cursor {
         let Some(rows) = next else { return Ok(None) };
         let count = rows.num_rows().min(rows_max);
         self.unsent_rows = (count < rows.num_rows()).then(|| rows.slice(count, rows.num_rows() - count));
-        let encoded = self.result.run_cpu_bound(move || {
+        let encoded = self.result.aside(move || {
             let columns = encode::column_encoders(&rows.slice(0, count), &formats)?;
             let written = (0..count).map(|row| write(&columns, row)).collect::<PgWireResult<_>>()?;
             let truncated: Vec<_> =

@@ -77,7 +77,7 @@ pub use klamm_sql_core::{
 pub use parameters::{InexactNumber, parse_exact_numbers};
 pub use progress::Progress;
 pub use scope::CATALOG;
-pub use session::{Answer, Session, StatementDescription};
+pub use session::{Answer, Description, Session};
 pub use shared::Limits;
 pub use store::{OpenStore, StoreFiles};
 pub use view_metrics::ViewMetrics;

@@ -26,7 +26,7 @@ use klamm_sql_core::{
 };
 
 use crate::{
-    StatementDescription,
+    Description,
     plan::{PlannedStatement, is_query},
 };
 
@@ -66,11 +66,11 @@ impl PlannedStatement {
         self,
         state: &SessionState,
         mut parameters: Vec<Option<DataType>>,
-    ) -> Result<StatementDescription> {
+    ) -> Result<Description> {
         let plan = match self {
             Self::Run(plan) => *plan,
-            Self::Show(show) => return Ok(StatementDescription { parameters, columns: Some(show.schema()) }),
-            _ => return Ok(StatementDescription::default()),
+            Self::Show(show) => return Ok(Description { parameters, columns: Some(show.schema()) }),
+            _ => return Ok(Description::default()),
         };
         for (name, inferred) in parameter_types(&plan)? {
             let Some(number @ 1..) =
@@ -86,10 +86,7 @@ impl PlannedStatement {
             parameters.iter().map(|known| ScalarValue::try_from(known.as_ref().unwrap_or(&DataType::Utf8)));
         let plan = substitute_parameters(plan, nulls.collect::<Result<Vec<_>>>()?)?;
         let plan = klamm_sql_core::exact::analyze(state, plan)?;
-        Ok(StatementDescription {
-            parameters,
-            columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())),
-        })
+        Ok(Description { parameters, columns: is_query(&plan).then(|| Arc::clone(plan.schema().inner())) })
     }
 }
 

@@ -47,7 +47,7 @@ struct SessionInner {
 
 /// The parameter types and result columns of a statement.
 #[derive(Debug, Clone, Default)]
-pub struct StatementDescription {
+pub struct Description {
     /// The types of `$1`, `$2`, …. A type is `None` if it is neither given nor implied by the statement.
     pub parameters: Vec<Option<DataType>>,
     /// The result columns of a query. `None` for a statement that is not a query.
@@ -97,7 +97,7 @@ impl Session {
     }
 
     /// Sets the time limit of later statements, capped at the database's limit. `None` restores the database's limit.
-    pub fn set_time_limit(&mut self, time_max: Option<Duration>) {
+    pub fn limit_time(&mut self, time_max: Option<Duration>) {
         self.time_max = time_max.unwrap_or(Duration::MAX).min(self.inner.shared.limits.time);
     }
 
@@ -114,7 +114,7 @@ impl Session {
         &self,
         statement: Statement,
         given: Vec<Option<DataType>>,
-    ) -> BoxFuture<'_, Result<StatementDescription, Error>> {
+    ) -> BoxFuture<'_, Result<Description, Error>> {
         let mut task = self.spawn(async move |scope, _permit| {
             scope
                 .run_with_retries(|| {
@@ -261,7 +261,7 @@ impl Answer {
     ///
     /// # Errors
     /// If the work panics, or the database stops.
-    pub async fn run_cpu_bound<T: Send + 'static>(
+    pub async fn aside<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {

@@ -6,7 +6,7 @@ use std::path::Path;
 use klamm::config::ConfigError;
 use klamm_env::Disk;
 
-use super::variable;
+use super::find_env_variable;
 
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
 
@@ -27,7 +27,8 @@ pub(super) async fn resolve(
     disk: &dyn Disk,
     environment: &[(String, String)],
 ) -> Result<Vec<(String, String)>, ConfigError> {
-    let get = |name: &str| variable(environment, name).map(str::trim).filter(|value| !value.is_empty());
+    let get =
+        |name: &str| find_env_variable(environment, name).map(str::trim).filter(|value| !value.is_empty());
     let has_tls = get("KAFKA_ADVERTISED_LISTENERS").is_some_and(|listeners| listeners.contains("SSL://"));
     let has_client_auth = get("KAFKA_SSL_CLIENT_AUTH").is_some_and(|mode| mode.starts_with("requ"));
     let mut resolved = environment.to_vec();

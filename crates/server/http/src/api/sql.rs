@@ -69,7 +69,7 @@ pub(super) async fn run(
     let mut session = sql
         .database
         .session(Caller { principal: Some(identity.principal.to_text()), from: identity.address.ip() }, None);
-    session.set_time_limit(request.timeout_ms.map(Duration::from_millis));
+    session.limit_time(request.timeout_ms.map(Duration::from_millis));
     let parameters = request.parameters.iter().zip(1..).map(|(value, number)| {
         klamm_sql::raw_parameter(value)
             .map_err(|error| Problem::bad_request(format!("the parameter ${number}: {error}")))

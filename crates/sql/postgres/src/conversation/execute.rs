@@ -84,7 +84,7 @@ impl QueryHandler {
                 }
             }
             Command::SetTimeout(time_max) => {
-                self.session.set_time_limit(*time_max);
+                self.session.limit_time(*time_max);
                 "SET"
             }
             Command::Deallocate(name) => {

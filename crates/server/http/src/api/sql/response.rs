@@ -108,7 +108,7 @@ impl RowSource {
             Ok(None) => (renderer.finish_with_warnings(&warnings), Err(RemainingBody::Warnings(warnings))),
             Err(error) => (renderer.fail(&error.message), Err(RemainingBody::Failure(error))),
         };
-        match self.answer.run_cpu_bound(work).await {
+        match self.answer.aside(work).await {
             Ok((bytes, Ok(renderer))) => (bytes, RemainingBody::Rows(self, renderer)),
             Ok((bytes, Err(end))) => (bytes, end),
             Err(error) => (Vec::new(), RemainingBody::Failure(error)),
