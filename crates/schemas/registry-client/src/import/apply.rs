@@ -34,6 +34,12 @@ pub struct Report {
     pub failures: Vec<String>,
     /// Messages about other differences between the registries, and about other changes to the target.
     pub notes: Vec<String>,
+    /// The subject and number of each live version that only the target has.
+    #[serde(skip)]
+    pub only_in_target: Vec<(String, i32)>,
+    /// The subject and number of each version that is soft-deleted only in the target.
+    #[serde(skip)]
+    pub deleted_only_in_target: Vec<(String, i32)>,
 }
 
 impl Report {
@@ -42,6 +48,8 @@ impl Report {
             present: plan.present,
             conflicts: plan.conflicts.clone(),
             notes: plan.notes.clone(),
+            only_in_target: plan.only_in_target.clone(),
+            deleted_only_in_target: plan.deleted_only_in_target.clone(),
             ..Self::default()
         }
     }

@@ -47,6 +47,8 @@ pub(super) struct Plan {
     pub(super) present: usize,
     pub(super) conflicts: Vec<String>,
     pub(super) notes: Vec<String>,
+    pub(super) only_in_target: Vec<(String, i32)>,
+    pub(super) deleted_only_in_target: Vec<(String, i32)>,
 }
 
 impl Plan {
@@ -87,13 +89,22 @@ impl Plan {
                         if referred.contains(&position) { &mut deferred_deletions } else { &mut plan.steps };
                     steps.push(Step::SoftDelete { subject: subject.clone(), version: *version });
                 }
-                (false, true) => plan.notes.push(format!(
-                    "version {version} of subject {subject} is deleted only here, and stays so"
-                )),
+                (false, true) => {
+                    plan.notes.push(format!(
+                        "version {version} of subject {subject} is deleted only here, and stays so"
+                    ));
+                    plan.deleted_only_in_target.push((subject.clone(), *version));
+                }
                 _ => {}
             }
         }
         plan.steps.extend(deferred_deletions.into_iter().rev());
+        let in_source = index_by_version(&source.versions);
+        for SubjectVersion { subject, version, deleted, .. } in &target.versions {
+            if !*deleted && !in_source.contains_key(&(subject.as_str(), *version)) {
+                plan.only_in_target.push((subject.clone(), *version));
+            }
+        }
         // Configurations are copied last, because a configuration may alter the schemas that are registered under it.
         for (name, config) in &source.configs {
             let target_has = |(key, value): (&String, &Value)| {

@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::{RoundOutcome, RoundPurpose, SyncRound, SyncState};
-use crate::task::ScopedTask;
+use crate::{findings::Finding, task::ScopedTask};
 
 /// The topic in which Confluent's registry stores its schemas.
 const CONFLUENT_SCHEMAS_TOPIC: &str = "_schemas";
@@ -111,6 +111,21 @@ impl SchemaImport {
     }
 }
 
+/// Returns a finding for each subject that has a difference which the import does not resolve.
+fn schema_findings(report: &Report) -> Vec<Finding> {
+    let mut by_subject = BTreeMap::new();
+    for (subject, version) in &report.only_in_target {
+        let reason = format!("only this cluster has version {version}");
+        // The topics that were promoted earlier may have new schemas, so this finding concerns no call for chosen topics.
+        by_subject.insert(subject, Finding::new(format!("schema:{subject}"), reason).only_for(Vec::new()));
+    }
+    for (subject, version) in &report.deleted_only_in_target {
+        let reason = format!("version {version} is deleted only here");
+        by_subject.insert(subject, Finding::new(format!("schema:{subject}"), reason));
+    }
+    by_subject.into_values().collect()
+}
+
 impl SyncRound<'_> {
     pub(super) async fn sync_schemas(
         &self,
@@ -140,8 +155,13 @@ impl SyncRound<'_> {
                     import.start(ImportScope::Incremental);
                     import.wait(CALL_WAIT).await;
                 }
-                // If the pass outlasts the call, the result of the previous pass stands.
-                outcome.errors.extend(import.progress_message().filter(|_| import.lacks_schemas()));
+                match import.progress_message() {
+                    Some(message) if import.lacks_schemas() => outcome.errors.push(message),
+                    // The user may accept that only an earlier pass has compared the registries.
+                    message => {
+                        outcome.findings.extend(message.map(|message| Finding::new("schemas", message)))
+                    }
+                }
             }
             RoundPurpose::Follow { with_schemas } => {
                 let is_idle = import.wait(Duration::ZERO).await;
@@ -159,6 +179,9 @@ impl SyncRound<'_> {
             None => {}
             Some(Ok(report)) => {
                 outcome.plan.schemas = (report.copied + report.present) as u64;
+                if self.compares_everything() {
+                    outcome.findings.extend(schema_findings(report));
+                }
                 // Records can't be read without their schemas, so these problems are errors, which block a cut-over.
                 outcome.errors.extend(
                     report.conflicts.iter().map(|conflict| format!("no schema is copied: {conflict}")),
@@ -168,8 +191,10 @@ impl SyncRound<'_> {
             Some(Err(Error::NoRegistry)) => {
                 let warning =
                     "schemas are not copied: the source seems to have a registry, whose URL --registry takes";
-                let has_registry = metadata.topics.contains_key(CONFLUENT_SCHEMAS_TOPIC);
-                outcome.plan.warnings.extend(has_registry.then(|| warning.to_owned()));
+                if metadata.topics.contains_key(CONFLUENT_SCHEMAS_TOPIC) {
+                    outcome.findings.push(Finding::new("schemas", warning));
+                    outcome.plan.warnings.push(warning.to_owned());
+                }
             }
             Some(Err(error)) => outcome.errors.push(format!("schemas are not copied: {error}")),
         }
