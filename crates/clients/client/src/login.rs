@@ -1,6 +1,6 @@
 //! A client's credentials: a password, or bearer tokens. `connection::sasl` logs in with them.
 
-use std::{fmt, future::ready, sync::Arc};
+use std::{collections::BTreeMap, fmt, future::ready, sync::Arc};
 
 use futures_util::future::{BoxFuture, FutureExt as _};
 use klamm_security::Mechanism;
@@ -27,9 +27,16 @@ impl fmt::Debug for Login {
 /// The result of a token callback: a token, or an error message.
 type TokenResult = std::result::Result<String, String>;
 
+/// A token callback. Its argument is the address of the broker that will receive the token.
+type TokenCallback = dyn Fn(&str) -> BoxFuture<'static, TokenResult> + Send + Sync;
+
 /// A source of tokens for OAUTHBEARER: see [`Client::with_token`](crate::Client::with_token).
 #[derive(Clone)]
-pub struct TokenSource(Arc<dyn Fn() -> BoxFuture<'static, TokenResult> + Send + Sync>);
+pub struct TokenSource {
+    callback: Arc<TokenCallback>,
+    /// The SASL extensions in their wire form, each with its terminator.
+    pub(crate) extensions: Arc<str>,
+}
 
 impl fmt::Debug for TokenSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -51,12 +58,43 @@ impl TokenSource {
         F: Fn() -> T + Send + Sync + 'static,
         T: Future<Output = std::result::Result<String, String>> + Send + 'static,
     {
-        Self(Arc::new(move || callback().boxed()))
+        Self::per_broker(move |_| callback())
+    }
+
+    /// Like [`Self::from_fn`], but `callback` receives the `host:port` of the broker that the token is for. A cluster can advertise any
+    /// address, so this lets the callback withhold a token. [`Self::token`] passes an empty address.
+    pub fn per_broker<F, T>(callback: F) -> Self
+    where
+        F: Fn(&str) -> T + Send + Sync + 'static,
+        T: Future<Output = std::result::Result<String, String>> + Send + 'static,
+    {
+        Self { callback: Arc::new(move |address: &str| callback(address).boxed()), extensions: "".into() }
+    }
+
+    /// Sends these SASL extensions (KIP-342) with each token. Returns None if a name is `auth` or has other characters than letters, or if
+    /// a value is not printable ASCII.
+    pub fn with_extensions(self, extensions: &BTreeMap<String, String>) -> Option<Self> {
+        let mut encoded = String::new();
+        for (name, value) in extensions {
+            let is_name =
+                !name.is_empty() && name != "auth" && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+            let is_value = !value.is_empty() && value.bytes().all(|byte| (b' '..=b'~').contains(&byte));
+            if !is_name || !is_value {
+                return None;
+            }
+            encoded.extend([name.as_str(), "=", value.as_str(), "\u{1}"]);
+        }
+        Some(Self { extensions: encoded.into(), ..self })
     }
 
     /// Returns the token for the next login, with surrounding whitespace trimmed.
     pub async fn token(&self) -> Result<String> {
-        let issued = (self.0)();
+        self.token_for("").await
+    }
+
+    /// Returns the token for a login at `address`.
+    pub(crate) async fn token_for(&self, address: &str) -> Result<String> {
+        let issued = (self.callback)(address);
         let token = issued.await.map_err(|reason| Error::Other(format!("can't get a token: {reason}")))?;
         let token = token.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {

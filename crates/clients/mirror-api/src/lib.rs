@@ -20,5 +20,6 @@ pub use reports::{
 };
 pub use request::{API, Failure, FailureKind, Request};
 pub use settings::{
-    DEFAULT_NAME, InvalidName, Part, Registry, Sasl, Secret, Settings, Source, Tls, check_name,
+    AWS_MSK_IAM, DEFAULT_NAME, InvalidName, Part, Registry, Sasl, Secret, Settings, Source, Tls,
+    TokenEndpoint, check_name,
 };

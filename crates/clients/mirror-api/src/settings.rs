@@ -1,13 +1,15 @@
 //! A mirror's settings: its source, and the data to copy. The cluster stores [`Settings`] as JSON, so fields are only ever added, with a
 //! default.
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use utoipa::ToSchema;
 
 /// The name that a mirror gets if the user gives none.
 pub const DEFAULT_NAME: &str = "default";
+/// The value of [`Sasl::mechanism`] for Amazon MSK's IAM access control. On the wire, its tokens use OAUTHBEARER.
+pub const AWS_MSK_IAM: &str = "AWS_MSK_IAM";
 
 /// A mirror's name is empty, is too long, or has other characters than letters, digits, `-` and `_`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +29,7 @@ pub fn check_name(name: &str) -> Result<(), InvalidName> {
 }
 
 /// A secret string, which never appears in logs or error messages.
-#[derive(Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, ToSchema)]
 #[schema(as = MirrorSecret, value_type = String, format = Password)]
 pub struct Secret(pub String);
 
@@ -107,17 +109,50 @@ pub struct Tls {
 }
 
 /// The SASL credentials for the source.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+// Unset fields of format level 3 are not serialized, because earlier releases reject unknown fields.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[schema(as = MirrorSasl)]
 pub struct Sasl {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `AWS_MSK_IAM`.
     pub mechanism: String,
-    /// The user name; empty for `OAUTHBEARER`.
+    /// The user name, the OAuth client id, or the AWS access key id. It is empty for a fixed token, and for the brokers' AWS credentials.
     #[serde(default)]
     pub user: String,
-    /// The password, or the token.
+    /// The password, the fixed token, the OAuth client secret, or the AWS secret access key.
+    #[serde(default)]
     pub password: Secret,
+    /// For `OAUTHBEARER`: where the brokers request and renew tokens, with the client credentials grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token_endpoint: Option<TokenEndpoint>,
+    /// For `OAUTHBEARER`: the SASL extensions (KIP-342), such as `logicalCluster`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub extensions: BTreeMap<String, String>,
+    /// For `AWS_MSK_IAM`: the source's region. By default, it is taken from the bootstrap addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub aws_region: Option<String>,
+}
+
+impl Sasl {
+    /// Returns whether the mechanism is [`AWS_MSK_IAM`].
+    pub fn is_aws_iam(&self) -> bool {
+        self.mechanism.eq_ignore_ascii_case(AWS_MSK_IAM)
+    }
+}
+
+/// The token endpoint of an OAuth provider.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = MirrorTokenEndpoint)]
+pub struct TokenEndpoint {
+    /// The URL, which each broker must list in `klamm.mirror.allowed.token.urls`.
+    pub url: String,
+    /// The scope to request.
+    #[serde(default)]
+    pub scope: Option<String>,
+    /// Whether the client id and the secret are URL-encoded in the `Authorization` header.
+    #[serde(default)]
+    pub urlencode: bool,
 }
 
 /// A schema registry with Confluent's API.

@@ -23,6 +23,7 @@ mod kafka_logins;
 mod key_stores;
 mod machine;
 mod mirror_arguments;
+mod mirror_tokens;
 mod pipes;
 mod produce;
 #[cfg(feature = "grpc")]

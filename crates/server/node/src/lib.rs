@@ -15,6 +15,7 @@ mod http_client;
 mod jwks;
 mod logins;
 mod memory;
+mod mirror_tokens;
 mod node;
 mod oidc;
 pub mod recovery;

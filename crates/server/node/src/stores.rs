@@ -26,6 +26,7 @@ use klamm_store_blobs::{BlobSnapshots, BlockCache};
 use klamm_store_file::{
     DataFolder, DiskSpace, FatalHandler, FileStore, FolderError, OpenError, Options, SpaceMonitor,
 };
+pub(crate) use klamm_store_object::AwsIdentity;
 use klamm_store_raft::Replicas;
 pub(crate) use klamm_store_raft::Seed;
 use tokio::{sync::watch, time::timeout};

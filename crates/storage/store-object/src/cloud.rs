@@ -59,7 +59,7 @@ const AZURE_CREDENTIAL_VARIABLES: [(&str, Azure); 10] = [
 ];
 
 /// Disables the library's retries. [`Client`](crate::client::Client) retries instead, because it knows which calls are idempotent.
-fn no_retries() -> RetryConfig {
+pub(crate) fn no_retries() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 

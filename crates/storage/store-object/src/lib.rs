@@ -30,6 +30,7 @@
 
 mod address;
 mod aws;
+mod aws_identity;
 mod backend;
 mod blobs;
 mod check;
@@ -50,6 +51,7 @@ mod refresh;
 mod simulated;
 mod staging;
 
+pub use aws_identity::{AwsIdentity, AwsIdentityError};
 pub use backend::{DirectStoreAccess, in_memory, objects, open, remove, simulated};
 pub use blobs::ObjectBlobs;
 pub use client::BASE_CALL_TIMEOUT;

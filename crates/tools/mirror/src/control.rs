@@ -28,7 +28,7 @@ use self::{status::ObservedStatus, verify::RecordDifferences};
 use crate::{
     error::SyncError,
     peer::Peers,
-    source,
+    source::{self, TokenProvider},
     stored::StoredMirror,
     sync::{RoundOutcome, RoundPurpose, SyncRound, SyncState},
     task::ScopedTask,
@@ -50,6 +50,7 @@ pub(crate) struct MirrorController {
     name: String,
     host: Host,
     env: Env,
+    tokens: Arc<dyn TokenProvider>,
     /// A client of this cluster with all permissions.
     target: Client,
     peers: Peers,
@@ -70,11 +71,18 @@ fn unavailable(reason: impl ToString) -> Failure {
 }
 
 impl MirrorController {
-    pub(crate) fn new(name: &str, host: Host, env: Env, target: &Client) -> Self {
+    pub(crate) fn new(
+        name: &str,
+        host: Host,
+        env: Env,
+        tokens: Arc<dyn TokenProvider>,
+        target: &Client,
+    ) -> Self {
         Self {
             name: name.to_owned(),
             host,
             env,
+            tokens,
             target: target.apart(),
             peers: Peers::new(target),
             sync_state: Default::default(),
@@ -109,7 +117,7 @@ impl MirrorController {
     }
 
     fn source_client(&self, stored: &StoredMirror) -> Result<Client, Failure> {
-        source::client(&self.env, &stored.settings.source)
+        source::client(&self.env, &*self.tokens, &stored.settings.source)
             .map_err(|reason| FailureKind::Invalid.because(reason))
     }
 
@@ -152,7 +160,7 @@ impl MirrorController {
         let settings = &stored.settings.source;
         let known = connected.take().filter(|(known, _)| known == settings).map(|(_, source)| source);
         let started_ms = self.env.clock.wall_ms();
-        let result = match known.map_or_else(|| source::client(&self.env, settings), Ok) {
+        let result = match known.map_or_else(|| source::client(&self.env, &*self.tokens, settings), Ok) {
             Ok(source) => {
                 *connected = Some((settings.clone(), source.clone()));
                 self.round(&stored, &source, purpose).run(sync_state).await
@@ -207,6 +215,15 @@ impl MirrorController {
             .format_level()
             .require(FormatLevel::MIRRORS, "a mirror")
             .map_err(|error| conflict(error.to_string()))?;
+        if stored.settings.source.sasl.as_ref().is_some_and(source::needs_token_format) {
+            image
+                .format_level()
+                .require(
+                    FormatLevel::MIRROR_TOKENS,
+                    "a mirror with a token endpoint, SASL extensions or AWS IAM",
+                )
+                .map_err(|error| conflict(error.to_string()))?;
+        }
         let metadata = source
             .refresh(Some(&[]), false)
             .await

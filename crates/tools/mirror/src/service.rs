@@ -22,7 +22,7 @@ use crate::{
     control::MirrorController,
     copy::Copier,
     peer::{EndOffsets, PeerCall},
-    source,
+    source::{self, TokenProvider},
     stored::StoredMirror,
     sync::summarize_names,
     task::ScopedTask,
@@ -42,7 +42,7 @@ pub struct Mirroring {
 
 impl Mirroring {
     /// Starts the service, which runs the cluster's current and future mirrors on this broker.
-    pub fn start(broker: Arc<Broker>, env: Env) -> Self {
+    pub fn start(broker: Arc<Broker>, env: Env, tokens: Arc<dyn TokenProvider>) -> Self {
         let options = Options {
             bootstrap: vec![IN_PROCESS_ADDRESS.to_owned()],
             client_id: klamm_mirror_api::CLIENT_ID.to_owned(),
@@ -54,6 +54,7 @@ impl Mirroring {
         let service = Arc::new(Service {
             host: Host::new(broker),
             env,
+            tokens,
             target,
             copiers: Mutex::default(),
             controls: Mutex::default(),
@@ -78,6 +79,7 @@ type ControllerEntry = (Arc<MirrorController>, Option<ScopedTask>);
 struct Service {
     host: Host,
     env: Env,
+    tokens: Arc<dyn TokenProvider>,
     /// A client of this cluster with all permissions.
     target: Client,
     copiers: Mutex<BTreeMap<String, CopierEntry>>,
@@ -142,14 +144,15 @@ impl Service {
         if stored.state != MirrorState::Running {
             return Ok(None);
         }
-        let source = source::client(&self.env, &stored.settings.source)
+        let source = source::client(&self.env, &*self.tokens, &stored.settings.source)
             .map_err(|reason| FailureKind::Invalid.because(reason))?;
         Ok(Some(Copier::start(name, self.host.clone(), source, &stored)))
     }
 
     fn get_or_create_control(&self, name: &str) -> Arc<MirrorController> {
         let new = || {
-            (Arc::new(MirrorController::new(name, self.host.clone(), self.env.clone(), &self.target)), None)
+            let (env, tokens) = (self.env.clone(), Arc::clone(&self.tokens));
+            (Arc::new(MirrorController::new(name, self.host.clone(), env, tokens, &self.target)), None)
         };
         let mut controls = self.controls.lock();
         // Evict the entries left by finished calls that named a mirror that does not exist.

@@ -6,7 +6,7 @@ use klamm_client::{
     BadPem, Client, Connector, Error, ErrorCode, Identity, Login, Metadata, Options, TokenSource, Trust,
 };
 use klamm_env::Env;
-use klamm_mirror_api::{Sasl, Source, Tls};
+use klamm_mirror_api::{Sasl, Source, Tls, TokenEndpoint};
 use klamm_security::Mechanism;
 
 /// The `client.id` that the source sees, for its quotas and logs.
@@ -21,10 +21,22 @@ pub(crate) enum InvalidSource {
     NoAddress,
     #[error("each address of the source must be HOST:PORT")]
     MalformedAddress,
-    #[error("the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER")]
+    #[error("the SASL mechanism must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM")]
     UnknownMechanism,
     #[error("the login at the source has no user")]
     NoUser,
+    #[error("the login at the source has no password")]
+    NoPassword,
+    #[error("a token endpoint and SASL extensions need the mechanism OAUTHBEARER")]
+    RequiresOAuthBearer,
+    #[error("an AWS region needs the mechanism AWS_MSK_IAM")]
+    RequiresAwsIam,
+    #[error(
+        "the source's AWS region is unknown; name it, such as eu-west-1, with --from-aws-region or aws_region"
+    )]
+    NoAwsRegion,
+    #[error("a SASL extension needs a name of letters other than auth, and a value of printable ASCII")]
+    MalformedExtension,
     #[error("a client certificate and its key come together")]
     IncompleteIdentity,
     #[error("TLS towards the source: {0}")]
@@ -41,9 +53,22 @@ pub(crate) struct ClusterIdMismatch {
     expected: String,
 }
 
+/// Provides tokens that are renewed. The implementation enforces the operator's limits on them, and reports a refusal at each login.
+pub trait TokenProvider: Send + Sync {
+    /// Returns the tokens that `endpoint` issues for the client id and the secret in `sasl`.
+    fn client_credentials(&self, sasl: &Sasl, endpoint: &TokenEndpoint) -> TokenSource;
+
+    /// Returns tokens for Amazon MSK. They are signed with the access key in `sasl`, or without one with the broker's own credentials.
+    fn aws_iam(&self, sasl: &Sasl, region: &str, tls: Option<&Tls>) -> TokenSource;
+}
+
 /// Creates a client of the source that obeys its quotas, without connecting.
-pub(crate) fn client(env: &Env, source: &Source) -> Result<Client, InvalidSource> {
-    client_with_credentials(env, source).map(Client::with_throttling)
+pub(crate) fn client(
+    env: &Env,
+    tokens: &dyn TokenProvider,
+    source: &Source,
+) -> Result<Client, InvalidSource> {
+    client_with_credentials(env, tokens, source).map(Client::with_throttling)
 }
 
 /// Returns the warning for a mirror whose fetches the source throttles.
@@ -54,7 +79,11 @@ pub(crate) fn throttle_warning(throttle_time_ms: u32) -> String {
     )
 }
 
-fn client_with_credentials(env: &Env, source: &Source) -> Result<Client, InvalidSource> {
+fn client_with_credentials(
+    env: &Env,
+    tokens: &dyn TokenProvider,
+    source: &Source,
+) -> Result<Client, InvalidSource> {
     if source.bootstrap.is_empty() {
         return Err(InvalidSource::NoAddress);
     }
@@ -73,21 +102,77 @@ fn client_with_credentials(env: &Env, source: &Source) -> Result<Client, Invalid
         tls: source.tls.as_ref().map(tls_connector).transpose()?,
         login: None,
     };
-    let Some(Sasl { mechanism, user, password }) = &source.sasl else {
+    let Some(sasl) = &source.sasl else {
         return Ok(Client::new(env.clone(), options));
     };
-    let mechanism = match mechanism.to_ascii_uppercase().as_str() {
-        "OAUTHBEARER" => {
-            return Ok(Client::new(env.clone(), options).with_token(TokenSource::fixed(&password.0)));
-        }
+    if let Some(token_source) = token_source(tokens, source, sasl)? {
+        return Ok(Client::new(env.clone(), options).with_token(token_source));
+    }
+    let mechanism = match sasl.mechanism.to_ascii_uppercase().as_str() {
         "PLAIN" => None,
         other => Some(Mechanism::named(other).ok_or(InvalidSource::UnknownMechanism)?),
     };
-    if user.is_empty() {
-        return Err(InvalidSource::NoUser);
-    }
-    options.login = Some(Login { user: user.clone(), password: password.0.clone(), mechanism });
+    check_user_and_password(sasl)?;
+    options.login = Some(Login { user: sasl.user.clone(), password: sasl.password.0.clone(), mechanism });
     Ok(Client::new(env.clone(), options))
+}
+
+/// Returns the source of the login's tokens; None if the mechanism uses no tokens.
+fn token_source(
+    tokens: &dyn TokenProvider,
+    source: &Source,
+    sasl: &Sasl,
+) -> Result<Option<TokenSource>, InvalidSource> {
+    let is_bearer = sasl.mechanism.eq_ignore_ascii_case("OAUTHBEARER");
+    if !is_bearer && (sasl.token_endpoint.is_some() || !sasl.extensions.is_empty()) {
+        return Err(InvalidSource::RequiresOAuthBearer);
+    }
+    if sasl.is_aws_iam() {
+        if !sasl.user.is_empty() || !sasl.password.0.is_empty() {
+            check_user_and_password(sasl)?;
+        }
+        let region = aws_region(source, sasl).ok_or(InvalidSource::NoAwsRegion)?;
+        return Ok(Some(tokens.aws_iam(sasl, region, source.tls.as_ref())));
+    }
+    let token_source = match &sasl.token_endpoint {
+        _ if sasl.aws_region.is_some() => return Err(InvalidSource::RequiresAwsIam),
+        _ if !is_bearer => return Ok(None),
+        Some(endpoint) => {
+            check_user_and_password(sasl)?;
+            tokens.client_credentials(sasl, endpoint)
+        }
+        None if sasl.password.0.is_empty() => return Err(InvalidSource::NoPassword),
+        None => TokenSource::fixed(&sasl.password.0),
+    };
+    token_source.with_extensions(&sasl.extensions).map(Some).ok_or(InvalidSource::MalformedExtension)
+}
+
+fn check_user_and_password(sasl: &Sasl) -> Result<(), InvalidSource> {
+    match (sasl.user.is_empty(), sasl.password.0.is_empty()) {
+        (true, _) => Err(InvalidSource::NoUser),
+        (_, true) => Err(InvalidSource::NoPassword),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the configured region, or else the one in an address like `b-1.shop.a1b2c3.c2.kafka.eu-west-1.amazonaws.com:9098`.
+fn aws_region<'a>(source: &'a Source, sasl: &'a Sasl) -> Option<&'a str> {
+    let in_address = || {
+        source
+            .bootstrap
+            .iter()
+            .find_map(|address| address.rsplit_once(".amazonaws.com")?.0.rsplit('.').next())
+    };
+    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    sasl.aws_region
+        .as_deref()
+        .or_else(in_address)
+        .filter(|region| region.contains('-') && region.bytes().all(is_plain))
+}
+
+/// Returns whether the settings of the login need `FormatLevel::MIRROR_TOKENS`.
+pub(crate) fn needs_token_format(sasl: &Sasl) -> bool {
+    sasl.is_aws_iam() || sasl.token_endpoint.is_some() || !sasl.extensions.is_empty()
 }
 
 fn tls_connector(tls: &Tls) -> Result<Connector, InvalidSource> {

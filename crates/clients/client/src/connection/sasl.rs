@@ -131,14 +131,25 @@ impl SaslExchange<'_> {
 
     /// Authenticates with OAUTHBEARER (RFC 7628). Returns the session's lifetime in milliseconds; 0 for no limit.
     async fn with_token(&self, source: &TokenSource) -> Result<i64> {
-        let Ok(token) = timeout(self.wait_max, source.token()).await else {
+        let Ok(token) = timeout(self.wait_max, source.token_for(&self.connection.address)).await else {
             return Err(Error::TimedOut {
                 what: "getting a token".to_owned(),
                 after: self.wait_max,
                 last: None,
             });
         };
-        let message = format!("n,,\u{1}auth=Bearer {}\u{1}\u{1}", token?);
+        let token = token?;
+        // A broker may quote the token that it rejects, and callers log errors.
+        self.send_token(&token, &source.extensions).await.map_err(|error| match error {
+            Error::Refused { what, code, message } => {
+                Error::Refused { what, code, message: message.map(|text| text.replace(&token, "[token]")) }
+            }
+            other => other,
+        })
+    }
+
+    async fn send_token(&self, token: &str, extensions: &str) -> Result<i64> {
+        let message = format!("n,,\u{1}auth=Bearer {token}\u{1}{extensions}\u{1}");
         self.handshake("OAUTHBEARER").await?;
         let (status, lifetime_ms) = self.send(message.into_bytes()).await?;
         if status.is_empty() {

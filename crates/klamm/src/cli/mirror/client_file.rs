@@ -5,9 +5,12 @@ use std::path::Path;
 
 use klamm::{
     Env,
-    config::{decode, kafka::ClientFile},
+    config::{
+        decode,
+        kafka::{ClientFile, TokenLogin},
+    },
 };
-use klamm_mirror_api::{Sasl, Secret, Source, Tls};
+use klamm_mirror_api::{AWS_MSK_IAM, Sasl, Secret, Source, Tls, TokenEndpoint};
 use klamm_tls::{
     KeyPair, Passwords, Role, StoreError, decrypt_key, open_key_store, open_trust_store, rewrap_pem,
 };
@@ -28,12 +31,30 @@ pub(super) async fn read(env: &Env, path: &Path) -> Result<(Source, Option<Strin
         true => Some(tls(roots(env, &file).await?, key_pair(env, &file).await?)),
         false => None,
     };
-    let sasl = file.login.clone().map(|(mechanism, user, password)| Sasl {
-        mechanism,
-        user,
-        password: Secret(password),
-    });
+    let sasl = sasl(&file);
     Ok((Source { bootstrap: Vec::new(), tls, sasl }, file.get("bootstrap.servers").map(str::to_owned)))
+}
+
+fn sasl(file: &ClientFile) -> Option<Sasl> {
+    Some(match file.token_login.clone() {
+        Some(TokenLogin::AwsIam) => Sasl { mechanism: AWS_MSK_IAM.to_owned(), ..Sasl::default() },
+        Some(TokenLogin::OAuth(login)) => Sasl {
+            mechanism: "OAUTHBEARER".to_owned(),
+            user: login.client_id,
+            password: Secret(login.client_secret),
+            token_endpoint: Some(TokenEndpoint {
+                url: login.url,
+                scope: login.scope,
+                urlencode: login.urlencode,
+            }),
+            extensions: login.extensions,
+            aws_region: None,
+        },
+        None => {
+            let (mechanism, user, password) = file.login.clone()?;
+            Sasl { mechanism, user, password: Secret(password), ..Sasl::default() }
+        }
+    })
 }
 
 async fn roots(env: &Env, file: &ClientFile) -> Result<Option<Vec<u8>>, CliError> {

@@ -12,7 +12,7 @@ use clap::{
     builder::{PossibleValuesParser, TypedValueParser as _},
 };
 use klamm::Env;
-use klamm_mirror_api::{Part, Registry, Sasl, Secret, Settings, Source, Tls};
+use klamm_mirror_api::{AWS_MSK_IAM, Part, Registry, Sasl, Secret, Settings, Source, Tls};
 
 use super::client_file;
 use crate::cli::{
@@ -76,6 +76,12 @@ pub(super) struct SettingsArgs {
     /// Log in at the source with the OAUTHBEARER token in this file, which is read once
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from_user", "from_password_file", "from_mechanism"])]
     from_token_file: Option<PathBuf>,
+    /// Log in at Amazon MSK with IAM: with the brokers' AWS credentials, or with the access key of --from-user
+    #[arg(long, conflicts_with_all = ["from_mechanism", "from_token_file", "from_config"])]
+    from_aws_iam: bool,
+    /// The AWS region of that cluster [default: the one in its address]
+    #[arg(long, value_name = "REGION")]
+    from_aws_region: Option<String>,
     /// Connect and log in with the settings of this Kafka client.properties; without --from, at its bootstrap.servers
     #[arg(long, value_name = "FILE", conflicts_with_all = ["from_tls", "from_tls_ca", "from_tls_cert", "from_tls_key",
         "from_user", "from_password_file", "from_mechanism", "from_token_file"])]
@@ -121,13 +127,22 @@ impl SettingsArgs {
     }
 
     async fn source(&self, env: &Env) -> Result<Source, CliError> {
-        let (source, in_file) = match &self.from_config {
+        let (mut source, in_file) = match &self.from_config {
             Some(path) => client_file::read(env, path).await?,
             None => (
                 Source { bootstrap: Vec::new(), tls: self.tls(env).await?, sasl: self.sasl(env).await? },
                 None,
             ),
         };
+        match &mut source.sasl {
+            Some(sasl) if sasl.is_aws_iam() => sasl.aws_region.clone_from(&self.from_aws_region),
+            _ if self.from_aws_region.is_some() => {
+                return Err(CliError::failed(
+                    "--from-aws-region needs --from-aws-iam, or a --from-config with IAM",
+                ));
+            }
+            _ => {}
+        }
         let (text, origin) = match (&self.from, &in_file) {
             (Some(text), _) => (text, "--from"),
             (None, Some(text)) => (text, "bootstrap.servers"),
@@ -159,9 +174,12 @@ impl SettingsArgs {
             if in_variable.is_some() {
                 print_stderr(format_args!("note: {PASSWORD_VARIABLE} is not used without --from-user"));
             }
+            if self.from_aws_iam {
+                return Ok(Some(Sasl { mechanism: AWS_MSK_IAM.to_owned(), ..Sasl::default() }));
+            }
             let token = read_secret(env, self.from_token_file.as_deref()).await?;
             let mechanism = "OAUTHBEARER".to_owned();
-            return Ok(token.map(|password| Sasl { mechanism, user: String::new(), password }));
+            return Ok(token.map(|password| Sasl { mechanism, password, ..Sasl::default() }));
         };
         let password = read_secret(env, self.from_password_file.as_deref()).await?.or(in_variable);
         let password = password.ok_or_else(|| {
@@ -169,8 +187,9 @@ impl SettingsArgs {
                 "--from-user needs a password, in {PASSWORD_VARIABLE} or in --from-password-file FILE"
             ))
         })?;
-        let mechanism = self.from_mechanism.as_deref().unwrap_or("PLAIN").to_ascii_uppercase();
-        Ok(Some(Sasl { mechanism, user, password }))
+        let default_mechanism = if self.from_aws_iam { AWS_MSK_IAM } else { "PLAIN" };
+        let mechanism = self.from_mechanism.as_deref().unwrap_or(default_mechanism).to_ascii_uppercase();
+        Ok(Some(Sasl { mechanism, user, password, ..Sasl::default() }))
     }
 
     async fn registry(&self, env: &Env) -> Result<Option<Registry>, CliError> {

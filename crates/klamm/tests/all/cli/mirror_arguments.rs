@@ -24,6 +24,9 @@ const REFUSALS: &[(&str, &str)] = &[
     ("start --from SOURCE --from-config kerberos.properties --from-tls", "cannot be used with"),
     ("start --from SOURCE --from-config kerberos.properties", "line 2: sasl.kerberos.service.name"),
     ("start --from SOURCE --from-config store.properties", "check ssl.keystore.password"),
+    ("start --from SOURCE --from-config token-file.properties", "must be an http or https URL"),
+    ("start --from SOURCE --from-config role.properties", "AWS_PROFILE at the brokers"),
+    ("start --from SOURCE --from-aws-region eu-west-1", "needs --from-aws-iam"),
     ("start --from-config empty", "no bootstrap.servers"),
     ("start --from SOURCE --skip users", "groups, acls, quotas, schemas"),
     ("start --from SOURCE --throttle 50", "at least 1KiB"),
@@ -50,6 +53,15 @@ fn wrong_arguments_are_refused_without_their_secrets() {
         klamm_testing::in_repository("crates/foundation/tls/fixtures/keytool.jks").display().to_string();
     for (name, text) in [
         ("kerberos.properties", "security.protocol=SASL_SSL\nsasl.kerberos.service.name=hunter2"),
+        (
+            "token-file.properties",
+            "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url=file:hunter2",
+        ),
+        (
+            "role.properties",
+            "security.protocol=SASL_SSL\nsasl.mechanism=AWS_MSK_IAM\n\
+             sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required awsRoleArn=hunter2;",
+        ),
         (
             "store.properties",
             &format!("security.protocol=SSL\nssl.keystore.location={store}\nssl.keystore.password=hunter2"),

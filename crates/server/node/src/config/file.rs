@@ -27,6 +27,8 @@ const TEXT_LIST_KEYS: &[&str] = &[
     "cluster.brokers",
     "cluster.seeds",
     "http.allowed.hosts",
+    "klamm.mirror.allowed.aws.hosts",
+    "klamm.mirror.allowed.token.urls",
     "listener.security.protocol.map",
     "sasl.oauthbearer.expected.audience",
     "ssl.principal.mapping.rules",

@@ -163,6 +163,10 @@ keys! {
     allow_everyone_if_no_acl_found: bool, "allow.everyone.if.no.acl.found" = "false", Kind::Bool;
     /// A topic that receives the audit events in OCSF; clients can't change it. Empty: events are only logged.
     audit_topic: String, "audit.topic" = "", Kind::Text;
+    /// The OAuth token endpoints that mirrors may call: URLs, comma-separated.
+    klamm_mirror_allowed_token_urls: String, "klamm.mirror.allowed.token.urls" = "", Kind::Text;
+    /// Hosts where mirrors may use the broker's AWS credentials, comma-separated. .example.com: subdomains.
+    klamm_mirror_allowed_aws_hosts: String, "klamm.mirror.allowed.aws.hosts" = "", Kind::Text;
     /// The HTTP address for health, metrics and administration. Disabled if empty, or if the default is in use.
     http: String, "http" = "127.0.0.1:8080", Kind::Optional(&Kind::Address);
     /// More host names for unauthenticated HTTP requests, comma-separated. .example.com: subdomains. *: any.

@@ -22,6 +22,7 @@ use crate::{
     dynamic_config::DynamicConfig,
     faults::{FaultInjector, Faults},
     logins::{self, CredentialVerifiers},
+    mirror_tokens::MirrorTokens,
     oidc::OidcProvider,
     service::KafkaService,
     storage_metrics::{self, StorageMetrics},
@@ -185,7 +186,8 @@ impl Klamm {
 
         broker.create_initial_users(&config.initial_users()?).await;
 
-        let mirroring = Mirroring::start(Arc::clone(&broker), env.clone());
+        let mirror_tokens = Arc::new(MirrorTokens::new(&env, config));
+        let mirroring = Mirroring::start(Arc::clone(&broker), env.clone(), mirror_tokens);
         let served = listeners.into_iter().map(|(listener_config, listener)| {
             let listener = match certificates.listener_acceptor(&listener_config.name) {
                 Some(tls) => tls.secure(listener),

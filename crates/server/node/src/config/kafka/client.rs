@@ -15,6 +15,25 @@ use crate::config::{Setting, Source};
 const SECURITY_PROTOCOL_KEY: &str = "security.protocol";
 const SASL_MECHANISM_KEY: &str = "sasl.mechanism";
 const JAAS_CONFIG_KEY: &str = "sasl.jaas.config";
+const LOGIN_HANDLER_KEY: &str = "sasl.login.callback.handler.class";
+const CLIENT_HANDLER_KEY: &str = "sasl.client.callback.handler.class";
+const TOKEN_ENDPOINT_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
+const CLIENT_ID_KEY: &str = "sasl.oauthbearer.client.credentials.client.id";
+const CLIENT_SECRET_KEY: &str = "sasl.oauthbearer.client.credentials.client.secret";
+const SCOPE_KEY: &str = "sasl.oauthbearer.scope";
+const URLENCODE_KEY: &str = "sasl.oauthbearer.header.urlencode";
+/// The callback handlers of AWS's library, for the mechanisms `AWS_MSK_IAM` and `OAUTHBEARER`.
+const AWS_IAM_HANDLERS: [&str; 2] = [
+    "software.amazon.msk.auth.iam.IAMClientCallbackHandler",
+    "software.amazon.msk.auth.iam.IAMOAuthBearerLoginCallbackHandler",
+];
+/// Kafka's classes for the client credentials grant, under their current and former names.
+const OAUTH_CLASSES: [&str; 4] = [
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+    "org.apache.kafka.common.security.oauthbearer.ClientCredentialsJwtRetriever",
+    "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
+];
 /// The key store and trust store keys, which callers read with [`ClientFile::get`]. A store's type is detected from its content.
 const TLS_STORE_KEYS: [&str; 10] = [
     "ssl.key.password",
@@ -56,14 +75,47 @@ enum Rejection {
     RegistrySetting,
     #[error("is a security setting that is not supported; remove it")]
     UnsupportedSecuritySetting,
-    #[error("must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512")]
+    #[error("must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or AWS_MSK_IAM")]
     UnsupportedMechanism,
+    #[error("needs {0}")]
+    MissingKey(&'static str),
+    #[error("must be an http or https URL")]
+    NotHttp,
+    #[error("must be true or false")]
+    NotBoolean,
     #[error("needs sasl.mechanism; its default, GSSAPI, is not supported")]
     MissingMechanism,
     #[error("needs sasl.jaas.config")]
     MissingJaas,
     #[error("is not understood; expected {0}")]
     InvalidJaas(BadJaas),
+}
+
+/// A login with tokens that the client renews. It has no `Debug`, because it contains a secret.
+#[derive(Clone)]
+pub enum TokenLogin {
+    /// OAUTHBEARER, with the client credentials grant.
+    OAuth(OAuthLogin),
+    /// Amazon MSK's IAM access control, with the default AWS credentials.
+    AwsIam,
+}
+
+/// The settings of the client credentials grant.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct OAuthLogin {
+    /// The URL of the token endpoint.
+    pub url: String,
+    /// The client's id.
+    pub client_id: String,
+    /// The client's secret.
+    pub client_secret: String,
+    /// The scope to request.
+    pub scope: Option<String>,
+    /// Whether the id and the secret are URL-encoded in the `Authorization` header.
+    pub urlencode: bool,
+    /// The SASL extensions (KIP-342).
+    pub extensions: BTreeMap<String, String>,
 }
 
 /// A client's configuration. It has no `Debug`, because it contains passwords.
@@ -74,6 +126,8 @@ pub struct ClientFile {
     pub has_tls: bool,
     /// The SASL mechanism, the user and the password.
     pub login: Option<(String, String, String)>,
+    /// The login with tokens. If it is set, `login` is not.
+    pub token_login: Option<TokenLogin>,
     /// Notes for the user about settings that are ignored but harmless.
     pub notes: Vec<String>,
     settings: BTreeMap<String, Setting>,
@@ -102,6 +156,12 @@ impl ClientFile {
                     return Err(file.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::UnknownProtocol));
                 }
             };
+        let has_bearer = file.get(SASL_MECHANISM_KEY) == Some("OAUTHBEARER");
+        let has_aws_handler =
+            file.get(LOGIN_HANDLER_KEY).is_some_and(|class| AWS_IAM_HANDLERS.contains(&class.trim()));
+        let has_aws_iam =
+            file.get(SASL_MECHANISM_KEY) == Some("AWS_MSK_IAM") || (has_bearer && has_aws_handler);
+        let has_oauth = has_bearer && !has_aws_iam;
         let mut unused = Vec::new();
         for Setting { key, value, source } in file.settings.values() {
             let is_among =
@@ -126,6 +186,22 @@ impl ClientFile {
                     Rejection::UnknownStoreType
                 }
                 SASL_MECHANISM_KEY | JAAS_CONFIG_KEY => continue,
+                LOGIN_HANDLER_KEY | CLIENT_HANDLER_KEY
+                    if has_aws_iam && AWS_IAM_HANDLERS.contains(&value.trim()) =>
+                {
+                    continue;
+                }
+                LOGIN_HANDLER_KEY | "sasl.oauthbearer.jwt.retriever.class"
+                    if has_oauth && OAUTH_CLASSES.contains(&value.trim()) =>
+                {
+                    continue;
+                }
+                URLENCODE_KEY if !is_among(&["TRUE", "FALSE"], value) => Rejection::NotBoolean,
+                TOKEN_ENDPOINT_KEY | CLIENT_ID_KEY | CLIENT_SECRET_KEY | SCOPE_KEY | URLENCODE_KEY
+                    if has_oauth =>
+                {
+                    continue;
+                }
                 _ if TLS_STORE_KEYS.contains(&key.as_str()) => continue,
                 "ssl.endpoint.identification.algorithm" if is_among(&["HTTPS"], value) => continue,
                 "ssl.protocol" if is_among(&["TLS", "TLSV1.2", "TLSV1.3"], value) => continue,
@@ -148,7 +224,12 @@ impl ClientFile {
             };
             return Err(file.rejection_error(key, reason));
         }
-        if has_sasl {
+        if has_aws_iam {
+            file.read_jaas(|entry| jaas::check_aws_iam(&entry))?;
+            file.token_login = Some(TokenLogin::AwsIam);
+        } else if has_oauth {
+            file.token_login = Some(TokenLogin::OAuth(file.read_oauth_login()?));
+        } else if has_sasl {
             file.login = Some(file.read_login()?);
         }
         if !unused.is_empty() {
@@ -175,13 +256,44 @@ impl ClientFile {
                 return Err(self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingMechanism));
             }
         };
-        let text = self
-            .get(JAAS_CONFIG_KEY)
-            .ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
-        let login = jaas::entry(text).and_then(|entry| jaas::login(&entry));
+        let login = self.read_jaas(|entry| jaas::login(&entry))?;
         let (user, password) =
-            login.map_err(|bad| self.rejection_error(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))?;
+            login.ok_or_else(|| self.rejection_error(SECURITY_PROTOCOL_KEY, Rejection::MissingJaas))?;
         Ok((mechanism, user, password))
+    }
+
+    fn read_oauth_login(&self) -> Result<OAuthLogin, ClientFileError> {
+        let missing = |key| self.rejection_error(SASL_MECHANISM_KEY, Rejection::MissingKey(key));
+        let url = self.get(TOKEN_ENDPOINT_KEY).ok_or_else(|| missing(TOKEN_ENDPOINT_KEY))?.trim();
+        if !url.starts_with("https://") && !url.starts_with("http://") {
+            return Err(self.rejection_error(TOKEN_ENDPOINT_KEY, Rejection::NotHttp));
+        }
+        let options = self.read_jaas(jaas::oauth_options)?.unwrap_or_default();
+        // As in Kafka, a key takes precedence over the JAAS option.
+        let get = |key: &str, option: &str| {
+            self.get(key).or(options.get(option).map(String::as_str)).map(|value| value.trim().to_owned())
+        };
+        let extensions = options
+            .iter()
+            .filter_map(|(name, value)| Some((name.strip_prefix("extension_")?.to_owned(), value.clone())));
+        Ok(OAuthLogin {
+            url: url.to_owned(),
+            client_id: get(CLIENT_ID_KEY, "clientId").ok_or_else(|| missing(CLIENT_ID_KEY))?,
+            client_secret: get(CLIENT_SECRET_KEY, "clientSecret")
+                .ok_or_else(|| missing(CLIENT_SECRET_KEY))?,
+            scope: get(SCOPE_KEY, "scope").filter(|scope| !scope.is_empty()),
+            urlencode: self.get(URLENCODE_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")),
+            extensions: extensions.collect(),
+        })
+    }
+
+    /// Applies `read` to the entry of `sasl.jaas.config`. Returns None if that key is not set.
+    fn read_jaas<T>(
+        &self,
+        read: impl FnOnce(jaas::Entry) -> Result<T, BadJaas>,
+    ) -> Result<Option<T>, ClientFileError> {
+        let result = self.get(JAAS_CONFIG_KEY).map(|text| jaas::entry(text).and_then(read)).transpose();
+        result.map_err(|bad| self.rejection_error(JAAS_CONFIG_KEY, Rejection::InvalidJaas(bad)))
     }
 
     /// Creates the error for `key`, which must be in the file.
@@ -226,7 +338,8 @@ mod tests {
             ("security.protocol=SSL", "needs security.protocol=SASL_SSL"),
             ("security.protocol=SASL_PLAINTEXT\nssl.key.password=hunter2", "needs security.protocol=SSL"),
             ("sasl.mechanism=", "GSSAPI"),
-            ("sasl.mechanism=OAUTHBEARER", "must be PLAIN"),
+            ("sasl.mechanism=GSSAPI", "must be PLAIN"),
+            ("sasl.mechanism=OAUTHBEARER", "needs sasl.oauthbearer.token.endpoint.url"),
             ("sasl.jaas.config=hunter2 required;", "PlainLoginModule"),
             ("ssl.key.password=hunter2\\u1", "four hex digits"),
         ] {

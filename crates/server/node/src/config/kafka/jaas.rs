@@ -10,6 +10,7 @@ use crate::config::users::Users;
 const PLAIN_LOGIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_LOGIN_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 const OAUTHBEARER_LOGIN_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+const MSK_IAM_LOGIN_MODULE: &str = "software.amazon.msk.auth.iam.IAMLoginModule";
 const CONTROL_FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// Prefixes of the OAUTHBEARER options that configure the broker's own login, and not the validation of clients' tokens.
 const BROKER_LOGIN_OPTION_PREFIXES: [&str; 5] =
@@ -98,6 +99,30 @@ pub(super) fn login(Entry { line, module, options }: &Entry) -> Result<(String, 
         (Some(user), Some(password)) if options.len() == 2 => return Ok((user.clone(), password.clone())),
         _ => "the options username and password, and no others",
     };
+    Err(BadJaas { line: *line, expected })
+}
+
+/// Returns the options of a client's entry for the client credentials grant.
+pub(super) fn oauth_options(
+    Entry { line, module, options }: Entry,
+) -> Result<BTreeMap<String, String>, BadJaas> {
+    let is_known = |name: &String| {
+        ["clientId", "clientSecret", "scope"].contains(&name.as_str()) || name.starts_with("extension_")
+    };
+    if module == OAUTHBEARER_LOGIN_MODULE && options.keys().all(is_known) {
+        return Ok(options);
+    }
+    let expected =
+        "Kafka's OAuthBearerLoginModule, with no options but clientId, clientSecret, scope and extension_…";
+    Err(BadJaas { line, expected })
+}
+
+/// Checks a client's entry for Amazon MSK with IAM. Its options would select a profile or a role, which only the brokers' operator may do.
+pub(super) fn check_aws_iam(Entry { line, module, options }: &Entry) -> Result<(), BadJaas> {
+    if [MSK_IAM_LOGIN_MODULE, OAUTHBEARER_LOGIN_MODULE].contains(&module.as_str()) && options.is_empty() {
+        return Ok(());
+    }
+    let expected = "IAMLoginModule or OAuthBearerLoginModule without options; AWS_PROFILE at the brokers selects a profile or a role";
     Err(BadJaas { line: *line, expected })
 }
 

@@ -1,0 +1,277 @@
+//! Mirrors log in at their source with tokens that they renew: from an OAuth token endpoint, or signed for Amazon MSK.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    io::{self, Read as _, Write as _},
+    net::{TcpListener, TcpStream},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread::{self, sleep},
+    time::{Duration, Instant, SystemTime},
+};
+
+use klamm_security::msk::{AwsKeys, sign_token};
+use klamm_testing::{Process, TempDir};
+
+use super::{Broker, LIMIT, klamm};
+
+const LONG_TERM_KEYS: AwsKeys<'static> =
+    AwsKeys { key_id: "AKIDEXAMPLE", secret_key: "made/up+secret", session_token: None };
+const TEMPORARY_KEYS: AwsKeys<'static> =
+    AwsKeys { key_id: "ASIDEXAMPLE", secret_key: "made/up+secret", session_token: Some("a+b/c=~ d") };
+
+/// The tokens that aws-msk-iam-sasl-signer-python 1.0.2 signs with these keys, for the regions and times in the test below.
+const LONG_TERM_TOKEN: &str = "aHR0cHM6Ly9rYWZrYS5ldS1jZW50cmFsLTEuYW1hem9uYXdzLmNvbS8_QWN0aW9uPWthZmthLWNsdXN0ZXIlM0FDb25uZWN0JlgtQW16LUFsZ29yaXRobT1B\
+    V1M0LUhNQUMtU0hBMjU2JlgtQW16LUNyZWRlbnRpYWw9QUtJREVYQU1QTEUlMkYyMDI0MDIyOSUyRmV1LWNlbnRyYWwtMSUyRmthZmthLWNsdXN0ZXIlMkZh\
+    d3M0X3JlcXVlc3QmWC1BbXotRGF0ZT0yMDI0MDIyOVQyMzU5NTlaJlgtQW16LUV4cGlyZXM9OTAwJlgtQW16LVNpZ25lZEhlYWRlcnM9aG9zdCZYLUFtei1T\
+    aWduYXR1cmU9MDI0MzY5OWQ0OTExODE0MTI0YWZiMTk5M2M0ZTUxYTcyYzFhOWJhODFlYjMzNjZjZGJjOTQyZTZlM2Y3NzNhNyZVc2VyLUFnZW50PWF3cy1t\
+    c2staWFtLXNhc2wtc2lnbmVyLXB5dGhvbiUyRjEuMC4y";
+const TEMPORARY_TOKEN: &str = "aHR0cHM6Ly9rYWZrYS5jbi1ub3J0aC0xLmFtYXpvbmF3cy5jb20vP0FjdGlvbj1rYWZrYS1jbHVzdGVyJTNBQ29ubmVjdCZYLUFtei1BbGdvcml0aG09QVdT\
+    NC1ITUFDLVNIQTI1NiZYLUFtei1DcmVkZW50aWFsPUFTSURFWEFNUExFJTJGMjAyNzAxMDElMkZjbi1ub3J0aC0xJTJGa2Fma2EtY2x1c3RlciUyRmF3czRf\
+    cmVxdWVzdCZYLUFtei1EYXRlPTIwMjcwMTAxVDAwMDAwMFomWC1BbXotRXhwaXJlcz05MDAmWC1BbXotU2lnbmVkSGVhZGVycz1ob3N0JlgtQW16LVNlY3Vy\
+    aXR5LVRva2VuPWElMkJiJTJGYyUzRH4lMjBkJlgtQW16LVNpZ25hdHVyZT1mYjBjYjRhNTJhOGZmMjVlNDAzZjEzNDI5NGZjZDliMDVhZGFhZTI2YTFhMTg1\
+    OTMzZTQ3MTAzMDBjNmE1MjhiJlVzZXItQWdlbnQ9YXdzLW1zay1pYW0tc2FzbC1zaWduZXItcHl0aG9uJTJGMS4wLjI";
+
+#[test]
+fn msk_tokens_equal_those_of_the_aws_signer() {
+    let agent = "aws-msk-iam-sasl-signer-python/1.0.2";
+    assert_eq!(sign_token(LONG_TERM_KEYS, "eu-central-1", 1_709_251_199_999, agent), LONG_TERM_TOKEN);
+    assert_eq!(sign_token(TEMPORARY_KEYS, "cn-north-1", 1_798_761_600_000, agent), TEMPORARY_TOKEN);
+}
+
+/// A mock server, which records the logins that it receives.
+#[derive(Default)]
+struct Mock {
+    address: String,
+    logins: Mutex<Vec<String>>,
+    is_refusing: AtomicBool,
+}
+
+impl Mock {
+    /// Returns the mock and its listener, for [`Self::serve`].
+    fn bind() -> (Arc<Self>, TcpListener) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        (Arc::new(Self { address: listener.local_addr().unwrap().to_string(), ..Self::default() }), listener)
+    }
+
+    fn serve(
+        self: &Arc<Self>,
+        listener: TcpListener,
+        handle: impl Fn(&Self, TcpStream) -> io::Result<()> + Clone + Send + 'static,
+    ) {
+        let mock = Arc::clone(self);
+        thread::spawn(move || {
+            for client in listener.incoming().map_while(Result::ok) {
+                let (mock, handle) = (Arc::clone(&mock), handle.clone());
+                thread::spawn(move || handle(&mock, client));
+            }
+        });
+    }
+
+    fn logins(&self) -> Vec<String> {
+        self.logins.lock().unwrap().clone()
+    }
+
+    /// Acts as a token endpoint, whose tokens last for one second.
+    fn issue_token(&self, mut client: TcpStream) -> io::Result<()> {
+        let mut request = Vec::new();
+        while !request.ends_with(b"scope=read+all") {
+            let mut byte = [0];
+            client.read_exact(&mut byte)?;
+            request.extend(byte);
+        }
+        let mut logins = self.logins.lock().unwrap();
+        logins.push(String::from_utf8_lossy(&request).into_owned());
+        let (status, body) = match self.is_refusing.load(Ordering::Relaxed) {
+            true => (401, r#"{"error":"invalid_client","error_description":"hunter2"}"#.to_owned()),
+            false => (200, format!(r#"{{"access_token":"hunter2-{}","expires_in":1}}"#, logins.len())),
+        };
+        write!(client, "HTTP/1.1 {status} Mock\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    }
+
+    /// Acts as a listener with OAUTHBEARER sessions of 255 ms, and forwards all other requests to `broker`.
+    fn proxy_kafka(&self, mut client: TcpStream, broker: &str) -> io::Result<()> {
+        let mut broker = TcpStream::connect(broker)?;
+        loop {
+            let request = read_frame(&mut client)?;
+            let correlation_id = &request[4..8];
+            let response = match request[..4] {
+                // SaslHandshake v1.
+                [0, 17, 0, 1] => [correlation_id, &[0; 6]].concat(),
+                // SaslAuthenticate v2. A refusal quotes the token.
+                [0, 36, 0, 2] => {
+                    let text = String::from_utf8_lossy(&request);
+                    let login =
+                        text.split_once("auth=Bearer ").unwrap().1.split_once("\u{1}\u{1}").unwrap().0;
+                    self.logins.lock().unwrap().push(login.to_owned());
+                    let (code, message) = match self.is_refusing.load(Ordering::Relaxed) {
+                        true => (58, login.split('\u{1}').next().unwrap()),
+                        false => (0, ""),
+                    };
+                    let head = [0, 0, code, u8::try_from(message.len() + 1).unwrap()];
+                    [correlation_id, &head, message.as_bytes(), &[1], &255_i64.to_be_bytes(), &[0]].concat()
+                }
+                _ => {
+                    write_frame(&mut broker, &request)?;
+                    read_frame(&mut broker)?
+                }
+            };
+            write_frame(&mut client, &response)?;
+        }
+    }
+}
+
+fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut frame = vec![0; u32::from_be_bytes(length) as usize];
+    stream.read_exact(&mut frame).map(|()| frame)
+}
+
+fn write_frame(stream: &mut TcpStream, frame: &[u8]) -> io::Result<()> {
+    stream.write_all(&[&u32::try_from(frame.len()).unwrap().to_be_bytes(), frame].concat())
+}
+
+fn proxy_of(broker: &Broker, (mock, listener): (Arc<Mock>, TcpListener)) -> Arc<Mock> {
+    let address = broker.address.clone();
+    mock.serve(listener, move |mock, client| mock.proxy_kafka(client, &address));
+    mock
+}
+
+/// Starts a source with one record, and the proxy that it advertises.
+fn start_source() -> (Broker, Arc<Mock>) {
+    let (mock, listener) = Mock::bind();
+    let listen = format!("127.0.0.1:{}", klamm_testing::servers::free_port());
+    let mut source = start_broker(&listen, &[&format!("advertised.address={}", mock.address)]);
+    source.address = listen;
+    let proxy = proxy_of(&source, (mock, listener));
+    source.run_ok("produce|orders|-q", "first\n");
+    (source, proxy)
+}
+
+/// Starts a broker whose AWS credentials are [`TEMPORARY_KEYS`].
+fn start_broker(listen: &str, settings: &[&str]) -> Broker {
+    let (folder, mut serve) = (TempDir::new(), klamm());
+    serve.args(["serve", "--http", "", "--listen", listen, "--data"]).arg(folder.path());
+    serve.args(settings.iter().flat_map(|setting| ["-c", *setting])).envs([
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_ACCESS_KEY_ID", TEMPORARY_KEYS.key_id),
+        ("AWS_SECRET_ACCESS_KEY", TEMPORARY_KEYS.secret_key),
+        ("AWS_SESSION_TOKEN", TEMPORARY_KEYS.session_token.unwrap()),
+    ]);
+    let mut process = Process::spawn(&mut serve).unwrap();
+    Broker { address: process.ready(LIMIT).unwrap(), _process: process, _folder: folder }
+}
+
+fn start_target(setting: &str) -> Broker {
+    start_broker("127.0.0.1:0", &[setting])
+}
+
+#[track_caller]
+fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + LIMIT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "the condition never held");
+        sleep(Duration::from_millis(20));
+    }
+}
+
+/// Waits until the source has seen two different tokens, and checks that the mirror still copies.
+fn check_renewal(source: &Broker, proxy: &Mock, target: &Broker) {
+    wait_until(|| BTreeSet::from_iter(proxy.logins()).len() >= 2);
+    source.run_ok("produce|orders|-q", "second\n");
+    wait_until(|| target.run("consume|orders|-e", b"").0 == "first\nsecond\n");
+}
+
+#[test]
+fn mirror_renews_tokens_at_an_allowed_endpoint() {
+    let ((source, proxy), (endpoint, listener), folder) = (start_source(), Mock::bind(), TempDir::new());
+    endpoint.serve(listener, Mock::issue_token);
+    let url = format!("http://{}/token", endpoint.address);
+    let start = |url: &str| {
+        let properties = format!(
+            "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={url}\n\
+             sasl.login.callback.handler.class=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler\n\
+             sasl.oauthbearer.client.credentials.client.secret=hunter2\n\
+             sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required \
+             clientId=mirror scope='read all' extension_logicalCluster=lkc-1;"
+        );
+        let file = folder.file("client.properties");
+        fs::write(&file, properties).unwrap();
+        format!(
+            "mirror|start|--sync-interval|100ms|--from|{}|--from-config|{}",
+            proxy.address,
+            file.display()
+        )
+    };
+    let error = start_target("klamm.format.level.initial=2").run_err(&start(&url));
+    assert!(error.contains("needs format level 3"), "{error}");
+    let target = start_target(&format!("klamm.mirror.allowed.token.urls={url}"));
+    let error = target.run_err(&start(&format!("{url}/other")));
+    assert!(error.contains("klamm.mirror.allowed.token.urls") && endpoint.logins().is_empty(), "{error}");
+
+    target.run_ok(&start(&url), "");
+    let request = endpoint.logins().remove(0);
+    assert!(
+        request.starts_with("POST /token ") && request.contains("Basic bWlycm9yOmh1bnRlcjI="),
+        "{request}"
+    );
+    assert_eq!(proxy.logins()[0], "hunter2-1\u{1}logicalCluster=lkc-1");
+    // The status shows a refusal by either server, without the secrets that they quote.
+    for (server, reason) in [(&endpoint, "invalid_client"), (&proxy, "SASL_AUTHENTICATION_FAILED")] {
+        server.is_refusing.store(true, Ordering::Relaxed);
+        wait_until(|| {
+            let (status, _, _) = target.run("mirror|status|-o|json", b"");
+            assert!(!status.contains("hunter2"), "{status}");
+            status.contains(reason)
+        });
+        server.is_refusing.store(false, Ordering::Relaxed);
+    }
+    proxy.logins.lock().unwrap().clear();
+    check_renewal(&source, &proxy, &target);
+}
+
+#[test]
+fn mirror_uses_the_brokers_aws_credentials_only_at_allowed_hosts() {
+    let now_ms = || i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let (started_ms, (source, advertised)) = (now_ms(), start_source());
+    let is_signed_with = |keys: AwsKeys<'static>, token: &str| {
+        let agent = concat!("klamm/", env!("CARGO_PKG_VERSION"));
+        (started_ms / 1000..=now_ms() / 1000)
+            .any(|second| sign_token(keys, "eu-west-1", second * 1000, agent) == token)
+    };
+    let start = |at: &Mock| {
+        format!(
+            "mirror|start|--sync-interval|100ms|--from|{}|--from-aws-iam|--from-aws-region|eu-west-1",
+            at.address
+        )
+    };
+
+    // Only the bootstrap address is allowed, and the source advertises another one.
+    let bootstrap = proxy_of(&source, Mock::bind());
+    let target = start_target(&format!("klamm.mirror.allowed.aws.hosts={}", bootstrap.address));
+    let error = target.run_err(&start(&advertised));
+    assert!(error.contains("klamm.mirror.allowed.aws.hosts"), "{error}");
+    let (out, err, _) = target.run(&format!("{}|--dry-run", start(&bootstrap)), b"");
+    assert!(!bootstrap.logins().is_empty() && advertised.logins().is_empty(), "{out}{err}");
+
+    // The mirror's own access key needs no permission.
+    let folder = TempDir::new();
+    fs::write(folder.file("key"), LONG_TERM_KEYS.secret_key).unwrap();
+    let key = format!(
+        "--from-user|{}|--from-password-file|{}",
+        LONG_TERM_KEYS.key_id,
+        folder.file("key").display()
+    );
+    target.run_ok(&format!("{}|--dry-run|{key}", start(&advertised)), "");
+    assert!(is_signed_with(LONG_TERM_KEYS, &advertised.logins.lock().unwrap().pop().unwrap()));
+    advertised.logins.lock().unwrap().clear();
+
+    let target = start_target("klamm.mirror.allowed.aws.hosts=127.0.0.1");
+    target.run_ok(&start(&advertised), "");
+    check_renewal(&source, &advertised, &target);
+    assert!(advertised.logins().iter().all(|token| is_signed_with(TEMPORARY_KEYS, token)));
+}

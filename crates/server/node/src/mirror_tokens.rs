@@ -1,0 +1,124 @@
+//! Provides the tokens with which mirrors log in at their sources: from an OAuth token endpoint, or signed for Amazon MSK (`docs/adr/0064`).
+//!
+//! Invariant: a mirror's settings are untrusted. The broker calls only the token endpoints that its configuration lists, and signs with
+//! its own AWS credentials only for the hosts that its configuration lists. Both are checked at every login.
+
+mod client_credentials;
+
+use std::{future::ready, net::IpAddr, sync::Arc};
+
+use klamm_client::TokenSource;
+use klamm_env::Env;
+use klamm_mirror::{Sasl, Tls, TokenEndpoint, TokenProvider};
+use klamm_security::msk::{AwsKeys, sign_token};
+
+use self::client_credentials::ClientCredentials;
+use crate::{config::Config, stores};
+
+const USER_AGENT: &str = concat!("klamm/", env!("CARGO_PKG_VERSION"));
+
+/// A login that the broker's configuration does not allow.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum NotAllowed {
+    // The URL is not quoted, because it may contain a secret.
+    #[error("the token endpoint is not in klamm.mirror.allowed.token.urls; add it on every broker")]
+    TokenEndpoint,
+    #[error(
+        "the broker may not use its AWS credentials at {0:.255}; add the host to klamm.mirror.allowed.aws.hosts on every broker, or give the mirror an access key"
+    )]
+    Host(String),
+    #[error("the broker uses its AWS credentials only over TLS, and only with the system's CA certificates")]
+    UnverifiedHost,
+}
+
+/// The broker's implementation of [`TokenProvider`].
+pub(crate) struct MirrorTokens {
+    env: Env,
+    allowed_token_urls: String,
+    allowed_aws_hosts: Arc<str>,
+    aws_identity: Arc<stores::AwsIdentity>,
+}
+
+impl MirrorTokens {
+    pub(crate) fn new(env: &Env, config: &Config) -> Self {
+        Self {
+            env: env.clone(),
+            allowed_token_urls: config.klamm_mirror_allowed_token_urls.clone(),
+            allowed_aws_hosts: config.klamm_mirror_allowed_aws_hosts.as_str().into(),
+            aws_identity: Arc::new(stores::AwsIdentity::new(stores::environment())),
+        }
+    }
+}
+
+impl TokenProvider for MirrorTokens {
+    fn client_credentials(&self, sasl: &Sasl, endpoint: &TokenEndpoint) -> TokenSource {
+        if !self.allowed_token_urls.split(',').any(|url| url.trim() == endpoint.url) {
+            return TokenSource::from_fn(|| ready(Err(NotAllowed::TokenEndpoint.to_string())));
+        }
+        let grant = Arc::new(ClientCredentials::new(&self.env, sasl, endpoint));
+        TokenSource::from_fn(move || {
+            let grant = Arc::clone(&grant);
+            async move { grant.token().await.map_err(|error| error.to_string()) }
+        })
+    }
+
+    fn aws_iam(&self, sasl: &Sasl, region: &str, tls: Option<&Tls>) -> TokenSource {
+        let (clock, region) = (Arc::clone(&self.env.clock), region.to_owned());
+        let sign = Arc::new(move |keys: AwsKeys<'_>| sign_token(keys, &region, clock.wall_ms(), USER_AGENT));
+        if !sasl.user.is_empty() {
+            let (key_id, secret_key) = (sasl.user.clone(), sasl.password.0.clone());
+            return TokenSource::from_fn(move || {
+                ready(Ok(sign(AwsKeys { key_id: &key_id, secret_key: &secret_key, session_token: None })))
+            });
+        }
+        // With a CA of the user's choice, TLS would not prove that the peer is the allowed host.
+        let is_host_verified = tls.is_some_and(|tls| tls.ca.is_none());
+        let (allowed_hosts, identity) = (Arc::clone(&self.allowed_aws_hosts), Arc::clone(&self.aws_identity));
+        TokenSource::per_broker(move |address| {
+            let allowed = check_aws_host(&allowed_hosts, address, is_host_verified);
+            let (identity, sign) = (Arc::clone(&identity), Arc::clone(&sign));
+            async move {
+                allowed.map_err(|error| error.to_string())?;
+                let keys = identity.credentials().await;
+                let keys = keys.map_err(|error| format!("the broker has no AWS credentials: {error}"))?;
+                let session_token = keys.token.as_deref();
+                Ok(sign(AwsKeys { key_id: &keys.key_id, secret_key: &keys.secret_key, session_token }))
+            }
+        })
+    }
+}
+
+/// Checks that `address` may receive a token of the broker's own identity. An entry of `allowed_hosts` is a host, with or without a port.
+/// With a leading dot, it stands for the subdomains.
+fn check_aws_host(allowed_hosts: &str, address: &str, is_host_verified: bool) -> Result<(), NotAllowed> {
+    let address = address.to_ascii_lowercase();
+    let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+    let is_listed = allowed_hosts.to_ascii_lowercase().split(',').map(str::trim).any(|entry| {
+        let matches = |name: &str| name == entry || (entry.starts_with('.') && name.ends_with(entry));
+        entry.len() > 1 && (matches(host) || matches(&address))
+    });
+    if !is_listed {
+        return Err(NotAllowed::Host(address));
+    }
+    let is_loopback = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    if is_host_verified || is_loopback { Ok(()) } else { Err(NotAllowed::UnverifiedHost) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_and_verified_hosts_get_the_brokers_identity() {
+        let check =
+            |address, is_verified| check_aws_host(".Shop.example, one.example:9098,.,", address, is_verified);
+        for address in ["b-1.shop.example:9098", "ONE.example:9098"] {
+            assert_eq!(check(address, true), Ok(()));
+            assert_eq!(check(address, false), Err(NotAllowed::UnverifiedHost));
+        }
+        for address in ["workshop.example:9098", "b.shop.example.test:9098", "one.example:1", "a.test.:1", ""]
+        {
+            assert_eq!(check(address, true), Err(NotAllowed::Host(address.to_owned())));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The AWS credentials of this process, for services other than S3. They come from the same sources as those of a store.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use object_store::{
+    aws::{AmazonS3Builder, AwsCredential, AwsCredentialProvider},
+    client::HttpClient,
+};
+use tokio::sync::OnceCell;
+
+use crate::{
+    aws::{self, ProviderFactory},
+    cloud::no_retries,
+    environment::{Options, variable},
+    error::ConfigError,
+    failure::error_summary,
+    http::HttpConnectionPool,
+    refresh::with_fallback,
+};
+
+/// The library creates credential providers only as part of a store, which needs a bucket's name. The bucket gets no request.
+const PLACEHOLDER_BUCKET: &str = "unused";
+
+/// The AWS identity that the environment selects. Nothing is read or requested before the first call of [`Self::credentials`].
+pub struct AwsIdentity {
+    options: Options,
+    provider: OnceCell<AwsCredentialProvider>,
+}
+
+/// Why there are no AWS credentials. The message contains no secret.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct AwsIdentityError(Cause);
+
+#[derive(Debug, thiserror::Error)]
+enum Cause {
+    #[error(transparent)]
+    Config(ConfigError),
+    #[error("{}", error_summary(.0))]
+    Fetch(Box<object_store::Error>),
+}
+
+impl AwsIdentity {
+    /// Creates the identity from the environment variables that [`reads_variable`](crate::reads_variable) accepts.
+    pub fn new(options: BTreeMap<String, String>) -> Self {
+        Self { options, provider: OnceCell::new() }
+    }
+
+    /// Returns the current credentials. Temporary ones are cached, and refreshed before they expire.
+    ///
+    /// # Errors
+    /// If the environment names no usable source of credentials, or the source fails.
+    pub async fn credentials(&self) -> Result<Arc<AwsCredential>, AwsIdentityError> {
+        let provider = self.provider.get_or_try_init(|| async { create_provider(&self.options) }).await;
+        let provider = provider.map_err(|error| AwsIdentityError(Cause::Config(error)))?;
+        provider.get_credential().await.map_err(|error| AwsIdentityError(Cause::Fetch(Box::new(error))))
+    }
+}
+
+fn create_provider(options: &Options) -> Result<AwsCredentialProvider, ConfigError> {
+    let (source, profile) = aws::resolve_credential_source(options)?;
+    // The region becomes part of the host name of STS, which receives secrets. So only the environment may choose it.
+    let region = variable(options, &["AWS_REGION", "AWS_DEFAULT_REGION"]);
+    let region = region.or(profile.get("region")).unwrap_or("us-east-1");
+    let bundle = variable(options, &["AWS_CA_BUNDLE"]).or(profile.get("ca_bundle"));
+    let connections = HttpConnectionPool::new(bundle, PLACEHOLDER_BUCKET, options, Arc::default())?;
+    let builder = AmazonS3Builder::new()
+        .with_bucket_name(PLACEHOLDER_BUCKET)
+        .with_region(region)
+        .with_retry(no_retries())
+        .with_http_connector(connections.clone());
+    let providers =
+        ProviderFactory { options, region, http: HttpClient::new(connections), builder: &builder };
+    Ok(with_fallback(&providers.create(source)?))
+}
