@@ -53,7 +53,7 @@ pub(super) async fn run(args: ImportArgs, target: &RegistryClient) -> Result<(),
     let import = with_progress(&progress, importer.prepare(ImportScope::Full)).await?;
     let report =
         if args.dry_run { import.preview() } else { with_progress(&progress, run_import(&import)).await? };
-    let Report { copied, present, deleted, configs, conflicts, failures, notes } = &report;
+    let Report { copied, present, deleted, configs, conflicts, failures, notes, .. } = &report;
     match args.list.output {
         OutputFormat::Json => print_json(&json!(report))?,
         OutputFormat::Table if conflicts.is_empty() => print(&format!(
