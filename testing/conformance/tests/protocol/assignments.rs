@@ -173,7 +173,7 @@ fn reassign(
 }
 
 #[test]
-fn reassignment_raises_and_lowers_the_replication_factor() {
+fn reassignment_raises_the_replication_factor_and_never_lowers_it() {
     let brokers = on_disks(3);
     let mut raw = Raw::connect(brokers[1].addr());
     assert_eq!(create(&mut raw, assigned("orders", &[vec![2], vec![3]]), false).error_code, ErrorCode::NONE);
@@ -188,9 +188,17 @@ fn reassignment_raises_and_lowers_the_replication_factor() {
     assert_eq!(reassign(&mut raw, "orders", &three, true), ErrorCode::NONE);
     await_replicas(&mut raw, "orders", &three);
 
-    assert_eq!(reassign(&mut raw, "orders", &one[..1], true), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
     assert_eq!(reassign(&mut raw, "orders", &one, true), ErrorCode::NONE);
-    await_replicas(&mut raw, "orders", &one);
+    eventually(|| {
+        let partitions = raw.topic("orders").partitions;
+        let found: Vec<_> =
+            partitions.iter().map(|partition| (partition.leader_id, partition.isr_nodes.len())).collect();
+        if found == [(2, 3), (1, 3)] {
+            Ok(())
+        } else {
+            Err(format!("leaders and in-sync replicas: {found:?}"))
+        }
+    });
     eventually(|| match raw.offset("orders", 0, -1, -1).offset {
         1.. => Ok(()),
         end => Err(format!("the end offset is {end}")),
@@ -239,4 +247,6 @@ fn lists_of_one_broker_give_single_replicas() {
 
     assert_eq!(create(&mut raw, counted("three", 1, 3), false).error_code, ErrorCode::NONE);
     assert_eq!(grow(&mut raw, "three", 2, &[vec![1]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(reassign(&mut raw, "three", &[vec![2]], true), ErrorCode::NONE);
+    await_replicas(&mut raw, "three", &[vec![2, 1, 3]]);
 }

@@ -11,24 +11,11 @@ use crate::{Client, Error, Result, TopicPartition};
 
 impl Client {
     /// Reassigns partitions to other brokers; the first replica in each list is the future leader. Returns once the moves have started.
-    ///
-    /// A list that is shorter than the partition's current one is filled up with current replicas, so the replication factor never falls.
-    /// A longer list raises it.
     pub async fn reassign(&self, replicas: &BTreeMap<TopicPartition, Vec<i32>>) -> Result<()> {
-        let mut names: Vec<String> = replicas.keys().map(|tp| tp.topic.clone()).collect();
-        names.dedup();
-        let metadata = self.refresh(Some(&names), false).await?;
         let mut topics: Vec<ReassignableTopic<'_>> = Vec::new();
-        for (tp, requested) in replicas {
-            let partitions = metadata.topics.get(&tp.topic).map_or(&[][..], |topic| &topic.partitions[..]);
-            let position = partitions.binary_search_by_key(&tp.partition, |partition| partition.index);
-            let current = position.map_or(&[][..], |position| &partitions[position].replicas[..]);
-            // An empty list stays empty, so that the broker refuses it.
-            let missing =
-                if requested.is_empty() { 0 } else { current.len().saturating_sub(requested.len()) };
-            let others = current.iter().filter(|broker| !requested.contains(broker)).take(missing);
-            let list = requested.iter().chain(others).copied().collect();
-            let partition = ReassignablePartition { partition_index: tp.partition, replicas: Some(list) };
+        for (tp, replicas) in replicas {
+            let partition =
+                ReassignablePartition { partition_index: tp.partition, replicas: Some(replicas.clone()) };
             match topics.last_mut().filter(|last| last.name == tp.topic) {
                 Some(last) => last.partitions.push(partition),
                 None => {

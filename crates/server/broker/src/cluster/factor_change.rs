@@ -1,9 +1,9 @@
 //! Reassignments that change a topic's replication factor, on the brokers' own disks (`docs/adr/0040`).
 //!
-//! All partitions of a topic have the same factor. So one longer replica list raises the factor of the whole topic, and shorter lists lower
-//! it only if the request has one for each partition.
+//! All partitions of a topic have the same factor. So one longer replica list raises the factor of the whole topic. A shorter list only
+//! chooses the leader, as it does in the releases.
 //!
-//! Invariant: no partition loses a replica unless its own list asks for that.
+//! Invariant: the factor falls only if a request cancels the moves of all partitions.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,7 @@ use klamm_protocol::{ErrorCode, alter_partition_reassignments::ReassignableTopic
 use klamm_shard::Ack;
 
 use crate::{
-    cluster::{
-        factors::{is_klamm_client, matches_factor},
-        mover,
-        topics::TopicError,
-    },
+    cluster::{factors::is_klamm_client, mover, topics::TopicError},
     observability::audit,
     request::{context::Incoming, errors},
 };
@@ -156,10 +152,9 @@ fn requested_factor(
     };
     let current = image.replicas(shard);
     let is_current = |broker: &BrokerId| current.iter().any(|replica| replica.broker == *broker);
-    // Klamm's released clients choose a leader with a list of one broker, or by putting it before all current replicas.
-    let only_chooses_leader = is_klamm_client(&incoming.client)
-        && (list.len() <= current.len().max(topic.pool().replicas)
-            || (current.len() > 1 && list[1..].iter().all(is_current)));
-    let keeps_factor = only_chooses_leader || matches_factor(image, topic, index, list.len());
-    (!keeps_factor).then(|| Pool::replicas_for(list.len()))
+    // Klamm's released clients choose a leader by putting it before all current replicas.
+    let only_chooses_leader =
+        is_klamm_client(&incoming.client) && current.len() > 1 && list[1..].iter().all(is_current);
+    let is_longer = list.len() > current.len().max(topic.pool().replicas);
+    (is_longer && !only_chooses_leader).then(|| Pool::replicas_for(list.len()))
 }

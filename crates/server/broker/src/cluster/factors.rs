@@ -23,7 +23,7 @@ pub(crate) fn is_klamm_client(client: &ClientId) -> bool {
 
 /// Whether a replica list of this length describes the topic's replication factor. In a cluster with too few brokers for the factor, so does
 /// the number of replicas that the partition has.
-pub(crate) fn matches_factor(image: &Cluster, topic: &Topic, index: usize, length: usize) -> bool {
+fn matches_factor(image: &Cluster, topic: &Topic, index: usize, length: usize) -> bool {
     let (pool, shard) = (topic.pool(), topic.partitions[index].shard);
     Pool::replicas_for(length) == pool.replicas
         || (image.pool_of(shard) == Some(pool) && image.replicas(shard).len() == length)

@@ -4,7 +4,7 @@
 //! If all partitions of a shard go to one broker, the shard is transferred instead, and nothing is copied. Either way the shard is pinned,
 //! so that the controller does not undo the reassignment. Metadata lists the replicas in the requested order.
 //!
-//! On the brokers' own disks, lists of another length change the replication factor (`cluster/factor_change.rs`). v1: the request can forbid
+//! On the brokers' own disks, a longer list raises the replication factor (`cluster/factor_change.rs`). v1: the request can forbid
 //! that.
 
 use std::collections::BTreeMap;
