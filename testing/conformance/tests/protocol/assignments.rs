@@ -222,7 +222,7 @@ fn replication_factor_is_not_a_topic_override() {
 
     // Klamm's own tools still show the key, and can reset it.
     assert!(klamm(&["topic", "describe", "single"]).contains(FACTOR));
-    klamm(&["topic", "alter", "single", "--unset", FACTOR]);
+    klamm(&["topic", "alter", "single", "--delete-config", FACTOR]);
     eventually(|| match raw.topic("single").partitions[0].isr_nodes.len() {
         3 => Ok(()),
         count => Err(format!("{count} replicas are in sync")),
