@@ -137,9 +137,8 @@ fn unfinished_import_blocks_the_cut_over_of_a_mirror() {
     };
     let ((url, registry), source, target) = (registry.serve(), Broker::start(), Broker::start());
     source.run_ok("topic|create|orders", "");
-    let plan = target
-        .json(&format!("mirror|start|--from|{}|--registry|{url}|--sync-interval|200ms", source.address));
-    assert_eq!(plan["schemas"], 4);
+    let start = format!("mirror|start|--from|{}|--sync-interval|200ms|--registry|{url}", source.address);
+    assert_eq!(target.json(&start)["schemas"], 4);
     let is_reported = |_| {
         let (_, error) = target.fails("mirror|status|--wait|1s", "");
         error.contains("the import of schemas has not finished (reading configurations: 0 of 2")
@@ -149,6 +148,8 @@ fn unfinished_import_blocks_the_cut_over_of_a_mirror() {
     assert!(format!("{output}{error}").contains("the import of schemas has not finished"), "{output}{error}");
 
     registry.lock().unwrap().refused_prefix = None;
+    // Another spelling of the URL starts a new import, so the test need not wait for the reduced rate to recover.
+    target.run_ok(&format!("{start}/"), "");
     target.run_ok("mirror|status|--wait|2min", "");
     registry.lock().unwrap().subjects = 3;
     target.run_ok("mirror|promote|--wait|2min", "");
