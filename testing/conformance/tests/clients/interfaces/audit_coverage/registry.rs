@@ -6,7 +6,7 @@ use super::{FORWARDED, Table, Trail, start};
 /// The handlers of all methods but GET.
 const HANDLERS: Table = &[
     // A context exists only through its subjects, so deleting one only checks that it is empty.
-    (Read, &["subjects::look_up", "compatibility::test", "contexts::delete"]),
+    (Read, &["subjects::look_up_schema", "compatibility::test", "contexts::delete"]),
     (Change("schema registry changed"), &["register::register", "delete::version", "delete::subject"]),
     (Change("schema registry changed"), &["settings::set_config", "settings::delete_config"]),
     (Change("schema registry changed"), &["settings::set_mode", "settings::delete_mode"]),
