@@ -36,6 +36,7 @@ fn is_cluster_specific(name: &str) -> bool {
         || name.ends_with(".replication.throttled.replicas")
         || name.starts_with("remote.")
         || name.starts_with("local.retention.")
+        || matches!(name, "message.format.version" | "message.downconversion.enable")
 }
 
 /// Why a configuration of the source's topic is not copied.
