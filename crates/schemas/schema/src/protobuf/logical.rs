@@ -40,9 +40,7 @@ impl LogicalType {
             "google.protobuf.Timestamp" => (Self::Temporal(TemporalType::Timestamp), "int64 int32"),
             "google.protobuf.Duration" => (Self::Temporal(TemporalType::Duration), "int64 int32"),
             "google.type.Date" => (Self::Temporal(TemporalType::Date), "int32 int32 int32"),
-            "google.type.TimeOfDay" => {
-                (Self::Temporal(TemporalType::TimeOfDay), "int32 int32 int32 int32")
-            }
+            "google.type.TimeOfDay" => (Self::Temporal(TemporalType::TimeOfDay), "int32 int32 int32 int32"),
             "confluent.type.Decimal" => (Self::Decimal, "bytes uint32 int32"),
             "google.protobuf.DoubleValue" => (Self::Wrapper, "double"),
             "google.protobuf.FloatValue" => (Self::Wrapper, "float"),
