@@ -25,6 +25,7 @@ TRANSIENT = [
     KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
     KafkaError.COORDINATOR_NOT_AVAILABLE,
     KafkaError.NOT_COORDINATOR,
+    KafkaError._NOENT,  # librdkafka's error for a request whose partitions have no leader yet
 ]
 
 

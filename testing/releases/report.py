@@ -49,7 +49,12 @@ def of_topics(cluster: Cluster, names: list[str]) -> Report:
     report: Report = {f"topic {each.name}": {"id": str(each.topic_id), "partitions": len(each.partitions)} for each in described}
     for resource, future in cluster.admin.describe_configs([ConfigResource(ResourceType.TOPIC, name) for name in names]).items():
         entries = future.result(DEADLINE_S).values()
-        own = {entry.name: entry.value for entry in entries if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value}
+        # The replication factor is listed only for a topic that sets it, but not as an override.
+        own = {
+            entry.name: entry.value
+            for entry in entries
+            if entry.source == ConfigSource.DYNAMIC_TOPIC_CONFIG.value or entry.name == "klamm.replication.factor"
+        }
         report[f"configs {resource.name}"] = own
     return report
 
