@@ -74,7 +74,7 @@ def cost_columns(root: Path) -> Snapshot:
     for file in root.glob("crates/klamm/src/cli/storage/cost.rs"):
         source = file.read_text()
         for member, listing in re.findall(r'"([^"]+)": (\w+)\.json\(\)', source):
-            for column in re.findall(r'"([^"]+)"', re.findall(rf"{listing} = Listing::new\(&\[(.*?)\]", source, re.DOTALL)[0]):
+            for column in re.findall(r'"([^"]+)"', re.findall(rf"{listing} =\s+\w+::new\(&\[(.*?)\]", source, re.DOTALL)[0]):
                 snapshot.provides(f"klamm storage cost: $.{member}[].{column}")
     return snapshot
 
