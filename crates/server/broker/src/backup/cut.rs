@@ -1,8 +1,8 @@
 //! A broker's part in taking a backup's consistent cut: it holds back transaction commits, and reports its groups and the end offsets of
 //! its partitions.
 //!
-//! Invariant: if [`hold`] and [`release`] report the same epoch for a shard, that shard decided no commit between the two calls, and all
-//! participants of its earlier commits had their markers before [`hold`] returned.
+//! Invariant: if [`hold_commits`] and [`release_commits`] report the same epoch for a shard, that shard decided no commit between the two
+//! calls, and all participants of its earlier commits had their markers before [`hold_commits`] returned.
 
 use std::{collections::BTreeMap, time::Duration};
 

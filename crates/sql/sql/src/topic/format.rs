@@ -94,7 +94,7 @@ pub(crate) fn to_text_array<'a>(parts: impl Iterator<Item = Option<&'a [u8]>>) -
     Arc::new(parts.map(|bytes| bytes.map(to_text)).collect::<StringArray>())
 }
 
-/// Returns the bytes of a column of keys or values. It is the inverse of [`strings`].
+/// Returns the bytes of a column of keys or values. It is the inverse of [`to_text_array`].
 pub(crate) fn column_as_bytes(column: &ArrayRef) -> Result<Vec<Option<Bytes>>> {
     if column.data_type().is_string() {
         let strings = cast(column, &DataType::Utf8)?;
