@@ -169,14 +169,12 @@ impl Cluster {
         };
         let description = format!("partition {} of topic {}", target.partition, target.topic);
         let metadata = client.refresh(Some(std::slice::from_ref(&target.topic)), false).await?;
-        let current =
-            partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {description}")))?;
+        partition(&metadata).ok_or_else(|| DevError::NotFound(format!("there is no {description}")))?;
         if self.brokers.len() == 1 {
             return Ok(());
         }
         // Reassign even if `to` is already the leader, because a reassignment stops the controller from moving the leader.
-        let replicas = [to].into_iter().chain(current.replicas.into_iter().filter(|id| *id != to)).collect();
-        client.reassign(&BTreeMap::from([(target.clone(), replicas)])).await?;
+        client.reassign(&BTreeMap::from([(target.clone(), vec![to])])).await?;
         let leads = |metadata: &Metadata| partition(metadata).is_some_and(|partition| partition.leader == to);
         self.wait_until(&format!("broker {to} to lead {description}"), Some(&target.topic), leads).await?;
         self.wait_until_settled().await
