@@ -153,7 +153,7 @@ pub(crate) fn parse_version_number(text: &str) -> Result<Option<i32>> {
         Ok(-1) => Ok(None),
         _ if text.eq_ignore_ascii_case("latest") => Ok(None),
         _ => Err(Code::InvalidVersion
-            .with(format!("the version '{text:.50}' is neither 'latest' nor from 1 to {}", i32::MAX))),
+            .with(format!("The specified version '{text:.50}' is not a valid version id: it is neither 'latest' nor from 1 to {}", i32::MAX))),
     }
 }
 

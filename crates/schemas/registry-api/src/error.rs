@@ -1,4 +1,6 @@
 //! The API's errors, with the error codes of Confluent's schema registry.
+//!
+//! Some programs recognize an error by its message, so the most common messages begin with the same phrase as Confluent's.
 
 use klamm_registry::{Mode, Refusal, names};
 

@@ -122,8 +122,10 @@ async fn plan_registration(
             } else {
                 "the reasons need the right to read it".into()
             };
-            let prefix = format!("The schema is incompatible with an earlier schema of subject '{subject}'");
-            return Err(Code::Incompatible.with(format!("{prefix} at the level {}: {details}", level.name())));
+            let level = level.name();
+            return Err(Code::Incompatible.with(format!(
+                "Schema being registered is incompatible with an earlier schema for subject \"{subject}\" at the level {level}: {details}"
+            )));
         }
         let (inherits_metadata, inherits_rule_set) = submitted.inherits_metadata_and_rule_set();
         let checked = versions.iter().map(|version| version.content.guid()).collect();

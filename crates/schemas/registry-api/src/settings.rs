@@ -32,11 +32,15 @@ pub(crate) async fn set_config(call: &RequestContext<'_>, scope: &str) -> Result
     // `compatibilityLevel` is the field's name in responses, which some clients send back as a request.
     let level_name = body.take_nullable::<String>("compatibility", Code::InvalidLevel)?;
     let level_name = level_name.or(body.take_nullable("compatibilityLevel", Code::InvalidLevel)?);
-    let choose_level = |name: String| parse_choice(&name, &Level::ALL, Level::name, Code::InvalidLevel);
+    let choose_level = |name: String| {
+        parse_choice("compatibility level", &name, &Level::ALL, Level::name, Code::InvalidLevel)
+    };
     let level = level_name.map(|name| name.map(choose_level).transpose()).transpose()?;
     let normalize = body.take_nullable("normalize", Code::Unprocessable)?;
     let policy = body.take_nullable::<String>("compatibilityPolicy", Code::Unprocessable)?;
-    let choose_policy = |name: String| parse_choice(&name, &[false, true], policy_name, Code::Unprocessable);
+    let choose_policy = |name: String| {
+        parse_choice("compatibility policy", &name, &[false, true], policy_name, Code::Unprocessable)
+    };
     let policy = policy.filter(|name| name.as_deref() != Some(""));
     let lenient = policy.map(|name| name.map(choose_policy).transpose()).transpose()?;
     if body.take("validateNewSchemas", Code::Unprocessable)? == Some(false) {
@@ -98,7 +102,7 @@ pub(crate) async fn set_mode(call: &RequestContext<'_>, scope: &str) -> Result {
     let scope = call.authorize_scope(scope, Action::Configure)?;
     let mut body = JsonBody::parse(call.body)?;
     let name = body.take::<String>("mode", Code::InvalidMode)?.unwrap_or_default();
-    let mode = parse_choice(&name, &Mode::ALL, Mode::name, Code::InvalidMode)?;
+    let mode = parse_choice("mode", &name, &Mode::ALL, Mode::name, Code::InvalidMode)?;
     body.finish(&[])?;
     let command = Command::SetMode { scope: scope.clone(), mode: Some(mode), force: call.query.force };
     call.submit_and_audit(command, &scope, &format!("set mode={}", mode.name())).await?;
@@ -155,9 +159,15 @@ fn mode_response(mode: Mode) -> Response {
     Response::json(&json!({"mode": mode.name()}))
 }
 
-fn parse_choice<T: Copy>(text: &str, all: &[T], name: fn(T) -> &'static str, code: Code) -> Result<T> {
+fn parse_choice<T: Copy>(
+    setting: &str,
+    text: &str,
+    all: &[T],
+    name: fn(T) -> &'static str,
+    code: Code,
+) -> Result<T> {
     all.iter().copied().find(|choice| name(*choice).eq_ignore_ascii_case(text)).ok_or_else(|| {
         let names: Vec<_> = all.iter().copied().map(name).collect();
-        code.with(format!("'{text:.50}' is none of {}", names.join(", ")))
+        code.with(format!("Invalid {setting}: '{text:.50}' is none of {}", names.join(", ")))
     })
 }

@@ -68,6 +68,24 @@ fn reasons_name_the_version_and_the_direction() {
     });
 }
 
+/// The integration tests of confluent-kafka match these phrases.
+#[test]
+fn common_errors_begin_with_confluents_phrases() {
+    check(|b| {
+        b.register("a", &record("old"));
+        let incompatible = "Schema being registered is incompatible with an earlier schema for subject \"a\"";
+        let invalid_version = "The specified version 'x' is not a valid version id";
+        let invalid_level = "Invalid compatibility level";
+        for (message, phrase) in [
+            (b.fails(409, "POST /subjects/a/versions", &record("fresh")), incompatible),
+            (b.fails(42202, "GET /subjects/a/versions/x", NONE), invalid_version),
+            (b.fails(42203, "PUT /config", &json!({"compatibility": "SIDEWAYS"})), invalid_level),
+        ] {
+            assert!(message.starts_with(phrase), "{message}");
+        }
+    });
+}
+
 #[test]
 fn check_against_one_version_ignores_deleted_versions() {
     check(|b| {
