@@ -47,6 +47,8 @@ class OldKafka(socketserver.ThreadingTCPServer):
         self.log: list[Entry] = []
         self.quota_bytes = 1 << 30
         self.requests_while_throttled = 0
+        # Byte strings of equal length that replace each other in the Klamm's responses.
+        self.replacements: dict[bytes, bytes] = {}
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
 
@@ -66,6 +68,8 @@ class Connection(socketserver.StreamRequestHandler):
                 else:
                     backend.sendall(length + request)
                     response = responses.read(int.from_bytes(responses.read(4)))
+                    for old, new in self.server.replacements.items():
+                        response = response.replace(old, new)
                 if api == API_VERSIONS and (position := response.find(struct.pack(">hh", FETCH, 4), 6)) >= 0:
                     response = response[: position + 4] + struct.pack(">h", FETCH_VERSION) + response[position + 6 :]
                 self.wfile.write(struct.pack(">i", len(response)) + response)

@@ -1,4 +1,4 @@
-"""Sources with records in the message formats 0 and 1, and sources whose quota withholds fetches."""
+"""Sources with records in the message formats 0 and 1, or with values that Kafka 4 refuses, and sources whose quota withholds fetches."""
 
 import struct
 import time
@@ -75,6 +75,19 @@ def test_old_message_formats_are_converted_at_their_offsets(
     old.log[2] = message(1, 5, b"d", b"other", now_ms)
     (difference,) = mirror.json("verify", exits_with=1)["differences"]
     assert "offset 5" in difference["reason"]
+
+
+def test_a_value_below_the_minimum_is_raised_and_is_no_difference(
+    old: OldKafka, backend: Klamm, target: Klamm, mirror_of: Callable[..., Mirror], name: str
+) -> None:
+    backend.create(name, segment_bytes=7654321)
+    backend.produce(name, [b"unused"])
+    old.log, old.replacements = [message(0, 0, None, b"value")], {b"7654321": b"1000000"}
+    mirror = mirror_of(backend)
+    assert any("segment.bytes is raised" in warning for warning in mirror.start()["warnings"])
+    mirror.catch_up()
+    assert target.topic_configs(name, "segment.bytes") == ["1048576"]
+    assert mirror.json("verify")["discrepancies"] == []
 
 
 def test_a_quota_at_the_source_is_obeyed_and_reported(

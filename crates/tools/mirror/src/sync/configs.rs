@@ -2,7 +2,7 @@
 
 use klamm_cluster::{
     ConfigChange,
-    topic_config::{self, Configs, REPLICATION_FACTOR, STORAGE_CLASS},
+    topic_config::{self, Configs, REPLICATION_FACTOR, STORAGE_CLASS, ValueType},
 };
 
 /// The keys that decide which records a topic accepts and retains. Their values are copied even if they are only the source brokers'
@@ -39,6 +39,15 @@ fn is_cluster_specific(name: &str) -> bool {
         || matches!(name, "message.format.version" | "message.downconversion.enable")
 }
 
+/// Returns this cluster's minimum for a key if the source's value is below it, as older Kafka releases allow for `segment.bytes`. Negative
+/// values are never raised, because some brokers use them for "unlimited".
+fn raised_value(name: &str, value: &str) -> Option<String> {
+    let (ValueType::Int(min) | ValueType::Long(min)) = topic_config::find(name)?.value_type else {
+        return None;
+    };
+    (0..min).contains(&value.trim().parse::<i64>().ok()?).then(|| min.to_string())
+}
+
 /// Why a configuration of the source's topic is not copied.
 #[derive(Debug, thiserror::Error)]
 enum ConfigSkipReason {
@@ -50,13 +59,18 @@ enum ConfigSkipReason {
     Invalid(topic_config::InvalidValue),
 }
 
-/// Returns the configuration to set on the local topic, and a message with the reason for each key that is not copied.
+/// Returns the configuration to set on the local topic, and a message with the reason for each key that is not copied as it is.
 pub(super) fn configs_for_target(entries: &[ConfigEntry], defaults: &Configs) -> (Configs, Vec<String>) {
     let (mut configs, mut skipped) = (Configs::new(), Vec::new());
     for ConfigEntry { name, value, is_topic_override } in entries {
         if !is_topic_override && !ALWAYS_COPIED_KEYS.contains(&name.as_str()) {
             continue;
         }
+        let raised = raised_value(name, value);
+        skipped.extend(
+            raised.as_ref().map(|min| format!("{name} is raised to this cluster's minimum of {min}")),
+        );
+        let value = raised.as_ref().unwrap_or(value);
         let canonical = match topic_config::find(name) {
             Some(_) if is_cluster_specific(name) => Err(ConfigSkipReason::Local),
             Some(config) => config.value_type.canonical(name, value).map_err(ConfigSkipReason::Invalid),
@@ -83,7 +97,7 @@ pub(super) fn diff_configs(desired: &Configs, current: &Configs) -> Vec<(String,
 }
 
 /// Returns the keys that still differ once a topic's `current` configuration is synchronized, each with the reason. The keys that concern
-/// only one cluster do not count.
+/// only one cluster do not count, nor do the values that the mirror has raised.
 pub(super) fn remaining_differences(
     entries: &[ConfigEntry],
     desired: &Configs,
@@ -92,6 +106,7 @@ pub(super) fn remaining_differences(
     let is_refused = |entry: &&ConfigEntry| {
         let ConfigEntry { name, value, is_topic_override } = *entry;
         (*is_topic_override || ALWAYS_COPIED_KEYS.contains(&name.as_str()))
+            && raised_value(name, value).is_none()
             && topic_config::find(name).is_none_or(|config| config.value_type.canonical(name, value).is_err())
     };
     let refused = entries.iter().filter(is_refused).map(|ConfigEntry { name, value, .. }| {
