@@ -36,7 +36,20 @@ def test_a_topic_that_an_early_client_created_is_not_left_behind(start: Start, s
     assert target.values(taken) == numbered(3)
 
     source.produce(name, [b"from a forgotten producer"])
+    eventually(lambda: refused(mirror), [f"records:{name}"])
     assert [each["topic"] for each in mirror.json("verify", exits_with=1)["differences"]] == [name]
+
+
+def test_a_full_disk_fails_each_gate(start: Start, source: Klamm, name: str) -> None:
+    target = start(f"klamm.disk.min.free.bytes={1 << 50}")
+    source.create(name)
+    source.produce(name, numbered(3))
+    mirror = Mirror(name, source, target)
+    mirror.start()
+    eventually(lambda: "the store is full" in (mirror.topic(name).get("error") or ""))
+    assert "the store is full" in mirror.run("status", "--wait", "100ms").stderr
+    assert mirror.discrepancies() == ["sync"]
+    assert "the store is full" in mirror.obstacles()
 
 
 def test_a_rewind_is_followed_after_a_restart(start: Start, source: Klamm, name: str) -> None:

@@ -2,11 +2,13 @@
 
 import json
 import types
+from collections.abc import Callable
 
 import pytest
 from broker import claim_port, eventually
 from clusters import Klamm, assert_equal, klamm, numbered
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
+from mirrors import Mirror
 
 PASSWORD = "s3cret-of-the-mirror"
 ADMIN = "admin:admin-secret"
@@ -62,6 +64,7 @@ def test_tls_scram_and_a_certificate_and_no_output_has_a_secret(secured, start, 
     source.produce(name, numbered(3, "later"))
     assert_equal(source, target, name)
     assert mirror.status()["security_protocol"] == "SASL_SSL"
+    mirror.catch_up()
     runs += [mirror.run(*command, *form) for command in [["status"], ["verify", "--accept", "acls"]] for form in [[], ["-o", "json"]]]
     shown = [target.klamm("config", "show"), target.klamm("topic", "describe", name, "--defaults"), json.dumps(mirror.status())]
     runs.append(mirror.run("stop"))
@@ -144,6 +147,7 @@ def test_a_warning_names_the_roles_without_members_in_the_target(start, mirror_o
     eventually(lambda: listed(target, "acl"), listed(source, "acl"))
     assert "alice" not in target.klamm("role", "list")
     for role, remaining in [("analysts", ["Role:auditors"]), ("auditors", [])]:
+        assert mirror.discrepancies() == [f"acl:Role:{role}", *(f"acl:{each}" for each in remaining)]
         target.klamm("role", "add", role, "bob")
         assert roles_in_warning(mirror.start("--dry-run")) == remaining
 
@@ -155,6 +159,35 @@ def test_the_dry_run_names_the_rights_that_are_missing(secured, mirror_of, name)
     plan = mirror_of(source).start("--dry-run", "--from-user", "reader", "--from-password-file", secured.certs / "password")
     warnings = "\n".join(plan["warnings"])
     assert f"the right Read on topics {name}" in warnings and "groups that it may not describe are hidden" in warnings
+
+
+def test_missing_rights_and_users_fail_the_gates(start: Callable[..., Klamm], name: str) -> None:
+    source, target = (start(*SECURED, login=ADMIN) for _ in range(2))
+    for topic in [name, f"{name}-secret"]:
+        source.create(topic)
+    source.produce(name, numbered(3))
+    source.commit("billing", name, 1)
+    source.klamm("user", "set", "mirror", lines=PASSWORD)
+    source.klamm("acl", "allow", "mirror", "describe,describeconfigs", f"topic:{name}")
+    mirror = Mirror(name, source, target)
+    assert mirror.run("start", *mirror.flags(), "--from-user", "mirror", KLAMM_MIRROR_PASSWORD=PASSWORD).returncode == 0
+    verification = mirror.json("verify", exits_with=1)
+    assert {each["name"] for each in verification["discrepancies"]} - {"sync"} == {"topics", "groups", "acls", "users", "quotas"}
+    assert "AUTHORIZATION_FAILED" in verification["differences"][0]["reason"]  # although no record was copied
+
+    source.klamm("acl", "deny", "mirror", "all", f"topic:{name}-sec*")
+    for operations, resource in [("read,describeconfigs", "topic:*"), ("describe,describeconfigs", "cluster")]:
+        source.klamm("acl", "allow", "mirror", operations, resource)
+    mirror.catch_up()
+    assert mirror.discrepancies() == ["group:billing", "topics", "user:mirror"]
+    assert "user:mirror" in mirror.obstacles("--accept=group:billing", "--accept=topics")
+    target.klamm("user", "set", "mirror", lines=PASSWORD)
+    assert mirror.discrepancies() == ["group:billing", "topics"]
+
+    # The last known lag stays 0.
+    source.klamm("acl", "deny", "mirror", "read", f"topic:{name}")
+    eventually(lambda: "can't copy topic" in mirror.run("status", "--wait", "100ms").stderr)
+    assert "sync" in mirror.discrepancies()
 
 
 def test_the_mirrors_user_can_be_made_in_kafka(kafka, name):

@@ -99,12 +99,12 @@ def test_another_cluster_at_the_address_is_not_copied(start, target, mirror_of, 
     assert (target.values(name), target.partitions(f"{name}-foreign")) == (numbered(3), 0)
 
 
-def test_verify_finds_a_difference_before_the_last_batch(start, target, mirror_of, name):
+def test_both_gates_find_a_difference_before_the_last_batch(start, mirror_of, name):
     """The mirror itself compares only the last batch, which is the same again."""
-    source, now_ms = start(), int(time.time() * 1000)
+    source, target, now_ms = start(), start(), int(time.time() * 1000)
     source.create(name, 2)
     source.save()
-    mirror = mirror_of(source)
+    mirror = mirror_of(source, target)
 
     def write(second):
         for value in [b"first", second, b"last"]:
@@ -118,14 +118,18 @@ def test_verify_finds_a_difference_before_the_last_batch(start, target, mirror_o
     source.return_to_saved()
     write(b"that")
     mirror.start()
+    eventually(lambda: f"records:{name}" in mirror.obstacles())
     (difference,) = mirror.json("verify", exits_with=1)["differences"]
     assert (difference["topic"], difference["partition"]) == (name, 1)
     assert "offset 1" in difference["reason"]
-    assert f"records:{name}" in mirror.obstacles()
     assert mirror.json("verify", "--accept", f"records:{name}")["differences"] == []
+    target.restart()
+    eventually(lambda: f"records:{name}" in mirror.obstacles())
+    target.restart()
+    assert [each["name"] for each in mirror.promote("--accept", "unverified:*")["accepted"]] == [f"unverified:{name}"]
 
 
-def test_verify_finds_a_tombstone_that_expired_before_it_was_copied(source, target, mirror_of, name):
+def test_both_gates_find_a_tombstone_that_expired_before_it_was_copied(source, target, mirror_of, name):
     compaction = {"segment_ms": 1, "max_compaction_lag_ms": 1, "min_cleanable_dirty_ratio": 0, "delete_retention_ms": 0}
     source.create(name, cleanup_policy="compact", **compaction)
     source.produce(name, [{"key": "erased", "value": "old"}])
@@ -139,6 +143,7 @@ def test_verify_finds_a_tombstone_that_expired_before_it_was_copied(source, targ
     eventually(lambda: source.values(name), [b"kept", b"last"])
     mirror.start()
     eventually(lambda: target.values(name), [b"old", b"kept", b"last"])
+    eventually(lambda: f"records:{name}" in mirror.obstacles())
     assert [each["topic"] for each in mirror.json("verify", exits_with=1)["differences"]] == [name]
 
 

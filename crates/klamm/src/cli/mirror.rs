@@ -80,7 +80,7 @@ Examples:
   klamm mirror verify --topics orders
   klamm mirror verify --accept group:billing     this group has moved already
 
-It compares the topics, configurations, group offsets, ACLs, quotas and schemas, and reads all records on both sides.
+It compares the topics, configurations, group offsets, ACLs, users, quotas and schemas, and reads all records on both sides.
 The exit code is 1 if there is a difference that is not accepted. Records that are not copied yet are no difference.")]
     Verify {
         /// The topics to compare; * stands for any characters [default: all]
@@ -99,6 +99,7 @@ Examples:
 
 Stop the topics' producers and consumers at the source first. Either all of the topics are promoted, or none.
 Each difference that the mirror does not resolve by itself is an obstacle, until --accept names it.
+It first compares the records that no `verify` has compared yet; --accept 'unverified:*' skips that.
 A promoted topic does not follow the source again.")]
     Promote {
         /// The topics to promote; * stands for any characters [default: all, which ends the mirror]

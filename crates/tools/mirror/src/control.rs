@@ -4,15 +4,18 @@
 //! round that holds it.
 //!
 //! Code map: `status` polls the brokers, `promote` ends the mirroring and makes topics writable, and `verify` compares the two clusters.
+//! `records` compares one partition, for `verify` and for `unverified`, which covers the rest before a promotion.
 
 mod promote;
+mod records;
 mod status;
+mod unverified;
 mod verify;
 
 use std::{sync::Arc, time::Duration};
 
 use klamm_broker::mirror::Host;
-use klamm_client::Client;
+use klamm_client::{Client, Metadata};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_env::{Backoff, Env};
 use klamm_mirror_api::{Failure, FailureKind, MirrorState, Plan, Settings, Verification};
@@ -24,7 +27,7 @@ use tokio::{
     time::sleep,
 };
 
-use self::{status::ObservedStatus, verify::RecordDifferences};
+use self::{records::RecordChecks, status::ObservedStatus};
 use crate::{
     error::SyncError,
     peer::Peers,
@@ -63,7 +66,7 @@ pub(crate) struct MirrorController {
     settings_changed: Notify,
     observed: Mutex<ObservedStatus>,
     verification: Mutex<Option<(Arc<Mutex<Verification>>, ScopedTask)>>,
-    record_differences: RecordDifferences,
+    record_checks: RecordChecks,
 }
 
 fn unavailable(reason: impl ToString) -> Failure {
@@ -91,7 +94,7 @@ impl MirrorController {
             settings_changed: Notify::new(),
             observed: Mutex::default(),
             verification: Mutex::default(),
-            record_differences: RecordDifferences::default(),
+            record_checks: RecordChecks::default(),
         }
     }
 
@@ -291,9 +294,25 @@ impl MirrorController {
         self.verification
             .lock()
             .take_if(|(verification, _)| verification.lock().is_running || read_only.is_empty());
+        // The source's logs may be replaced while no mirror watches them.
+        sync_state.comparison = None;
+        self.record_checks.lock().clear();
         self.settings_changed.notify_one();
         self.host.erase_old_settings(&self.name).await;
         Ok(read_only)
+    }
+
+    /// Returns the topics that match `patterns` and still follow the source. Each other unpromoted topic has a finding.
+    fn following_topics(
+        &self,
+        patterns: &[String],
+        source: &Metadata,
+    ) -> Result<Vec<(String, MirroredTopic)>, Failure> {
+        let mut topics = self.matching_topics(patterns)?;
+        topics.retain(|(name, topic)| {
+            topic.phase == MirrorPhase::Mirroring && source.topics.contains_key(name)
+        });
+        Ok(topics)
     }
 
     /// Returns the mirror's existing topics that match `patterns`. Fails if a pattern matches no topic.

@@ -10,9 +10,10 @@ use crate::patterns;
 /// The maximum number of discrepancies in each list of a response.
 const DISCREPANCIES_MAX: usize = 1000;
 /// The prefixes of the names of single discrepancies.
-const KINDS: [&str; 7] = ["topic:", "records:", "config:", "group:", "acl:", "quota:", "schema:"];
+const KINDS: [&str; 9] =
+    ["topic:", "records:", "unverified:", "config:", "group:", "acl:", "user:", "quota:", "schema:"];
 /// The names of the discrepancies that concern a whole kind of metadata.
-const PARTS: [&str; 4] = ["groups", "acls", "quotas", "schemas"];
+const PARTS: [&str; 6] = ["topics", "groups", "acls", "users", "quotas", "schemas"];
 
 /// A discrepancy, and the topics that it concerns.
 #[derive(Debug, Clone)]

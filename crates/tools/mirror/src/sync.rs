@@ -6,6 +6,7 @@
 mod configs;
 pub(crate) mod coverage;
 mod groups;
+mod hidden;
 mod schemas;
 mod security;
 mod topics;
@@ -15,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use klamm_broker::mirror::Host;
 use klamm_client::{Client, TopicPartition};
 use klamm_mirror_api::{Part, Plan};
-use klamm_model::Offset;
+use klamm_model::{Offset, PartitionId};
 
-use crate::{error::SyncError, findings::Finding, source, stored::StoredMirror};
+use crate::{error::SyncError, findings::Finding, source, stored::StoredMirror, task::ScopedTask};
 
 /// The number of topics or groups that are synchronized concurrently.
 const SYNC_CONCURRENCY: usize = 16;
@@ -35,6 +36,8 @@ pub(crate) struct SyncState {
     written: BTreeMap<String, BTreeMap<TopicPartition, Offset>>,
     /// The import of the source's registry. Dropping it stops the import.
     pub(crate) schemas: Option<schemas::SchemaImport>,
+    /// The comparison of records that a refused promotion has left running, and the partitions that it covers.
+    pub(crate) comparison: Option<(Vec<PartitionId>, ScopedTask)>,
 }
 
 /// The purpose of a sync round.
@@ -93,6 +96,11 @@ impl SyncRound<'_> {
             sync_state.schemas = None;
         }
         Box::pin(self.sync_security(&mut outcome)).await;
+        if (self.is_dry_run() || self.compares_everything())
+            && let Err(error) = Box::pin(self.report_hidden_topics(&metadata, &mut outcome)).await
+        {
+            outcome.errors.push(source::describe_error(&error));
+        }
         let partitions = Box::pin(self.sync_topics(&metadata, sync_state, &mut outcome)).await;
         if self.stored.copies(Part::Groups)
             && let Err(error) = Box::pin(self.sync_groups(&partitions, sync_state, &mut outcome)).await

@@ -82,6 +82,11 @@ fn lag_reason(mirror: &MirrorStatus) -> Option<LagReason> {
     if let (Some(topic), None) = (mirror.missing_topics.first(), &mirror.error) {
         return Some(LagReason::Transient(format!("mirror {name} does not copy topic {topic}")));
     }
+    // The lag of a stalled topic is only the last known value, which may be 0.
+    let stalled = mirror.topics.iter().find_map(|topic| Some((&topic.name, topic.error.as_ref()?)));
+    if let (Some((topic, error)), None) = (stalled, &mirror.error) {
+        return Some(LagReason::Transient(format!("mirror {name} can't copy topic {topic}: {error}")));
+    }
     if let (Some(progress), None) = (&mirror.schema_progress, &mirror.error) {
         return Some(LagReason::Transient(format!("mirror {name}: {progress}")));
     }

@@ -51,6 +51,11 @@ impl Host {
         self.0.authorizer.has_acls()
     }
 
+    /// Whether any Kafka listener authenticates its clients.
+    pub fn authenticates_clients(&self) -> bool {
+        self.0.config.logins.http_requires_login
+    }
+
     /// Returns the effective configuration of a topic without overrides.
     pub fn default_configs(&self) -> Configs {
         let (none, tunables) = (Configs::new(), self.0.tunables());

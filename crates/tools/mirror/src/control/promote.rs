@@ -1,5 +1,5 @@
-//! Promotes mirrored topics: checks that all records are copied, copies the metadata one last time, checks that the user has accepted each
-//! difference that remains, seals the partitions, and makes the topics writable.
+//! Promotes mirrored topics: checks that all records are copied and equal, copies the metadata one last time, checks that the user has
+//! accepted each difference that remains, seals the partitions, and makes the topics writable.
 //!
 //! Invariant: a topic becomes writable only once all its partitions are sealed. Once the cluster's metadata marks a topic as being
 //! promoted, any controller can finish the promotion.
@@ -10,7 +10,7 @@ use std::{
 };
 
 use klamm_broker::mirror::ChangeError;
-use klamm_client::{At, Client, Metadata, TopicPartition};
+use klamm_client::{At, Client, TopicPartition};
 use klamm_cluster::{MirrorChange, MirrorPhase, MirroredTopic};
 use klamm_env::Backoff;
 use klamm_mirror_api::{Failure, Gap, MirrorState, Promotion};
@@ -152,15 +152,6 @@ impl MirrorController {
             .collect())
     }
 
-    /// Returns the topics that match `patterns` and still follow the source. Each other unpromoted topic has a finding.
-    fn following_topics(&self, patterns: &[String], source: &Metadata) -> Result<MirroredTopics, Failure> {
-        let mut topics = self.unpromoted_topics(patterns)?;
-        topics.retain(|(name, topic)| {
-            topic.phase == MirrorPhase::Mirroring && source.topics.contains_key(name)
-        });
-        Ok(topics)
-    }
-
     /// Returns true if the mirror is running, and lacks a selected topic that matches `patterns`.
     fn has_missing_topics(&self, patterns: &[String], stored: &StoredMirror) -> bool {
         let missing = missing_topics(&self.host.image(), &self.name, &self.observed.lock().selected_topics);
@@ -214,6 +205,13 @@ impl MirrorController {
         let stable = source_ends(true).await?;
         self.target.refresh(None, false).await.map_err(PromoteError::Target)?;
         let here = ends(&self.target, false).await.map_err(PromoteError::Target)?;
+        let checked = self
+            .partitions_to_check(self.matching_topics(patterns)?, &source)
+            .await
+            .map_err(source_unavailable)?;
+        if before == here && stable == here {
+            self.compare_unverified_records(&checked, acceptance, &source, sync_state).await;
+        }
         // The final round runs after the local end offsets are read, so that no committed offset is clamped too low. It runs before the
         // source's final end offsets are read, so that no committed offset exceeds them.
         let started_ms = self.env.clock.wall_ms();
@@ -228,6 +226,7 @@ impl MirrorController {
         } else if let Some(listed) = differing_partitions(&after, &here, |end, here| end != here) {
             obstacles.push(format!("the lag is not zero yet: {listed}"));
         }
+        let is_caught_up = obstacles.is_empty();
         if self.partitions(&self.following_topics(patterns, &source.known())?) != partitions {
             obstacles.push("the source's topics or partitions have changed just now; try again".to_owned());
         }
@@ -244,7 +243,7 @@ impl MirrorController {
             ));
         }
         obstacles.extend(last.errors);
-        last.findings.extend(self.record_findings(&topics));
+        last.findings.extend(self.record_findings(&checked, is_caught_up));
         let review = acceptance.review(&last.findings, patterns);
         obstacles.extend(
             review
@@ -313,6 +312,7 @@ impl MirrorController {
         sync_state: &mut SyncState,
         promotion: &mut Promotion,
     ) -> Result<(), Failure> {
+        sync_state.comparison = None;
         let (topics, mut changes) = (self.unpromoted_topics(patterns)?, Vec::new());
         for (name, topic) in &topics {
             if let MirrorPhase::Failed(reason) = &topic.phase {

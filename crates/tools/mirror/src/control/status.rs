@@ -95,6 +95,12 @@ fn reports_of<'a>(
     found.filter(|(_, report)| report.id == topic.id.0)
 }
 
+fn stall_message(reports: &ReportsByBroker, name: &str, topic: &MirroredTopic) -> Option<String> {
+    let reason = reports_of(reports, name, topic)
+        .find_map(|(_, report)| report.failure.as_ref().or(report.error.as_ref()))?;
+    Some(format!("topic {name} is not being copied: {reason}"))
+}
+
 fn topics(image: &Cluster, mirror: &Mirror, reports: &ReportsByBroker) -> Vec<TopicStatus> {
     let status = |(name, topic): (&String, &MirroredTopic)| {
         let partitions = image.topic(topic.id)?.partitions.len();
@@ -190,6 +196,12 @@ impl MirrorController {
         }
     }
 
+    /// Returns a message for each topic with a partition that is stalled.
+    pub(super) async fn stalled_topics(&self, topics: &[(String, MirroredTopic)]) -> Vec<String> {
+        let reports = self.poll_brokers(None).await;
+        topics.iter().filter_map(|(name, topic)| stall_message(&reports, name, topic)).collect()
+    }
+
     /// Returns a message for each topic with a partition that is stalled, or has not been checked against the source's log yet.
     pub(super) async fn stalled_or_unchecked_topics(
         &self,
@@ -197,12 +209,12 @@ impl MirrorController {
     ) -> Vec<String> {
         let (reports, image) = (self.poll_brokers(None).await, self.host.image());
         let problem = |(name, topic): &(String, MirroredTopic)| {
-            let all = || reports_of(&reports, name, topic).map(|(_, report)| report);
-            if let Some(reason) = all().find_map(|report| report.failure.as_ref().or(report.error.as_ref())) {
-                return Some(format!("topic {name} is not being copied: {reason}"));
+            if let Some(message) = stall_message(&reports, name, topic) {
+                return Some(message);
             }
-            let is_confirmed = all().map(|report| report.confirmed).sum::<usize>()
-                >= image.topic(topic.id)?.partitions.len();
+            let is_confirmed =
+                reports_of(&reports, name, topic).map(|(_, report)| report.confirmed).sum::<usize>()
+                    >= image.topic(topic.id)?.partitions.len();
             (!is_confirmed).then(|| format!("the lag of topic {name} is not known yet"))
         };
         topics.iter().filter_map(problem).collect()

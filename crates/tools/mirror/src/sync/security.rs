@@ -1,11 +1,11 @@
-//! Copies ACLs and quotas, and warns about the SCRAM users, which can't be copied.
+//! Copies ACLs and quotas, and reports the missing SCRAM users and role members, which can't be copied.
 //!
 //! Invariant: the mirror changes or removes only the ACLs and quotas that it added. It marks each as imported before adding it, and clears
 //! the mark after removing it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use klamm_client::{Client, Error, ErrorCode};
+use klamm_client::{Client, Error, ErrorCode, ListedUser};
 use klamm_cluster::MirrorChange;
 use klamm_mirror_api::Part;
 use klamm_security::{
@@ -106,22 +106,44 @@ impl SyncRound<'_> {
             outcome.plan.warnings.push(warning.to_owned());
             outcome.findings.push(Finding::new("groups", warning));
         }
-        if let Some(at_source) = ok_or_report("SCRAM users", None, users, outcome)
-            && let Ok(at_target) = self.target.users().await
+        let finding = self.host.authenticates_clients().then_some("users");
+        if let Some(at_source) = ok_or_report("SCRAM users", finding, users, outcome)
+            && let Err(error) = self.report_missing_users(at_source, outcome).await
         {
-            let at_target: BTreeSet<_> = at_target.into_iter().map(|user| user.name).collect();
-            let missing: Vec<_> = at_source
-                .into_iter()
-                .map(|user| user.name)
-                .filter(|name| !at_target.contains(name))
-                .collect();
-            if !missing.is_empty() {
-                outcome.plan.warnings.push(format!(
-                    "SCRAM users are not copied, because no API shows their secrets; add them with `klamm user`: {}",
-                    summarize_names(&missing)
-                ));
-            }
+            outcome.errors.push(format!("SCRAM users are not compared: {error}"));
         }
+    }
+
+    /// Reports the users that lack any of their SCRAM credentials here. They are no findings if clients need not log in here.
+    async fn report_missing_users(
+        &self,
+        mut at_source: Vec<ListedUser>,
+        outcome: &mut RoundOutcome,
+    ) -> Result<(), Error> {
+        let at_target: BTreeMap<_, _> =
+            self.target.users().await?.into_iter().map(|user| (user.name, user.mechanisms)).collect();
+        let mut missing = Vec::new();
+        for ListedUser { name, mechanisms } in &mut at_source {
+            mechanisms.retain(|mechanism| at_target.get(name).is_none_or(|here| !here.contains(mechanism)));
+            if mechanisms.is_empty() {
+                continue;
+            }
+            if self.host.authenticates_clients() {
+                let reason = format!(
+                    "it can't log in here with {}; add it with `klamm user set`",
+                    mechanisms.join(" or ")
+                );
+                outcome.findings.push(Finding::new(format!("user:{name}"), reason));
+            }
+            missing.push(name);
+        }
+        if !missing.is_empty() {
+            outcome.plan.warnings.push(format!(
+                "SCRAM users are not copied, because no API shows their secrets; add them with `klamm user`: {}",
+                summarize_names(&missing)
+            ));
+        }
+        Ok(())
     }
 
     /// Returns true if any mirror of this cluster has imported the ACL or quota with this key, and so follows its removal.
@@ -189,7 +211,7 @@ impl SyncRound<'_> {
         if !empty.is_empty() {
             outcome.plan.warnings.push(format!(
                 "the members of roles are not copied, so their ACLs neither allow nor deny here; add them with `klamm role add`: {}",
-                summarize_names(&Vec::from_iter(empty))
+                summarize_names(&Vec::from_iter(&empty))
             ));
         }
         if !self.host.has_acls() {
@@ -203,6 +225,8 @@ impl SyncRound<'_> {
             }
             return Ok(());
         }
+        let reason = "the role has no members here, so its ACLs neither allow nor deny; add them with `klamm role add`";
+        outcome.findings.extend(empty.iter().map(|role| Finding::new(format!("acl:{role}"), reason)));
         outcome.plan.acls = at_source.len() as u64;
         if self.is_dry_run() {
             return Ok(());
