@@ -68,7 +68,7 @@ pub struct BrokerConfig {
     pub slow_request: Duration,
     /// The stores of each storage class, under the names that DescribeLogDirs reports.
     pub log_dirs: Vec<(StorageClass, String)>,
-    /// Checks whether a configuration key may be set to a value at runtime. Returns the reason if it may not.
+    /// Checks that a key is dynamic and that a value has its type and range, regardless of other keys. Returns the reason if not.
     pub check_change: fn(&str, &str) -> Result<(), String>,
 }
 

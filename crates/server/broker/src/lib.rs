@@ -39,7 +39,7 @@ pub use cluster::calls::CALL_KIND_MIN;
 pub use cluster::followers::MetadataFollowers;
 pub use cluster::local_shards::{LocalShards, PartitionShard};
 pub use cluster::peer_rpc::PeerClient;
-pub use config::dynamic::{CopyRate, CopyRates, Tunables};
+pub use config::dynamic::{CopyRate, CopyRates, OverrideValidator, RejectedOverride, Tunables};
 pub use config::entries::{ConfigSource, ConfigType, Setting};
 pub use config::log_config::LogConfig;
 pub use config::schema_rule::{SchemaRule, SchemaValidation, SubjectStrategy};

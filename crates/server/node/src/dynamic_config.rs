@@ -3,12 +3,14 @@
 
 use std::{
     collections::BTreeMap,
+    fmt,
     sync::{Arc, LazyLock, Weak},
     time::Duration,
 };
 
 use klamm_broker::{
-    Broker, ConfigSource, ConfigType, CopyRate, CopyRates, LocalShards, LogConfig, Setting, Tunables,
+    Broker, ConfigSource, ConfigType, CopyRate, CopyRates, LocalShards, LogConfig, OverrideValidator,
+    RejectedOverride, Setting, Tunables,
 };
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
@@ -18,7 +20,7 @@ use tokio::task::JoinHandle;
 
 use crate::{
     config::{
-        CLEANABLE_RATIO_KEY, Config, KEYS, Key, Kind, Value,
+        CLEANABLE_RATIO_KEY, Config, ConfigError, KEYS, Key, Kind, Value,
         kafka::inert::{INERT_KEYS, InertKey},
     },
     memory::MemoryBudget,
@@ -70,24 +72,10 @@ impl ClientOverrides {
     /// Applies the overrides to `static_config`. Returns the resulting configuration, and the overrides that took effect; those that are
     /// currently invalid are left out. Their values are in the form of [`Config::get`], without units.
     fn apply_to(&self, static_config: &Config) -> (Config, Self) {
-        let mut config = static_config.clone();
-        let mut effective = |configs: &Configs| {
-            let mut effective = Configs::default();
-            for (name, value) in configs {
-                if InertKey::named(name).is_some() {
-                    effective.insert(name.clone(), value.trim().to_owned());
-                    continue;
-                }
-                match config.change(name, value) {
-                    Ok(()) => drop(effective.insert(name.clone(), config.get(name).unwrap_or_default())),
-                    Err(error) => {
-                        tracing::warn!(%error, "a client's configuration of this broker has no effect");
-                    }
-                }
-            }
-            Arc::new(effective)
-        };
-        let (cluster_wide, this_broker) = (effective(&self.cluster_wide), effective(&self.this_broker));
+        let (config, [cluster_wide, this_broker]) =
+            apply_overrides(static_config, [&self.cluster_wide, &self.this_broker], |_, _, error| {
+                tracing::warn!(%error, "a client's configuration of this broker has no effect");
+            });
         (config, Self { cluster_wide, this_broker, by_broker: self.by_broker.clone() })
     }
 
@@ -130,6 +118,59 @@ impl ClientOverrides {
         ]
         .into_iter()
         .flatten()
+    }
+}
+
+/// Applies the cluster-wide overrides and then a broker's own. Returns the resulting configuration, and the overrides of each layer that
+/// took effect. Calls `reject` with the name, value and error of each other one.
+fn apply_overrides(
+    static_config: &Config,
+    layers: [&Configs; 2],
+    mut reject: impl FnMut(&str, &str, ConfigError),
+) -> (Config, [Arc<Configs>; 2]) {
+    // Overrides can be valid only in combination, such as a new minimum and maximum. So they are checked one by one only if the whole set
+    // is invalid.
+    let are_all_valid = static_config.is_valid_with(layers.into_iter().flatten());
+    let set = if are_all_valid { Config::set_by_client } else { Config::change };
+    let mut config = static_config.clone();
+    let effective = layers.map(|configs| {
+        let mut effective = Configs::default();
+        for (name, value) in configs {
+            if InertKey::named(name).is_some() {
+                effective.insert(name.clone(), value.trim().to_owned());
+                continue;
+            }
+            match set(&mut config, name, value) {
+                Ok(()) => drop(effective.insert(name.clone(), config.get(name).unwrap_or_default())),
+                Err(error) => reject(name, value, error),
+            }
+        }
+        Arc::new(effective)
+    });
+    (config, effective)
+}
+
+/// Validates overrides against a copy of the static configuration.
+struct StaticConfigValidator(Config);
+
+impl OverrideValidator for StaticConfigValidator {
+    fn rejected(&self, cluster_wide: &Configs, per_broker: &Configs) -> Vec<RejectedOverride> {
+        let mut rejected = Vec::new();
+        apply_overrides(&self.0, [cluster_wide, per_broker], |name, value, error| {
+            rejected.push(RejectedOverride {
+                name: name.to_owned(),
+                value: value.to_owned(),
+                reason: error.to_string(),
+            });
+        });
+        rejected
+    }
+}
+
+/// Omits the configuration, which contains secrets.
+impl fmt::Debug for StaticConfigValidator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StaticConfigValidator").finish_non_exhaustive()
     }
 }
 
@@ -242,6 +283,7 @@ fn tunables(static_config: &Config, config: &Config, id: BrokerId, overrides: &C
         },
         copy_rates: overrides.replication_throttles(static_config),
         settings,
+        override_validator: Some(Arc::new(StaticConfigValidator(static_config.clone()))),
     }
 }
 

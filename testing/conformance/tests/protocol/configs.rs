@@ -471,3 +471,41 @@ fn changes_hold_at_once() {
     assert_eq!(change(&mut raw, &name, configs).0, ErrorCode::NONE);
     until(|| raw.produce(&name, 0, large.clone()).log_append_time_ms > 0);
 }
+
+#[test]
+fn broker_keys_are_checked_against_the_running_configuration() {
+    let (min, max) = ("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
+    let server = Server::start(&[
+        "-c",
+        "socket.request.max.bytes=200MiB",
+        "-c",
+        &format!("{min}=50"),
+        "-c",
+        &format!("{max}=60"),
+    ]);
+    let mut raw = Raw::connect(server.addr());
+    let (accepted, refused) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST);
+    let set = |key: &'static str, value: &'static str| (key, SET, Some(value));
+    for (broker, configs, expected) in [
+        ("", vec![set("message.max.bytes", "150MiB")], accepted),
+        ("", vec![set("message.max.bytes", "250MiB")], refused),
+        ("", vec![set(min, "70")], refused),
+        // Two keys can be valid only together.
+        ("", vec![set(min, "10"), set(max, "20")], accepted),
+        ("", vec![(min, DELETE, None)], refused),
+        ("1", vec![set(min, "30")], refused),
+        ("1", vec![set(min, "15")], accepted),
+        // This conflicts only with the override of broker 1.
+        ("", vec![set(max, "12")], refused),
+    ] {
+        for validate_only in [true, false] {
+            let (code, message) = change_as(&mut raw, 1, (BROKER, broker), &configs, validate_only);
+            assert_eq!(code, expected, "{broker:?} {configs:?}: {message:?}");
+        }
+    }
+    assert_eq!(replace(&mut raw, 2, (BROKER, "1"), &[(min, Some("30"))]).0, refused);
+    until(|| {
+        [min, max].map(|key| describe(&mut raw, 4, BROKER, "1", Some(&[key])).configs.remove(0).value)
+            == [Some("15".into()), Some("20".into())]
+    });
+}

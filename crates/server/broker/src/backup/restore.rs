@@ -197,6 +197,7 @@ fn dynamic_config_commands(
     catalog: &api::Catalog,
 ) -> (Vec<Command>, Vec<String>) {
     let brokers = image.brokers().count().max(1);
+    let rejected = broker.rejected_overrides(&catalog.broker_configs, &Configs::new());
     let check = |owner: &ConfigOwner, name: &str, value: &str| -> Result<(), String> {
         if *owner != ConfigOwner::Brokers {
             return telemetry::check(name, value).map_err(|(_, reason)| reason);
@@ -205,7 +206,11 @@ fn dynamic_config_commands(
         {
             return Err("this cluster has too few brokers".to_owned());
         }
-        (broker.config.check_change)(name, value)
+        (broker.config.check_change)(name, value)?;
+        rejected
+            .iter()
+            .find(|other| other.name == name)
+            .map_or(Ok(()), |conflict| Err(conflict.reason.clone()))
     };
     let mut owners: Vec<(ConfigOwner, &Configs)> = vec![(ConfigOwner::Brokers, &catalog.broker_configs)];
     for subscription in &catalog.subscriptions {

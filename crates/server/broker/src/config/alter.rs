@@ -1,9 +1,14 @@
 //! Changes the configurations of topics, brokers and groups, for AlterConfigs and IncrementalAlterConfigs. The handlers validate a
 //! request's format. The cluster's state machine applies the change and validates the result.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashSet},
+    sync::Arc,
+};
 
-use klamm_cluster::{BrokerStatus, Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Topic};
+use klamm_cluster::{
+    BrokerStatus, Command, ConfigError, ConfigOwner, ConfigsChange, Reply, Topic, topic_config::Configs,
+};
 use klamm_model::{BrokerId, TopicName};
 use klamm_protocol::{ErrorCode, Str, Uuid};
 
@@ -153,6 +158,40 @@ pub(crate) fn check_value(
         return telemetry::check(name, value);
     }
     (incoming.broker.config.check_change)(name, value).map_err(|reason| (ErrorCode::INVALID_REQUEST, reason))
+}
+
+/// Builds the change of a client metrics subscription or of brokers. It refuses a change after which an override of brokers would newly
+/// conflict with another key. The static configuration of other brokers is not known here, so this broker's is used in its place.
+pub(crate) fn validated_owner_change(
+    incoming: &Incoming,
+    owner: ConfigOwner,
+    change: ConfigsChange,
+) -> Result<Change, Refusal> {
+    let broker = &incoming.broker;
+    let image = broker.local_shards.image.load();
+    let after = image
+        .configs_after(&owner, &change)
+        .map_err(|error| (ErrorCode::INVALID_CONFIG, error.to_string()))?;
+    // An override that is rejected already, for example since a restart with other settings, must not block unrelated changes.
+    let check = |before: (&Configs, &Configs), after: (&Configs, &Configs)| -> Result<(), Refusal> {
+        let known = broker.rejected_overrides(before.0, before.1);
+        let mut rejected = broker.rejected_overrides(after.0, after.1);
+        rejected.retain(|new| !known.iter().any(|old| old.name == new.name && old.value == new.value));
+        rejected.into_iter().next().map_or(Ok(()), |new| Err((ErrorCode::INVALID_REQUEST, new.reason)))
+    };
+    let cluster_wide = image.configs_of(&ConfigOwner::Brokers);
+    match &owner {
+        ConfigOwner::Broker(_) => check((&cluster_wide, &image.configs_of(&owner)), (&cluster_wide, &after))?,
+        ConfigOwner::Brokers => {
+            let per_broker =
+                image.brokers().map(|broker| image.configs_of(&ConfigOwner::Broker(broker.registration.id)));
+            // The empty set stands for every broker without overrides of its own, including those that join later.
+            let distinct: BTreeSet<Arc<Configs>> = per_broker.chain([Arc::default()]).collect();
+            distinct.iter().try_for_each(|own| check((&cluster_wide, own), (&after, own)))?;
+        }
+        ConfigOwner::Group(_) | ConfigOwner::ClientMetrics(_) | ConfigOwner::Features => {}
+    }
+    Ok(Change::Owner(owner, change))
 }
 
 /// Builds the change of a group's configuration, after validating the configuration that would result.

@@ -1,14 +1,14 @@
 //! The configuration that handlers and tasks look up each time they need it, so that it can change while the broker runs.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 
-use klamm_cluster::balancing::Policy;
+use klamm_cluster::{balancing::Policy, topic_config::Configs};
 use klamm_model::BrokerId;
 
 use crate::{Broker, LogConfig, Setting};
 
 /// A snapshot of the configuration values that can change at runtime.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone)]
 pub struct Tunables {
     /// Whether a Metadata request for an unknown topic creates the topic.
     pub auto_create_topics: bool,
@@ -38,6 +38,25 @@ pub struct Tunables {
     pub copy_rates: CopyRates,
     /// All keys of the broker's configuration, as DescribeConfigs reports them.
     pub settings: Vec<Setting>,
+    /// Validates clients' overrides against the broker's static configuration. Without a validator, no override conflicts.
+    pub override_validator: Option<Arc<dyn OverrideValidator>>,
+}
+
+/// Checks the broker configurations that clients set against each other, and against the static configuration.
+pub trait OverrideValidator: Debug + Send + Sync {
+    /// Returns the overrides that would have no effect on a broker with these cluster-wide and per-broker overrides.
+    fn rejected(&self, cluster_wide: &Configs, per_broker: &Configs) -> Vec<RejectedOverride>;
+}
+
+/// An override that a broker can't apply.
+#[derive(Debug, Clone)]
+pub struct RejectedOverride {
+    /// The key.
+    pub name: String,
+    /// The value that the client set.
+    pub value: String,
+    /// The reason, as a message for the client.
+    pub reason: String,
 }
 
 impl Default for Tunables {
@@ -58,6 +77,7 @@ impl Default for Tunables {
             balancing: Policy::default(),
             copy_rates: CopyRates::default(),
             settings: Vec::new(),
+            override_validator: None,
         }
     }
 }
@@ -97,6 +117,19 @@ impl Broker {
     /// Returns the current dynamic configuration.
     pub fn tunables(&self) -> Arc<Tunables> {
         self.local_shards.tunables().unwrap_or_default()
+    }
+
+    /// Returns the overrides that this broker could not apply. See [`OverrideValidator::rejected`].
+    pub(crate) fn rejected_overrides(
+        &self,
+        cluster_wide: &Configs,
+        per_broker: &Configs,
+    ) -> Vec<RejectedOverride> {
+        let tunables = self.tunables();
+        tunables
+            .override_validator
+            .as_ref()
+            .map_or_else(Vec::new, |validator| validator.rejected(cluster_wide, per_broker))
     }
 
     /// Replaces the dynamic configuration.

@@ -39,7 +39,7 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
         ConfigResource::Topic(topic) => Ok(Change::Topic(topic, ConfigsChange::Replace(configs))),
         ConfigResource::Owner(owner) => {
             configs.iter().try_for_each(|(name, value)| alter::check_value(incoming, &owner, name, value))?;
-            Ok(Change::Owner(owner, ConfigsChange::Replace(configs)))
+            alter::validated_owner_change(incoming, owner, ConfigsChange::Replace(configs))
         }
         ConfigResource::Group => {
             alter::validated_group_change(incoming, &resource.resource_name, ConfigsChange::Replace(configs))

@@ -83,7 +83,8 @@ fn parse_change(incoming: &Incoming, resource: &AlterConfigsResource<'_>) -> Res
                 .configs
                 .iter()
                 .map(|config| change(config, &|| broker_list_default(config, &tunables.settings)));
-            Ok(Change::Owner(owner, ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?)))
+            let changes = ConfigsChange::Incremental(changes.collect::<Result<_, Refusal>>()?);
+            alter::validated_owner_change(incoming, owner, changes)
         }
         ConfigResource::Group => {
             // No group configuration is a list, so there is no list default.

@@ -1,6 +1,6 @@
 //! Dynamic configuration: the keys that can change while the broker runs, and how such changes are applied.
 
-use super::{Config, KEYS, Key, Setting, Source, kafka::inert::InertKey, overrides};
+use super::{Config, ConfigError, KEYS, Key, Setting, Source, kafka::inert::InertKey, overrides};
 
 /// The keys that take effect immediately when a client sets them or the configuration is reloaded. All others need a restart.
 const DYNAMIC_KEYS: &[&str] = &[
@@ -53,20 +53,30 @@ impl Key {
 }
 
 impl Config {
-    /// Checks that a client may set a key to `value` while the broker runs.
+    /// Checks that a client may set a key to `value` on a running broker whose other keys have their defaults.
     ///
     /// # Errors
     /// A human-readable reason why the change is not allowed.
     pub fn check_change(name: &str, value: &str) -> Result<(), String> {
+        Self::check_dynamic_value(name, value)?;
+        if InertKey::named(name).is_some() {
+            return Ok(());
+        }
+        Self::default().change(name, value).map_err(|error| error.to_string())
+    }
+
+    /// Checks that a key is dynamic, and that `value` has its type and range. Other keys play no part. The error is a message for the
+    /// client.
+    pub(crate) fn check_dynamic_value(name: &str, value: &str) -> Result<(), String> {
         if let Some(key) = InertKey::named(name) {
-            return key.check(value).map(drop);
+            return key.check(value).map(drop).map_err(|error| error.to_string());
         }
         if Key::named(name).is_some_and(|key| !key.is_dynamic()) || overrides::split(name).is_some() {
             return Err(format!(
                 "Cannot update these configs dynamically: {name}; set it where the broker is started, and start it again"
             ));
         }
-        Self::default().change(name, value).map_err(|error| error.to_string())
+        Self::default().set_by_client(name, value).map_err(|error| error.to_string())
     }
 
     /// Copies the dynamic keys from `new`. Returns the keys that differ but were not applied, because they need a restart or conflict with
@@ -93,11 +103,26 @@ impl Config {
     }
 
     /// Sets a key on behalf of a client. Changes nothing if the value is invalid or conflicts with other keys.
-    pub(crate) fn change(&mut self, name: &str, value: &str) -> Result<(), super::ConfigError> {
+    pub(crate) fn change(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         let mut changed = self.clone();
-        changed.set(Setting { key: name.to_owned(), value: value.to_owned(), source: Source::Client })?;
+        changed.set_by_client(name, value)?;
         changed.check()?;
         *self = changed;
         Ok(())
+    }
+
+    /// Sets a key on behalf of a client, without checking it against other keys.
+    pub(crate) fn set_by_client(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        self.set(Setting { key: name.to_owned(), value: value.to_owned(), source: Source::Client })
+    }
+
+    /// Whether the configuration would be valid after all of `overrides` are set, in their order.
+    pub(crate) fn is_valid_with<'a>(
+        &self,
+        overrides: impl Iterator<Item = (&'a String, &'a String)>,
+    ) -> bool {
+        let mut changed = self.clone();
+        let mut effective = overrides.filter(|(name, _)| InertKey::named(name).is_none());
+        effective.all(|(name, value)| changed.set_by_client(name, value).is_ok()) && changed.check().is_ok()
     }
 }

@@ -93,6 +93,18 @@ pub(crate) const INERT_KEYS: &[InertKey] = &[
 const TICKET_RENEWAL_KEY_PREFIXES: [&str; 3] =
     ["sasl.kerberos.kinit.", "sasl.kerberos.min.time.", "sasl.kerberos.ticket."];
 
+/// The reason why a value of an [`InertKey`] is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InertValueError {
+    #[error("{name} is {value:?}; expected {expected}")]
+    Malformed { name: &'static str, value: String, expected: String },
+    /// The value demands a behaviour that Klamm lacks, so it must not be ignored.
+    #[error("Klamm can't honour this value of {name}; expected {expected}")]
+    Unsupported { name: &'static str, expected: String },
+    #[error("set {klamm_key} in place of {name}")]
+    OtherKey { name: &'static str, klamm_key: String },
+}
+
 impl InertKey {
     const fn at_least(self, min: i64) -> Self {
         Self { min, ..self }
@@ -103,10 +115,7 @@ impl InertKey {
     }
 
     /// Validates a value, and returns the reason why it has no effect.
-    ///
-    /// # Errors
-    /// A message for the client, if the value is malformed or must not be ignored.
-    pub(crate) fn check(&self, value: &str) -> Result<&'static str, String> {
+    pub(crate) fn check(&self, value: &str) -> Result<&'static str, InertValueError> {
         let (name, value) = (self.name, value.trim());
         let is_at_most =
             |max: i64| value.parse::<i64>().is_ok_and(|number| (self.min..=max).contains(&number));
@@ -120,17 +129,19 @@ impl InertKey {
         if !is_valid {
             let bound =
                 if self.min == i64::MIN { String::new() } else { format!(" of at least {}", self.min) };
-            return Err(format!("{name} is {value:?}; expected {expected}{bound}"));
+            return Err(InertValueError::Malformed {
+                name,
+                value: value.to_owned(),
+                expected: format!("{expected}{bound}"),
+            });
         }
         if TICKET_RENEWAL_KEY_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             return Ok("Klamm has no Kerberos, and so no ticket to renew");
         }
         match fate(name, value) {
             Fate::Ignored(reason) => Ok(reason),
-            Fate::Unfit { expected } => {
-                Err(format!("Klamm can't honour this value of {name}; expected {expected}"))
-            }
-            Fate::Applies { key, .. } => Err(format!("set {key} in place of {name}")),
+            Fate::Unfit { expected } => Err(InertValueError::Unsupported { name, expected }),
+            Fate::Applies { key, .. } => Err(InertValueError::OtherKey { name, klamm_key: key }),
         }
     }
 }
