@@ -1,8 +1,7 @@
 //! Blobs in TiKV. Invariant: a blob exists only if its size key does. That key is written after all the blob's parts, and deleted after
 //! them.
 //!
-//! Before the parts of a large blob are written, a marker records the time. At startup, a broker uses the markers to delete unfinished
-//! blobs.
+//! Before the parts of a blob are written, a marker records the time. At startup, a broker uses the markers to delete unfinished blobs.
 
 use std::{ops::Range, sync::Arc};
 
@@ -13,11 +12,7 @@ use klamm_env::Clock;
 use klamm_store::{BlobError, BlobInfo, Blobs, Value, flatten};
 use klamm_store_remote::{Failure, retry};
 
-use crate::{
-    keys::{PART_BYTES, prefix_range},
-    parts,
-    server::ClusterClient,
-};
+use crate::{keys::prefix_range, parts, server::ClusterClient};
 
 /// The age at which an unfinished blob counts as abandoned. No put takes this long.
 const BLOB_ABANDONED_AFTER_MS: i64 = 24 * 60 * 60 * 1000;
@@ -47,17 +42,13 @@ impl TikvBlobs {
 
     async fn put_parts(&self, name: &str, value: &Bytes) -> Result<(), Failure> {
         let (bytes, marker_key) = (value.len() as u64, self.key("unfinished", name));
-        // A single part is written quickly, and needs no marker. The marker includes the size, which bounds the number of parts to clean
-        // up.
-        if bytes > PART_BYTES {
-            let marker = [self.clock.wall_ms().to_be_bytes(), bytes.to_be_bytes()].concat();
-            retry(|| self.server.put(marker_key.clone(), marker.clone())).await?;
-        }
+        // Even a single part needs a marker: without its size key, no listing would find it. The marker includes the size, which bounds the
+        // number of parts to clean up.
+        let marker = [self.clock.wall_ms().to_be_bytes(), bytes.to_be_bytes()].concat();
+        retry(|| self.server.put(marker_key.clone(), marker.clone())).await?;
         parts::put(&self.server, &self.key("part", name), value).await?;
         retry(|| self.server.put(self.key("value", name), bytes.to_be_bytes().to_vec())).await?;
-        if bytes > PART_BYTES {
-            retry(|| self.server.delete(vec![marker_key.clone()])).await?;
-        }
+        retry(|| self.server.delete(vec![marker_key.clone()])).await?;
         Ok(())
     }
 
