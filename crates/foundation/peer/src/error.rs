@@ -24,23 +24,23 @@ pub enum PeerError {
     BadResponse(Corrupt),
 }
 
-/// Why a request was not sent.
+/// Why a request was not sent. Each message names the recipient first, because it completes "not sent to".
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Unreachable {
     /// The connection to the peer failed, or could not accept the request.
     #[error("{0}")]
     Transport(TransportError),
     /// The cluster's metadata has no such broker.
-    #[error("broker {0} is unknown")]
+    #[error("broker {0}: it is unknown")]
     UnknownBroker(BrokerId),
     /// The broker is fenced, or has left the cluster.
     #[error("broker {0}: it is not live")]
     NotLive(BrokerId),
     /// The call is for the controller, but no controller is known.
-    #[error("there is no controller")]
+    #[error("the controller: none is known")]
     NoController,
     /// The call is for the broker that has this disk, but no such broker is known.
-    #[error("no broker has disk {0:016x}")]
+    #[error("the broker with disk {0:016x}: it is unknown")]
     UnknownDisk(u64),
 }
 

@@ -119,7 +119,7 @@ fn wrapped_errors_keep_their_texts() {
     ];
     let texts = [
         "the replicas are closed",
-        "not sent to no broker has disk 0000000000000001",
+        "not sent to the broker with disk 0000000000000001: it is unknown",
         "the disk is full",
         "broker 3 is the last that stays",
         "another snapshot is being taken in",
