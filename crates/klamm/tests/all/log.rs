@@ -221,8 +221,19 @@ fn the_json_log_has_one_object_per_line() {
     assert!(logged["message"].as_str().is_some_and(|why| why.contains("data folder")), "{logged}");
 }
 
+/// Returns the first string literal in a log macro's arguments that is not the value of a field.
+fn message_of_call(arguments: &str) -> Option<&str> {
+    let mut pieces = arguments.split('"');
+    loop {
+        let (before, literal) = (pieces.next()?, pieces.next()?);
+        if !before.ends_with("= ") {
+            return Some(literal);
+        }
+    }
+}
+
 #[test]
-fn documented_log_lines_exist_in_the_source() {
+fn the_page_on_the_log_matches_the_source() {
     let root = klamm_testing::in_repository("");
     let page = fs::read_to_string(root.join("docs/reference/log.md")).unwrap();
     let (mut folders, mut sources) = (vec![root.join("crates")], String::new());
@@ -239,10 +250,17 @@ fn documented_log_lines_exist_in_the_source() {
     let rows: Vec<_> =
         table.lines().filter_map(|line| line.strip_prefix("| `")?.split(" | ").next()).collect();
     assert!(rows.len() > 20, "{rows:?}");
-    for line in rows.iter().flat_map(|row| row.split("`, `")) {
-        let message = line.trim_matches(['`', '…']);
+    let documented: Vec<_> =
+        rows.iter().flat_map(|row| row.split("`, `")).map(|line| line.trim_matches(['`', '…'])).collect();
+    for message in &documented {
         assert!(sources.contains(message), "no code logs {message:?}");
     }
+    // A message that is only a placeholder, such as "{reason}", can't be checked.
+    let calls = ["warn!(", "error!("].into_iter().flat_map(|name| sources.split(name).skip(1));
+    let messages = calls.filter_map(message_of_call).filter(|message| message.contains(' '));
+    let missing: Vec<_> =
+        messages.filter(|message| !documented.iter().any(|row| message.contains(row))).collect();
+    assert!(missing.is_empty(), "docs/reference/log.md has no row for {missing:#?}");
 }
 
 #[test]
