@@ -45,7 +45,7 @@ impl Cluster {
             by_shard.entry(*shard).or_default().push((index, *end, *reserved_end));
         }
         for (shard, partitions) in by_shard {
-            self.enqueue_effect(Effect {
+            self.add_to_outbox(Effect {
                 shard,
                 topic: topic.id,
                 kind: EffectKind::Fork { source, partitions },

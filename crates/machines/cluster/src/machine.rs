@@ -66,7 +66,8 @@ impl Cluster {
         number
     }
 
-    pub(crate) fn enqueue_effect(&mut self, effect: Effect) {
+    /// Stores an effect on a partition shard in the outbox, from which the controller delivers it.
+    pub(crate) fn add_to_outbox(&mut self, effect: Effect) {
         let number = self.take_sequence_number();
         self.outbox.insert(number, Arc::new(effect));
     }
@@ -90,7 +91,7 @@ impl Cluster {
             by_shard.entry(partition.shard).or_default().push((index, 0, partition.reserved_end));
         }
         for (shard, partitions) in by_shard {
-            self.enqueue_effect(Effect { shard, topic, kind: EffectKind::Create(partitions) });
+            self.add_to_outbox(Effect { shard, topic, kind: EffectKind::Create(partitions) });
         }
     }
 
@@ -159,11 +160,11 @@ impl Cluster {
         shards.dedup();
         shards
             .into_iter()
-            .for_each(|shard| self.enqueue_effect(Effect { shard, topic: id, kind: EffectKind::DropTopic }));
+            .for_each(|shard| self.add_to_outbox(Effect { shard, topic: id, kind: EffectKind::DropTopic }));
         let groups = self.shards.iter().filter(|(_, shard)| shard.role == ShardRole::Groups);
         let groups: Vec<ShardId> = groups.map(|(shard, _)| *shard).collect();
         for shard in groups {
-            self.enqueue_effect(Effect {
+            self.add_to_outbox(Effect {
                 shard,
                 topic: id,
                 kind: EffectKind::DeleteOffsets(topic.name.clone()),

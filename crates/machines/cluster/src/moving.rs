@@ -177,7 +177,7 @@ impl Cluster {
             canceled.into_iter().map(|(shard, partitions)| (shard, EffectKind::CancelMoves(partitions)));
         let dropped =
             dropped.into_iter().map(|(shard, partitions)| (shard, EffectKind::DropPartitions(partitions)));
-        canceled.chain(dropped).for_each(|(shard, kind)| self.enqueue_effect(Effect { shard, topic, kind }));
+        canceled.chain(dropped).for_each(|(shard, kind)| self.add_to_outbox(Effect { shard, topic, kind }));
         for (index, to) in places {
             if *to != existing.partitions[*index as usize].shard {
                 let number = self.take_sequence_number();
@@ -246,7 +246,7 @@ impl Cluster {
         // The new shard has counted the partition since the move started, so only the old shard's count changes.
         let from = std::mem::replace(&mut partition.shard, to);
         self.decrement_partition_count(from);
-        self.enqueue_effect(Effect {
+        self.add_to_outbox(Effect {
             shard: from,
             topic: id.topic,
             kind: EffectKind::DropPartitions(vec![id.index]),

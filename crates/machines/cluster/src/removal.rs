@@ -135,6 +135,6 @@ impl Cluster {
             self.increment_partition_count(successor);
         }
         let partitions = indexes.into_iter().map(|index| (index, 0, Offset::MAX)).collect();
-        self.enqueue_effect(Effect { shard: successor, topic, kind: EffectKind::Create(partitions) });
+        self.add_to_outbox(Effect { shard: successor, topic, kind: EffectKind::Create(partitions) });
     }
 }

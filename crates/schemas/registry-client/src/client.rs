@@ -13,7 +13,7 @@ use crate::{
     error::Error,
     http::Endpoint,
     references,
-    rights::{Permissions, SubjectReadCheck},
+    rights::Permissions,
     subject::context_of,
     transport::Transport,
     wire::{Definition, SubjectVersion},
@@ -67,10 +67,10 @@ impl RegistryClient {
     /// Returns a client that reads only the schemas that `rights` allows, or a plain clone if `rights` is `None`. A restricted client
     /// shares the connections but not the cache, because the cached schemas were authorized for other callers.
     #[must_use]
-    pub fn restricted_to(&self, rights: Option<SubjectReadCheck>) -> Self {
+    pub fn restricted_to(&self, rights: Option<impl Fn(&[String]) -> bool + Send + Sync + 'static>) -> Self {
         let Some(rights) = rights else { return self.clone() };
         Self {
-            api: Api(Arc::clone(&self.api.0), Some(Permissions(rights))),
+            api: Api(Arc::clone(&self.api.0), Some(Permissions(Arc::new(rights)))),
             clock: Arc::clone(&self.clock),
             cache: Arc::new(Mutex::new(Cache::new())),
         }

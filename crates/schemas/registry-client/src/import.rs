@@ -16,7 +16,7 @@ pub use self::{apply::Report, progress::ImportProgress};
 use self::{plan::Plan, progress::Stage, reader::RegistryReader};
 use crate::{client::RegistryClient, error::Error, subject::context_of};
 
-/// What one pass of an [`Importer`] reads from the source. Every pass finds all new and all soft-deleted versions.
+/// The data that one pass of an [`Importer`] reads from the source. Every pass finds all new and all soft-deleted versions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ImportScope {
     /// No configurations. This is enough to count the versions and to find conflicts.

@@ -28,5 +28,4 @@ pub use encoder::{EncodeError, Encoders, SchemaChoice};
 pub use error::Error;
 pub use http::{UrlError, check_url};
 pub use import::{Import, ImportProgress, ImportScope, Importer, Report};
-pub use rights::SubjectReadCheck;
 pub use wire::{Definition, Reference, Registered, SubjectVersion};

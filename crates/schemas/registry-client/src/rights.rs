@@ -13,7 +13,7 @@ const DENIED_ERROR_CODE: u32 = 40301;
 
 /// A callback that returns whether the caller may read at least one of the given subjects. The list is empty if the registry reports no
 /// subject for a schema.
-pub type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
+pub(crate) type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) struct Permissions(pub(crate) SubjectReadCheck);

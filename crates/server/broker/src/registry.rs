@@ -15,4 +15,4 @@ pub(crate) mod wire;
 pub use klamm_registry_api::{BODY_BYTES_MAX, CONTENT_TYPE, ROOTS, Request, Response};
 
 pub(crate) use self::host::acl_topic_of_subject;
-pub use self::{external::SubjectReadCheck, host::Caller, metrics::RegistryMetrics};
+pub use self::{host::Caller, metrics::RegistryMetrics};

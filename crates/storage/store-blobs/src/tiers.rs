@@ -27,12 +27,12 @@ const MARKER_BLOB_NAME: &str = "far-store";
 pub(crate) struct Tiers {
     near: Arc<dyn Blobs>,
     far: Arc<dyn Blobs>,
-    contents: Mutex<TierContents>,
+    contents: Mutex<CachedBlobListings>,
 }
 
 /// This process's cached knowledge of the blobs in both stores.
 #[derive(Debug, Default)]
-struct TierContents {
+struct CachedBlobListings {
     /// True once both stores have been listed. Until then, they may hold blobs that are missing from the sets below.
     is_listed: bool,
     /// The names of the complete blobs in the near store and, in `far`, in the far store.
@@ -51,9 +51,9 @@ impl Tiers {
     /// Drops the cached listings, because another owner may have changed the stores. Pending deletes are retained.
     pub(crate) fn invalidate(&self) {
         let mut known = self.contents.lock();
-        *known = TierContents {
+        *known = CachedBlobListings {
             pending_deletes: std::mem::take(&mut known.pending_deletes),
-            ..TierContents::default()
+            ..CachedBlobListings::default()
         };
     }
 

@@ -27,23 +27,23 @@ const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct StdoutWriter {
     out: Stdout,
     /// False for a file, a terminal or a socket, where written bytes count as read.
-    is_pipe: bool,
+    stdout_is_pipe: bool,
 }
 
 impl StdoutWriter {
     pub(super) fn new() -> io::Result<Self> {
         let out = io::stdout();
-        let is_pipe = FileType::from_raw_mode(fstat(&out)?.st_mode) == FileType::Fifo;
-        Ok(Self { out, is_pipe })
+        let stdout_is_pipe = FileType::from_raw_mode(fstat(&out)?.st_mode) == FileType::Fifo;
+        Ok(Self { out, stdout_is_pipe })
     }
 
-    pub(super) fn is_pipe(&self) -> bool {
-        self.is_pipe
+    pub(super) fn stdout_is_pipe(&self) -> bool {
+        self.stdout_is_pipe
     }
 
     /// Writes the bytes, and removes them from the buffer as they are written. Cancel-safe.
     pub(super) async fn write(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
-        if !self.is_pipe {
+        if !self.stdout_is_pipe {
             self.out.write_all(bytes)?;
             bytes.clear();
             return self.out.flush();
@@ -64,7 +64,7 @@ impl StdoutWriter {
     /// resumes the write.
     pub(super) async fn deliver(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
         self.write(bytes).await?;
-        if !self.is_pipe {
+        if !self.stdout_is_pipe {
             return Ok(());
         }
         loop {

@@ -45,9 +45,8 @@ impl Printer {
         self.undecoded
     }
 
-    /// Whether standard output is a pipe.
-    pub(super) fn is_pipe(&self) -> bool {
-        self.stdout.is_pipe()
+    pub(super) fn stdout_is_pipe(&self) -> bool {
+        self.stdout.stdout_is_pipe()
     }
 
     /// Returns the number of records left before the limit, or `usize::MAX` without a limit.

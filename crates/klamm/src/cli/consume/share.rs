@@ -32,9 +32,9 @@ pub(super) async fn run(
     }
     let mut options = ShareOptions::new(group, [args.topic.as_str()]);
     options.acquire_mode = AcquireMode::RecordLimit;
-    options.fetches_in_turn = printer.is_pipe() || printer.remaining() < usize::MAX;
+    options.fetches_in_turn = printer.stdout_is_pipe() || printer.remaining() < usize::MAX;
     // The program that reads the pipe may be slow, so acquire one record at a time and leave the next ones to other members.
-    let default = if printer.is_pipe() { 1 } else { options.records_max };
+    let default = if printer.stdout_is_pipe() { 1 } else { options.records_max };
     let records_max = args.max_records.map_or(default, NonZeroUsize::get);
     let mut reader = ShareReader {
         member: ShareConsumer::new(client.clone(), options),

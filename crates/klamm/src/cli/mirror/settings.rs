@@ -36,7 +36,7 @@ pub(super) struct SettingsArgs {
     /// The topics to leave out, in the same form
     #[arg(long, value_name = "TOPIC,…", value_delimiter = ',', value_parser = parse_topic_pattern)]
     exclude_topics: Vec<String>,
-    /// What not to copy
+    /// The kinds of data to leave out
     #[arg(long, value_name = "PART,…", value_delimiter = ',', value_parser = skipped_part_parser())]
     skip: Vec<Part>,
     /// The most bytes per second that all brokers together copy, such as 50MiB

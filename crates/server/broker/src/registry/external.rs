@@ -7,21 +7,19 @@ use klamm_registry::names;
 use super::acl_topic_of_subject;
 use crate::{Broker, Operation, Principal, Resource};
 
-/// A check that returns true if a caller may read at least one of the given subjects.
-pub type SubjectReadCheck = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
-
 impl Broker {
-    /// Returns the check of a caller's read permission on subjects, or None if the cluster has no ACLs. The check audits denials.
+    /// Returns a check of whether a caller may read at least one of the given subjects, or None if the cluster has no ACLs. The check
+    /// audits denials.
     pub fn subject_read_check(
         self: &Arc<Self>,
         principal: Principal,
         address: SocketAddr,
-    ) -> Option<SubjectReadCheck> {
+    ) -> Option<impl Fn(&[String]) -> bool + Send + Sync + use<>> {
         if !self.authorizer.has_acls() {
             return None;
         }
         let broker = Arc::clone(self);
-        Some(Arc::new(move |subjects: &[String]| {
+        Some(move |subjects: &[String]| {
             let Some((first, others)) = subjects.split_first() else {
                 // A schema without subjects may belong to anyone. Alter on the cluster lets a user change the ACLs anyway, so it reveals
                 // nothing more.
@@ -32,7 +30,7 @@ impl Broker {
             };
             others.iter().any(may_read)
                 || broker.authorize(&principal, address, Operation::Describe, acl_resource_of_subject(first))
-        }))
+        })
     }
 }
 

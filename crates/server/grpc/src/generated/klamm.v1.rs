@@ -176,7 +176,7 @@ pub struct Consumed {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AcknowledgeRequest {
-    /// Who consumes, from the stream's first response.
+    /// The consumer's id, from the stream's first response.
     #[prost(string, tag = "1")]
     pub consumer: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]

@@ -23,7 +23,7 @@ const KEY_BYTES_MAX: usize = 256;
 const FILE_TOO_LARGE_ADVICE: &str = "check that it is the right file, or shorten it";
 
 /// The keys of kind `Kind::Text` whose values are comma-separated lists.
-const TEXT_LIST_KEYS: &[&str] = &[
+const KEYS_WITH_COMMA_SEPARATED_VALUES: &[&str] = &[
     "cluster.brokers",
     "cluster.seeds",
     "http.allowed.hosts",
@@ -62,7 +62,7 @@ fn join_list(key: &str, items: &[String]) -> Option<String> {
     let separator = match key.kind {
         Kind::Listeners | Kind::OptionalAddress | Kind::Stores | Kind::Words(_) | Kind::LogFilter => ",",
         _ if key.name == "super.users" => ";",
-        _ if TEXT_LIST_KEYS.contains(&key.name) => ",",
+        _ if KEYS_WITH_COMMA_SEPARATED_VALUES.contains(&key.name) => ",",
         _ => return None,
     };
     Some(items.join(separator))
