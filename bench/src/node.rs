@@ -43,6 +43,7 @@ fn broker_config() -> BrokerConfig {
         fetch_sessions_max: 16,
         slow_request: Duration::from_secs(1),
         log_dirs: Vec::new(),
+        replica_dir: None,
         check_change: |_, _| Ok(()),
     }
 }

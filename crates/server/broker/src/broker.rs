@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
@@ -68,6 +69,8 @@ pub struct BrokerConfig {
     pub slow_request: Duration,
     /// The stores of each storage class, under the names that DescribeLogDirs reports.
     pub log_dirs: Vec<(StorageClass, String)>,
+    /// The directory of this broker's replicas, if the cluster stores data on the brokers' own disks.
+    pub replica_dir: Option<PathBuf>,
     /// Checks that a key is dynamic and that a value has its type and range, regardless of other keys. Returns the reason if not.
     pub check_change: fn(&str, &str) -> Result<(), String>,
 }

@@ -109,6 +109,7 @@ async fn broker(parts: LocalShards, authorizer: Arc<dyn Authorizer>) -> Arc<Brok
         fetch_sessions_max: 16,
         slow_request: Duration::from_secs(1),
         log_dirs: Vec::new(),
+        replica_dir: None,
         check_change: |_, _| Ok(()),
     };
     let broker = Arc::new(Broker::new(config, Tunables::default(), Env::os(), authorizer, parts));

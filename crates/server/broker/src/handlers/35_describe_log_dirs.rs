@@ -65,8 +65,9 @@ pub(crate) async fn handle<'a>(
         if *class == StorageClass::Memory && topics.is_empty() {
             continue;
         }
-        let space = match class {
-            StorageClass::Disk => broker.env.disk.space(Path::new(name)).await.ok(),
+        let space = match (class, &broker.config.replica_dir) {
+            (StorageClass::Disk, _) => broker.env.disk.space(Path::new(name)).await.ok(),
+            (StorageClass::Replicated, Some(dir)) => broker.env.disk.space(dir).await.ok(),
             _ => None,
         };
         let to_i64 = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

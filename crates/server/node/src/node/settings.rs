@@ -144,6 +144,7 @@ impl StartContext<'_> {
             fetch_sessions_max: config.max_incremental_fetch_session_cache_slots,
             slow_request: Duration::from_millis(config.klamm_log_slow_request_ms),
             log_dirs: self.stores.plan.log_dirs(),
+            replica_dir: self.stores.plan.cluster.as_ref().map(|cluster| cluster.folder.clone()),
             check_change: Config::check_dynamic_value,
         })
     }

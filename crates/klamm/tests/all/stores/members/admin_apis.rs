@@ -52,6 +52,7 @@ fn followers_describe_their_replicas() {
             let response = send_request(broker, 4, &DescribeLogDirsRequest { topics: None }).unwrap();
             let dir = &response.results[0];
             require(dir.topics.iter().any(|topic| topic.partitions[0].partition_size > 0), &response)?;
+            assert!((1..=dir.total_bytes).contains(&dir.usable_bytes), "the size of the disk: {response:?}");
             Ok(dir.log_dir.clone())
         });
         let topics = vec![AlterReplicaLogDirTopic { name: TOPIC.into(), partitions: vec![0] }];
