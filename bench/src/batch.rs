@@ -6,7 +6,7 @@ use klamm_env::{Clock as _, OsClock};
 use klamm_records::{BatchBuilder, Codec, Compression, Limits, ValidBatch, single, validate};
 
 const RECORD_BYTES: usize = 1024;
-/// What a record of 1 KiB takes beside its value.
+/// The size of a 1 KiB record beyond its value.
 const RECORD_OVERHEAD_BYTES: usize = 11;
 
 /// A batch of about (never above) `bytes`, of the idempotent producer if there is one: id and first sequence.

@@ -97,7 +97,7 @@ impl Client {
         self.answer::<DeleteTopicsRequest<'_>, _>(DELETE_VERSION, look).map(drop)
     }
 
-    /// What a client asks first.
+    /// Sends the requests with which a client opens a connection.
     pub fn greet(&mut self) -> io::Result<()> {
         self.send(&request::frame(0, 1, &ApiVersionsRequest::default()))?;
         self.answer::<ApiVersionsRequest<'_>, ()>(0, |_| Ok(())).map(drop)

@@ -27,7 +27,7 @@ use report::{Compared, Measured, Report, Run};
 use server::{Launch, Server, Subject};
 use workload::{WORKLOADS, Workload};
 
-/// What a broker has done before the first of its own workloads, so that its common ways are compiled.
+/// The workloads that run before a broker's measured ones, so that its hot paths are compiled.
 const WARM_UP: [&str; 3] = ["produce-1k-64p", "small-50c", "tail-1k-64p"];
 
 const EXAMPLES: &str = "\
@@ -42,7 +42,7 @@ Run it on a machine that has nothing else to do: two cores are all it uses. It n
 compiler (librdkafka, and the library that slows syncs) and, for Apache Kafka, Java 17. What is missing is built or installed at
 the first run. Ratios of one run say something; figures of different machines or days do not.";
 
-/// What the comparison is told.
+/// The arguments of the comparison.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Args {
@@ -277,7 +277,7 @@ impl<'a> Comparison<'a> {
                 };
                 self.say(&format!("{} {}: {}: {line}", workload.name, round + 1, subject.name()));
                 if let (Ok(run), true) = (&result, subject != Subject::Floor) {
-                    // What the first subject's load sent: the floor moves frames of that size.
+                    // Keep the outcome of the first subject's load, because the floor moves frames of that size.
                     like.get_or_insert(run.outcome);
                 }
                 results.entry(subject).or_default().push(result.map_err(|error| error.to_string()));

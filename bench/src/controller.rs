@@ -38,16 +38,16 @@ pub struct Size {
     pub replicated: bool,
 }
 
-/// What one step cost.
+/// The cost of one step.
 #[derive(Debug, Clone)]
 pub struct Step {
-    /// What was done.
+    /// The name of the step.
     pub name: &'static str,
     /// The time that it took.
     pub took: Duration,
     /// The resident memory of this process after it, in bytes.
     pub resident_bytes: u64,
-    /// What came of it.
+    /// The result of the step.
     pub result: String,
 }
 

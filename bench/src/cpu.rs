@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-/// What a process has used, in seconds.
+/// The CPU time of a process, in seconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Cpu {
     /// In its own code.
@@ -12,7 +12,7 @@ pub struct Cpu {
 }
 
 impl Cpu {
-    /// What process `pid` has used so far, in steps of the kernel's tick (mostly 10 ms).
+    /// Returns the CPU time of process `pid` so far, in steps of the kernel's tick (mostly 10 ms).
     pub fn of(pid: &str) -> io::Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
         // The name may hold blanks and brackets: count from its last bracket.
@@ -25,7 +25,7 @@ impl Cpu {
         }
     }
 
-    /// What this process has used so far.
+    /// Returns the CPU time of this process so far.
     pub fn own() -> Self {
         Self::of("self").expect("a process sees itself")
     }
@@ -35,7 +35,7 @@ impl Cpu {
         self.user_s + self.system_s
     }
 
-    /// What was used since `before`, in a line, by GB (10^9 bytes) of `bytes`.
+    /// Formats the CPU time since `before` as one line, per GB (10^9 bytes) of `bytes`.
     pub fn since(self, before: Self, bytes: u64) -> String {
         let gb = bytes as f64 / 1e9;
         let (user, system) = ((self.user_s - before.user_s) / gb, (self.system_s - before.system_s) / gb);

@@ -25,10 +25,10 @@ use crate::{batch, request};
 
 /// The size of a file; the disk has promised the space before it is written.
 pub const FILE_BYTES: u64 = 64 << 20;
-/// What a connection's reader holds.
+/// The size of a connection's read buffer.
 const READ_BYTES: usize = 64 << 10;
 
-/// What a floor does.
+/// The settings of a floor.
 #[derive(Debug, Clone)]
 pub struct Floor {
     /// Where its files go.
@@ -52,7 +52,7 @@ pub fn allocated(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// What is shared by the connections and the thread that syncs.
+/// The state that the connections share with the thread that syncs.
 struct Shared {
     log: Mutex<Log>,
     written: Condvar,
@@ -70,7 +70,7 @@ struct Log {
     used: u64,
     /// Full files with bytes that are not synced.
     full: Vec<Arc<File>>,
-    /// Who waits for the next sync, once for each answer.
+    /// The connections that wait for the next sync, with one entry for each response.
     waiting: Vec<Arc<TcpStream>>,
 }
 

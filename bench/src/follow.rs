@@ -19,7 +19,7 @@ use crate::{
 
 const FETCH_BYTES: i32 = 8 << 20;
 
-/// What is to be done. Each writer has a connection and a partition of its own.
+/// The settings of the load. Each writer has a connection and a partition of its own.
 #[derive(Debug, Clone)]
 pub struct Load {
     /// HOST:PORT of the broker.

@@ -1,8 +1,8 @@
-//! What a load says when it is done: one line of JSON. Both loads speak it, ours and librdkafka's; the comparison reads it.
+//! The report of a finished load: one line of JSON. Both our load and librdkafka's print it, and the comparison reads it.
 
 use serde::{Deserialize, Serialize};
 
-/// What was done and what it cost.
+/// The work that a load did, and its cost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Outcome {
     /// Bytes of record values that were acknowledged or read.

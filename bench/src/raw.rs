@@ -17,7 +17,7 @@ use crate::{
     request,
 };
 
-/// What is to be done.
+/// The settings of the load.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// HOST:PORT of the server.
@@ -62,7 +62,7 @@ impl Pace {
     }
 }
 
-/// What a connection did.
+/// The results of one connection.
 #[derive(Default)]
 struct Done {
     outcome: Outcome,

@@ -22,7 +22,7 @@ enum Store {
     Redis,
 }
 
-/// What is to be measured.
+/// The arguments that select the measurements.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Only these stores.

@@ -15,7 +15,7 @@ use std::{
 
 use serde_json::Value;
 
-/// What a broker runs from its start to its first answer, and what writes what is read there.
+/// The code that a broker runs from its start to its first response, and the code that writes the data that it reads then.
 const RECOVERY: &[(&str, &[&str])] = &[
     (
         "crates/storage/store-file/src",
@@ -145,7 +145,7 @@ impl Tools {
         Ok(Self { profdata: find("llvm-profdata")?, cov: find("llvm-cov")? })
     }
 
-    /// What a program reached that wrote profiles into a folder.
+    /// Returns the coverage of a program that wrote profiles into a folder.
     fn coverage(&self, root: &Path, profiles: &Path, program: &Path) -> Result<Vec<FileCoverage>, String> {
         let merged = profiles.with_extension("profdata");
         done(Command::new(&self.profdata).args(["merge", "-sparse", "-o"]).arg(&merged).arg(profiles))?;
@@ -157,7 +157,7 @@ impl Tools {
     }
 }
 
-/// What was reached of a file.
+/// The coverage of one file.
 #[derive(Debug, PartialEq)]
 struct FileCoverage {
     path: String,

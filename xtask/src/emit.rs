@@ -9,7 +9,7 @@ mod types;
 use crate::schema::{Default, Field, File, Kind, Struct, Type, Versions, snake};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the emitters know of a file: its structs by name, and which of them borrow.
+/// The emitters' view of a file: its structs by name, and which of them borrow.
 pub(crate) struct Context<'s> {
     structs: BTreeMap<&'s str, &'s Struct>,
     borrowing: BTreeSet<&'s str>,

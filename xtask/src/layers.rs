@@ -10,7 +10,7 @@ use std::{
 
 use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
-/// What every crate in `crates/` may import of the others, from the top down.
+/// The crates that each crate in `crates/` may import, from the top down.
 pub const ALLOWED: &[(&str, &[&str])] = &[
     // The binary, and the facade of the library.
     (
@@ -105,7 +105,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-postgres", &["klamm-sql", "klamm-net", "klamm-broker", "klamm-tls", "klamm-env"]),
     // A door for programs without a Kafka client: a client of the broker's handlers, too.
     ("klamm-grpc", &["klamm-net", "klamm-broker", "klamm-client", "klamm-env"]),
-    // What a broker tells those who watch it, and administration: a client of the broker's handlers.
+    // A broker's monitoring and administration by HTTP: a client of the broker's handlers.
     (
         "klamm-http",
         &[
@@ -190,7 +190,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-model",
         ],
     ),
-    // What the schema registry's routes mean, whichever listener they came by.
+    // The schema registry's routes, independent of the listener.
     ("klamm-registry-api", &["klamm-registry", "klamm-schema", "klamm-env"]),
     // The messages of the private API for backups, and the client of checks.
     ("klamm-backup-api", &["klamm-client", "klamm-env"]),
@@ -232,7 +232,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-store-tikv", &["klamm-store-remote", "klamm-store", "klamm-env", "klamm-model"]),
     // Calls between brokers. Knows nothing of what they mean.
     ("klamm-peer", &["klamm-machine", "klamm-env", "klamm-model"]),
-    // What machines are, and how their records look as bytes.
+    // The trait of state machines, and the encoding of their records.
     ("klamm-machine", &["klamm-model"]),
     // How carriers call servers.
     ("klamm-store-remote", &["klamm-store", "klamm-env"]),
@@ -245,7 +245,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-schema", &[]),
     // Tokens of identity providers.
     ("klamm-bearer", &[]),
-    // Who someone is, and what they may do.
+    // Authentication and authorization.
     ("klamm-security", &[]),
     // Which records a reader wants.
     ("klamm-filter", &["klamm-records"]),
@@ -272,7 +272,7 @@ pub const PURE: &[&str] = &[
     "klamm-model",
 ];
 
-/// What a pure crate must not reach through any chain of normal dependencies.
+/// The crates that a pure crate must not reach through any chain of normal dependencies.
 pub const IMPURE: &[&str] = &[
     "tokio",
     "mio",
@@ -292,14 +292,14 @@ pub const IMPURE: &[&str] = &[
 /// The platform for which optional edges are counted: a fixed one, so that the check says the same everywhere.
 const PLATFORM: &str = "x86_64-unknown-linux-gnu";
 
-/// What the check looks at.
+/// The dependency graph that the check examines.
 #[derive(Debug, Default)]
 pub struct Graph {
     /// The workspace's crates and their folders, relative to the root.
     pub members: BTreeMap<String, String>,
     /// Normal and build dependencies of members, normal ones of all others, by name.
     pub edges: BTreeMap<String, BTreeSet<String>>,
-    /// What each pure crate links when it is built alone. The edges are of all members together, dev-dependencies too,
+    /// The crates that each pure crate links when it is built alone. The edges are of all members together, dev-dependencies too,
     /// and so have features that nobody asked for in that crate.
     pub linked: BTreeMap<String, BTreeSet<String>>,
 }
@@ -311,7 +311,7 @@ pub struct Violation {
     pub edge: Vec<String>,
     /// The file to change.
     pub file: String,
-    /// What to do.
+    /// Advice on how to fix it.
     pub remedy: String,
 }
 

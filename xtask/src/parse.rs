@@ -238,7 +238,7 @@ fn field(words: &[&str], within: Versions) -> Result<Field, String> {
     Ok(field)
 }
 
-/// What the wire has no form for.
+/// Rejects a field that the wire format can't represent.
 fn shape_fits(field: &Field) -> Result<(), String> {
     let name = &field.name;
     let scalar =

@@ -13,7 +13,7 @@ pub type Files = BTreeMap<String, String>;
 /// Writes `crates/foundation/protocol/src/generated`, and removes files of schemas that are gone.
 ///
 /// # Errors
-/// What is wrong in a schema, or with reading, formatting, writing.
+/// If a schema is invalid, or reading, formatting or writing fails.
 #[allow(clippy::disallowed_methods, reason = "a developer's tool works on files directly")]
 pub fn write(root: &Path) -> Result<String, String> {
     let folder = root.join("crates/foundation/protocol/src/generated");
@@ -48,7 +48,7 @@ pub fn check(root: &Path) -> Result<String, String> {
 /// The generated files as they should be.
 ///
 /// # Errors
-/// What is wrong in a schema, or with reading and formatting.
+/// If a schema is invalid, or reading or formatting fails.
 pub fn generate(root: &Path) -> Result<Files, String> {
     let mut files = Files::new();
     let mut parsed: Vec<(String, File)> = Vec::new();

@@ -16,7 +16,7 @@ impl Versions {
         self.first <= other.first && other.last <= self.last
     }
 
-    /// What is in both.
+    /// Returns the intersection of the two ranges.
     pub fn and(self, other: Self) -> Option<Self> {
         let both = Self { first: self.first.max(other.first), last: self.last.min(other.last) };
         (both.first <= both.last).then_some(both)
@@ -94,7 +94,7 @@ impl Type {
     }
 }
 
-/// What a field holds when nothing was said.
+/// The default value of a field.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Default {
     /// Zero, empty, false, a struct of defaults.
@@ -128,7 +128,7 @@ pub struct Field {
     pub inflexible: bool,
 }
 
-/// What a struct is for.
+/// The role of a struct.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// A request.
@@ -146,7 +146,7 @@ pub enum Kind {
 pub struct Struct {
     /// Its Rust name.
     pub name: String,
-    /// What it is for.
+    /// The role of the struct.
     pub kind: Kind,
     /// Versions in which it occurs.
     pub versions: Versions,

@@ -11,9 +11,9 @@ pub const LINES_MAX: usize = 700;
 /// A file with more lines is listed.
 pub const LINES_MANY: usize = 400;
 
-/// What is left by somebody who wanted to come back.
+/// The macros that mark unfinished code.
 const UNFINISHED: &[&str] = &["todo!", "unimplemented!", "dbg!"];
-/// What of `std::net` is a value, not a door.
+/// The items of `std::net` that are plain values, and do no I/O.
 const ADDRESSES: &[&str] = &["SocketAddr", "IpAddr", "Ipv4Addr", "Ipv6Addr", "AddrParseError"];
 
 /// The .rs files below `folder` (generated ones and build folders left out), sorted.
@@ -37,7 +37,7 @@ pub fn sources(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// What is wrong with a source file; `path` is relative to the workspace.
+/// Returns the problems of a source file; `path` is relative to the workspace.
 pub fn check(path: &str, text: &str) -> Vec<String> {
     let mut wrong = unfinished(path, text);
     if !text.starts_with("//!") {

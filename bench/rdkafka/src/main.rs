@@ -34,7 +34,7 @@ enum What {
     Fetch(fetch::Fetch),
 }
 
-/// What both need.
+/// The arguments that the producer and the consumer share.
 #[derive(Args)]
 struct Common {
     /// HOST:PORT of the broker.

@@ -1,4 +1,4 @@
-//! What librdkafka calls back: its statistics and the deliveries.
+//! Handles librdkafka's callbacks for statistics and deliveries.
 
 use std::{sync::Mutex, time::Instant};
 
@@ -6,7 +6,7 @@ use rdkafka::{
     ClientContext, Statistics, consumer::ConsumerContext, message::DeliveryResult, producer::ProducerContext,
 };
 
-/// What one client has seen so far.
+/// The statistics and deliveries of one client so far.
 pub(crate) struct Watch {
     /// Times are nanoseconds since then; 0 says that a record is not timed.
     began: Instant,

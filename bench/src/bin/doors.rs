@@ -1,4 +1,4 @@
-//! What a message costs by each door: `doors` starts a broker in this process and writes and reads records of 1 KiB in memory, without a network,
+//! The cost of a message by interface: `doors` starts an embedded broker, and writes and reads 1 KiB records in memory, without a network,
 //! through a socket of this machine, and by gRPC, one at a time and in batches.
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it measures time")]
 

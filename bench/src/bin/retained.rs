@@ -1,4 +1,4 @@
-//! What the metadata of retained records costs: memory, the time of a start, and CPU.
+//! Measures the cost of retained records' metadata: memory, startup time and CPU.
 //!
 //! It fills a real shard with as many segments as the given terabytes would take, but with one tiny batch of each partition in
 //! each. So the extents and checkpoints are those of the full size, and the records are not. A child process measures, because
@@ -103,7 +103,7 @@ async fn main() -> Outcome<()> {
     Ok(())
 }
 
-/// What a start takes in addition if the active file is nearly full.
+/// Measures the additional startup time if the active file is nearly full.
 async fn measure_replay(cli: &Cli, file_bytes: u64) -> Outcome<()> {
     let (folder, full) = (TempDir::new(), batch::valid(batch::build(BATCH_BYTES, None)));
     let running = Running::start(cli, folder.path(), file_bytes).await?;

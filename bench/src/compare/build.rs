@@ -1,4 +1,4 @@
-//! What the comparison runs, built if need be.
+//! The programs that the comparison runs, built if necessary.
 
 use std::{
     io,

@@ -8,7 +8,7 @@ use super::report::{Disk, Machine};
 
 const SYNCS: u64 = 100;
 
-/// What the kernel says of the machine; of the file system that holds `folder`.
+/// Describes the machine, and the file system that holds `folder`, as the kernel reports them.
 pub(crate) fn describe(folder: &Path) -> Machine {
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let processor = cpu.lines().find(|line| line.starts_with("model name"));
@@ -30,7 +30,7 @@ pub(crate) fn load_average() -> String {
     load.split(' ').next().unwrap_or("unknown").to_owned()
 }
 
-/// What a command prints; "unknown" where there is none.
+/// Returns a command's output, or "unknown" if there is none.
 pub(crate) fn said(command: &str, arguments: &[&str]) -> String {
     let output = Command::new(command).args(arguments).output();
     let text = output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());

@@ -18,9 +18,9 @@ pub(crate) struct Loader {
     pub(crate) raw: PathBuf,
     pub(crate) librdkafka: PathBuf,
     pub(crate) seconds: f64,
-    /// What is read from memory: less than Klamm keeps of the tail.
+    /// The bytes to read from memory. They fit into Klamm's cache of the tail.
     pub(crate) tail_bytes: u64,
-    /// What is read from disk.
+    /// The bytes to read from disk.
     pub(crate) cold_bytes: u64,
 }
 
@@ -93,7 +93,7 @@ impl Loader {
         let records = batch::records_in(frame_bytes, workload.record_bytes) as u64;
         // An answer is a whole partition to the load, and the file has as many as fit into it.
         let partitions = (cold_bytes / frame_bytes as u64).max(64) as i32;
-        // What is paced for a broker is paced for the floor, or it would wake up less often for a request. A connection that
+        // A workload that is paced for a broker is paced for the floor too, or the floor would wake up less often. A connection that
         // is paced has one request under way.
         let rate = workload.rate.map(|_| sent.requests as f64 / sent.seconds);
         let connections = if rate.is_some() { PACED_CONNECTIONS } else { workload.connections };

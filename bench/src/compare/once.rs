@@ -1,4 +1,4 @@
-//! What is measured once, on a new server: the start, and memory when idle, with many connections, with many partitions.
+//! Measurements that run once, on a new server: startup time, and memory when idle, with many connections and with many partitions.
 
 use std::{
     io,

@@ -15,7 +15,7 @@ pub(crate) fn pinned(core: usize, program: impl AsRef<std::ffi::OsStr>) -> Comma
     command
 }
 
-/// What a process holds resident, in bytes: now (`VmRSS`) or at most so far (`VmHWM`).
+/// Returns a process's resident memory, in bytes: the current size (`VmRSS`) or the peak (`VmHWM`).
 pub(crate) fn memory_bytes(pid: u32, field: &str) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find(|line| line.starts_with(field))?;
@@ -74,7 +74,7 @@ pub(crate) fn started(command: &mut Command, limit: Duration) -> io::Result<(Str
 
 fn text(from: &mut impl io::Read) -> String {
     let mut bytes = Vec::new();
-    // What came before an error is what there is to say.
+    // After an error, return the output that was read before it.
     let _ = from.read_to_end(&mut bytes);
     String::from_utf8_lossy(&bytes).into_owned()
 }

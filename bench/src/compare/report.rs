@@ -1,4 +1,4 @@
-//! What was found, as it goes to JSON; from runs to spreads.
+//! The results in their JSON form, and the spreads that summarize several runs.
 
 use klamm_bench::outcome::{Outcome, Quantiles};
 use serde::Serialize;
@@ -86,7 +86,7 @@ pub(crate) struct Spreads {
     pub(crate) end_to_end_ms: Option<[Spread; 3]>,
 }
 
-/// What is measured once, on a server of its own.
+/// The measurements that run once, on a server of their own.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Once {
     pub(crate) subject: String,
@@ -156,7 +156,7 @@ impl Compared {
         self.subjects.iter().find(|measured| measured.subject == subject)?.spread.as_ref()
     }
 
-    /// What a workload costs: CPU seconds by GB, or by a million requests.
+    /// Returns the cost of a workload: CPU seconds per GB, or per million requests.
     pub(crate) fn cost(&self, subject: Subject) -> Option<Spread> {
         let spreads = self.of(subject)?;
         Some(if self.by_request { spreads.cpu_s_per_million_requests } else { spreads.cpu_s_per_gb })

@@ -17,7 +17,7 @@ use super::{
     process,
 };
 
-/// What is measured.
+/// The server under measurement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Subject {
@@ -56,7 +56,7 @@ impl Subject {
 const KAFKA_JVM: &str = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
     -XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true";
 
-/// What servers are started with.
+/// The settings with which servers are started.
 #[derive(Debug, Clone)]
 pub(crate) struct Launch {
     /// The core of the server.

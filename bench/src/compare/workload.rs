@@ -1,6 +1,6 @@
 //! The workloads, as a table. A new one is a row.
 
-/// Who makes the load.
+/// The client that generates the load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum By {
     /// librdkafka: records, batched by the client.
@@ -9,7 +9,7 @@ pub(crate) enum By {
     Raw,
 }
 
-/// What is done.
+/// The operation that a workload performs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Produce,
@@ -114,7 +114,7 @@ pub(crate) const WORKLOADS: &[Workload] = &[
 ];
 
 impl Workload {
-    /// What it is, in a phrase.
+    /// Describes the workload in a phrase.
     pub(crate) fn about(&self) -> String {
         let by = match self.by {
             By::Librdkafka => "librdkafka",

@@ -17,7 +17,7 @@ const FIRST_BROKER: BrokerId = 2;
 const INCARNATION: [u8; 16] = [0; 16];
 /// Between two heartbeats of a broker.
 const ROUND: Duration = Duration::from_millis(500);
-/// What is written to a shard in a round, and to a busy one.
+/// The bytes written in one round to a normal shard, and to a busy one.
 const ROUND_BYTES: u64 = 1 << 20;
 const BUSY_ROUND_BYTES: u64 = 4 << 20;
 

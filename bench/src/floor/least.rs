@@ -16,10 +16,10 @@ use rustix::fs::{FallocateFlags, OFlags, fallocate, sendfile};
 /// An idempotent producer has so many requests in flight. They all share a sync here, which is the best case.
 const IN_FLIGHT: usize = 5;
 const PAGE_BYTES: usize = 4096;
-/// What Klamm reads from its files for one fetch.
+/// The bytes that Klamm reads from its files for one fetch.
 const RESPONSE_BYTES: usize = 4 << 20;
 
-/// What a run cost its servers.
+/// The resources that the servers used in one run.
 #[derive(Debug, Clone, Copy)]
 pub struct Cost {
     /// CPU seconds for each GB.

@@ -83,7 +83,7 @@ fn steady(far: &Far, klamm: &Path, seconds: f64) -> io::Result<()> {
     for topic in ["first", "steady"] {
         broker.topic(topic, WRITERS)?;
     }
-    // What is sealed late of it makes up for what is sealed late of the next.
+    // The warm-up's segments that are sealed during the measurement make up for the measured ones that are sealed after it.
     load("first", seconds.min(5.0)).run()?;
     broker.watch_memory();
     let (cpu_s, asked) = (broker.cpu_s()?, far.asked());
@@ -146,7 +146,7 @@ fn one_partition(far: &Far, klamm: &Path, seconds: f64) -> io::Result<()> {
     Ok(())
 }
 
-/// What a broker reads that has just started.
+/// Measures the reads of a broker that has just started.
 fn cold(far: &Far, klamm: &Path, caches: &[String]) -> io::Result<()> {
     let broker = Broker::start(klamm, &far.url(PREFIX))?;
     broker.topic("cold", PARTITIONS as usize)?;

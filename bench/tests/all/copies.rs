@@ -39,7 +39,7 @@ async fn round_trip(batches: usize, bytes: usize) -> (usize, usize, usize) {
     (shared_bytes(&answer, &frames), batches * batch.len(), answered)
 }
 
-/// What of a batch is written anew: its head, with offset and epoch filled in.
+/// The part of a batch that is rewritten: its header, with offset and epoch filled in.
 const HEAD_BYTES: usize = klamm_records::HEAD_BYTES;
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! What the hot paths copy, how they wait, and the simulated controller.
+//! Tests of the copies and waits on the hot paths, and of the simulated controller.
 
 mod controller;
 mod copies;

@@ -1,4 +1,4 @@
-//! What can be wrong.
+//! The anomalies that the checker can find.
 
 use std::collections::BTreeMap;
 

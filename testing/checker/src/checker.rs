@@ -44,7 +44,7 @@ impl Checker {
         self.events
     }
 
-    /// What was found so far.
+    /// Returns the anomalies found so far.
     pub fn found(&self) -> &[Anomaly] {
         &self.found
     }

@@ -1,4 +1,4 @@
-//! What the members of consumer groups (KIP-848) say.
+//! The events that members of consumer groups (KIP-848) report.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub enum ConsumerEvent {
         member: String,
         /// The member epoch. 0 (a join) and below (a leave) end the membership before it.
         epoch: i32,
-        /// What the member still owns, whether or not the request repeats it. Empty in a join or a leave.
+        /// The partitions that the member still owns, whether or not the request repeats them. Empty in a join or a leave.
         owned: Vec<Part>,
     },
     /// A heartbeat that was no leave succeeded.

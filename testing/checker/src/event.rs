@@ -10,7 +10,7 @@ use crate::{ConsumerEvent, ShareEvent, TxnEvent};
 #[serde(transparent)]
 pub struct Part(pub u32);
 
-/// What a record carries: who sent it, and which of that writer's records to this partition it is, from 0 on, in the
+/// The identity of a record: its writer, and its number among that writer's records to this partition, from 0 on, in the
 /// order of sending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "(u32, u32)", into = "(u32, u32)")]
@@ -39,7 +39,7 @@ impl Value {
         self.packed().to_be_bytes()
     }
 
-    /// What the first bytes of a record say.
+    /// Decodes the first bytes of a record's value.
     pub fn from_bytes(bytes: [u8; 8]) -> Self {
         Self::unpacked(u64::from_be_bytes(bytes))
     }
@@ -71,7 +71,7 @@ pub struct Values {
 pub struct Poll {
     /// The partition.
     pub part: Part,
-    /// Who polls. Its polls of the partition must go on where the one before ended, but for [`Event::Seek`].
+    /// The polling consumer. Each poll of the partition must continue where the previous one ended, except after [`Event::Seek`].
     pub consumer: u32,
     /// How many events had been recorded when the request was sent: what was acknowledged by then must be visible. None
     /// where a client library polls by itself: visibility is then judged by the last read only.
@@ -127,7 +127,7 @@ pub enum Event {
     Poll(Poll),
     /// The consumer's next poll of the partition may begin anywhere (a seek, a new assignment, a reset).
     Seek {
-        /// Who.
+        /// The consumer.
         consumer: u32,
         /// Where.
         part: Part,
@@ -173,7 +173,7 @@ pub enum Event {
         /// How many events had been recorded when the request was sent; None if that is not known.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         begun: Option<u64>,
-        /// What the member said it owns (cooperative groups): it is nobody else's in this generation.
+        /// The partitions that the member claimed (cooperative groups). No other member may own them in this generation.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         owned: Vec<Part>,
     },
@@ -185,7 +185,7 @@ pub enum Event {
         generation: i32,
         /// The member's id; that of its instance if it is a static member, which may come back under another id.
         member: String,
-        /// What it owns.
+        /// The partitions that the member owns.
         parts: Vec<Part>,
     },
     /// A commit of one partition's offset is sent.

@@ -19,11 +19,11 @@ pub(crate) struct Group {
     assigned: i32,
     /// The highest generation that a member joined since they were loaded last.
     joined: i32,
-    /// Who owns what in the latest generations.
+    /// The owner of each partition in the latest generations.
     owners: BTreeMap<(i32, Part), String>,
-    /// What members brought with them into the latest generations, and keep until they know better.
+    /// The partitions that members claimed when they joined the latest generations. They keep them until a new assignment arrives.
     brought: BTreeMap<(i32, Part), String>,
-    /// What was asked before so many events were recorded may have been asked of a coordinator that is gone.
+    /// A request sent before this many events were recorded may have gone to a coordinator that has since stopped.
     restarted: u64,
     pending: BTreeMap<u64, Pending>,
     registers: BTreeMap<Part, Register>,
@@ -229,7 +229,7 @@ impl Register {
         }
     }
 
-    /// What a read that began then may give now. A commit of a generation is not accepted after one of a later.
+    /// Returns the offsets that a read started at `begun` may return now. A generation's commit is not accepted after a later one's.
     fn possible(&self, begun: u64) -> Vec<Option<i64>> {
         let before = |write: &&Write| write.answered.is_some_and(|answered| answered < begun);
         let certain = self.writes.iter().any(|write| before(&write));

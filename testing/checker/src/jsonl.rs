@@ -13,7 +13,7 @@ pub fn line(event: &Event) -> String {
 pub struct ParseError {
     /// Its number, from 1 on.
     pub line: usize,
-    /// What is wrong.
+    /// The parser's error.
     pub error: serde_json::Error,
 }
 

@@ -11,7 +11,7 @@ use crate::{Anomaly, Part, Values};
 
 #[derive(Debug, Default)]
 pub(crate) struct Life {
-    /// What was asked after so many events was asked of this life.
+    /// A request sent after this many events went to this incarnation.
     since: u64,
     /// Offsets below were used in earlier lives.
     used: i64,

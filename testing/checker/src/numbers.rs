@@ -45,12 +45,12 @@ impl Highest {
         }
     }
 
-    /// What is known by now.
+    /// Returns the highest value known now.
     pub(crate) fn now(&self) -> Option<i64> {
         self.0.last().map(|(_, highest)| *highest)
     }
 
-    /// What was known when so many events had been recorded.
+    /// Returns the highest value known when `events` events had been recorded.
     pub(crate) fn when(&self, events: u64) -> Option<i64> {
         let known = self.0.partition_point(|(event, _)| *event < events);
         self.0[..known].last().map(|(_, highest)| *highest)

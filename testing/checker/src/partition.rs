@@ -17,7 +17,7 @@ use crate::{
 pub(crate) struct Partition {
     part: Part,
     writers: BTreeMap<u32, Writer>,
-    /// What is at each offset.
+    /// The value at each offset.
     values: Numbers,
     acked: BTreeMap<i64, i64>,
     /// The end of what was acknowledged.
@@ -127,7 +127,7 @@ impl Partition {
         self.acked_end.at_least(at, end);
     }
 
-    /// What was sent just before and just after must lie before and after.
+    /// Checks that the records sent just before and after these have lower and higher offsets.
     fn neighbours(&mut self, values: &Values, offset: i64, found: &mut Vec<Anomaly>) {
         let Some(writer) = self.writers.get(&values.writer).filter(|writer| !writer.plain) else { return };
         let end = values.first + values.count;

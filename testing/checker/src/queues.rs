@@ -150,7 +150,7 @@ impl Queue {
         record.deliveries.push((at, count));
     }
 
-    /// What is wrong if the group is done with a record.
+    /// Returns the anomaly, if any, of a record that the group has finished with.
     fn loss(&self, offset: i64, record: &Record) -> Option<Anomaly> {
         let (part, count) = (self.part, record.count());
         let is_given_up = match self.has_dead_letters {

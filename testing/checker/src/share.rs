@@ -1,4 +1,4 @@
-//! What the producers and the members of share groups (KIP-932) say.
+//! The events that the producers and the members of share groups (KIP-932) report.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ pub struct Delivery {
     pub offset: i64,
     /// Its delivery count.
     pub count: i16,
-    /// What it carries.
+    /// The record's value.
     pub value: Value,
 }
 

@@ -296,7 +296,7 @@ fn order_of_polls() {
     has("s0+3; p [0:0 2:2]; F 0 [0 1 2] 3", &["PollSkip"]);
     has("s0+3; p [0:0]; p [2:2]; F 0 [0 1 2] 3", &["PollSkip"]);
     has("s0+3; p [0:0]; k; p [2:2]; F 0 [0 1 2] 3", &[]);
-    // What retention may have taken is not skipped.
+    // Records that retention may have deleted do not count as skipped.
     has("s0+3; t 2; p [0:0]; p [2:2]; F 2 [2] 3 2", &[]);
 }
 
@@ -475,7 +475,7 @@ fn only_committed_records_are_read() {
     has("R 0 [1] 1", &["AbortedRead", "Torn"]);
     has("w 1 1; R 0 [-] 1 end", &[]);
     has("w 1 1; q 1; R 0 [1] 0", &["BeyondStable"]);
-    // What readers went past does not change.
+    // The records at offsets that readers have passed do not change.
     has("w 1 1; q 1; R 0 [- -] 2; R 0 [1] 2", &["CommittedChanged"]);
     has("w 1 1; q 1; R 0 [1 -] 2; R 0 [- -] 2", &["CommittedChanged"]);
     has("w 1 1; w 2 1; q 1; q 2; R 0 [1] 2; R 0 [2] 2", &["CommittedChanged"]);

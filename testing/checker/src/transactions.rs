@@ -9,7 +9,7 @@ use crate::{Anomaly, CommittedRead, Part, Txn, TxnEvent, numbers::Highest};
 pub(crate) struct Transactions {
     all: BTreeMap<Txn, Transaction>,
     parts: BTreeMap<Part, Committed>,
-    /// What each group has in the end.
+    /// The final committed offset of each group.
     offsets: BTreeMap<String, Option<i64>>,
 }
 
@@ -21,7 +21,7 @@ struct Transaction {
     fate: Fate,
 }
 
-/// What its producer knows of its end.
+/// The outcome of a transaction, as far as its producer knows.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     /// Nobody asked for its commit.

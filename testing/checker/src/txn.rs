@@ -1,4 +1,4 @@
-//! What producers and readers say of transactions.
+//! The events that producers and readers report about transactions.
 
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ pub enum TxnEvent {
     },
     /// A reader with the isolation level `read_committed` got an answer.
     Read(CommittedRead),
-    /// What the group has committed, once no transaction is open any more.
+    /// The group's committed offset, once no transaction is open any more.
     GroupOffset {
         /// The group.
         group: String,
@@ -49,7 +49,7 @@ pub enum TxnEvent {
     },
 }
 
-/// What a reader of committed records got.
+/// The result of a read of committed records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CommittedRead {
     /// The partition.

@@ -108,7 +108,7 @@ impl Raw {
         }
     }
 
-    /// What the metadata say of a topic; it is not made by asking.
+    /// Returns a topic's metadata, without auto-creating the topic.
     pub fn topic(&mut self, name: &str) -> MetadataResponseTopic<'static> {
         let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
         let request = MetadataRequest {

@@ -28,9 +28,9 @@ pub struct Client {
 pub struct Refusal {
     /// Kafka's error code, where the client tells it.
     pub code: Option<i64>,
-    /// What the client said.
+    /// The client's error message.
     pub error: String,
-    /// What the library does not have, where that is why.
+    /// The feature that the library lacks, if that is the cause.
     pub unsupported: Option<String>,
 }
 

@@ -14,7 +14,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 pub struct Raw {
     stream: TcpStream,
     next: i32,
-    /// What requests say of who sends them.
+    /// The client id that requests carry.
     pub client_id: String,
 }
 

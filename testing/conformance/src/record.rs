@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-/// What a test produces.
+/// A record that a test produces.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Record {
     /// The key.
@@ -86,7 +86,7 @@ impl Read {
         fs::write(path, records.iter().map(line).collect::<String>()).expect("a file in a temporary folder");
     }
 
-    /// What a client wrote after reading, or what it is to produce: then without offsets.
+    /// Parses a file with the records that a client has read, or, without offsets, those that it must produce.
     pub fn read_all(path: &Path) -> Vec<Read> {
         let text = fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         text.lines().map(|line| Read::from_json(&serde_json::from_str(line).expect("JSON"))).collect()

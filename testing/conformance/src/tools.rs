@@ -98,7 +98,7 @@ impl Tool {
         process::run(command, input, LIMIT).expect_success(&format!("{self:?} {arguments:?}"))
     }
 
-    /// What it can send of `record`.
+    /// Returns `record` without the parts that this tool can't send.
     pub fn sendable(self, record: Record) -> Record {
         match self {
             Tool::KafkaPython | Tool::Kafkajs => record.without_null_headers(),

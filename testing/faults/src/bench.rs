@@ -1,4 +1,4 @@
-//! What all trials share: the binary, Python with librdkafka, and dice.
+//! The resources that all trials share: the binary, Python with librdkafka, and the random number generator.
 
 use std::{env, path::PathBuf, process::Command, time::Duration};
 
@@ -9,7 +9,7 @@ use rand_chacha::{
 
 use crate::stop::Stop;
 
-/// What all trials share.
+/// The resources that all trials share.
 pub(crate) struct Bench {
     pub(crate) binary: PathBuf,
     pub(crate) python: PathBuf,

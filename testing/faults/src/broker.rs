@@ -48,7 +48,7 @@ pub(crate) fn free_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
 
-/// What came of a start.
+/// The outcome of a start.
 pub(crate) enum Started {
     /// It serves.
     Ready,
@@ -106,7 +106,7 @@ impl Broker {
         &self.address
     }
 
-    /// What it is told behind a flag.
+    /// Returns the argument that follows `flag` on the broker's command line.
     pub(crate) fn told(&self, flag: &str) -> &str {
         let at = self.stores.iter().position(|word| word == flag).expect("it is told");
         &self.stores[at + 1]
@@ -120,7 +120,7 @@ impl Broker {
         command.args(words).stdout(Stdio::null()).stderr(log).spawn().map_err(Stop::io("run", &self.binary))
     }
 
-    /// What a command of the same program prints, asking this broker.
+    /// Runs a `klamm` command against this broker, and returns its output.
     pub(crate) fn ask(&self, words: &[&str]) -> Result<Vec<u8>, Stop> {
         let output = command(&self.binary).args(words).args(["-b", &self.address]).output();
         Ok(output.map_err(Stop::io("run", &self.binary))?.stdout)
@@ -231,7 +231,7 @@ impl Broker {
         fs::metadata(&self.log).map_or(0, |file| file.len())
     }
 
-    /// What it logged from there on.
+    /// Returns the broker's log from `position` on.
     pub(crate) fn log_since(&self, position: u64) -> String {
         let read = || {
             let mut file = File::open(&self.log)?;

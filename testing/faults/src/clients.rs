@@ -32,7 +32,7 @@ pub(crate) fn java(class: &str) -> Result<Command, Stop> {
     Ok(command)
 }
 
-/// What `testing/conformance/clients/go` does when it is told `word`.
+/// Returns the command that runs `testing/conformance/clients/go` with the argument `word`.
 pub(crate) fn go(word: &str) -> Result<Command, Stop> {
     let mut command = Command::new(install("go")?.join("go/client"));
     command.arg(word);

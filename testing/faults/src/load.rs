@@ -14,10 +14,10 @@ use klamm_checker::Event;
 
 use crate::stop::{self, Stop};
 
-/// What the load writes.
+/// A line of the load's output.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Line {
-    /// What it did or saw.
+    /// An action or an observation of the load.
     Event(Event),
     /// Everything was acknowledged; the last read begins.
     End,
@@ -45,7 +45,7 @@ fn number(line: &str) -> Option<u64> {
     line.strip_prefix("{\"load\": ")?.strip_suffix('}')?.parse().ok()
 }
 
-/// What to send.
+/// The settings of the load.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Pace {
     /// Partitions of the topic.

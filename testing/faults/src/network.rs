@@ -14,7 +14,7 @@ const FIRST: u64 = 10;
 /// Where nobody is.
 const NOWHERE: &str = "02:00:00:00:00:01";
 
-/// What a broker can lose sight of.
+/// The peers that a broker can be cut off from.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum From {
     Brokers,
@@ -26,7 +26,7 @@ pub(crate) struct Network {
     bridge: String,
     /// The namespaces.
     hosts: Vec<String>,
-    /// What all addresses begin with.
+    /// The prefix of all addresses.
     prefix: String,
 }
 
@@ -75,7 +75,7 @@ impl Network {
         (format!("{}:9092", self.number(FIRST + broker)), wrapper.to_vec())
     }
 
-    /// What the broker at this address sends there is lost, or arrives again. So it gets no answers either.
+    /// Drops or restores the packets that the broker at `address` sends to `from`. While they are dropped, it gets no responses either.
     pub(crate) fn cut(&self, address: &str, from: From, is_cut: bool) -> Result<(), Stop> {
         let brokers = || 0..self.hosts.len() as u64;
         let one = brokers().find(|broker| self.place(*broker).0 == address).expect("a broker is there");

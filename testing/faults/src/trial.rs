@@ -23,7 +23,7 @@ const ANOMALIES_SHOWN: usize = 20;
 
 const PACE: Pace = Pace { partitions: 4, producers: 3, rate: 2500, healed_s: 60 };
 
-/// What trials saw, added up.
+/// The totals of the trials' observations.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Counts {
     /// Faults that happened.
@@ -235,7 +235,7 @@ impl<'a> Trial<'a> {
     }
 }
 
-/// What a new consumer reads of everything within a time. What it says is for the caller to judge.
+/// Reads everything with a new consumer, within a time limit. The caller judges the result.
 pub(crate) fn read_again(
     bench: &Bench,
     folder: &Folder,

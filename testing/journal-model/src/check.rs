@@ -95,7 +95,7 @@ impl Model {
         }
     }
 
-    /// What a scan that starts now has to see.
+    /// Returns the highest slot that a scan has to see if it starts now.
     pub(crate) fn required(&self, state: &State) -> u8 {
         if state.faults == 0 || self.fault_is_visible(state) { self.arena.slot(state.acked) } else { 0 }
     }

@@ -39,7 +39,7 @@ impl fmt::Display for Key {
     }
 }
 
-/// What an entry says.
+/// The kind of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     /// The first entry of an epoch.
@@ -60,9 +60,9 @@ pub struct Entry {
     pub key: Key,
     /// The owner's epoch.
     pub epoch: u8,
-    /// What tells entries of different acquisitions (and of different retries, without rule 1) apart.
+    /// Distinguishes the entries of different acquisitions (and of different retries, without rule 1).
     pub nonce: u8,
-    /// What it says.
+    /// The kind of the entry.
     pub kind: Kind,
     /// The predecessor, as its hash names it.
     pub prev: Id,

@@ -13,7 +13,7 @@ use crate::state::{Finding, Phase, Sent, State};
 /// A broker's number, for `State::procs`.
 pub type ProcId = usize;
 
-/// What happens in a step. `trace` puts it into words.
+/// The action of a step. `trace` puts it into words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// A put reaches its key.
@@ -65,7 +65,7 @@ pub enum Action {
 /// A step to another state.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    /// What happens.
+    /// The action of this step.
     pub action: Action,
     /// The state after it.
     pub next: State,
@@ -130,13 +130,13 @@ impl Model {
         Key { epoch, slot: key.slot + 1 }
     }
 
-    /// What is stored at `key`.
+    /// Returns the entry stored at `key`.
     pub(crate) fn stored_at(&self, state: &State, key: Key) -> Option<Sent> {
         let here = |sent: &&Sent| sent.has(Sent::STORED) && self.arena.get(sent.id).key == key;
         state.sent().iter().find(here).copied()
     }
 
-    /// What a reader whose chain ends in `last` finds next.
+    /// Returns the next entry for a reader whose chain ends in `last`.
     pub(crate) fn read_after(&self, state: &State, last: Id) -> Option<Sent> {
         let next = self.next_key(last);
         let is_fence = |sent: &&Sent| {

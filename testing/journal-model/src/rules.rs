@@ -21,7 +21,7 @@ macro_rules! rules {
                 match self { $(Rule::$variant => $name,)* }
             }
 
-            /// What the brokers do when the rule is switched off.
+            /// Describes the brokers' behaviour when the rule is switched off.
             pub fn without(self) -> &'static str {
                 match self { $(Rule::$variant => $without,)* }
             }

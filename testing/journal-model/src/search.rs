@@ -28,7 +28,7 @@ pub enum Outcome {
     },
 }
 
-/// What a search found.
+/// The result of a search.
 #[derive(Debug)]
 pub struct Report {
     /// How it ended.

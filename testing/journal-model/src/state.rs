@@ -41,7 +41,7 @@ impl Sent {
     }
 }
 
-/// What a scan found under a key that it read before its turn.
+/// The result of reading a key ahead of the scan's position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Seen {
     /// It was not read.
@@ -51,7 +51,7 @@ pub enum Seen {
     Read(Option<Sent>),
 }
 
-/// What a scan found under the expected key and under those that follow it, if no Takeover comes.
+/// The results of a scan's reads of the expected key, and of the keys that follow it if no Takeover comes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Window(pub [Seen; 1 + AHEAD_MAX]);
 
@@ -65,7 +65,7 @@ impl Window {
     }
 }
 
-/// What a scan met at the place where it stopped.
+/// The finding at the position where a scan stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Finding {
     /// The key is absent: the journal ends here.
@@ -155,7 +155,7 @@ pub struct Proc {
     pub marker: Id,
     /// The number of its acquisition, in its entries' bytes.
     pub nonce: u8,
-    /// What its scan has to see: the highest slot that was acknowledged when the scan started.
+    /// The slot that its scan has to see: the highest one that was acknowledged when the scan started.
     pub required: u8,
     /// Its last Takeover as owner, remembered over restarts (only without rule 5's new Takeover); or the end of its last scan that
     /// counted (only if scans keep what they read).
@@ -215,7 +215,7 @@ impl State {
         &self.sent[..usize::from(self.sent_len)]
     }
 
-    /// What was sent, to change its flags.
+    /// Returns the sent entries, so that their flags can be changed.
     pub fn sent_mut(&mut self) -> &mut [Sent] {
         &mut self.sent[..usize::from(self.sent_len)]
     }
@@ -349,7 +349,7 @@ fn decode_proc(byte: &mut impl FnMut() -> u8) -> Proc {
     proc
 }
 
-/// What was found, and whether it was read.
+/// Encodes whether the key was read, and the entry that was found.
 fn encode_seen(seen: Seen) -> [u8; 4] {
     let Seen::Read(found) = seen else { return [0; 4] };
     let Sent { id, flags } = found.unwrap_or_default();

@@ -14,7 +14,7 @@ pub fn lines(model: &Model, actions: &[Action]) -> Vec<String> {
 
 struct Words<'a> {
     model: &'a Model,
-    /// Who put an entry first.
+    /// The process that first put each entry.
     writers: HashMap<Id, ProcId>,
 }
 

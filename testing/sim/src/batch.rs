@@ -16,7 +16,7 @@ pub(crate) struct Batch {
     pub(crate) bytes: Bytes,
 }
 
-/// Who writes a batch, as what. A plain producer has the id -1.
+/// The producer id and epoch of a batch. A plain producer has the id -1.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Writer {
     pub(crate) id: i64,
@@ -94,7 +94,7 @@ fn marked_bytes(bytes: usize) -> usize {
     bytes.saturating_sub(MARK_BYTES).max(bytes.min(8))
 }
 
-/// What tells that a record's bytes are those that were sent to this partition.
+/// Returns the checksum which proves that a record's bytes are those that were sent to this partition.
 fn mark_of(part: Part, body: &[u8]) -> [u8; MARK_BYTES] {
     (klamm_records::crc32c(body) ^ klamm_records::crc32c(&part.0.to_be_bytes())).to_be_bytes()
 }

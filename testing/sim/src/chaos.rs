@@ -21,7 +21,7 @@ use crate::{
     run::LAST_RESTART,
 };
 
-/// What is planned for the running broker.
+/// The next fault for the running broker.
 #[derive(Debug, Clone, Copy)]
 enum Plan {
     /// To crash at this time at the latest, earlier if a trap springs.
@@ -38,7 +38,7 @@ enum Plan {
 pub(crate) struct Target {
     /// The broker's host.
     pub(crate) broker: String,
-    /// Who may be cut off from it.
+    /// The clients that may be cut off from the broker.
     pub(crate) clients: Vec<String>,
     pub(crate) disk: SimDisk,
     pub(crate) control: Control,
@@ -258,7 +258,7 @@ impl Chaos {
                     self.note(format_args!("the disk is full for {pause} ms"));
                     self.target.disk.fill(true);
                 } else {
-                    // What goes frees space, and what is left is used up in pieces.
+                    // Deletions free space, and the remaining space is used up in pieces.
                     let left = self.dice.within(0..400_000);
                     self.note(format_args!("the disk has {left} bytes left for {pause} ms"));
                     self.target.disk.leave(Some(left));

@@ -174,7 +174,7 @@ impl Client {
         Ok((status, frame))
     }
 
-    /// What a partition has from an offset on: a piece of so many bytes, without waiting for more.
+    /// Fetches a limited number of bytes of a partition from an offset on, without waiting for more.
     pub(crate) async fn fetch(
         &mut self,
         topic: &str,
@@ -232,7 +232,7 @@ impl Client {
         Ok(if told.error_code.is_err() { Err(told.error_code) } else { Ok(told.offset) })
     }
 
-    /// What a group has committed for partitions of a topic, in their order.
+    /// Returns a group's committed offsets for partitions of a topic, in their order.
     pub(crate) async fn committed(
         &mut self,
         group: &str,

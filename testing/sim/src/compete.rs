@@ -12,7 +12,7 @@ use klamm_sim::{
 
 use crate::{many, seeds, tell};
 
-/// What is run.
+/// The kind of simulation to run.
 #[derive(Clone, Copy)]
 pub(crate) enum World {
     /// Shards in a simulated object store.

@@ -77,7 +77,7 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
     }
 }
 
-/// What the members share.
+/// The state that the members share.
 struct Group {
     model: Shared,
     /// The first topic, its id and its partitions.

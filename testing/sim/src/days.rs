@@ -39,10 +39,10 @@ const DOWN_STEPS: u32 = 5;
 const FILE_BYTES: u64 = 128 << 10;
 /// How long a broker works until one of its bits is flipped.
 const ROT_HOURS: u64 = 3;
-/// What the broker takes between two looks at old records.
+/// The interval between the broker's retention checks.
 const INTERVAL_MS: u64 = 300_000;
 
-/// What the worker and the run tell each other.
+/// The signals between the worker and the run.
 #[derive(Debug, Default)]
 struct Told {
     /// The broker is to crash now.

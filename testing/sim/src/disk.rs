@@ -176,7 +176,7 @@ async fn begin(disk: &SimDisk, generation: u64, op: Op, path: &Path) -> io::Resu
     if pause > 0 {
         tokio::time::sleep(Duration::from_millis(pause)).await;
     }
-    // What sprung the trap may have its effect still; nothing else has.
+    // The operation that triggered the fault may still take effect; no other one does.
     if !dies && disk.0.lock().frozen {
         std::future::pending::<()>().await;
     }

@@ -44,7 +44,7 @@ pub(crate) struct Ephemeral {
     last: bool,
 }
 
-/// What is to be done about the topic, and whether it was asked before.
+/// The pending operation on the topic, and whether it was requested before.
 #[derive(Debug, Clone, Copy)]
 enum Chore {
     Create { again: bool },
@@ -139,7 +139,7 @@ impl Ephemeral {
                 }
                 Ok(false)
             }
-            // What is sent now may go with the last restart.
+            // Records sent now may be lost in the last restart.
             Phase::Produced => Ok(false),
             Phase::Reading if self.lanes.iter().any(|lane| lane.open.is_some() || lane.to_come > 0) => {
                 self.write(client).await?;
@@ -162,5 +162,5 @@ impl Ephemeral {
     }
 }
 
-/// What is sent or asked for, by the index of its partition.
+/// The data of a request, by the index of its partition.
 type ByIndex<T> = BTreeMap<i32, T>;

@@ -20,7 +20,7 @@ pub(crate) fn address(broker: usize) -> String {
     format!("broker{broker}:9092")
 }
 
-/// What a client knows of the cluster: some addresses to begin with.
+/// A client's knowledge of the cluster: some bootstrap addresses.
 pub(crate) struct Guide {
     pub(crate) name: String,
     pub(crate) brokers: usize,

@@ -32,7 +32,7 @@ impl Control {
     }
 }
 
-/// What every start of the broker is given.
+/// The inputs of every start of the broker.
 pub(crate) struct Host {
     name: String,
     pub(crate) config: Config,

@@ -166,19 +166,19 @@ impl Log {
     }
 }
 
-/// What a broker says when it drops what it knows of its groups, though it goes on.
+/// The log line of a running broker that drops the state of its groups.
 const GROUPS_RELOADED: &str = "the group coordinator lost its shard";
 
-/// What a broker says when all partitions of a topic have come to their new storage class.
+/// The log line for a topic whose partitions have all reached their new storage class.
 const MOVED: &str = "topic moved";
 
-/// What the controller says when it moves a shard for load.
+/// The controller's log line when it moves a shard for load.
 const RELIEVED: &str = "a shard moves to a less busy broker";
 
-/// What a broker says when it serves a shard.
+/// The log line of a broker that starts to serve a shard.
 const TAKEN_OVER: &str = "shard taken over";
 
-/// What a broker says when it takes the metadata over.
+/// The log line of a broker that takes the metadata over.
 const LEADS: &str = "this broker is the controller now";
 /// How the count of that is called.
 pub(crate) const CONTROLLERS: &str = "work: changes of the controller";
@@ -305,9 +305,9 @@ impl Visit for Text {
     }
 }
 
-/// What a leader of replicas says when it changes who has them.
+/// The log line of a Raft leader that changes which brokers have the replicas.
 const REPLICAS_MOVE: &str = "the replicas move";
-/// What a replica says when it leads.
+/// The log line of a replica that becomes the leader.
 const NEW_LEADER: &str = "this replica leads";
 
 #[cfg(test)]

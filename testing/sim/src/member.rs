@@ -45,7 +45,7 @@ pub(crate) struct Member {
     id: String,
     generation: i32,
     kind: Kind,
-    /// What it owns between generations, in a cooperative group.
+    /// The partitions that the member owns between generations, in a cooperative group.
     holding: Holding,
     /// The group does not count it in any more.
     is_out: bool,
@@ -69,7 +69,7 @@ impl From<Lost> for End {
     }
 }
 
-/// What a member needs.
+/// The inputs of a member.
 pub(crate) struct Place {
     pub(crate) name: String,
     pub(crate) way: Way,

@@ -1,4 +1,4 @@
-//! What the clients of one broker share: the topics as they should be, the checker, and how far the run is.
+//! The state that the clients of one broker share: the expected topics, the checker, and the phase of the run.
 
 use std::{
     cell::RefCell,
@@ -35,7 +35,7 @@ pub(crate) struct Topic {
     pub(crate) id: Option<Uuid>,
     pub(crate) life: Life,
     pub(crate) parts: Vec<Part>,
-    /// What it is created with.
+    /// The configurations that the topic is created with.
     pub(crate) configs: Vec<(&'static str, String)>,
     /// The storage class that it was given last, if it was.
     pub(crate) class: Option<&'static str>,
@@ -72,7 +72,7 @@ pub(crate) struct Model {
     pub(crate) operations: u64,
     /// Records that were read.
     pub(crate) read: u64,
-    /// What the producer got acknowledged: batches and chores.
+    /// The number of the producer's acknowledged batches and chores.
     pub(crate) acked: u64,
     /// A client wants the broker to crash now, while this is under way.
     pub(crate) crash_wish: Option<&'static str>,

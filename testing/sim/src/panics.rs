@@ -17,7 +17,7 @@ thread_local! {
 
 /// Where our own code is, from the workspace on.
 const OURS: [&str; 2] = ["crates/", "testing/sim/"];
-/// What comes before the one who called a library that panicked.
+/// The text before the name of the function that called a library that panicked.
 const CALLED_BY: &str = "called by ";
 
 /// A panic on a thread with a run is a fault of the run, whoever catches it.
@@ -35,7 +35,7 @@ pub(crate) fn watch_panics() {
     });
 }
 
-/// What it says; if it is a library's, also which of our functions called that.
+/// Returns the panic's message. For a library's panic, it also names the function of ours that called the library.
 fn told(info: &PanicHookInfo<'_>) -> String {
     let is_ours = |file: &str| OURS.iter().any(|ours| file.starts_with(ours));
     if info.location().is_none_or(|at| is_ours(at.file())) {
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
     use crate::Time;
 
-    /// What a run says of a panic.
+    /// Returns a run's report of a panic.
     fn said(panics: impl FnOnce() + UnwindSafe) -> String {
         watch_panics();
         let log = Log::new(Time::default());

@@ -214,7 +214,7 @@ impl Producer {
                     model.tell(Event::SendOk { values: batch.values, offset });
                 }
                 error if passes(error) => lane.failed(batch),
-                // What follows a batch that was not taken is not taken either.
+                // A batch that follows a refused one is refused too.
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if lane.is_held() => lane.failed(batch),
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER if lane.is_overtaken(&batch) => {
                     self.log.count("work: first batches of a producer overtaken, as in Kafka", 1);

@@ -32,7 +32,7 @@ pub(crate) struct Now {
     pub(crate) acked: u64,
 }
 
-/// What is due of one broker.
+/// The progress that is expected of one broker.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     was_running: bool,
@@ -52,7 +52,7 @@ struct Due {
     since: &'static str,
 }
 
-/// What a look showed.
+/// The result of one check.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Look {
     /// Nothing new.
@@ -149,7 +149,7 @@ mod tests {
         let mut promises = Promises::default();
         promises.look(PRODUCING);
         assert_eq!(promises.look(Now { millis: 5, acked: 1, ..PRODUCING }), Look::Resumed(START, 5));
-        // What is acknowledged on a full disk says nothing of the time after it.
+        // Acknowledgements on a full disk prove nothing about the time after it.
         assert_eq!(promises.look(Now { millis: 50_000, ..full }), Look::Fine);
         let again = Now { lacks_space: false, is_hindered: false, millis: 50_001, ..full };
         assert_eq!(promises.look(again), Look::Fine);

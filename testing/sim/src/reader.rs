@@ -62,7 +62,7 @@ struct Position {
     done: bool,
 }
 
-/// What a fetch asks of a partition.
+/// One partition of a fetch request.
 struct Wanted {
     topic: usize,
     index: i32,

@@ -27,7 +27,7 @@ const PAUSE_MS: u64 = 2000;
 const COMMON_MS: u64 = 3000;
 const COMMON_SUBJECT: &str = "common-value";
 
-/// What became of a round's first version.
+/// The outcome of a round's first version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Kept,
@@ -41,7 +41,7 @@ struct Registered {
     id: i64,
 }
 
-/// What was acknowledged in a round.
+/// The acknowledged changes of a round.
 struct Round {
     subject: String,
     first: Registered,
@@ -68,7 +68,7 @@ impl Numbering {
     }
 }
 
-/// What the clients share.
+/// The state that the clients share.
 #[derive(Default)]
 struct Ledger {
     ids: RefCell<Numbering>,

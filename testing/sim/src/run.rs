@@ -50,7 +50,7 @@ const TICK: Duration = Duration::from_millis(1);
 pub struct Outcome {
     /// Why it failed; empty if all is well.
     pub problems: Vec<String>,
-    /// What happened.
+    /// The events of the run.
     pub log: Log,
     /// Counts for the summary.
     pub counts: Counts,
@@ -71,7 +71,7 @@ fn is_unsure(problem: &str) -> bool {
     begins || is_own(problem) || [NOT_CONVERGED, NOT_RESUMED].iter().any(|word| problem.contains(word))
 }
 
-/// What there was in a run.
+/// The statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Virtual milliseconds.
@@ -104,7 +104,7 @@ pub fn run_registry(seed: u64) -> Outcome {
     run_with(seed, Options { minutes: None, scenario: Scenario::Registry })
 }
 
-/// What a run has beside the usual clients.
+/// The clients that a run has beside the usual ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Usual,
@@ -113,7 +113,7 @@ enum Scenario {
     Registry,
 }
 
-/// What the seed does not decide.
+/// The settings that the seed does not decide.
 #[derive(Clone, Copy)]
 struct Options {
     minutes: Option<u64>,

@@ -71,7 +71,7 @@ pub(crate) async fn run(mut guide: Guide, model: Shared) {
     }
 }
 
-/// What producers and members share.
+/// The state that producers and members share.
 struct Queue {
     model: Shared,
     shape: Shape,

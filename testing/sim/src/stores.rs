@@ -33,7 +33,7 @@ pub(crate) fn class_of(log_dir: &str) -> &'static str {
     if log_dir == REMOTE { "object" } else { "disk" }
 }
 
-/// What a broker has beside its disk.
+/// The remote store that a broker has beside its disk.
 #[derive(Clone)]
 pub(crate) struct RemoteStore {
     objects: Objects,
@@ -41,7 +41,7 @@ pub(crate) struct RemoteStore {
     deadline: Duration,
     /// Whether calls that take long are sent a second time.
     sends_again: bool,
-    /// What the configuration keeps where: metadata, indexes and snapshots, records.
+    /// The configured stores of metadata, of indexes and snapshots, and of records.
     places: [String; 3],
     /// Each life of the broker is another client.
     lives: Arc<AtomicUsize>,
@@ -83,7 +83,7 @@ impl RemoteStore {
         config.klamm_cache_bytes = CACHE_BYTES;
     }
 
-    /// What the broker connects to in one of its lives.
+    /// Returns the backend for one run of the broker's process.
     pub(crate) fn connect(&self, clock: &Arc<dyn Clock>) -> Arc<dyn Backend> {
         let life = self.lives.fetch_add(1, Ordering::Relaxed);
         let (store, clock) = (self.objects.client(life, self.way.clone()), Arc::clone(clock));

@@ -35,7 +35,7 @@ impl Request {
     }
 }
 
-/// What a mock does with a request.
+/// A mock's reaction to a request.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// Responds with this status and body.

@@ -6,7 +6,7 @@ use ring::{
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING as ES256, EcdsaKeyPair, KeyPair as _},
 };
 
-/// Who issues tokens, with a key of its own.
+/// An issuer of tokens, with a key of its own.
 pub struct Issuer {
     key: EcdsaKeyPair,
     random: SystemRandom,

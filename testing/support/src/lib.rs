@@ -1,4 +1,4 @@
-//! What the tests and tools of several crates share: `klamm` as a child process, databases ([`servers`]), a proxy that loses
+//! Helpers for the tests and tools of several crates: `klamm` as a child process, databases ([`servers`]), a proxy that loses
 //! answers, a mock of HTTP services, tokens for logins, temporary folders, and a word for tests that can't run where they are.
 //!
 //! Invariant: a process ends with its value, a folder goes with its value.

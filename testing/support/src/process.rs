@@ -52,7 +52,7 @@ impl Process {
         Ok(Self { child, address })
     }
 
-    /// What came of its start, if that is known: the address where it serves, or how it ended. Does not wait.
+    /// Returns the outcome of the start, if it is known: the address where the process serves, or its exit status. Does not wait.
     pub fn started(&mut self) -> Option<Result<String, ExitStatus>> {
         self.address.get().cloned().map(Ok).or_else(|| self.ended().map(Err))
     }

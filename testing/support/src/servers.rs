@@ -47,11 +47,11 @@ const PORTS: std::ops::Range<u16> = 12_000..30_000;
 /// A process keeps its claims to so many of its latest ports. Each takes a file descriptor.
 const CLAIMS_MAX: usize = 256;
 const ROOM_MIN_BYTES: u64 = 4 << 30;
-/// What openssl is told: a certificate for 127.0.0.1 that signs itself and no other.
+/// The openssl configuration of a certificate for 127.0.0.1 that signs itself and no other.
 const REQUEST: &str = "[req]\nprompt=no\ndistinguished_name=name\nx509_extensions=use\n[name]\nCN=klamm test\n\
                        [use]\nbasicConstraints=critical,CA:FALSE\nsubjectAltName=IP:127.0.0.1,DNS:localhost\n";
 
-/// What is special to one kind of server.
+/// The behaviour that is specific to one kind of server.
 trait Program: fmt::Debug + Send + Sync {
     /// The command that becomes the server.
     fn serve(&self, data: &Path, port: u16) -> Result<Command, String>;
@@ -101,7 +101,7 @@ impl Server {
         Self::start(Box::new(program), folder, redis::arguments(settings))
     }
 
-    /// What stands in for TiKV, since no test can install that: the example `fake_tikv` of the crate `klamm-store-tikv`.
+    /// Starts a stand-in for TiKV, which no test can install: the example `fake_tikv` of the crate `klamm-store-tikv`.
     pub fn fake_tikv() -> Result<Self, String> {
         let program = tikv::FakeTikv::find()?;
         Self::start(Box::new(program), folder(), Vec::new())

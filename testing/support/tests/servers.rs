@@ -4,7 +4,7 @@ use std::process::Command;
 
 use klamm_testing::{not_run, servers::Server};
 
-/// What a server's own client prints.
+/// Returns the output of a server's own client.
 fn say(server: &Server, words: &[&str]) -> String {
     let url = server.url();
     let mut client = match url.starts_with("postgres") {

@@ -1,4 +1,4 @@
-//! What gets built for whom.
+//! Checks which crates and features each build includes.
 
 use std::{collections::BTreeSet, process::Command};
 

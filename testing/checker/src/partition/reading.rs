@@ -1,4 +1,4 @@
-//! What readers of a partition see: records, high watermark, log start.
+//! Checks the reads of a partition: records, high watermark and log start.
 
 use super::Partition;
 use crate::{Anomaly, Poll, Value, numbers::Numbers};
@@ -91,7 +91,7 @@ impl Partition {
     }
 }
 
-/// What the last read saw.
+/// The result of the last read.
 #[derive(Debug, Default)]
 pub(super) struct Last {
     /// Ranges of offsets, by their beginnings.

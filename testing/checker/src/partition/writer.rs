@@ -1,4 +1,4 @@
-//! What a writer sent to a partition, and where it is.
+//! Tracks the records that a writer sent to a partition, and their offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 

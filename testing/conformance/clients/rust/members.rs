@@ -11,7 +11,7 @@ use crate::{Answer, Command, No};
 /// Commands to a member, and where their answers go.
 pub(crate) struct Member(mpsc::Sender<(Command, oneshot::Sender<Answer>)>);
 
-/// What a member saw.
+/// The events and the assignment that a member observed.
 #[derive(Default)]
 struct Seen {
     topic: String,

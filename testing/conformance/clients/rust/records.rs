@@ -17,7 +17,7 @@ use crate::{Answer, Command, at};
 
 const WAIT: Duration = Duration::from_secs(60);
 
-/// What became of records: the offset of each by its place, and the first error.
+/// The results of produced records: the offset of each by its index, and the first error.
 #[derive(Default)]
 struct Fates {
     offsets: BTreeMap<u64, i64>,

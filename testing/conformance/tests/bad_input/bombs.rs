@@ -9,7 +9,7 @@ use klamm_records::{
 
 use crate::{Attacked, MIB, SLACK_BYTES};
 
-/// What a bomb inflates to.
+/// The size of a decompressed bomb.
 const INFLATED_BYTES: usize = 512 << 20;
 const FRAME_BYTES: usize = 8 << 20;
 /// Inflating is capped at 64 MiB, in one buffer that grows by doubling, on each of the server's threads at most.

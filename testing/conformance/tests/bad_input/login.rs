@@ -98,7 +98,7 @@ fn scram_tells_nothing_of_users() {
     assert_eq!(log_in("admin", "guess", same).0, failed);
     let replay = |token: Vec<u8>| String::from_utf8(token).expect("text").replace(",r=", ",r=x").into_bytes();
     assert_eq!(log_in("admin", "secret", replay).0, failed, "the nonce is another exchange's");
-    // Who is not there gets a salt as well, and the same one each time.
+    // An unknown user gets a salt as well, and the same one each time.
     let (nobody, again) = (log_in("nobody", "guess", same), log_in("nobody", "guess", same));
     assert_eq!((nobody.0, &nobody.1), (failed, &again.1));
 }

@@ -1,4 +1,4 @@
-//! What clients choose cannot forge lines of the log, or colour them.
+//! Tests that text from clients cannot forge lines of the log, or colour them.
 
 use klamm_conformance::{Raw, Server, batch, to_produce};
 use klamm_protocol::metadata::MetadataRequestTopic;

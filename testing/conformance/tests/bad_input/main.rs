@@ -46,7 +46,7 @@ impl Attacked {
         Raw::connect(self.server.addr())
     }
 
-    /// What its memory grew by.
+    /// Returns the growth of the server's memory.
     fn grew_bytes(&self) -> u64 {
         self.server.rss_bytes().saturating_sub(self.rss_bytes)
     }

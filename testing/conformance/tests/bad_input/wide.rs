@@ -20,10 +20,10 @@ use klamm_protocol::{
 use crate::share_member::{ACCEPT, Batches, GROUP, RELEASE, ShareMember, reset};
 use crate::{Attacked, MIB, SLACK_BYTES};
 
-/// What a frame costs at most, in its own size: above the aim of 4, for answers are built whole.
+/// The maximum memory for a frame, in multiples of its size. It is above the aim of 4, because responses are built whole.
 const FRAMES_MAX: u64 = 12;
 
-/// What one costs that names partitions that are there, each once.
+/// The same limit for a frame that names existing partitions, each once.
 const THERE_FRAMES_MAX: u64 = 26;
 
 fn check<R: Request>(version: i16, request: R) {
@@ -61,7 +61,7 @@ fn fetches_of_what_is_not_there() {
     let few = raw.ask(4, &fetch("nowhere", 10_000));
     assert_eq!(few.responses[0].partitions.len(), 10_000, "each is told");
     assert!(raw.try_ask(4, &fetch("nowhere", 10_001)).is_none(), "too many are not");
-    // What is there may be named by the side of them.
+    // A request may name existing partitions beside the unknown ones.
     let mut both = fetch("nowhere", 10_000);
     both.topics.extend(fetch(&attacked.name, 1).topics);
     assert!(attacked.connect().ask(4, &both).responses.iter().any(|topic| topic.topic == attacked.name));

@@ -115,7 +115,7 @@ fn running_brokers_are_configured_over_tls() {
         assert!(!told.contains("error"), "{told}");
         thread::sleep(Duration::from_millis(50));
     }
-    // What clients set is stronger than the file.
+    // Values that clients set override the file.
     curl(&["-X", "PATCH", "--json", r#"{"num.partitions":"2"}"#], "/api/v1/configs");
     assert!(curl(&[], "/api/v1/configs").contains(r#""num.partitions""#));
     while partitions(&unique("set")) != 2 {

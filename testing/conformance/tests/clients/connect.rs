@@ -15,7 +15,7 @@ use klamm_testing::servers::free_port;
 use serde_json::json;
 
 const LIVES: usize = 3;
-/// What is read in each life of the worker.
+/// The number of records that each run of the worker reads.
 const RECORDS: usize = 300;
 const START_LIMIT: Duration = Duration::from_secs(60);
 const SAFE_DOWNGRADE: i8 = 2;
@@ -34,7 +34,7 @@ fn properties(broker: &str, port: u16) -> String {
         format!("bootstrap.servers={broker}"),
         format!("listeners=http://127.0.0.1:{port}"),
         "group.id=workers\nsession.timeout.ms=6000\nheartbeat.interval.ms=1000".into(),
-        // What a killed worker left open ends soon: the next one reads its topics behind that.
+        // A killed worker's open transaction must end soon, because it blocks the next worker's reads of its topics.
         "producer.transaction.timeout.ms=5000\nplugin.discovery=only_scan".into(),
         "scheduled.rebalance.max.delay.ms=0\nexactly.once.source.support=enabled".into(),
         "offset.storage.partitions=1\nstatus.storage.partitions=1".into(),

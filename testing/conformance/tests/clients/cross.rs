@@ -1,4 +1,4 @@
-//! What each client writes, every client reads: one topic per compression, to which all write in turn.
+//! Tests that every client reads the records of every other: one topic per compression, to which all write in turn.
 
 use klamm_conformance::{
     Broker, CONSOLE_FORMAT, Client, KCAT_FORMAT, Read, Record, Tool, console_line, kcat_line, offsets_from,

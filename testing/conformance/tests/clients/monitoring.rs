@@ -24,7 +24,7 @@ fn get(port: u16, path: &str) -> Option<(u16, String)> {
     Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned()))
 }
 
-/// What Prometheus answers to a query; None if it does not serve yet.
+/// Returns Prometheus's response to a query; None if it does not serve yet.
 fn query(port: u16, text: &str) -> Option<Value> {
     let encoded: String = text.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let (_, body) = get(port, &format!("/api/v1/query?query={encoded}"))?;

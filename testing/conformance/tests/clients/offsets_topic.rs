@@ -34,7 +34,7 @@ fn start() -> (Server, Client) {
     (server, client)
 }
 
-/// What `billing` committed, in so many records from an offset on; None for a tombstone.
+/// Returns the commits of `billing` in `count` records from the offset `from` on; None for a tombstone.
 fn commits(client: &mut Client, from: i64, count: usize) -> Vec<Option<i64>> {
     let read = client.consume(OFFSETS, from, count).into_iter();
     let of_key = read.filter(|read| read.record.key.as_deref() == Some(KEY));

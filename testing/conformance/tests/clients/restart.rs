@@ -1,4 +1,4 @@
-//! What `acks=all` acknowledged is there after `kill -9` and after SIGTERM; a client that stays connects again.
+//! Records acknowledged with `acks=all` survive `kill -9` and SIGTERM, and a running client reconnects.
 //! Of `klamm` only: not run against another broker.
 
 use klamm_conformance::{Broker, Client, Record, Tool, offsets_from, unique};

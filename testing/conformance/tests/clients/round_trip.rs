@@ -1,4 +1,4 @@
-//! What one client writes, it reads: every compression, every `acks`, with and without idempotence.
+//! Tests that a client reads its own records: every compression, every `acks`, with and without idempotence.
 
 use klamm_conformance::{COMPRESSIONS, Client, Read, Record, Tool, offsets_from, unique};
 use serde_json::json;

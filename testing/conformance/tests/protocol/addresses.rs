@@ -1,4 +1,4 @@
-//! What Metadata says of where the broker is. Of `klamm` only.
+//! Tests the broker's address in Metadata responses. Of `klamm` only.
 
 use klamm_conformance::{Raw, Server};
 use klamm_protocol::MetadataRequest;

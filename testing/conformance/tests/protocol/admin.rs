@@ -1,4 +1,4 @@
-//! What administrators ask: more partitions, the cluster, producers, topics in pages, sizes, ends of epochs. [`exercise`]
+//! Admin requests: more partitions, the cluster, producers, topics in pages, sizes, ends of epochs. [`exercise`]
 //! has the rows of these APIs for `versions`.
 
 use klamm_conformance::{Broker, Raw, batch, batch_of, unique};

@@ -301,7 +301,7 @@ fn a_brokers_configuration_changes_while_it_runs() {
     for (key, value) in [("listen", "127.0.0.1:1"), ("num.partitions", "0"), ("no.such", "1")] {
         assert_eq!(set(&mut raw, (BROKER, "1"), key, Some(value)), ErrorCode::INVALID_REQUEST, "{key}");
     }
-    // What was set outlives a restart.
+    // An override survives a restart.
     assert_eq!(set(&mut raw, (BROKER, ""), "max.connections.per.ip", Some("3")), ErrorCode::NONE);
     server.restart();
     let others: Vec<_> = (0..3).map(|_| Raw::connect(server.addr())).collect();

@@ -24,7 +24,7 @@ fn delete(
         .remove(0)
 }
 
-/// What every version can.
+/// Checks the behaviour that all versions share.
 pub(crate) fn every_version(raw: &mut Raw, version: i16, what: &str) {
     let name = unique("shortened");
     raw.create(&name, 1, &[]);

@@ -122,7 +122,7 @@ fn a_fetch_waits_for_min_bytes_or_max_wait() {
     assert!(began.elapsed() < SOON, "woken, not timed out");
     assert_eq!(records(&answer.responses[0].partitions[0]).len(), 2);
 
-    // What can be answered at once is.
+    // A fetch that need not wait gets its response at once.
     let began = Instant::now();
     raw.ask(12, &waiting(&topic, 60_000, 1));
     raw.ask(12, &FetchRequest { topics: vec![], ..waiting(&topic, 60_000, 1) });

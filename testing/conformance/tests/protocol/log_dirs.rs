@@ -4,7 +4,7 @@ use klamm_conformance::{Raw, Server};
 use klamm_protocol::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use klamm_protocol::{AlterReplicaLogDirsRequest, DescribeLogDirsRequest, ErrorCode};
 
-/// What every version answers about a topic of one partition.
+/// Checks the responses that all versions give for a topic of one partition.
 pub(crate) fn every_version(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     let own = dir_of(raw, topic);
     let cases = [

@@ -1,4 +1,4 @@
-//! Who does more than a quota allows is told to wait, and its next answer comes later; others are not kept waiting.
+//! Tests that a client over its quota gets a throttle time and a delayed next response, while other clients are not delayed.
 
 use std::process::Command;
 use std::time::{Duration, Instant};

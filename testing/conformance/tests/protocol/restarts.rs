@@ -1,4 +1,4 @@
-//! What a restart changes (leader epochs, fetch sessions) and what not (records, sequences, times). Of `klamm` only.
+//! Tests that a restart changes leader epochs and fetch sessions, but not records, sequences or timestamps. Of `klamm` only.
 
 use klamm_conformance::{Raw, Server, batch, batch_of, records, to_fetch, unique};
 use klamm_protocol::{ErrorCode, FetchRequest};

@@ -22,7 +22,7 @@ fn next(data: &PartitionData<'_>) -> Option<i64> {
     batches_lenient(&bytes.into()).last().map(|raw| raw.expect("a batch").header().next_offset())
 }
 
-/// What clients show: no markers.
+/// Returns the records that clients show, which excludes markers.
 fn shown(data: &PartitionData<'_>) -> Vec<(i64, String)> {
     records(data).into_iter().filter(|(_, value)| value != "\0\0\0\0\0\0").collect()
 }

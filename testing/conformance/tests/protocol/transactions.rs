@@ -318,7 +318,7 @@ fn offsets(raw: &mut Raw, topic: &str, version: i16, what: &str) {
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE, "{what}");
 }
 
-/// What a consumer of committed records sees, or one of all.
+/// Returns the output of `klamm consume`, whose `flags` choose the isolation level.
 fn seen(server: &Server, topic: &str, flags: &[&str]) -> String {
     let done = run_klamm(&[&["consume", topic, "-e", "-b", server.addr()], flags].concat(), &[]);
     assert!(done.status.success(), "{}", done.stderr);

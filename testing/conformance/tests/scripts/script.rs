@@ -21,7 +21,7 @@ pub(crate) type Told<T = ()> = Result<T, String>;
 
 /// A run.
 pub(crate) struct Script {
-    /// What it tells, to be compared.
+    /// The lines that the script reports for comparison.
     pub(crate) told: Vec<String>,
     pub(crate) tool: Tool,
     pub(crate) address: String,
@@ -32,11 +32,11 @@ pub(crate) struct Script {
     written: BTreeMap<i64, i64>,
 }
 
-/// What a member saw.
+/// The assignment and the events that a member observed.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) assigned: BTreeSet<i64>,
-    /// What and which partitions; events without partitions are left out, equal ones in a row are one.
+    /// Each event's kind and partitions. Events without partitions are left out, and consecutive equal ones are merged.
     pub(crate) events: Vec<(String, BTreeSet<i64>)>,
     /// Partition and offset of each record, in order.
     pub(crate) records: Vec<(i64, i64)>,
@@ -143,7 +143,7 @@ impl Script {
         self.to(member, "commit", json!({"offsets": offsets}))
     }
 
-    /// What the group has committed: partition, offset, metadata.
+    /// Returns the group's commits: partition, offset, metadata.
     pub(crate) fn committed(&mut self) -> Vec<(i64, i64, String)> {
         let command = json!({"do": "committed", "group": self.group, "topic": self.topic});
         let answer = self.client.tell(command);
@@ -182,7 +182,7 @@ pub(crate) fn append_to(raw: &mut Raw, topic: &str, partition: i64, count: i64) 
     raw.append(topic, partition, batch);
 }
 
-/// What `member` of `client` saw.
+/// Returns the state of `member` of `client`.
 ///
 /// # Panics
 /// When it failed.
@@ -249,7 +249,7 @@ pub(crate) fn sorted(states: &[State]) -> Vec<(i64, i64)> {
     records
 }
 
-/// What happened, by numbers of partitions. A round that gave back what it took is left out: how many rounds there are
+/// Formats the events with partition counts. A round that gave back what it took is left out: how many rounds there are
 /// until a group is still depends on who comes first.
 pub(crate) fn counts(state: &State) -> String {
     let mut events: Vec<&(String, BTreeSet<i64>)> = vec![];

@@ -105,7 +105,7 @@ struct Delivery {
     count: i64,
 }
 
-/// What one poll of `member` returns, which may be nothing.
+/// Returns the deliveries of one poll of `member`, which may be none.
 fn poll(run: &mut Script, member: &str) -> Vec<Delivery> {
     let answer = run.client.tell(json!({"do": "share_poll", "member": member}));
     let delivery = |record: &Value| {

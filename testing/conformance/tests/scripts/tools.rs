@@ -98,7 +98,7 @@ fn agree(runs: &[&str]) {
     println!("{} runs of tools, equal but for the table of docs/reference/differences.md", runs.len());
 }
 
-/// What each run prints against the broker at `address`.
+/// Returns the output of each run against the broker at `address`.
 fn all(address: &str, name: &str, runs: &[&str]) -> Vec<Vec<String>> {
     let (topic, group) = (format!("tools{name}"), format!("grouped{name}"));
     let mut tools = Client::start(Tool::JavaTools, address);

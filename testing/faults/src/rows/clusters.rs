@@ -43,16 +43,16 @@ enum Fault {
     FullDisk,
 }
 
-/// What happens to brokers that share a store, and to those that have only each other. The last ones need a network.
+/// The faults for brokers that share a store, and for those that have only each other. The last ones need a network.
 const WITH_STORE: [Fault; 6] =
     [Fault::Kill, Fault::Pause, Fault::Stop, Fault::Scale, Fault::CutOff, Fault::LoseStore];
 const WITH_DISKS: [Fault; 7] =
     [Fault::Kill, Fault::Pause, Fault::Stop, Fault::KillAll, Fault::CutOff, Fault::LoseDisk, Fault::FullDisk];
 
-/// What the brokers of a cluster keep their records in.
+/// The stores that hold a cluster's records.
 struct Stores {
     what: &'static str,
-    /// What each broker is told.
+    /// The arguments of each broker.
     arguments: Vec<Vec<String>>,
     faults: &'static [Fault],
     /// A small disk, which one broker has.
@@ -275,7 +275,7 @@ fn stores(round: usize, network: Option<&Network>, folder: &Folder) -> Result<St
     }
 }
 
-/// What brokers are told that keep their records on their own disks.
+/// Returns the arguments of brokers that keep their records on their own disks.
 pub(super) fn disks(network: Option<&Network>, folder: &Path, small: &Path) -> Vec<Vec<String>> {
     let place = |number| match network {
         Some(network) => network.place(number).0.replace(":9092", ":9093"),

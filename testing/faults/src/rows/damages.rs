@@ -58,7 +58,7 @@ fn flip(
         Started::Ready => {
             let read = read_again(bench, folder, broker, 8)?;
             let found = check(history.iter().chain(&read));
-            // What is read must be right; that not all is, must be said.
+            // Every record that is read must be correct, and missing records must be reported.
             if let Some(lie) = found.iter().find(|each| is_lie(&each.kind())) {
                 return Err(
                     broker.wrong(&format!("serves what was never written after a flip of {what}: {lie}"))

@@ -29,7 +29,7 @@ use crate::{
 const AT_ONCE: u32 = 10;
 /// By whatever call a journal syncs.
 const SYSCALLS: &str = "fdatasync,fsync,sync_file_range,syncfs,msync";
-/// What strace writes behind a call that it made fail.
+/// The text that strace appends to a call that it made fail.
 const INJECTED: &str = "(INJECTED)";
 /// strace has stopped every thread once within this time.
 const HOLD_LIMIT: Duration = Duration::from_secs(10);

@@ -92,7 +92,7 @@ pub(super) fn run(bench: &mut Bench, count: u32, counts: &mut Counts) -> Result<
 /// How long it takes until every partition has taken a record.
 fn pause(trial: &mut Trial<'_>, limit: Duration) -> Result<Duration, Stop> {
     let back = Instant::now();
-    // What the load has said so far may be about the time before the kill.
+    // The load's reports so far may be about the time before the kill.
     trial.live(STEP)?;
     let since = Instant::now();
     while trial.partitions_written(since) < PACE.partitions as usize && !trial.is_refused() {

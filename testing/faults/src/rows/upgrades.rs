@@ -121,7 +121,7 @@ impl Loads<'_> {
             loads.trial.partitions_written(since) == PACE.partitions as usize
                 && loads.transactions.has_committed(since)
         };
-        // What was refused is reported at the end.
+        // Refusals are reported at the end.
         self.live_until(|loads| has_written(loads) || loads.trial.is_refused() || since.elapsed() > LIMIT)?;
         if has_written(self) || self.trial.is_refused() {
             return Ok(());

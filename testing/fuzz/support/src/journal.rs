@@ -22,7 +22,7 @@ pub(crate) const SHARD: ShardId = ShardId(1);
 const FILE_BYTES: u64 = 32 << 10;
 const ENTRIES_MAX: usize = 10_000;
 
-/// What an image had.
+/// The contents that were found in an image.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Found {
     /// Entries of the chain, from the head on.

@@ -1,4 +1,4 @@
-//! What the fuzzers call. Each target takes any bytes and must neither panic nor hang nor allocate more than it is
+//! The fuzzers' targets. Each target takes any bytes and must neither panic nor hang nor allocate more than it is
 //! allowed; what it understood must survive being written and read again. The same functions run over the kept inputs in
 //! `testing/fuzz/kept` as a plain test.
 

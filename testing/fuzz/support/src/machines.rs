@@ -1,4 +1,4 @@
-//! What machines write when they are asked a few things: the first inputs of the targets `payload` and `checkpoint`.
+//! The output of the state machines for a few commands, which seeds the targets `payload` and `checkpoint`.
 
 use klamm_broker::{Coordinators, GroupOrTransaction};
 use klamm_cluster::{BrokerStatus, Cluster, ConfigChange, ConfigsChange, Endpoint, NewTopic, Registration};

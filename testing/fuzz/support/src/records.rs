@@ -59,7 +59,7 @@ fn judge(records: &Bytes) -> bool {
     for raw in batches(records) {
         let Ok(raw) = raw else { return false };
         let Ok(valid) = validate(raw, &Limits::client(usize::MAX)) else { return false };
-        // What was found valid is found valid again.
+        // A validated batch passes validation again.
         let again = single(valid.bytes()).expect("it is one batch");
         assert_eq!(validate(again, &Limits::broker()).expect("it was valid").bytes(), valid.bytes());
         // Records are looked into at times only, so these may meet bad ones.
@@ -84,7 +84,7 @@ fn judge(records: &Bytes) -> bool {
     all
 }
 
-/// What was decompressed, twice; what was compressed again.
+/// Returns the allowed allocation: twice the decompressed data, and the recompressed data.
 pub(crate) fn batch_allowed(input: usize) -> usize {
     8 * CAP.limit_bytes(input) + super::promised(input)
 }

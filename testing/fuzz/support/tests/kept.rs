@@ -8,7 +8,7 @@ use klamm_fuzz::{Found, TARGETS, images, journal, run};
 /// The largest kept input, in bytes: shrink it (`cargo fuzz tmin`) before it is kept.
 const KEPT_BYTES_MAX: u64 = 64 << 10;
 
-/// What the journal's first inputs are good for: they open and have all that was written, also from the files.
+/// Checks that the journal's seed inputs open and have all that was written, also when read from the files.
 fn first_folders_open() {
     let kept = Path::new("../kept/journal");
     for (name, image, found) in images() {

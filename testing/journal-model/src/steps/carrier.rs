@@ -1,4 +1,4 @@
-//! What the carrier does: puts, markers and deletes take effect at any time, any number of times; faults.
+//! The carrier's steps: puts, markers and deletes take effect at any time, any number of times; faults.
 
 use crate::entry::{Id, Kind};
 use crate::model::{Action, Model, Step};

@@ -1,4 +1,4 @@
-//! What an owner does: append, acknowledge, checkpoint, trim, and lose its state.
+//! An owner's steps: append, acknowledge, checkpoint, trim, and lose its state.
 
 use crate::entry::{Entry, Id, Key, Kind};
 use crate::model::{Action, Model, ProcId, Step};

@@ -86,7 +86,7 @@ impl Auditor {
                 Ok(read) => CommittedRead { begun, ..read },
                 Err(error) => return Ok(error),
             };
-            // What is open must come to an end. A broker that was replaced may not know the newest one.
+            // Open transactions must come to an end. A broker that was replaced may not know the newest one.
             let is_end = read.next == *at;
             if is_end && until_end {
                 match client.log_end(TOPIC, index as i32).await? {

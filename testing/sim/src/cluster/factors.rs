@@ -20,7 +20,7 @@ const SET: i8 = 0;
 /// The longest time between two changes, in milliseconds.
 const PAUSE_MS: u64 = 8000;
 
-/// What Metadata says of a partition.
+/// A partition as Metadata describes it.
 pub(super) struct Described {
     pub(super) index: i32,
     /// -1 if it has none.
@@ -54,7 +54,7 @@ pub(super) struct FactorChanger {
     pub(super) history: SharedHistory,
     /// Topics, and the factor that each was given last.
     pub(super) topics: Vec<(String, i16)>,
-    /// What it chooses from.
+    /// The replication factors to choose from.
     pub(super) factors: &'static [i16],
     /// When the last change begins, in virtual milliseconds.
     pub(super) until_ms: u64,

@@ -1,4 +1,4 @@
-//! What befalls the brokers of a cluster and the network between them, from a seed.
+//! Seeded faults of a cluster's brokers, and of the network between them.
 
 use std::ops::Range;
 
@@ -25,7 +25,7 @@ const LASTING: u64 = 4;
 /// Brokers that see only the store agree within this time who is the controller, and stay with it for as long.
 const SETTLES_MS: u64 = 15_000;
 
-/// What a broker keeps everything in.
+/// The store that holds all of a broker's data.
 pub(super) enum Store {
     /// The way to the store that all share.
     Shared(Way),
@@ -335,7 +335,7 @@ impl Faults {
         self.cuts.is_empty() || now > self.undisturbed_since + 2 * SETTLES_MS
     }
 
-    /// What is wrong at the end.
+    /// Returns the violation, if any, at the end of the run.
     pub(super) fn judge(&self, now: u64) -> Option<String> {
         let had_time = now > self.undisturbed_since + 2 * SETTLES_MS;
         let more = self.log.counted(CONTROLLERS) - self.controllers;

@@ -105,7 +105,7 @@ impl Keeper {
     }
 }
 
-/// What a reader made of the topic.
+/// The table that a reader built from the topic.
 #[derive(Default)]
 struct Read {
     next: i64,

@@ -35,7 +35,7 @@ pub(super) struct Wiped {
     pub(super) at_ms: u64,
 }
 
-/// What the operator has done.
+/// The operator's actions so far.
 #[derive(Default)]
 pub(super) struct History {
     pub(super) wipes: Vec<Wiped>,

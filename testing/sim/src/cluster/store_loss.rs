@@ -19,7 +19,7 @@ use crate::{
 const SEED: u64 = 1;
 const PARTITIONS: usize = 6;
 
-/// What the client has seen.
+/// The client's observations.
 #[derive(Default)]
 struct Seen {
     /// The controller, once the topic is there.

@@ -16,7 +16,7 @@ use crate::{
     model::{Life, Shared},
 };
 
-/// Who makes and deletes the topic.
+/// The client that creates and deletes the topic.
 pub(super) struct TopicChurn {
     pub(super) guide: Guide,
     pub(super) model: Shared,

@@ -65,7 +65,7 @@ pub(super) struct Transactor {
     pub(super) is_new: bool,
 }
 
-/// Who the worker is, and the next sequence of each partition.
+/// The worker's producer id and epoch, and the next sequence of each partition.
 #[derive(Debug, Clone, Default)]
 struct Identity {
     producer: (i64, i16),

@@ -56,7 +56,7 @@ pub enum Kept {
     OnTheirDisks,
 }
 
-/// What a run is about.
+/// The scenario of a run.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Scenario {
     Usual,

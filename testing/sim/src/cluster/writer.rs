@@ -38,7 +38,7 @@ pub(super) struct Writer {
     pub(super) begun: Rc<Cell<usize>>,
 }
 
-/// What it has sent.
+/// The writer's record of its sent values.
 struct Sent {
     id: (i64, i16),
     values: u32,

@@ -44,7 +44,7 @@ pub(super) struct Member<'a> {
     owned: BTreeSet<TopicPartition>,
     /// When its revocation is complete.
     revoke_at: Option<u64>,
-    /// What the next heartbeat has.
+    /// Whether the next heartbeat has all fields.
     sends_all: bool,
     sends_topics: bool,
     sends_owned: bool,
@@ -100,7 +100,7 @@ impl<'a> Member<'a> {
         Ok(())
     }
 
-    /// What it does between two heartbeats. Whether it keeps its connection.
+    /// Takes a random action between two heartbeats. Returns whether the member keeps its connection.
     async fn act(&mut self, client: &mut Client) -> Result<bool, Lost> {
         match self.guide.dice.within(0..300) {
             0..3 => return self.leave(client).await.map(|()| false),

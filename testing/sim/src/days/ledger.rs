@@ -1,4 +1,4 @@
-//! What was acknowledged to a partition, and what of it should be there.
+//! Tracks a partition's acknowledged records, and which of them should still exist.
 
 use bytes::Bytes;
 use klamm_records::batches;
@@ -10,7 +10,7 @@ const SLACK_MS: i64 = 30_000;
 /// Where the bytes of a batch begin that the broker leaves as they are: behind its base offset and its leader epoch.
 const FIXED_AT: usize = 16;
 
-/// What a topic keeps.
+/// The retention of a topic.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Keeps {
     /// So many hours.

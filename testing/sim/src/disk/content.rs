@@ -2,7 +2,7 @@
 
 use crate::Dice;
 
-/// What a disk writes as one step, in bytes.
+/// The unit that a disk writes atomically, in bytes.
 pub(super) const SECTOR_BYTES: usize = 512;
 
 /// A write that no sync has covered.
@@ -13,7 +13,7 @@ struct Unsynced {
     bytes: Vec<u8>,
 }
 
-/// What became of a write in a power cut.
+/// The outcome of a write in a power cut.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
     Lost,
@@ -38,7 +38,7 @@ fn put(into: &mut Vec<u8>, position: usize, bytes: &[u8]) {
 }
 
 impl Content {
-    /// What readers see.
+    /// Returns the bytes that readers see.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.seen
     }

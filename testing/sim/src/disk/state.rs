@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::content::{Content, Fate};
 use crate::{Dice, Log};
 
-/// What is asked of a disk.
+/// An operation of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs, reason = "they are the calls of env::Disk and env::File")]
 pub enum Op {
@@ -49,7 +49,7 @@ pub enum Crash {
     PowerCut,
 }
 
-/// What became of unsynced writes.
+/// The outcomes of unsynced writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Damage {
     /// Writes of which nothing is left.
@@ -62,7 +62,7 @@ pub struct Damage {
 
 /// How the counts of crashes at files of a kind begin.
 pub const AT_A_FILE: &str = "broker crashes: at a file *";
-/// What brokers did, as their files tell: journal files that were sealed, segments that were merged, checkpoints.
+/// The names of the events that brokers' files show: journal files that were sealed, segments that were merged, checkpoints.
 pub const SEALED: &str = "journal files sealed";
 /// See [`SEALED`].
 pub const MERGED: &str = "segments merged";
@@ -72,7 +72,7 @@ pub const CHECKPOINTS: &str = "checkpoints";
 /// The count of spells without space.
 const FULL: &str = "full disk";
 
-/// What a failed sync says.
+/// The error message of a failed sync.
 pub(super) const DEVICE_FAILED: &str = "the simulated device failed";
 
 /// How long operations take, in milliseconds: up to this, most of them.
@@ -91,7 +91,7 @@ pub(super) struct State {
     pub(super) generation: u64,
     pub(super) trap: Option<Trap>,
     pub(super) frozen: bool,
-    /// What every sync takes at least.
+    /// The minimum duration of a sync.
     pub(super) sync_ms_min: u64,
     pace: Pace,
     dice: Dice,

@@ -25,7 +25,7 @@ async fn create(mount: &Arc<dyn Disk>, name: &str) -> Arc<dyn File> {
     mount.open(&path(name), OpenMode::Create).await.unwrap()
 }
 
-/// What is left of a file after a crash.
+/// Returns the contents of a file after a crash.
 async fn left(disk: &SimDisk, crash: Crash, name: &str) -> Option<Vec<u8>> {
     disk.crash(crash);
     disk.mount().read(&path(name)).await.ok()

@@ -100,7 +100,7 @@ impl Ephemeral {
         Ok(())
     }
 
-    /// What is open keeps its old producer id: it may be in the log under that.
+    /// Gets a new producer id. Open batches keep the old one, because the log may have them under it.
     pub(super) async fn new_producer(&mut self, client: &mut Client) -> Result<(), Lost> {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         let answer = client.ask(4, &request).await?;

@@ -22,7 +22,7 @@ use crate::{
     model::Shared,
 };
 
-/// What a member learns when it has joined: the ids of all members and what they own, if it leads.
+/// The result of a join. The group's leader gets the ids of all members, and their partitions.
 pub(super) struct Joined {
     members: Vec<(String, Owned)>,
 }
@@ -129,7 +129,7 @@ impl Member {
         Ok(answer.decode::<HeartbeatRequest<'_>>()?.error_code)
     }
 
-    /// What the group has committed for these partitions; 0 for nothing.
+    /// Returns the group's committed offsets for these partitions; 0 if there is none.
     pub(super) async fn committed(&mut self, client: &mut Client, parts: &[Part]) -> Result<Positions, End> {
         let mut positions = Positions::new();
         if parts.is_empty() {

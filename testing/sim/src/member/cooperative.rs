@@ -9,7 +9,7 @@ use klamm_protocol::ErrorCode;
 use super::{End, Member, Positions};
 use crate::{client::Client, model::Phase};
 
-/// What a member owns, over generations.
+/// The partitions that a member owns, across generations.
 #[derive(Debug, Default)]
 pub(super) struct Holding {
     pub(super) positions: Positions,

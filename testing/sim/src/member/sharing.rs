@@ -1,4 +1,4 @@
-//! What members tell each other through the broker, and how the leader assigns the partitions of the group's
+//! The messages that members exchange through the broker, and how the leader assigns the partitions of the group's
 //! topic. This file has no I/O.
 //!
 //! The members of an eager group give up all partitions before each assignment. In a cooperative group
@@ -32,7 +32,7 @@ impl Kind {
     }
 }
 
-/// What a member owns, by the partitions' indexes, and since which generation it knows that.
+/// The indexes of the partitions that a member owns, and the generation since which it knows that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Owned {
     pub(super) generation: i32,
@@ -57,7 +57,7 @@ pub(super) fn subscription(topic: &str, owned: &Owned) -> Vec<u8> {
     })
 }
 
-/// What a member's metadata says that it owns.
+/// Decodes the owned partitions from a member's metadata.
 pub(super) fn owned(metadata: &[u8]) -> Option<Owned> {
     let (version, body) = metadata.split_first_chunk()?;
     let version = i16::from_be_bytes(*version);
@@ -73,7 +73,7 @@ pub(super) fn assignment(topic: &str, indexes: &[i32]) -> Vec<u8> {
     versioned(&ConsumerProtocolAssignment { assigned_partitions: vec![assigned], user_data: None })
 }
 
-/// What a member is assigned; nothing if it is told nothing.
+/// Decodes a member's assignment. Empty bytes assign no partitions.
 pub(super) fn assigned(bytes: &[u8]) -> Option<Vec<i32>> {
     if bytes.is_empty() {
         return Some(Vec::new());

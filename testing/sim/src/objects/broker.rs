@@ -36,10 +36,10 @@ use super::{
     witness::{Truth, Witness},
 };
 
-/// What a broker's cache of segments holds: all that a run writes, since which blocks go first is no part of a seed.
+/// The size of a broker's segment cache. It holds all that a run writes, because the order of evictions does not follow from the seed.
 const CACHE_BYTES: u64 = 1 << 30;
 
-/// What a client asks of a broker.
+/// A client's request to a broker.
 pub(super) enum Call {
     /// A command for a shard.
     Ask { shard: usize, command: Command, answer: oneshot::Sender<Answer<Reply>> },
@@ -56,14 +56,14 @@ pub(super) struct Answer<T> {
     pub(super) newest: bool,
 }
 
-/// What was read.
+/// The result of a read.
 pub(super) struct Read {
     pub(super) batches: Result<Bytes, Unread>,
     pub(super) log_start: i64,
     pub(super) high_watermark: i64,
 }
 
-/// What all brokers of a run have in common.
+/// The settings that all brokers of a run share.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) shards: usize,
@@ -163,7 +163,7 @@ impl Broker {
         self.permits[shard].send_replace(true);
     }
 
-    /// What it does with the shard.
+    /// Returns the state of the shard on this broker.
     pub(super) fn state(&self, shard: usize) -> ShardState {
         self.shards[shard].state()
     }
@@ -237,7 +237,7 @@ impl Served {
         let log_start = view.watermarks().log_start;
         let read = self.partitions.read(&view, from, bytes_max, true).await;
         let high_watermark = view.watermarks().high_watermark;
-        // What was read in the midst of a reload is of two states.
+        // Discard a read that overlaps a reload, because it mixes two states.
         let batches = read.map(|fetched| flatten(fetched.pieces));
         (self.shard.state() == ShardState::Serving(epoch)).then_some(Read {
             batches,

@@ -36,7 +36,7 @@ pub(super) const PARTITIONS: u32 = 2;
 /// Where each broker that runs is reached.
 pub(super) type Brokers = Arc<Mutex<Vec<Option<mpsc::UnboundedSender<Call>>>>>;
 
-/// What a client has.
+/// The state of a client.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) name: String,
@@ -103,7 +103,7 @@ impl Client {
         self.send(|answer| Call::Ask { shard, command, answer })
     }
 
-    /// What was answered, and whether the newest owner did.
+    /// Returns the response, and whether it came from the newest owner.
     async fn wait<T>(&self, answer: Option<oneshot::Receiver<Answer<T>>>) -> Option<(T, bool)> {
         let Answer { told, newest } = timeout(PATIENCE, answer?).await.ok()?.ok()?;
         Some((told?, newest))
@@ -173,7 +173,7 @@ impl Client {
                         self.acked(batch.values, produced.base_offset);
                         continue;
                     }
-                    // What follows a batch that was not taken is not taken either; an old owner knows no better.
+                    // A batch that follows a refused one is refused too. An old owner has outdated sequences.
                     Some((Reply::Produced(Err(ProduceError::Sequence(_))), newest)) if failed || !newest => {}
                     Some((Reply::Produced(Err(ProduceError::UnknownPartition)), false)) | None => {}
                     Some((reply, newest)) => {

@@ -1,10 +1,10 @@
-//! What befalls the calls of a simulated object store, from a seed: how slow it is, and which calls fail, and how.
+//! Seeded faults of a simulated object store: how slow it is, and which calls fail, and how.
 
 use std::ops::Range;
 
 use crate::{Dice, Log};
 
-/// What an answer depends on.
+/// The source of a call's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Answer {
     /// It says what the first, second, … carrying out of the call came to.
@@ -15,7 +15,7 @@ pub(super) enum Answer {
     Conflict,
 }
 
-/// What becomes of one call. Times are milliseconds from now.
+/// The outcome of one call. Times are milliseconds from now.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Fate {
     /// When it is carried out; perhaps never, perhaps twice.

@@ -50,7 +50,7 @@ const CONFLICT: &str =
 const RATE_LIMITED: &str =
     "Server returned non-2xx status code: 429 Too Many Requests: <Code>SlowDown</Code>";
 
-/// What is asked of the store.
+/// A request to the store.
 #[derive(Debug, Clone)]
 enum Ask {
     Put { name: String, bytes: Bytes, create: bool },
@@ -59,7 +59,7 @@ enum Ask {
     Delete { names: Vec<String> },
 }
 
-/// What carrying it out came to.
+/// The result of executing a request.
 #[derive(Debug, Clone)]
 enum Told {
     Done,
@@ -255,7 +255,7 @@ impl State {
                 let reply = match call.answer.expect("it is due") {
                     Answer::Of(number) => {
                         let told = call.told[number].clone();
-                        // What is not there has no body.
+                        // Only the response for an existing object has a body.
                         let cut = call.cut && matches!(told, Told::Object { .. });
                         self.log.count("object get: body cut short", u64::from(cut));
                         Ok((told, cut))

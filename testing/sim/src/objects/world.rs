@@ -221,7 +221,7 @@ impl World {
         }
     }
 
-    /// What happens to a process: it starts, crashes, stands still or goes on.
+    /// Applies the next event to a process: it starts, crashes, pauses or resumes.
     fn befall(&mut self, number: usize, now: u64) {
         let process = &mut self.processes[number];
         let due = now >= process.until || self.calm;

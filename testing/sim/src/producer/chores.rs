@@ -1,4 +1,4 @@
-//! What the producer does between batches, when nothing is in flight: it asks for new producer ids, creates
+//! The producer's actions between batches, when nothing is in flight: it asks for new producer ids, creates
 //! and deletes topics, adds partitions, changes the retention and the storage class. It repeats each request until it is
 //! answered. From the second time on, the change may already have happened.
 
@@ -62,7 +62,7 @@ pub(super) enum Chore {
 }
 
 impl Producer {
-    /// What is necessary, or now and then what is not.
+    /// Plans a necessary chore, or now and then an unnecessary one.
     pub(super) fn plan_chore(&mut self) {
         if self.chore.is_some() {
             return;

@@ -51,7 +51,7 @@ impl Reader {
     pub(super) fn plan(&mut self, wanted: Vec<Wanted>) -> (Fetch, FetchRequest<'static>) {
         let ids_are_known = wanted.iter().all(|wanted| self.model.borrow().topics[wanted.topic].id.is_some());
         self.session = match self.session.take() {
-            // What the broker keeps of it is nobody's.
+            // The client abandons the session without closing it at the broker.
             Some((_, manner)) if !manner.by_name && !ids_are_known => None,
             Some(_) if self.dice.one_in(LEAVE_ONE_IN) => None,
             None if self.dice.one_in(BEGIN_ONE_IN) => {

@@ -1,4 +1,4 @@
-//! What the groups committed, after the last restart.
+//! Checks the groups' committed offsets after the last restart.
 
 use klamm_checker::Event;
 use klamm_protocol::ErrorCode;

@@ -14,7 +14,7 @@ const BEGINS: i32 = 0;
 /// The epoch that ends a session.
 const ENDS: i32 = -1;
 
-/// What is asked of a partition.
+/// One partition of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Asked {
     pub(super) part: Part,
@@ -34,7 +34,7 @@ struct Known {
     inherited: bool,
 }
 
-/// What a request says of its session.
+/// The session fields of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plan {
     pub(super) id: i32,
@@ -45,7 +45,7 @@ pub(super) struct Plan {
     must_fail: Option<ErrorCode>,
 }
 
-/// What a client does besides going on.
+/// A deliberate deviation from the normal use of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Prank {
     /// Sends an epoch that is not the next.
@@ -58,7 +58,7 @@ pub(super) enum Prank {
     Begin,
 }
 
-/// What is known of a partition that an answer leaves out.
+/// The known state of a partition that a response leaves out.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum LeftOut {
     /// It is as it was.
@@ -77,7 +77,7 @@ pub(super) struct Session {
     known: BTreeMap<Key, Known>,
     /// The connection is another, so that the broker may know the session no more, or be a step ahead.
     doubtful: bool,
-    /// What the last request forgot.
+    /// The partitions that the last request removed from the session.
     forgotten: Vec<Key>,
     /// The last request may not have come: all is to be named, and this to be forgotten, again.
     unsure: Option<Vec<Key>>,

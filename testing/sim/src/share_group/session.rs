@@ -119,7 +119,7 @@ impl<'a> Session<'a> {
         Ok(true)
     }
 
-    /// What it says of all that it holds. Of some records it says nothing.
+    /// Chooses the acknowledgements for the records that the member holds. Some records get none.
     fn decide(&mut self) -> Acknowledgements {
         let has_faults = self.queue.has_faults();
         let is_mixed = has_faults && self.guide.dice.one_in(2);

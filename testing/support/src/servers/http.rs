@@ -1,4 +1,4 @@
-//! What servers of objects have in common: they speak HTTP, and each has a bucket, `klamm`.
+//! The common parts of object servers: they speak HTTP, and each has a bucket, `klamm`.
 
 use std::{collections::BTreeMap, env, path::PathBuf, process::Command};
 

@@ -22,7 +22,7 @@ pub(super) struct Postgres {
     runs_as: Option<(u32, u32)>,
 }
 
-/// What only a PostgreSQL server can do.
+/// The methods that only a PostgreSQL server supports.
 impl Server {
     /// Runs SQL; the rows, with `|` between their columns.
     pub fn sql(&self, sql: &str) -> Result<String, String> {

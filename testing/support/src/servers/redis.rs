@@ -5,7 +5,7 @@ use std::{fs, path::Path, process::Command};
 use super::{PASSWORD, Program};
 use crate::{TempDir, command, find_program};
 
-/// What keeps each acknowledged write.
+/// The arguments that make each acknowledged write durable.
 const DURABLE: [&str; 3] = ["--appendonly=yes", "--appendfsync=always", "--save="];
 
 #[derive(Debug)]

@@ -25,7 +25,7 @@ fn script(run: &mut Script) -> Told {
     run.to("c", "leave", json!({}))
 }
 
-/// What the group had done at the end of the last step.
+/// The group's progress at the end of the last step.
 #[derive(Default)]
 struct Progress {
     /// Partition and offset of every record that a member has read.

@@ -37,7 +37,7 @@ fn await_leader(brokers: &[Server], leader: i32) {
     }
 }
 
-/// What the tool prints.
+/// Returns the tool's output.
 fn run(tools: &mut Client, tool: &str, args: &[&str]) -> String {
     let answer = tools.tell(json!({"do": "tool", "tool": tool, "args": args}));
     answer["out"].as_str().expect("text").to_owned()

@@ -1,4 +1,4 @@
-//! What is looked at: where logs start, what they have, and how much segments take.
+//! Checks where logs start, which records they have, and the size of their segments.
 
 use klamm_protocol::{
     ErrorCode, FetchRequest,
@@ -89,7 +89,7 @@ impl Worker {
     }
 }
 
-/// What sealed and merged files take. A journal file that is not sealed ends with zeros.
+/// Returns the size of the sealed and merged files. A journal file that is not sealed ends with zeros.
 fn sealed_bytes(disk: &SimDisk) -> u64 {
     let mut sum = 0;
     disk.each_file(|path, bytes| {

@@ -1,4 +1,4 @@
-//! What readers are told of a partition whose bits rot.
+//! Checks the responses to readers of a partition with bit rot.
 
 use klamm_protocol::ErrorCode;
 
