@@ -17,7 +17,21 @@ const ADMIN: &str = "Basic YWRtaW46c2VjcmV0";
 const ALICE: &str = "Basic YWxpY2U6d29uZGVybGFuZA==";
 const GLASS: &str = "Basic YWxpY2U6Z2xhc3M=";
 const WRONG: &str = "Basic YWxpY2U6d3Jvbmc=";
+/// Basic credentials with an empty user and an empty password.
+const EMPTY: &str = "Basic Og==";
 const FLAGS: [&str; 4] = ["--listen", "SASL_PLAINTEXT://127.0.0.1:0", "-c", "sasl.first.user=admin:secret"];
+
+#[test]
+fn empty_credentials_are_anonymous() {
+    let site = Site::new();
+    let broker = site.launch(1, "--http", &[]).ready();
+    let status = |authorization| {
+        let mut connection = Connection::open(&broker.http).unwrap();
+        connection.authorization = Some(authorization);
+        connection.call("POST /subjects/orders-value/versions", &schema(&["price"])).unwrap().status
+    };
+    assert_eq!([EMPTY, WRONG].map(status), [200, 401]);
+}
 
 #[test]
 fn subjects_use_the_permissions_of_their_topics() {
@@ -101,7 +115,7 @@ fn subjects_use_the_permissions_of_their_topics() {
         let header = format!("Authorization: {authorization}");
         kept.send("GET /config", &[&header], "").unwrap().status
     };
-    assert_eq!([ALICE, WRONG, "", ALICE].map(&mut status), [200, 401, 401, 200]);
+    assert_eq!([ALICE, WRONG, "", ALICE, EMPTY].map(&mut status), [200, 401, 401, 200, 401]);
     administer("PUT /api/v1/users/alice", json!({"password": "glass"}));
     assert_eq!([ALICE, GLASS].map(&mut status), [401, 200]);
     administer("DELETE /api/v1/users/alice", Value::Null);

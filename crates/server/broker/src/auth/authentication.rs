@@ -138,6 +138,8 @@ impl Broker {
         let basic =
             credentials("Basic").and_then(|text| String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok());
         let proof = match basic.as_deref().and_then(|text| text.split_once(':')) {
+            // confluent-kafka's `AvroProducer` and `AvroConsumer` send an empty user and password if they have no credentials.
+            Some(("", "")) => Proof::None,
             Some((user, password)) => Proof::Password { user, password },
             None => credentials("Bearer").map_or(Proof::None, Proof::Token),
         };
