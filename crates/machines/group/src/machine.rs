@@ -13,7 +13,7 @@ use klamm_model::{Bug, TopicId, TopicName, planted};
 
 use crate::{
     Command, CommittedOffset, Committer, ExpiryScope, Generation, Group, GroupError, GroupId, GroupRecord,
-    Groups, NewOffset, Reply, Request, Transaction, snapshot, transactional,
+    Groups, NewOffset, Reply, Request, Transaction, snapshot,
 };
 
 type GroupDecision = Decision<GroupRecord, Reply>;
@@ -89,6 +89,7 @@ impl Groups {
         group: GroupId,
         committer: Committer,
         transaction: Option<Transaction>,
+        keeps_write_order: bool,
         offsets: impl FnOnce() -> GroupOffsets,
     ) -> GroupDecision {
         let refused = self.get(group.as_str()).and_then(|known| known.commit_error(&committer));
@@ -101,7 +102,12 @@ impl Groups {
                 return Decision::reply(Reply::Refused(GroupError::InvalidTxnState));
             }
             Some(Transaction { producer, .. }) => {
-                GroupRecord::CommittedInTransaction { group, producer, offsets: offsets() }
+                let offsets = offsets();
+                let is_ordered = keeps_write_order
+                    && offsets.iter().any(|(topic, partition, _)| {
+                        self.transactional.next_rank(&group, producer, &(topic.clone(), *partition)) > 0
+                    });
+                GroupRecord::CommittedInTransaction { group, producer, offsets, is_ordered }
             }
         };
         Decision::record(record, Reply::Done)
@@ -217,7 +223,7 @@ impl Machine for Groups {
             Request::Consumer(request) => self.decide_consumer(*request, now.wall_ms),
             Request::Share(request) => self.decide_share(&request),
             Request::Deliver(delivery) => self.decide_delivery(&delivery, now.wall_ms),
-            Request::Commit { group, committer, retention_ms, transaction, offsets } => {
+            Request::Commit { group, committer, retention_ms, transaction, keeps_write_order, offsets } => {
                 if let Committer::Consumer(committer) = &committer {
                     // If the group has just been downgraded to a classic group, the client gets a retriable error.
                     let known = self.get(group.as_str()).and_then(|known| known.consumer());
@@ -231,7 +237,7 @@ impl Machine for Groups {
                         return Decision::reply(Reply::Done);
                     }
                 }
-                self.commit(group, committer, transaction, || {
+                self.commit(group, committer, transaction, keeps_write_order, || {
                     to_committed_offsets(offsets, now.wall_ms, retention_ms)
                 })
             }
@@ -365,12 +371,12 @@ impl Machine for Groups {
                     topic.insert(*partition, Arc::new(offset.clone()));
                 }
             }
-            GroupRecord::CommittedInTransaction { group, producer, offsets } => {
-                self.transactional.add(group, *producer, offsets, at.time_ms);
+            GroupRecord::CommittedInTransaction { group, producer, offsets, is_ordered } => {
+                self.transactional.add(group, *producer, offsets, *is_ordered, at.time_ms);
             }
             GroupRecord::TransactionEnded { group: id, transaction, commit } => {
-                let offsets = self.transactional.end(id, *transaction, at.time_ms);
-                if transactional::should_apply_offsets(*commit) && !offsets.is_empty() {
+                let offsets = self.transactional.end(id, *transaction, *commit, at.time_ms);
+                if !offsets.is_empty() {
                     let group = self.group_mut(id);
                     for ((topic, partition), offset) in offsets {
                         group.offsets.entry(topic).or_default().insert(partition, Arc::new(offset));

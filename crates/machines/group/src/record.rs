@@ -5,7 +5,8 @@ use klamm_machine::{Corrupt, PayloadReader, PayloadWriter, Record};
 use klamm_model::{FormatLevel, ProducerId, TopicId, TopicName, record_format_level_use};
 
 use crate::{
-    CommittedOffset, ConsumerChange, Generation, GroupId, ShareChange, Transaction, codec, consumer, share,
+    CommittedOffset, ConsumerChange, Generation, GroupId, OFFSET_ORDER_LEVEL, ShareChange, Transaction,
+    codec, consumer, share,
 };
 
 const GENERATION_COMPLETED_TAG: u8 = 1;
@@ -21,6 +22,8 @@ const PENDING_OFFSETS_FORGOTTEN_TAG: u8 = 9;
 const CONSUMER_GROUP_CHANGED_TAG: u8 = 10;
 const GROUP_DOWNGRADED_TAG: u8 = 11;
 const SHARE_GROUP_CHANGED_TAG: u8 = 12;
+/// This tag requires format level 3.
+const ORDERED_IN_TRANSACTION_TAG: u8 = 13;
 
 /// A change to the state of the groups, as stored in the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,6 +71,8 @@ pub enum GroupRecord {
         producer: ProducerId,
         /// The pending offsets, each with its topic and partition.
         offsets: Vec<(TopicName, i32, CommittedOffset)>,
+        /// True if the commit of this transaction supersedes the offsets that other transactions now have pending for these partitions.
+        is_ordered: bool,
     },
     /// A transaction was committed or aborted.
     TransactionEnded {
@@ -156,8 +161,11 @@ impl Record for GroupRecord {
                 codec::put_text(out, group.as_str());
                 put_offsets(out, offsets);
             }
-            Self::CommittedInTransaction { group, producer, offsets } => {
-                out.u8(COMMITTED_IN_TRANSACTION_TAG);
+            Self::CommittedInTransaction { group, producer, offsets, is_ordered } => {
+                if *is_ordered {
+                    record_format_level_use(OFFSET_ORDER_LEVEL);
+                }
+                out.u8(if *is_ordered { ORDERED_IN_TRANSACTION_TAG } else { COMMITTED_IN_TRANSACTION_TAG });
                 codec::put_text(out, group.as_str());
                 out.i64(*producer);
                 put_offsets(out, offsets);
@@ -217,11 +225,14 @@ impl Record for GroupRecord {
                 Self::Downgraded { group: codec::text(input)?, generation: codec::generation(input)? }
             }
             OFFSETS_COMMITTED_TAG => Self::Committed { group: codec::text(input)?, offsets: offsets(input)? },
-            COMMITTED_IN_TRANSACTION_TAG => Self::CommittedInTransaction {
-                group: codec::text(input)?,
-                producer: input.i64()?,
-                offsets: offsets(input)?,
-            },
+            tag @ (COMMITTED_IN_TRANSACTION_TAG | ORDERED_IN_TRANSACTION_TAG) => {
+                Self::CommittedInTransaction {
+                    group: codec::text(input)?,
+                    producer: input.i64()?,
+                    offsets: offsets(input)?,
+                    is_ordered: tag == ORDERED_IN_TRANSACTION_TAG,
+                }
+            }
             TRANSACTION_ENDED_TAG => {
                 let group = codec::text(input)?;
                 let transaction = Transaction { producer: input.i64()?, number: input.u64()? };

@@ -30,6 +30,8 @@ const SHARE_GROUP_KEY_TAG: u8 = 7;
 const SHARE_MEMBER_KEY_TAG: u8 = 8;
 const SHARE_TOPIC_KEY_TAG: u8 = 9;
 const SHARE_WINDOW_KEY_TAG: u8 = 10;
+/// Replaces [`TRANSACTIONAL_OFFSETS_KEY_TAG`] for a producer whose offsets have ranks. It requires format level 3.
+const RANKED_OFFSETS_KEY_TAG: u8 = 11;
 
 fn pair(
     kind: u8,
@@ -79,8 +81,9 @@ pub(crate) fn encode(groups: &Groups) -> Vec<SnapshotPair> {
         }
     }
     groups.share_groups().for_each(|(id, group)| encode_share(id, group, &mut pairs));
-    groups.transactional.encode(|group, producer, write| {
-        pairs.push(pair(TRANSACTIONAL_OFFSETS_KEY_TAG, group, |key| key.i64(producer), write));
+    groups.transactional.encode(|group, producer, has_ranks, write| {
+        let kind = if has_ranks { RANKED_OFFSETS_KEY_TAG } else { TRANSACTIONAL_OFFSETS_KEY_TAG };
+        pairs.push(pair(kind, group, |key| key.i64(producer), write));
     });
     pairs.sort();
     pairs
@@ -164,7 +167,8 @@ pub(crate) fn restore(groups: &mut Groups, key: Bytes, value: Bytes) -> Result<(
             let offsets = offsets.collect::<Result<TopicOffsets, Corrupt>>()?;
             group(groups, id).offsets.insert(topic, offsets);
         }
-        TRANSACTIONAL_OFFSETS_KEY_TAG => groups.transactional.restore(id, key.i64()?, &mut input)?,
+        TRANSACTIONAL_OFFSETS_KEY_TAG => groups.transactional.restore(id, key.i64()?, false, &mut input)?,
+        RANKED_OFFSETS_KEY_TAG => groups.transactional.restore(id, key.i64()?, true, &mut input)?,
         CONSUMER_GROUP_KEY_TAG => consumer_group(groups, id).header = consumer::codec::header(&mut input)?,
         CONSUMER_MEMBER_KEY_TAG => {
             let member = codec::text::<MemberId>(&mut key)?;

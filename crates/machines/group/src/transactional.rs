@@ -1,15 +1,20 @@
 //! Offsets that are committed within transactions (KIP-98, KIP-447). They are pending until the transaction ends.
 //!
+//! Of several commits for one partition, the one that was written last wins, whichever transaction ends last. Between two transactions
+//! this needs format level 3, where pending offsets have ranks.
+//!
 //! The number of each producer's last ended transaction is retained for a while, so that a late commit for it can be refused.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::OrdMap;
 use klamm_machine::{Corrupt, PayloadReader, PayloadWriter};
-use klamm_model::{Bug, ProducerId, TopicId, TopicName, planted};
+use klamm_model::{Bug, FormatLevel, ProducerId, TopicId, TopicName, planted, record_format_level_use};
 
 use crate::{CommittedOffset, GroupId, codec};
 
+/// The format level that stores the order in which open transactions committed offsets for one partition.
+pub const OFFSET_ORDER_LEVEL: FormatLevel = FormatLevel(3);
 /// How long the number of an ended transaction is retained. No request stays in flight for this long.
 const ENDED_TRANSACTION_RETENTION_MS: i64 = 3_600_000;
 
@@ -29,7 +34,15 @@ impl ProducerOffsets {
     }
 }
 
-type Offsets = BTreeMap<(TopicName, i32), CommittedOffset>;
+/// An offset that takes effect when its transaction commits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct PendingOffset {
+    offset: CommittedOffset,
+    /// The order among the partition's pending offsets: a higher rank was written later. Below format level 3, it is always 0.
+    rank: u64,
+}
+
+type Offsets = BTreeMap<(TopicName, i32), PendingOffset>;
 
 /// One producer's transactional commits for one group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -76,7 +89,7 @@ impl TransactionalOffsets {
     /// Returns the group and the producer of each transaction with pending offsets for a topic.
     pub(crate) fn pending_for_topic(&self, topic: &TopicName, id: TopicId) -> Vec<(GroupId, ProducerId)> {
         let has_topic = |entry: &ProducerOffsets| {
-            entry.offsets.iter().any(|((name, _), offset)| name == topic && offset.is_of(id))
+            entry.offsets.iter().any(|((name, _), pending)| name == topic && pending.offset.is_of(id))
         };
         self.by_producer.iter().filter(|(_, entry)| has_topic(entry)).map(|(key, _)| key.clone()).collect()
     }
@@ -92,30 +105,58 @@ impl TransactionalOffsets {
         self.producers_of(group).any(|(_, entry)| entry.offsets.contains_key(&key))
     }
 
+    /// Returns the rank that orders a producer's new offset after those of all other producers. It is 0 if they have none for the partition.
+    pub(crate) fn next_rank(&self, group: &GroupId, producer: ProducerId, key: &(TopicName, i32)) -> u64 {
+        let others = self.producers_of(group).filter(|(other, _)| *other != producer);
+        others
+            .filter_map(|(_, entry)| Some(entry.offsets.get(key)?.rank.saturating_add(1)))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Adds pending offsets. With `is_ordered`, they rank above the pending offsets of other producers.
     pub(crate) fn add(
         &mut self,
         group: &GroupId,
         producer: ProducerId,
         offsets: &[(TopicName, i32, CommittedOffset)],
+        is_ordered: bool,
         time_ms: i64,
     ) {
+        let to_pending = |(topic, partition, offset): &(TopicName, i32, CommittedOffset)| {
+            let key = (topic.clone(), *partition);
+            let rank = if is_ordered { self.next_rank(group, producer, &key) } else { 0 };
+            (key, PendingOffset { offset: offset.clone(), rank })
+        };
+        let offsets: Vec<_> = offsets.iter().map(to_pending).collect();
         let entry = self.producer_mut(group, producer);
         entry.changed_ms = time_ms;
-        let offsets =
-            offsets.iter().map(|(topic, partition, offset)| ((topic.clone(), *partition), offset.clone()));
         entry.offsets.extend(offsets);
     }
 
-    /// Marks a transaction as ended, and returns its pending offsets. Also drops the group's expired producers.
-    pub(crate) fn end(&mut self, group: &GroupId, transaction: Transaction, time_ms: i64) -> Offsets {
+    /// Marks a transaction as ended, and returns the offsets that take effect. They supersede the pending offsets of lower ranks. Also drops
+    /// the group's expired producers.
+    pub(crate) fn end(
+        &mut self,
+        group: &GroupId,
+        transaction: Transaction,
+        commit: bool,
+        time_ms: i64,
+    ) -> Vec<((TopicName, i32), CommittedOffset)> {
         let entry = self.producer_mut(group, transaction.producer);
         (entry.last_ended, entry.changed_ms) = (transaction.number, time_ms);
-        let offsets = std::mem::take(&mut entry.offsets);
+        let mut offsets = std::mem::take(&mut entry.offsets);
+        if !commit && !planted(Bug::CommitAbortedOffsets) {
+            offsets.clear();
+        }
+        for (key, committed) in offsets.iter().filter(|(_, committed)| committed.rank > 0) {
+            self.discard_if(group, key, |pending| pending.rank < committed.rank);
+        }
         let old = self.producers_of(group).filter(|(_, entry)| entry.is_expired(time_ms));
         for producer in old.map(|(producer, _)| producer).collect::<Vec<_>>() {
             self.by_producer.remove(&(group.clone(), producer));
         }
-        offsets
+        offsets.into_iter().map(|(key, pending)| (key, pending.offset)).collect()
     }
 
     /// Returns whether [`TransactionalOffsets::expire`] would drop any producer.
@@ -133,10 +174,19 @@ impl TransactionalOffsets {
 
     /// Discards a partition's pending offsets, because a later commit outside of a transaction has superseded them.
     pub(crate) fn discard_partition(&mut self, group: &GroupId, topic: &TopicName, partition: i32) {
-        let key = (topic.clone(), partition);
-        let producers = self.producers_of(group).filter(|(_, entry)| entry.offsets.contains_key(&key));
+        self.discard_if(group, &(topic.clone(), partition), |_| true);
+    }
+
+    fn discard_if(
+        &mut self,
+        group: &GroupId,
+        key: &(TopicName, i32),
+        is_superseded: impl Fn(&PendingOffset) -> bool,
+    ) {
+        let producers =
+            self.producers_of(group).filter(|(_, entry)| entry.offsets.get(key).is_some_and(&is_superseded));
         for producer in producers.map(|(producer, _)| producer).collect::<Vec<_>>() {
-            self.producer_mut(group, producer).offsets.remove(&key);
+            self.producer_mut(group, producer).offsets.remove(key);
         }
     }
 
@@ -145,7 +195,7 @@ impl TransactionalOffsets {
         for (group, producer) in self.pending_for_topic(topic, id) {
             self.producer_mut(&group, producer)
                 .offsets
-                .retain(|(name, _), offset| name != topic || !offset.is_of(id));
+                .retain(|(name, _), pending| name != topic || !pending.offset.is_of(id));
         }
     }
 
@@ -157,17 +207,26 @@ impl TransactionalOffsets {
         }
     }
 
-    /// Encodes the state for a snapshot: calls `put` for each group and producer, with a function that writes the value.
-    pub(crate) fn encode(&self, mut put: impl FnMut(&GroupId, ProducerId, &dyn Fn(&mut PayloadWriter))) {
+    /// Encodes the state for a snapshot: calls `put` for each group and producer, with whether the value has ranks, and a function that
+    /// writes it.
+    pub(crate) fn encode(
+        &self,
+        mut put: impl FnMut(&GroupId, ProducerId, bool, &dyn Fn(&mut PayloadWriter)),
+    ) {
         for ((group, producer), entry) in &self.by_producer {
-            put(group, *producer, &|out| {
+            let has_ranks = entry.offsets.values().any(|pending| pending.rank > 0);
+            put(group, *producer, has_ranks, &|out| {
                 out.u64(entry.last_ended);
                 out.i64(entry.changed_ms);
                 codec::put_count(out, entry.offsets.len());
-                for ((topic, partition), offset) in &entry.offsets {
+                for ((topic, partition), pending) in &entry.offsets {
                     codec::put_text(out, topic.as_str());
                     out.i32(*partition);
-                    codec::put_offset(out, offset);
+                    codec::put_offset(out, &pending.offset);
+                    if has_ranks {
+                        record_format_level_use(OFFSET_ORDER_LEVEL);
+                        out.u64(pending.rank);
+                    }
                 }
             });
         }
@@ -177,6 +236,7 @@ impl TransactionalOffsets {
         &mut self,
         group: GroupId,
         producer: ProducerId,
+        has_ranks: bool,
         input: &mut PayloadReader,
     ) -> Result<(), Corrupt> {
         let mut entry = ProducerOffsets {
@@ -186,14 +246,11 @@ impl TransactionalOffsets {
         };
         for _ in 0..input.count(45)? {
             let key = (codec::topic(input)?, input.i32()?);
-            entry.offsets.insert(key, codec::offset(input)?);
+            let offset = codec::offset(input)?;
+            let rank = if has_ranks { input.u64()? } else { 0 };
+            entry.offsets.insert(key, PendingOffset { offset, rank });
         }
         self.by_producer.insert((group, producer), Arc::new(entry));
         Ok(())
     }
-}
-
-/// Returns whether the offsets of an ended transaction take effect: only on commit, unless a test has planted the bug.
-pub(crate) fn should_apply_offsets(commit: bool) -> bool {
-    commit || planted(Bug::CommitAbortedOffsets)
 }

@@ -1,6 +1,7 @@
 //! Every version of the APIs of transactions (KIP-98, KIP-890, KIP-664), with a transaction of its own for each.
 
 mod deletions;
+mod offset_order;
 mod refusal_log;
 
 use std::fs;

@@ -95,8 +95,15 @@ impl Coordinator {
         }
         let (id, is_empty, is_member) =
             (commit.group, offsets.is_empty(), matches!(committer, Committer::Member(_)));
-        let Commit { retention_ms, transaction, member, .. } = commit;
-        let request = Request::Commit { group: id.clone(), committer, retention_ms, transaction, offsets };
+        let Commit { retention_ms, transaction, keeps_write_order, member, .. } = commit;
+        let request = Request::Commit {
+            group: id.clone(),
+            committer,
+            retention_ms,
+            transaction,
+            keeps_write_order,
+            offsets,
+        };
         if is_consumer {
             self.context.submit(request, PendingAction::Offsets(token, results));
             return;

@@ -39,13 +39,18 @@ fn submit(story: &mut Story, request: Request) -> Reply {
 }
 
 fn commit(story: &mut Story, number: Option<u64>, partition: i32, offset: i64) -> Reply {
+    commit_in(story, number.map(transaction), partition, offset)
+}
+
+fn commit_in(story: &mut Story, transaction: Option<Transaction>, partition: i32, offset: i64) -> Reply {
     let (topic, topic_id, metadata) = (topic(), TopicId([1; 16]), "".into());
     let offset = NewOffset { topic, topic_id, partition, offset, leader_epoch: -1, metadata };
     let request = Request::Commit {
         group: "g".into(),
         committer: Committer::Producer,
         retention_ms: None,
-        transaction: number.map(transaction),
+        transaction,
+        keeps_write_order: true,
         offsets: vec![offset],
     };
     submit(story, request)
@@ -96,6 +101,26 @@ fn later_commit_or_deletion_overrides_pending_offsets() {
     submit(&mut story, Request::DeleteGroup { group: "g".into() });
     end(&mut story, 2, true);
     assert_eq!(read(&story), [None, None], "the group was deleted");
+}
+
+#[test]
+fn the_last_written_offset_of_the_committed_transactions_wins() {
+    // Each producer commits its id as the offset, in the order of `writers`. Each of `endings` is a producer, and whether it commits.
+    let offsets_after = |writers: &[i64], endings: [(i64, bool); 3]| {
+        let mut story = Story::new(GroupConfig::default());
+        for &producer in writers {
+            commit_in(&mut story, Some(Transaction { producer, number: 1 }), 0, producer);
+        }
+        endings.map(|(producer, commit)| {
+            let transaction = Transaction { producer, number: 1 };
+            submit(&mut story, Request::EndTransaction { group: "g".into(), transaction, commit });
+            read(&story)[0].unwrap_or(-1)
+        })
+    };
+    assert_eq!(offsets_after(&[1, 2, 3], [(1, true), (2, true), (3, true)]), [1, 2, 3]);
+    assert_eq!(offsets_after(&[1, 2, 3], [(2, true), (1, true), (3, true)]), [2, 2, 3]);
+    assert_eq!(offsets_after(&[1, 2, 3], [(3, false), (2, true), (1, true)]), [-1, 2, 2]);
+    assert_eq!(offsets_after(&[1, 2, 3, 1], [(1, true), (2, true), (3, true)]), [1, 1, 1]);
 }
 
 #[test]

@@ -211,6 +211,7 @@ async fn restore_group_offsets(caller: &Caller, group: api::Group) -> Result<Str
         retention_ms: None,
         supports_member_epochs: false,
         transaction: None,
+        keeps_write_order: false,
         offsets,
     };
     let error = match caller.broker.send_group_event(&name, move |token| Event::Commit(token, commit)).await {

@@ -3,7 +3,7 @@
 //! on AddOffsetsToTxn. v6: topics by id, and the errors GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 
 use indexmap::IndexMap;
-use klamm_group::{Commit, NewOffset, Transaction};
+use klamm_group::{Commit, NewOffset, OFFSET_ORDER_LEVEL, Transaction};
 use klamm_protocol::{
     ErrorCode, TxnOffsetCommitRequest, TxnOffsetCommitResponse, Uuid,
     txn_offset_commit::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic},
@@ -95,6 +95,8 @@ pub(crate) async fn handle<'a>(
                     retention_ms: None,
                     supports_member_epochs: by_id,
                     transaction: Some(Transaction { producer: producer.id, number }),
+                    keeps_write_order: incoming.broker.local_shards.image.load().format_level()
+                        >= OFFSET_ORDER_LEVEL,
                     offsets: offsets.into_values().collect(),
                 };
                 commit_offsets(incoming, commit).await

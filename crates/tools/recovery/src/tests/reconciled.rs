@@ -91,6 +91,7 @@ fn begin_transaction(state: &mut ShardState<Coordinators>, name: &str, producer:
             group: name.into(),
             producer: producer.id,
             offsets,
+            is_ordered: false,
         }),
     ];
     records.iter().for_each(|record| state.apply_repair_record(record, &OWNER));

@@ -15,6 +15,7 @@ pub(crate) fn rows(run: &mut Run) {
     old_client(run);
     new_client(run);
     offsets_by_id(run);
+    competing_offsets(run);
     beginning_again(run);
     by_hand(run);
     recreated_topic(run);
@@ -254,6 +255,20 @@ fn offsets_by_id(run: &mut Run) {
     settle(run, &me);
     let committed = json!({"groupId": group, "topics": [{"name": topic, "partitionIndexes": [0]}]});
     run.ask("offsets that were committed by id", "OffsetFetch", 7, committed);
+}
+
+/// Two open transactions commit an offset for one partition, and end in the opposite order.
+fn competing_offsets(run: &mut Run) {
+    let (topic, group) = (run.topic("competing", 1), run.name("competing"));
+    let (first, second) = (begin(run, "competing-first"), begin(run, "competing-second"));
+    run.prepare("TxnOffsetCommit", 5, first.commit(&group, &topic, 1, json!({})));
+    run.prepare("TxnOffsetCommit", 5, second.commit(&group, &topic, 2, json!({})));
+    let fetch = json!({"groupId": group, "topics": [{"name": topic, "partitionIndexes": [0]}], "requireStable": true});
+    for (row, producer) in [("a superseded pending offset", second), ("the offset written last", first)] {
+        run.prepare("EndTxn", 5, producer.end(true));
+        settle(run, &producer);
+        run.ask(row, "OffsetFetch", 7, fetch.clone());
+    }
 }
 
 fn beginning_again(run: &mut Run) {

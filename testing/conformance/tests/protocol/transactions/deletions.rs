@@ -6,11 +6,11 @@ use klamm_protocol::{DeleteGroupsRequest, DeleteTopicsRequest, OffsetDeleteReque
 
 use super::*;
 
-const TOPIC: &str = "source";
+pub(super) const TOPIC: &str = "source";
 const GROUP: &str = "readers";
 
 /// An open transaction with a record and an offset of the topic.
-fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
+pub(super) fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
     let me = begin(raw, TOPIC);
     assert_eq!((me.add(raw), me.add_group(raw, 3, GROUP)), (ErrorCode::NONE, ErrorCode::NONE));
     me.write(raw);
@@ -29,7 +29,7 @@ fn pending(raw: &mut Raw, committed_offset: i64) -> Transaction {
 }
 
 /// Commits, and waits until all participants know.
-fn commit_fully(raw: &mut Raw, me: &Transaction) {
+pub(super) fn commit_fully(raw: &mut Raw, me: &Transaction) {
     assert_eq!(me.end(raw, 4, true), ErrorCode::NONE);
     let request = DescribeTransactionsRequest { transactional_ids: vec![me.id.as_str().into()] };
     let deadline = Instant::now() + LIMIT;
@@ -39,7 +39,7 @@ fn commit_fully(raw: &mut Raw, me: &Transaction) {
     }
 }
 
-fn stable_offset(raw: &mut Raw) -> (ErrorCode, i64) {
+pub(super) fn stable_offset(raw: &mut Raw) -> (ErrorCode, i64) {
     let topics = Some(vec![OffsetFetchRequestTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
     let request =
         OffsetFetchRequest { group_id: GROUP.into(), topics, require_stable: true, ..Default::default() };
@@ -56,7 +56,7 @@ fn start() -> (Server, Raw, Transaction) {
     (server, raw, open)
 }
 
-fn crash(server: &mut Server) -> Raw {
+pub(super) fn crash(server: &mut Server) -> Raw {
     server.kill9();
     server.restart();
     let mut raw = Raw::connect(server.addr());
