@@ -51,6 +51,19 @@ fn producers_wait() {
 }
 
 #[test]
+fn raising_a_quota_ends_the_throttling() {
+    let server = Server::start(&[]);
+    connect(&server, "unlimited").create("limited", 1, &[]);
+    let is_throttled_at = |rate: usize| {
+        klamm(&server, &format!("quota set --client limited --produce {rate}"));
+        let produce = to_produce("limited", 0, batch(&["v".repeat(60 * RATE)]));
+        connect(&server, "limited").ask(9, &produce).throttle_time_ms > 0
+    };
+    assert!(is_throttled_at(RATE));
+    assert!(!is_throttled_at(1000 * RATE));
+}
+
+#[test]
 fn consumers_wait() {
     let server = Server::start(&[]);
     klamm(&server, &format!("quota set --client thirsty --fetch {RATE}"));

@@ -16,7 +16,7 @@ use crate::Broker;
 /// The burst allowance: an idle client may use this much time's worth of its quota at once (Kafka's `quota.window.num` and
 /// `quota.window.size.seconds`).
 pub(super) const BURST_ALLOWANCE: Duration = Duration::from_secs(10);
-/// The longest throttle time. It caps a client's debt, so the client recovers quickly after a far too low quota is raised.
+/// The longest throttle time. It caps a client's debt, so a muted connection recovers after a far too low quota is raised.
 pub(super) const THROTTLE_TIME_MAX: Duration = Duration::from_secs(60);
 /// Idle accounts are evicted when there are at least this many accounts, and twice as many as after the last eviction.
 const ACCOUNTS_BEFORE_EVICTION_MIN: usize = 10_000;
@@ -28,13 +28,20 @@ fn time_to_pay_off(amount: f64, rate: f64) -> Duration {
     Duration::try_from_secs_f64(amount / rate.max(1e-9)).unwrap_or(THROTTLE_TIME_MAX).min(THROTTLE_TIME_MAX)
 }
 
-/// The quota accounts of all clients. Each holds the monotonic time by which its usage so far is paid off at the quota's rate.
+/// The quota accounts of all clients.
 #[derive(Default)]
 pub(crate) struct QuotaAccounts(Mutex<Ledger>);
 
+struct Account {
+    /// The monotonic time by which the usage so far is paid off.
+    paid_off_at: Duration,
+    /// The quota's rate when the account was last used.
+    rate: f64,
+}
+
 #[derive(Default)]
 struct Ledger {
-    paid_off_at: BTreeMap<AccountKey, Duration>,
+    accounts: BTreeMap<AccountKey, Account>,
     /// The number of accounts that remained after the last eviction of idle ones.
     len_after_eviction: usize,
 }
@@ -55,7 +62,7 @@ impl QuotaAccounts {
         debt_max: Duration,
     ) -> Result<Duration, Duration> {
         let mut ledger = self.0.lock();
-        let paid_at = ledger.account_mut(key, now);
+        let paid_at = ledger.paid_off_at(key, rate, now);
         let debt = paid_at.saturating_sub(now + BURST_ALLOWANCE);
         if debt > debt_max {
             return Err(debt);
@@ -69,7 +76,7 @@ impl QuotaAccounts {
     /// Takes `amount` of an earlier charge back, and returns how long the account's client must still wait.
     pub(super) fn refund(&self, key: AccountKey, amount: f64, rate: f64, now: Duration) -> Duration {
         let mut ledger = self.0.lock();
-        let paid_at = ledger.account_mut(key, now);
+        let paid_at = ledger.paid_off_at(key, rate, now);
         *paid_at = paid_at.saturating_sub(time_to_pay_off(amount, rate));
         paid_at.saturating_sub(now + BURST_ALLOWANCE)
     }
@@ -77,7 +84,7 @@ impl QuotaAccounts {
     /// Charges one unit to an account and returns true, unless its client would then have to wait.
     fn try_charge_one(&self, key: AccountKey, rate: f64, now: Duration) -> bool {
         let mut ledger = self.0.lock();
-        let paid_at = ledger.account_mut(key, now);
+        let paid_at = ledger.paid_off_at(key, rate, now);
         let next = (*paid_at).max(now) + time_to_pay_off(1.0, rate);
         let is_allowed = next <= now + BURST_ALLOWANCE;
         if is_allowed {
@@ -88,12 +95,19 @@ impl QuotaAccounts {
 }
 
 impl Ledger {
-    fn account_mut(&mut self, key: AccountKey, now: Duration) -> &mut Duration {
-        if self.paid_off_at.len() >= ACCOUNTS_BEFORE_EVICTION_MIN.max(2 * self.len_after_eviction) {
-            self.paid_off_at.retain(|_, paid_at| *paid_at > now);
-            self.len_after_eviction = self.paid_off_at.len();
+    /// Returns the time by which an account is paid off. If its quota has been raised, the outstanding usage is paid off at the new rate.
+    fn paid_off_at(&mut self, key: AccountKey, rate: f64, now: Duration) -> &mut Duration {
+        if self.accounts.len() >= ACCOUNTS_BEFORE_EVICTION_MIN.max(2 * self.len_after_eviction) {
+            self.accounts.retain(|_, account| account.paid_off_at > now);
+            self.len_after_eviction = self.accounts.len();
         }
-        self.paid_off_at.entry(key).or_default()
+        let account = self.accounts.entry(key).or_insert(Account { paid_off_at: Duration::ZERO, rate });
+        if rate > account.rate {
+            let remaining = account.paid_off_at.saturating_sub(now);
+            account.paid_off_at = now + time_to_pay_off(remaining.as_secs_f64() * account.rate, rate);
+        }
+        account.rate = rate;
+        &mut account.paid_off_at
     }
 }
 
