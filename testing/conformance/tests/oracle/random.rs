@@ -1,106 +1,61 @@
-//! The seeded search: random sequences of operations on topics, records, one group and its offsets go to both brokers.
+//! The seeded search: random sequences of operations go to both brokers, and the outcomes are compared after each one.
 //!
-//! It compares what an application sees: errors, assignments, offsets, and the group's type and state. Epochs are not compared. Each
-//! member subscribes to its own topic, so no outcome depends on an assignor. At most one member is classic, so no join waits for another.
+//! `steps` generates a sequence, and a `Session` performs it on one broker. The other modules add the operations of one feature each.
+//! Only outcomes that an application sees are compared, and none that depends on timing, an epoch or an assignor.
 
+mod classic;
+mod members;
+mod offsets;
+mod quotas;
+mod records;
+mod retention;
 mod session;
+mod shares;
+mod steps;
+mod topics;
+mod transactions;
 
-use std::env;
 use std::ops::Range;
+use std::time::{SystemTime, UNIX_EPOCH};
+use std::{env, thread};
 
 use klamm_conformance::{Server, unique};
 
 use crate::compare::{Difference, differences};
-use crate::run::{Answers, Run};
 use session::Session;
-
-const STEPS_PER_SEED: usize = 60;
-/// The number of topics, and of members.
-const TOPICS: usize = 3;
-
-#[derive(Debug, Clone, Copy)]
-enum Operation {
-    CreateTopic,
-    DeleteTopic,
-    AddPartition,
-    Produce,
-    DeleteRecords,
-    /// The member joins the group, or leaves it if it has joined.
-    JoinOrLeave,
-    /// The static member restarts with the other protocol.
-    SwitchProtocol,
-    /// The member commits an offset. If it has not joined, an administrator does.
-    Commit,
-    CommitTransaction,
-    AbortTransaction,
-    DeleteOffset,
-    DeleteGroup,
-}
-
-/// Each operation with its relative frequency.
-const WEIGHTS: [(Operation, usize); 12] = [
-    (Operation::CreateTopic, 3),
-    (Operation::DeleteTopic, 1),
-    (Operation::AddPartition, 1),
-    (Operation::Produce, 2),
-    (Operation::DeleteRecords, 2),
-    (Operation::JoinOrLeave, 6),
-    (Operation::SwitchProtocol, 2),
-    (Operation::Commit, 5),
-    (Operation::CommitTransaction, 1),
-    (Operation::AbortTransaction, 1),
-    (Operation::DeleteOffset, 2),
-    (Operation::DeleteGroup, 1),
-];
-
-/// An operation with its arguments. It ignores those that it does not need. The topic or the partition may not exist.
-#[derive(Debug, Clone, Copy)]
-struct Step {
-    operation: Operation,
-    member: usize,
-    topic: usize,
-    partition: usize,
-    offset: usize,
-}
-
-/// Generates a seed's steps with a linear congruential generator (Knuth's MMIX constants).
-fn steps(seed: u64) -> Vec<Step> {
-    let mut state = seed;
-    let mut below = |bound: usize| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize % bound
-    };
-    let operations: Vec<_> =
-        WEIGHTS.iter().flat_map(|&(operation, weight)| vec![operation; weight]).collect();
-    let step = |_| Step {
-        operation: operations[below(operations.len())],
-        member: below(TOPICS),
-        topic: below(TOPICS),
-        partition: below(3),
-        offset: below(5),
-    };
-    (0..STEPS_PER_SEED).map(step).collect()
-}
+use steps::Step;
 
 /// Runs a seed's steps on both brokers. Returns the first outcome that differs, with the steps that led to it.
-fn first_difference(seed: u64, brokers: [&str; 2]) -> Option<String> {
-    let (steps, suffix) = (steps(seed), unique(""));
-    let answers = [Answers::default(), Answers::default()];
-    let mut sessions = [0, 1].map(|at| Session::new(Run::new(brokers[at], &suffix, answers[at].clone())));
-    for (number, step) in steps.iter().enumerate() {
-        sessions.iter_mut().for_each(|session| session.perform(number, *step));
-        let [kafka, klamm] =
-            answers.each_ref().map(|kept| std::mem::take(&mut *kept.lock().expect("not poisoned")));
-        let mut found = kafka.iter().zip(&klamm).map(|(kafka, klamm)| differences(kafka, klamm));
-        if let Some(found) = found.find(|found| !found.is_empty()) {
-            let history = steps[..=number].iter().map(|step| format!("  {step:?}"));
-            let lines: Vec<_> = history.chain(found.iter().map(Difference::to_string)).collect();
-            return Some(lines.join("\n"));
-        }
-        assert_eq!(kafka.len(), klamm.len(), "seed {seed}, step {number}: the numbers of outcomes");
-    }
-    sessions.iter_mut().for_each(Session::delete_topics);
-    None
+fn run_seed(seed: u64, brokers: [&str; 2]) -> Option<String> {
+    let suffix = unique("");
+    let start_ms = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64;
+    let mut sessions = brokers.map(|address| Session::new(address, &suffix, start_ms));
+    let report = first_difference(&steps::generate(seed), &mut sessions);
+    sessions.into_iter().for_each(Session::clean_up);
+    report
+}
+
+fn first_difference(steps: &[Step], sessions: &mut [Session; 2]) -> Option<String> {
+    steps.iter().enumerate().find_map(|(number, &step)| {
+        let outcomes = thread::scope(|scope| {
+            let threads = sessions.each_mut().map(|session| scope.spawn(move || session.perform(step)));
+            threads.map(|thread| thread.join().ok())
+        });
+        let problem = match outcomes {
+            [Some(kafka), Some(klamm)] => {
+                let mut found = kafka.iter().zip(&klamm).map(|(kafka, klamm)| differences(kafka, klamm));
+                match found.find(|found| !found.is_empty()) {
+                    Some(found) => found.iter().map(Difference::to_string).collect::<Vec<_>>().join("\n"),
+                    None if kafka.len() == klamm.len() => return None,
+                    None => "the numbers of outcomes differ".to_owned(),
+                }
+            }
+            [None, _] => "the step failed on Kafka".to_owned(),
+            [_, None] => "the step failed on Klamm".to_owned(),
+        };
+        let history = steps[..=number].iter().map(|step| format!("  {step:?}"));
+        Some(history.chain([problem]).collect::<Vec<_>>().join("\n"))
+    })
 }
 
 fn seeds() -> Range<u64> {
@@ -116,12 +71,13 @@ fn seeds() -> Range<u64> {
 fn sequences_have_the_same_outcomes() {
     let kafka =
         env::var("KLAMM_CONFORMANCE_BOOTSTRAP").expect("KLAMM_CONFORMANCE_BOOTSTRAP names Apache Kafka");
-    // The periodic check would delete an empty group at another step than Kafka's does.
-    let klamm = Server::start_like_oracle(&["-c", "offsets.retention.check.interval.ms=86400000"]);
+    // The periodic check of offsets would delete an empty group at another step than Kafka's does.
+    let no_expiry = "offsets.retention.check.interval.ms=86400000";
+    let klamm = Server::start_like_oracle(&["-c", no_expiry, "-c", "log.retention.check.interval.ms=50"]);
     let mut failed = Vec::new();
     for seed in seeds() {
         println!("seed {seed}");
-        if let Some(report) = first_difference(seed, [&kafka, klamm.addr()]) {
+        if let Some(report) = run_seed(seed, [&kafka, klamm.addr()]) {
             println!("{report}");
             failed.push(seed);
         }

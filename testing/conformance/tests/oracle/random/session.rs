@@ -1,294 +1,151 @@
-//! Performs the steps of a random sequence on one broker, and keeps their outcomes. After each step, all members catch up with the group.
+//! Performs the steps of a random sequence on one broker, and collects their outcomes.
+
+use std::cell::RefCell;
 
 use serde_json::{Value, json};
 
-use super::{Operation, Step, TOPICS};
-use crate::rows::offsets::subscription;
-use crate::run::Run;
+use super::members::Member;
+use super::quotas::AlteredQuotas;
+use super::shares::ShareConsumers;
+use super::steps::{Operation, Step, TOPICS};
+use super::topics::Topic;
+use super::transactions::Producer;
+use crate::run::{Answer, Answers, Run};
 
-/// The only member that has an instance id, and that may use the classic protocol.
-const STATIC_MEMBER: usize = 0;
-const LEAVE_EPOCH: i64 = -1;
-const STATIC_LEAVE_EPOCH: i64 = -2;
-
-/// What a client remembers between its requests.
-struct Member {
-    /// The index of the member, and of the topic that it subscribes to.
-    index: usize,
-    is_classic: bool,
-    id: Value,
-    /// The member epoch or the generation.
-    epoch: Value,
-    /// The last assignment in the consumer protocol.
-    owned: Value,
-}
-
-impl Member {
-    fn instance(&self) -> Option<&'static str> {
-        (self.index == STATIC_MEMBER).then_some("instance")
-    }
-}
-
+/// The state of all clients of one broker.
 pub(super) struct Session {
-    run: Run,
-    group: String,
-    topics: [String; TOPICS],
-    /// The number of partitions of each topic; 0 if it does not exist.
-    partition_counts: [usize; TOPICS],
-    members: [Option<Member>; TOPICS],
+    pub(super) address: String,
+    pub(super) run: Run,
+    answers: Answers,
+    /// The time from which the ages of records count. It is the same for both brokers.
+    pub(super) start_ms: i64,
+    /// The number of the current step. It makes names unique.
+    pub(super) step_number: usize,
+    pub(super) group: String,
+    pub(super) topics: [Topic; TOPICS],
+    /// A topic outside of the comparison, whose records expire at once.
+    pub(super) probe_topic: String,
+    pub(super) members: [Option<Member>; TOPICS],
+    pub(super) producers: [Option<Producer>; TOPICS],
+    pub(super) altered_quotas: AlteredQuotas,
+    pub(super) share_consumers: ShareConsumers,
 }
 
 impl Session {
-    pub(super) fn new(mut run: Run) -> Self {
+    pub(super) fn new(address: &str, suffix: &str, start_ms: i64) -> Self {
+        let answers = Answers::default();
+        let mut run = Run::new(address, suffix, answers.clone());
         let group = run.name("group");
         run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": [group]}));
-        let topics = std::array::from_fn(|index| run.name(&format!("topic{index}")));
-        Self { run, group, topics, partition_counts: [0; TOPICS], members: Default::default() }
+        let mut session = Self {
+            address: address.into(),
+            answers,
+            start_ms,
+            step_number: 0,
+            group,
+            topics: std::array::from_fn(|index| Topic::absent(run.name(&format!("topic{index}")))),
+            probe_topic: run.topic_with("probe", 1, json!([{"name": "retention.ms", "value": "1"}])),
+            members: Default::default(),
+            producers: Default::default(),
+            altered_quotas: AlteredQuotas::default(),
+            share_consumers: ShareConsumers::default(),
+            run,
+        };
+        // An interrupted run may have left quotas behind.
+        session.remove_all_quotas();
+        session
     }
 
-    pub(super) fn delete_topics(&mut self) {
-        self.topics.iter().for_each(|topic| self.run.delete(topic));
+    /// Removes the state that would affect later seeds, or slow them down.
+    pub(super) fn clean_up(mut self) {
+        self.run = self.connect();
+        self.remove_all_quotas();
+        self.topics.iter().for_each(|topic| self.run.delete(&topic.name));
+        self.run.delete(&self.probe_topic);
     }
 
-    /// Performs a step, and keeps its outcome and the group's state after it.
-    pub(super) fn perform(&mut self, number: usize, step: Step) {
+    /// Performs a step, and lets all members catch up with the group. Returns the step's outcomes, and the group's state after it.
+    pub(super) fn perform(&mut self, step: Step) -> Vec<Answer> {
+        self.step_number += 1;
         match step.operation {
-            Operation::CreateTopic | Operation::DeleteTopic | Operation::AddPartition => {
-                self.change_topic(number, step)
-            }
-            Operation::Produce | Operation::DeleteRecords => self.change_records(step),
-            Operation::JoinOrLeave => match self.members[step.member].take() {
-                Some(member) => self.leave(member),
-                None => self.join(number, step.member, step.member == STATIC_MEMBER),
-            },
-            Operation::SwitchProtocol => self.switch_protocol(number),
+            Operation::CreateTopic => self.create_topic(step),
+            Operation::DeleteTopic => self.delete_topic(step),
+            Operation::AddPartition => self.add_partition(step),
+            Operation::Produce => self.produce(step),
+            Operation::Consume => self.consume(step),
             Operation::Commit => self.commit(step),
-            Operation::CommitTransaction => self.commit_in_transaction(number, step, true),
-            Operation::AbortTransaction => self.commit_in_transaction(number, step, false),
-            Operation::DeleteOffset => {
-                let topics = self.partition_of(step, json!({"partitionIndex": step.partition}));
-                self.run.ask(
-                    "an offset",
-                    "OffsetDelete",
-                    0,
-                    json!({"groupId": self.group, "topics": topics}),
-                );
-            }
+            Operation::DeleteOffset => self.delete_offset(step),
             Operation::DeleteGroup => {
                 self.run.ask("the group", "DeleteGroups", 2, json!({"groupsNames": [self.group]}));
             }
+            Operation::DeleteRecords => self.delete_records(step),
+            Operation::SetRetentionMs => self.set_retention_ms(step),
+            Operation::SetRetentionBytes => self.set_retention_bytes(step),
+            Operation::JoinOrLeave => self.join_or_leave(step),
+            Operation::RestartStaticMember => self.restart_static_member(step),
+            Operation::ProduceInTransaction => self.produce_in_transaction(step),
+            Operation::CommitInTransaction => self.commit_in_transaction(step),
+            Operation::EndTransaction => {
+                self.end_transaction(step.client, step.choose(0, &[true, true, false]))
+            }
+            Operation::RestartProducer => self.restart_producer(step.client),
+            Operation::SetQuota => self.alter_quota(step, false),
+            Operation::RemoveQuota => self.alter_quota(step, true),
+            Operation::DescribeQuotas => self.describe_quotas(step),
+            Operation::ShareFetch => self.share_fetch(step),
+            Operation::ShareAcknowledge => self.share_acknowledge(step),
+            Operation::CloseShareSession => self.close_share_session(step),
         }
-        // The classic member is last, because the others' heartbeats may raise the group's epoch.
-        for index in (0..TOPICS).rev() {
-            let Some(mut member) = self.members[index].take() else { continue };
-            let outcome =
-                if member.is_classic { self.rebalance(&mut member) } else { self.reconcile(&mut member) };
-            self.keep(&format!("the assignment of member {index}"), outcome);
-            self.members[index] = Some(member);
-        }
-        self.run.ask(
-            "all offsets",
-            "OffsetFetch",
-            9,
-            json!({"groups": [{"groupId": self.group, "topics": null}]}),
-        );
-        let listed = self.run.prepare("ListGroups", 5, json!({}));
-        let mut groups = listed["groups"].as_array().into_iter().flatten();
-        let own = groups.find(|group| group["groupId"] == self.group.as_str());
-        self.keep("the group's listing", json!(own));
+        self.await_retention();
+        self.observe_logs(step);
+        self.observe_members();
+        self.observe_offsets();
+        std::mem::take(&mut *self.answers.lock().expect("not poisoned"))
     }
 
-    fn keep(&mut self, what: &str, outcome: Value) {
+    /// Adds an outcome to the comparison.
+    pub(super) fn keep(&mut self, what: &str, outcome: Value) {
         self.run.keep(what.into(), Value::Null, "", outcome);
     }
 
-    /// Returns the `topics` field of a request for one partition of the step's topic.
-    fn partition_of(&self, step: Step, partition: Value) -> Value {
-        json!([{"name": self.topics[step.topic], "partitions": [partition]}])
+    /// Opens another connection, whose responses are not compared.
+    pub(super) fn connect(&self) -> Run {
+        Run::new(&self.address, "", Answers::default())
     }
 
-    fn change_topic(&mut self, number: usize, step: Step) {
-        let (name, count) = (self.topics[step.topic].clone(), self.partition_counts[step.topic]);
-        let (api, version, results, new_count, topic) = match step.operation {
-            Operation::CreateTopic => (
-                "CreateTopics",
-                7,
-                "topics",
-                2,
-                json!({"name": name, "numPartitions": 2, "replicationFactor": 1}),
-            ),
-            Operation::DeleteTopic => ("DeleteTopics", 6, "responses", 0, json!({"name": name})),
-            _ => (
-                "CreatePartitions",
-                3,
-                "results",
-                count + 1,
-                json!({"name": name, "count": count + 1, "assignments": null}),
-            ),
-        };
-        let response = self.run.prepare(api, version, json!({"topics": [topic], "timeoutMs": 10000}));
-        let error = &response[results][0]["errorCode"];
-        self.keep(api, error.clone());
-        if error != "NONE" {
-            return;
-        }
-        self.partition_counts[step.topic] = new_count;
-        // Kafka's coordinator has seen a change of a topic once the partitions of a later topic serve.
-        let barrier = self.run.topic(&format!("barrier{number}"), 1);
+    /// Repeats a request until its response meets a condition, and returns that response.
+    pub(super) fn poll(
+        &mut self,
+        api: &'static str,
+        version: i16,
+        request: Value,
+        condition: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let last = RefCell::new(Value::Null);
+        self.run.until(api, version, request, |response| {
+            last.replace(response.clone());
+            condition(response)
+        });
+        last.into_inner()
+    }
+
+    /// Waits until the broker has applied all changes of metadata. Kafka does so after its response, but before those of a later topic.
+    pub(super) fn await_metadata(&mut self) {
+        let barrier = self.run.topic("barrier", 1);
         self.run.delete(&barrier);
     }
 
-    fn change_records(&mut self, step: Step) {
-        if matches!(step.operation, Operation::DeleteRecords) {
-            let topics =
-                self.partition_of(step, json!({"partitionIndex": step.partition, "offset": step.offset}));
-            self.run.ask("records", "DeleteRecords", 2, json!({"topics": topics, "timeoutMs": 10000}));
-        } else if step.partition < self.partition_counts[step.topic] {
-            self.run.append(&self.topics[step.topic], step.partition as i32, &["a", "b", "c"]);
-        }
-        for (what, timestamp) in [("the log's start", -2), ("the log's end", -1)] {
-            let topics =
-                self.partition_of(step, json!({"partitionIndex": step.partition, "timestamp": timestamp}));
-            let response = self.run.prepare("ListOffsets", 9, json!({"replicaId": -1, "topics": topics}));
-            let found = &response["topics"][0]["partitions"][0];
-            self.keep(what, json!([found["errorCode"], found["offset"]]));
-        }
-    }
-
-    fn commit(&mut self, step: Step) {
-        let member = self.members[step.member].as_ref();
-        let (id, epoch) =
-            member.map_or((json!(""), json!(-1)), |member| (member.id.clone(), member.epoch.clone()));
-        let topics = self
-            .partition_of(step, json!({"partitionIndex": step.partition, "committedOffset": step.offset}));
-        let request = json!({"groupId": self.group, "memberId": id, "generationIdOrMemberEpoch": epoch, "topics": topics});
-        self.run.ask("an offset", "OffsetCommit", 9, request);
-    }
-
-    fn commit_in_transaction(&mut self, number: usize, step: Step, is_committed: bool) {
-        let id = self.run.name(&format!("transaction{number}"));
-        self.run.prepare("FindCoordinator", 4, json!({"keyType": 1, "coordinatorKeys": [id]}));
-        let producer = self.run.prepare(
-            "InitProducerId",
-            4,
-            json!({"transactionalId": id, "transactionTimeoutMs": 60000}),
-        );
-        let by_producer = |mut request: Value| {
-            request["transactionalId"] = json!(id);
-            request["producerId"] = producer["producerId"].clone();
-            request["producerEpoch"] = producer["producerEpoch"].clone();
-            request
-        };
-        let topics = self
-            .partition_of(step, json!({"partitionIndex": step.partition, "committedOffset": step.offset}));
-        self.run.ask("the group", "AddOffsetsToTxn", 3, by_producer(json!({"groupId": self.group})));
-        self.run.ask(
-            "an offset",
-            "TxnOffsetCommit",
-            3,
-            by_producer(json!({"groupId": self.group, "topics": topics})),
-        );
-        self.run.ask("the transaction", "EndTxn", 3, by_producer(json!({"committed": is_committed})));
-        // Both brokers apply the decision to the group after their response.
-        let topics = json!([{"name": self.topics[step.topic], "partitionIndexes": [step.partition]}]);
-        let request = json!({"groups": [{"groupId": self.group, "topics": topics}], "requireStable": true});
-        self.run.until("OffsetFetch", 9, request, |response| {
-            response["groups"][0]["topics"][0]["partitions"][0]["errorCode"] != "UNSTABLE_OFFSET_COMMIT"
-        });
-    }
-
-    fn join(&mut self, number: usize, index: usize, is_classic: bool) {
-        let id = if is_classic { String::new() } else { format!("member{number}") };
-        let mut member = Member { index, is_classic, id: json!(id), epoch: json!(0), owned: json!([]) };
-        let error = if is_classic {
-            self.join_classic(&mut member)["errorCode"].clone()
-        } else {
-            self.heartbeat(&mut member)
-        };
-        self.members[index] = (error == "NONE").then_some(member);
-        self.keep("the join", error);
-    }
-
-    fn leave(&mut self, mut member: Member) {
-        let outcome = if member.is_classic {
-            let members = json!([{"memberId": member.id, "groupInstanceId": member.instance()}]);
-            let response =
-                self.run.prepare("LeaveGroup", 5, json!({"groupId": self.group, "members": members}));
-            json!([response["errorCode"], response["members"][0]["errorCode"]])
-        } else {
-            member.epoch = json!(LEAVE_EPOCH);
-            self.heartbeat(&mut member)
-        };
-        self.keep("the leave", outcome);
-    }
-
-    fn switch_protocol(&mut self, number: usize) {
-        let Some(mut member) = self.members[STATIC_MEMBER].take() else { return };
-        if !member.is_classic {
-            member.epoch = json!(STATIC_LEAVE_EPOCH);
-            let error = self.heartbeat(&mut member);
-            self.keep("the static member's leave", error);
-        }
-        self.join(number, STATIC_MEMBER, !member.is_classic);
-    }
-
-    /// Sends a full ConsumerGroupHeartbeat, and returns its error code.
-    fn heartbeat(&mut self, member: &mut Member) -> Value {
-        let request = json!({
-            "groupId": self.group, "memberId": member.id, "instanceId": member.instance(), "memberEpoch": member.epoch,
-            "rebalanceTimeoutMs": 60000, "subscribedTopicNames": [self.topics[member.index]], "topicPartitions": member.owned,
-        });
-        let response = self.run.prepare("ConsumerGroupHeartbeat", 1, request);
-        if !response["assignment"].is_null() {
-            member.epoch = response["memberEpoch"].clone();
-            member.owned = response["assignment"]["topicPartitions"].clone();
-        }
-        response["errorCode"].clone()
-    }
-
-    /// Gets a member's new assignment, and acknowledges it. Returns the error codes and the number of its partitions.
-    fn reconcile(&mut self, member: &mut Member) -> Value {
-        let errors = [self.heartbeat(member), self.heartbeat(member)];
-        json!({"errors": errors, "partitions": member.owned[0]["partitions"].as_array().map_or(0, Vec::len)})
-    }
-
-    fn join_classic(&mut self, member: &mut Member) -> Value {
-        let protocols = json!([{"name": "range", "metadata": subscription(&self.topics[member.index])}]);
-        let request = json!({
-            "groupId": self.group, "memberId": member.id, "groupInstanceId": member.instance(), "sessionTimeoutMs": 60000,
-            "rebalanceTimeoutMs": 60000, "protocolType": "consumer", "protocols": protocols,
-        });
-        let response = self.run.prepare("JoinGroup", 9, request);
-        (member.id, member.epoch) = (response["memberId"].clone(), response["generationId"].clone());
-        response
-    }
-
-    /// Rejoins with a classic member. Returns whether it had lost its partitions, the error codes, and its assignment.
-    fn rebalance(&mut self, member: &mut Member) -> Value {
-        let request = json!({"groupId": self.group, "memberId": member.id, "generationId": member.epoch});
-        let error = self.run.prepare("Heartbeat", 4, request)["errorCode"].clone();
-        let is_fenced = error != "NONE" && error != "REBALANCE_IN_PROGRESS";
-        let joined = self.join_classic(member);
-        // In a consumer group, the member is not the leader and its assignments are ignored.
-        let assignment = encode_assignment(&self.topics[member.index], self.partition_counts[member.index]);
-        let request = json!({
-            "groupId": self.group, "memberId": member.id, "generationId": member.epoch, "protocolType": "consumer",
-            "protocolName": "range", "assignments": [{"memberId": member.id, "assignment": assignment}],
-        });
-        let synced = self.run.prepare("SyncGroup", 5, request);
-        json!({"fenced": is_fenced, "errors": [joined["errorCode"], synced["errorCode"]], "assignment": synced["assignment"]})
+    /// Returns the `topics` field of a request for one partition of the step's topic.
+    pub(super) fn partition_of(&self, step: Step, partition: Value) -> Value {
+        json!([{"name": self.topics[step.topic].name, "partitions": [partition]}])
     }
 }
 
-/// Encodes all partitions of a topic in version 0 of `ConsumerProtocolAssignment`.
-fn encode_assignment(topic: &str, partition_count: usize) -> Vec<u8> {
-    let mut bytes = vec![0, 0, 0, 0, 0, u8::from(partition_count > 0)];
-    if partition_count > 0 {
-        bytes.extend((topic.len() as i16).to_be_bytes());
-        bytes.extend(topic.as_bytes());
-        bytes.extend((partition_count as i32).to_be_bytes());
-        bytes.extend((0..partition_count as i32).flat_map(i32::to_be_bytes));
-    }
-    bytes.extend((-1_i32).to_be_bytes());
-    bytes
+/// Iterates over a JSON array. Any other value has no items.
+pub(super) fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+pub(super) fn integer(value: &Value) -> i64 {
+    value.as_i64().unwrap_or_else(|| panic!("{value} is not an integer"))
 }
