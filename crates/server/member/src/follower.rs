@@ -35,6 +35,9 @@ const ELECTION_TIMEOUT_LONG_FENCED: Duration = Duration::from_secs(25);
 const ELECTION_TIMEOUT_PORT_CLOSED: Duration = Duration::from_millis(1500);
 /// How much longer a read of the metadata may take after the broker has marked itself as cut off.
 const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long clients are kept away from a controller that does not respond. If it has no successor by then, this broker is probably the one
+/// that is cut off, and clients may well reach the controller.
+const FAILOVER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The delay after a call that failed.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
 
@@ -75,6 +78,8 @@ pub(crate) async fn run(
             response = request => response,
         };
         let now = common.env.clock.monotonic();
+        let awaits_failover = response.is_err() && common.time_since_confirmed() < FAILOVER_WAIT_MAX;
+        common.local_shards.set_unresponsive_controller(controller.filter(|_| awaits_failover));
         match response {
             Ok(HeartbeatResponse {
                 status: status @ (HeartbeatStatus::State(slot) | HeartbeatStatus::Unconfirmed(slot)),

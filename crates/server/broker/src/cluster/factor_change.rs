@@ -16,8 +16,9 @@ use klamm_protocol::{ErrorCode, alter_partition_reassignments::ReassignableTopic
 use klamm_shard::Ack;
 
 use crate::{
-    cluster::{factors::is_klamm_client, mover, topics::TopicError},
+    cluster::{mover, topics::TopicError},
     observability::audit,
+    request::client_id::is_klamm_client,
     request::{context::Incoming, errors},
 };
 

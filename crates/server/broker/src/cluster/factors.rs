@@ -12,14 +12,8 @@ use klamm_shard::{Ack, ShardError};
 use crate::{
     Broker,
     cluster::topics::{TopicError, inconsistent_replica_list},
-    request::client_id::ClientId,
+    request::client_id::{ClientId, is_klamm_client},
 };
-
-/// Whether a request comes from Klamm's command line, its library or its REST API, judging by their default client ids. Their releases rely
-/// on behavior that differs from Kafka's. Unlike the client's software name, the id survives forwarding to the controller.
-pub(crate) fn is_klamm_client(client: &ClientId) -> bool {
-    matches!(&*client.name, "klamm" | "program" | "http")
-}
 
 /// Whether a replica list of this length describes the topic's replication factor. In a cluster with too few brokers for the factor, so does
 /// the number of replicas that the partition has.

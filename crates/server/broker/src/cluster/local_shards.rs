@@ -57,6 +57,8 @@ struct ServingState {
     unfenced_until: parking_lot::Mutex<Option<Duration>>,
     /// A broker that has stopped, although the metadata does not show that yet. -1 for none.
     down_broker: AtomicI32,
+    /// See [`LocalShards::set_unresponsive_controller`].
+    unresponsive_controller: parking_lot::Mutex<Option<BrokerId>>,
 }
 
 /// Inserts an entry into a copy-on-write map, or removes the entry if `value` is None.
@@ -155,6 +157,17 @@ impl LocalShards {
     /// Records a broker whose address refuses connections. None clears the record.
     pub fn set_down_broker(&self, broker: Option<BrokerId>) {
         self.served.down_broker.store(broker.unwrap_or(NO_BROKER), Ordering::Relaxed);
+    }
+
+    /// Records a controller that did not respond to the last heartbeat, and is probably about to be replaced. None clears the record.
+    pub fn set_unresponsive_controller(&self, controller: Option<BrokerId>) {
+        *self.served.unresponsive_controller.lock() = controller;
+    }
+
+    /// Returns the controller according to this broker's metadata, unless it has stopped or does not respond.
+    pub(crate) fn responsive_controller(&self) -> Option<BrokerId> {
+        let unresponsive = *self.served.unresponsive_controller.lock();
+        self.image.load().controller().filter(|id| unresponsive != Some(*id) && !self.is_broker_down(*id))
     }
 
     /// Whether this broker serves the shard, as a partition shard or a group shard.

@@ -10,7 +10,11 @@ use tokio::time::timeout;
 
 use crate::{
     Broker,
-    request::{context::Incoming, listener::Endpoint},
+    request::{
+        client_id::{ClientId, is_klamm_client},
+        context::Incoming,
+        listener::Endpoint,
+    },
 };
 
 /// A broker as clients see it.
@@ -165,6 +169,16 @@ impl Broker {
     /// Returns the controller's id according to this broker's metadata, or this broker's id if there is no controller.
     pub(crate) fn controller_id(&self) -> BrokerId {
         self.local_shards.image.load().controller().unwrap_or(self.config.id)
+    }
+
+    /// Returns the broker to which a client should send its requests for the controller. During a failover that is this broker, which
+    /// forwards them: librdkafka would wait for a failed controller until its request times out, without refreshing its metadata. Klamm's
+    /// own clients do refresh it, and have calls that are not forwarded.
+    pub(crate) fn advertised_controller(&self, client: &ClientId) -> BrokerId {
+        if is_klamm_client(client) {
+            return self.controller_id();
+        }
+        self.local_shards.responsive_controller().unwrap_or(self.config.id)
     }
 
     /// Returns the broker that serves a group shard, if any does.

@@ -88,7 +88,7 @@ pub(crate) async fn handle<'a>(
     Ok(MetadataResponse {
         brokers: brokers.into_iter().map(node).collect(),
         cluster_id,
-        controller_id: broker.controller_id(),
+        controller_id: broker.advertised_controller(&incoming.client),
         topics,
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),

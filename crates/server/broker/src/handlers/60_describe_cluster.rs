@@ -57,7 +57,7 @@ pub(crate) async fn handle<'a>(
             .map(|id| Uuid(id).to_string())
             .unwrap_or_default()
             .into(),
-        controller_id: broker.controller_id(),
+        controller_id: broker.advertised_controller(&incoming.client),
         brokers: live.chain(fenced).collect(),
         cluster_authorized_operations: match request.include_cluster_authorized_operations {
             true => incoming.authorized_operations(Resource::Cluster),

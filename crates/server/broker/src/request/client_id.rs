@@ -51,6 +51,12 @@ impl ClientId {
     }
 }
 
+/// Whether a request comes from Klamm's command line, its library or its REST API, judging by their default client ids. Their releases rely
+/// on behavior that differs from Kafka's. Unlike the client's software name, the id survives forwarding to the controller.
+pub(crate) fn is_klamm_client(client: &ClientId) -> bool {
+    matches!(&*client.name, "klamm" | "program" | "http")
+}
+
 /// Splits the condition from a suffix, at the first question mark outside quotes. Some libraries append a thread number to the client id,
 /// and the question mark keeps that out of the condition.
 fn split_condition_from_suffix(rest: &str) -> (&str, &str) {

@@ -15,7 +15,7 @@ use futures_util::{
 };
 use klamm_env::Backoff;
 use klamm_model::{Bug, planted};
-use klamm_peer::PeerError;
+use klamm_peer::{PeerError, Unreachable};
 use klamm_protocol::{
     ApiKey, ApiVersionsResponse, Decoder, ErrorCode, decode_request_header, encode_response_frame,
 };
@@ -106,6 +106,10 @@ fn peer_client_if_forwarded(incoming: &Incoming) -> Option<PeerClient> {
 }
 
 async fn forward(incoming: &Incoming, peers: &PeerClient) -> Result<ResponseAction, PeerError> {
+    // A request that is lost at a hung controller could not be sent to its successor, because it may have been executed.
+    if incoming.broker.local_shards.responsive_controller().is_none() {
+        return Err(PeerError::NotSent(Unreachable::NoController));
+    }
     let request = ForwardedRequest {
         principal: incoming.principal.clone(),
         listener: incoming.endpoint.listener.name.clone(),

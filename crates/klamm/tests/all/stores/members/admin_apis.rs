@@ -117,3 +117,24 @@ fn broker_without_a_majority_responds_with_retriable_errors() {
         require(created.topics[0].error_code == ErrorCode::NOT_CONTROLLER, &created)
     });
 }
+
+#[test]
+fn metadata_does_not_name_an_unresponsive_controller() {
+    let (_cluster, brokers) = start();
+    let controller_at =
+        |broker: &Broker| send_request(broker, 9, &MetadataRequest::default()).unwrap().controller_id;
+    let controller = eventually(|| {
+        let named: Vec<_> = brokers.iter().map(controller_at).collect();
+        require(named.iter().all(|id| *id == named[0]), &named).map(|()| named[0])
+    });
+    let follower_id = controller % 3 + 1;
+    let follower = &brokers[follower_id as usize - 1];
+    // Without a majority the follower can't become the controller, so it names itself only in place of the frozen one.
+    for other in brokers.iter().filter(|broker| broker.address != follower.address) {
+        other.process.freeze().unwrap();
+    }
+    eventually(|| {
+        let named = controller_at(follower);
+        require(named == follower_id, &named)
+    });
+}
