@@ -9,12 +9,13 @@ use klamm_protocol::create_partitions::{CreatePartitionsAssignment, CreatePartit
 use klamm_protocol::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicResult};
 use klamm_protocol::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, CreateTopicsRequest, ErrorCode,
+    ListPartitionReassignmentsRequest,
 };
 use klamm_testing::servers::{self, free_port};
 
 use crate::configs::{DELETE, TOPIC, change, describe};
 
-fn eventually(mut look: impl FnMut() -> Result<(), String>) {
+pub(crate) fn eventually(mut look: impl FnMut() -> Result<(), String>) {
     let deadline = Instant::now() + Duration::from_secs(90);
     while let Err(found) = look() {
         assert!(Instant::now() < deadline, "timed out: {found}");
@@ -48,7 +49,7 @@ fn start(count: usize, arguments: &[&str]) -> Vec<Server> {
     brokers
 }
 
-fn on_disks(count: usize) -> Vec<Server> {
+pub(crate) fn on_disks(count: usize) -> Vec<Server> {
     let peers: Vec<_> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
     start(count, &["--cluster", peers.join(",").as_str()])
 }
@@ -249,4 +250,27 @@ fn lists_of_one_broker_give_single_replicas() {
     assert_eq!(grow(&mut raw, "three", 2, &[vec![1]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
     assert_eq!(reassign(&mut raw, "three", &[vec![2]], true), ErrorCode::NONE);
     await_replicas(&mut raw, "three", &[vec![2, 1, 3]]);
+}
+
+#[test]
+fn broker_that_is_down_gets_no_new_partition_but_can_be_a_target() {
+    let mut brokers = on_disks(3);
+    let mut raw = Raw::connect(brokers[0].addr());
+    assert_eq!(create(&mut raw, assigned("single", &[vec![1], vec![3]]), false).error_code, ErrorCode::NONE);
+    await_replicas(&mut raw, "single", &[vec![1], vec![3]]);
+    brokers[2].terminate();
+    eventually(|| match create(&mut raw, assigned("refused", &[vec![3]]), true).error_code {
+        ErrorCode::INVALID_REPLICA_ASSIGNMENT => Ok(()),
+        code => Err(format!("{code:?}")),
+    });
+    assert_eq!(grow(&mut raw, "single", 3, &[vec![3]]), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+
+    assert_eq!(reassign(&mut raw, "single", &[vec![3]], false), ErrorCode::NONE);
+    let listed = raw.ask(0, &ListPartitionReassignmentsRequest::default());
+    let moving = &listed.topics[0].partitions[0];
+    assert_eq!(moving.replicas, [3, 1]);
+    assert_eq!(
+        (moving.adding_replicas.as_slice(), moving.removing_replicas.as_slice()),
+        (&[3][..], &[1][..])
+    );
 }

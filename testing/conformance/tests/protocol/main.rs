@@ -20,6 +20,7 @@ mod listing;
 mod log_dirs;
 mod memory;
 mod obeyed;
+mod other_brokers;
 mod pipelining;
 mod producing;
 mod quotas;

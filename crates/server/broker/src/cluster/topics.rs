@@ -102,23 +102,32 @@ impl Broker {
     }
 
     /// Returns the ids of all registered brokers. As in Kafka, fenced ones count, so that topics can be created during a rolling restart.
-    fn registered_brokers(&self) -> Vec<BrokerId> {
+    pub(crate) fn registered_brokers(&self) -> Vec<BrokerId> {
         let ids: Vec<_> =
             self.local_shards.image.load().brokers().map(|broker| broker.registration.id).collect();
         if ids.is_empty() { vec![self.config.id] } else { ids }
     }
 
-    /// Checks the manual replica lists of new partitions: each must be valid, and all must have the same length.
+    /// Checks the manual replica lists of new partitions, each with its partition's index: each must be valid and name a live broker, and
+    /// all must have the same length.
     pub(crate) fn check_assignments<'a>(
         &self,
-        lists: impl Iterator<Item = &'a [i32]>,
+        lists: impl Iterator<Item = (i32, &'a [i32])>,
     ) -> Result<(), TopicError> {
-        let mut first_length = None;
-        for list in lists {
+        let (image, mut first_length) = (self.local_shards.image.load(), None);
+        let is_live =
+            |id: &BrokerId| *id == self.config.id || image.broker(*id).is_some_and(|broker| broker.is_live());
+        for (index, list) in lists {
             self.check_assignment(list)?;
             let expected = *first_length.get_or_insert(list.len());
             if list.len() != expected {
                 return Err(inconsistent_replica_list(list.len(), expected));
+            }
+            if !list.iter().any(is_live) {
+                let reason = format!(
+                    "All brokers specified in the manual partition assignment for partition {index} are fenced or in controlled shutdown."
+                );
+                return Err((ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
             }
         }
         Ok(())

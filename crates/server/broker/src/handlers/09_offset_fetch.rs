@@ -25,6 +25,8 @@ use crate::{
     },
 };
 
+/// The first version whose response has an error code for the whole group.
+const GROUP_ERROR_SINCE: i16 = 2;
 /// The first version that can fetch the offsets of several groups.
 const MULTIPLE_GROUPS_SINCE: i16 = 8;
 
@@ -49,9 +51,14 @@ pub(crate) async fn handle<'a>(
             partition_indexes: topic.partition_indexes,
             ..Default::default()
         };
-    let topics = request.topics.map(|topics| topics.into_iter().map(to_batched_topic).collect());
+    let topics: Option<Vec<_>> =
+        request.topics.map(|topics| topics.into_iter().map(to_batched_topic).collect());
+    let topics_for_group_error = topics.as_ref().filter(|_| incoming.version < GROUP_ERROR_SINCE).cloned();
     let group = OffsetFetchRequestGroup { group_id: request.group_id, topics, ..Default::default() };
-    let found = fetch_group(incoming, &mut state, group)?;
+    let mut found = fetch_group(incoming, &mut state, group)?;
+    if let Some(requested) = topics_for_group_error.filter(|_| found.error_code.is_err()) {
+        found.topics = failed_topics(&mut state, requested, found.error_code)?;
+    }
     let partition = |found: OffsetFetchResponsePartitions<'a>| OffsetFetchResponsePartition {
         partition_index: found.partition_index,
         committed_offset: found.committed_offset,
@@ -136,6 +143,25 @@ fn fetch_group<'a>(
         None => all_offsets(incoming, image, state, &requested.group_id)?,
     };
     Ok(OffsetFetchResponseGroup { group_id: requested.group_id, topics, error_code: ErrorCode::NONE })
+}
+
+/// Repeats a group's error for each requested partition. Without these entries, a client of version 1 would conclude that the group has
+/// no offsets, and reset its position.
+fn failed_topics<'a>(
+    state: &mut ResponseState,
+    requested: Vec<OffsetFetchRequestTopics<'a>>,
+    error_code: ErrorCode,
+) -> Result<Vec<OffsetFetchResponseTopics<'a>>, NoResponse> {
+    let mut topics = Vec::with_capacity(requested.len());
+    for topic in requested {
+        let mut partitions = Vec::new();
+        for index in topic.partition_indexes {
+            state.unknown.count_one()?;
+            partitions.push(OffsetFetchResponsePartitions { error_code, ..partition_response(index, None) });
+        }
+        topics.push(OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions });
+    }
+    Ok(topics)
 }
 
 /// Returns the response for a partition whose offset an open transaction is committing.

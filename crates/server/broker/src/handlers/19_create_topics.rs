@@ -141,9 +141,9 @@ fn partition_count(incoming: &Incoming, topic: &CreatableTopic<'_>) -> Result<i3
     if let Some(duplicate) = indexes.windows(2).find(|pair| pair[0] == pair[1]) {
         return refuse(format!("Found multiple manual partition assignments for partition {}", duplicate[0]));
     }
-    incoming
-        .broker
-        .check_assignments(topic.assignments.iter().map(|assignment| &assignment.broker_ids[..]))?;
+    let lists =
+        topic.assignments.iter().map(|assignment| (assignment.partition_index, &assignment.broker_ids[..]));
+    incoming.broker.check_assignments(lists)?;
     if !indexes.iter().copied().eq(0..i32::try_from(indexes.len()).unwrap_or(i32::MAX)) {
         return refuse("partitions should be a consecutive 0-based integer sequence".to_owned());
     }

@@ -77,7 +77,7 @@ async fn add_partitions(
         .check_add_partitions(topic.id, requested.count, assigned)
         .map_err(refused)?;
     let lists = || requested.assignments.iter().flatten().map(|assignment| &assignment.broker_ids[..]);
-    broker.check_assignments(lists())?;
+    broker.check_assignments((topic.partitions.len() as i32..).zip(lists()))?;
     if let Some(list) = lists().next() {
         broker.check_new_replica_list(&topic, list)?;
     }

@@ -19,6 +19,10 @@ const UNCLEAN_ELECTION: i8 = 1;
 
 /// Kafka's message for ELECTION_NOT_NEEDED.
 const NOT_NEEDED_MESSAGE: &str = "Leader election not needed for topic partition.";
+/// Kafka's message for ELIGIBLE_LEADERS_NOT_AVAILABLE.
+const NONE_ELIGIBLE_MESSAGE: &str = "Eligible topic partition leaders are not available.";
+/// Kafka's message for PREFERRED_LEADER_NOT_AVAILABLE.
+const PREFERRED_DOWN_MESSAGE: &str = "The preferred leader was not available.";
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
@@ -68,8 +72,10 @@ fn elect(incoming: &Incoming, name: &str, index: i32, election_type: i8) -> Elec
     let Some(partition) = partition else { return unknown(format!("No such partition as {name}-{index}")) };
     match broker.leadership(PartitionId { topic: topic.id, index }, partition).leader {
         Some(_) => (ErrorCode::ELECTION_NOT_NEEDED, Some(NOT_NEEDED_MESSAGE.to_owned())),
-        None if election_type == UNCLEAN_ELECTION => (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, None),
-        None => (ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, None),
+        None if election_type == UNCLEAN_ELECTION => {
+            (ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, Some(NONE_ELIGIBLE_MESSAGE.to_owned()))
+        }
+        None => (ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE, Some(PREFERRED_DOWN_MESSAGE.to_owned())),
     }
 }
 

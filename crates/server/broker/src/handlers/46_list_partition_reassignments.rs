@@ -32,14 +32,22 @@ pub(crate) async fn handle<'a>(
         if !is_requested(topic.name.as_str(), partition_index) {
             continue;
         }
-        let mut replicas = incoming.broker.leadership(id, &metadata).replicas;
-        let target: Vec<_> = image.replicas(reassignment.to).iter().map(|replica| replica.broker).collect();
-        let changes_factor = metadata.shard.replicas() != reassignment.to.replicas() && !target.is_empty();
-        let (adding_replicas, removing_replicas) = match changes_factor {
-            true => (difference(&target, &replicas), difference(&replicas, &target)),
-            false => (image.owner(reassignment.to).map(|(owner, _)| owner).into_iter().collect(), Vec::new()),
-        };
-        // As in Kafka, the replicas include those that are being added, even if Metadata does not list them yet.
+        let current = incoming.broker.leadership(id, &metadata).replicas;
+        let mut target: Vec<_> =
+            image.replicas(reassignment.to).iter().map(|replica| replica.broker).collect();
+        image.order_replicas(id, &mut target);
+        let (mut adding_replicas, mut removing_replicas) = (Vec::new(), Vec::new());
+        if !target.is_empty() {
+            (adding_replicas, removing_replicas) =
+                (difference(&target, &current), difference(&current, &target));
+        }
+        // In a shared store, or between shards on the same disks, the move only changes the leader.
+        if adding_replicas.is_empty() && removing_replicas.is_empty() {
+            adding_replicas.extend(image.owner(reassignment.to).map(|(owner, _)| owner));
+        }
+        // As in Kafka, the replicas are the target's, followed by those that are being removed. Metadata lists only the current ones.
+        let mut replicas = target;
+        replicas.extend(difference(&current, &replicas));
         replicas.extend(difference(&adding_replicas, &replicas));
         let partition =
             OngoingPartitionReassignment { partition_index, replicas, adding_replicas, removing_replicas };

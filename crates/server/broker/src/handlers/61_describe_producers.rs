@@ -147,6 +147,10 @@ async fn describe_producers(
         return Ok((PartitionId { topic: topic.id, index }, Vec::new()));
     }
     let located = incoming.broker.locate(Arc::clone(topic), index)?;
+    // Without a majority, the shard would not reply until the brokers are back.
+    if incoming.broker.local_shards.is_cut_off() {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
     let reply = located.shard.shard.submit_one(Command::DescribeProducers { partition: located.id }).await;
     let Reply::Producers(Some(producers)) = reply.map_err(|error| errors::shard_error_code(&error))? else {
         // The partition is in the metadata, but its shard does not have it yet, or no longer. As for produce and fetch, this error makes

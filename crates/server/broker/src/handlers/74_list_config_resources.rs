@@ -51,8 +51,10 @@ pub(crate) async fn handle<'a>(
         }
     }
     for kind in [BROKER, BROKER_LOGGER].into_iter().filter(|kind| requested.contains(kind)) {
-        let resource_name = broker.config.id.to_string().into();
-        config_resources.push(ConfigResource { resource_name, resource_type: kind });
+        for id in broker.registered_brokers() {
+            config_resources
+                .push(ConfigResource { resource_name: id.to_string().into(), resource_type: kind });
+        }
     }
     Ok(ListConfigResourcesResponse { config_resources, ..Default::default() })
 }

@@ -117,7 +117,8 @@ fn describe_partition(
 ) -> DescribeTopicPartitionsResponsePartition {
     let led = broker.leadership(PartitionId { topic, index }, metadata);
     DescribeTopicPartitionsResponsePartition {
-        error_code: led.error(),
+        // As in Kafka, a missing leader is no error here, unlike in Metadata.
+        error_code: ErrorCode::NONE,
         partition_index: index,
         leader_id: led.leader_id(),
         leader_epoch: led.leader_epoch(),

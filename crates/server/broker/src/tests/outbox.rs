@@ -204,7 +204,7 @@ async fn a_partition_has_no_leader_until_its_shard_has_it() {
         let seen = (partition.error_code, partition.leader_id);
         let response = send_request(&broker, 0, &DescribeTopicPartitionsRequest::default()).await.unwrap();
         let partition = &response.topics.iter().find(|topic| !topic.is_internal).unwrap().partitions[0];
-        assert_eq!((partition.error_code, partition.leader_id), seen, "both APIs say the same");
+        assert_eq!((partition.error_code, partition.leader_id), (ErrorCode::NONE, seen.1));
         seen
     };
     // The topic is in the metadata, but its shard has not been notified yet.
