@@ -105,7 +105,7 @@ impl TransactionalOffsets {
         self.producers_of(group).any(|(_, entry)| entry.offsets.contains_key(&key))
     }
 
-    /// Returns the rank that orders a producer's new offset after those of all other producers. It is 0 if they have none for the partition.
+    /// Returns the rank that orders a producer's new offset after those of other producers. It is 0 if they have none for the partition.
     pub(crate) fn next_rank(&self, group: &GroupId, producer: ProducerId, key: &(TopicName, i32)) -> u64 {
         let others = self.producers_of(group).filter(|(other, _)| *other != producer);
         others
@@ -134,8 +134,8 @@ impl TransactionalOffsets {
         entry.offsets.extend(offsets);
     }
 
-    /// Marks a transaction as ended, and returns the offsets that take effect. They supersede the pending offsets of lower ranks. Also drops
-    /// the group's expired producers.
+    /// Marks a transaction as ended, and returns the offsets that take effect. They supersede the pending offsets of lower ranks. Also
+    /// drops the group's expired producers.
     pub(crate) fn end(
         &mut self,
         group: &GroupId,
