@@ -55,14 +55,7 @@ impl Kafka {
     pub(crate) fn start() -> Self {
         let users: String =
             grants().into_iter().map(|grant| format!(" user_{0}=\"{0}\"", user(grant))).collect();
-        let properties = format!(
-            "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
-             inter.broker.listener.name=PLAINTEXT\nsasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
-             listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
-             username=\"admin\" password=\"admin\" user_admin=\"admin\"{users};\n\
-             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-             super.users=User:admin;User:ANONYMOUS\ndelegation.token.secret.key=secret\n"
-        );
+        let properties = secured_properties(&users);
         let folder = TempDir::new();
         let started = script(&folder)
             .arg("start")
@@ -74,7 +67,20 @@ impl Kafka {
     }
 }
 
-fn script(folder: &TempDir) -> Command {
+/// Returns Kafka's configuration for logins by PLAIN and for ACLs. `users` has the JAAS options of the users besides `admin`.
+pub(crate) fn secured_properties(users: &str) -> String {
+    format!(
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT\n\
+         inter.broker.listener.name=PLAINTEXT\nsasl.enabled.mechanisms=PLAIN\nsasl.mechanism.inter.broker.protocol=PLAIN\n\
+         listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+         username=\"admin\" password=\"admin\" user_admin=\"admin\"{users};\n\
+         authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+         super.users=User:admin;User:ANONYMOUS\ndelegation.token.secret.key=secret\n"
+    )
+}
+
+/// Returns the command that controls the Apache Kafka in `folder`.
+pub(crate) fn script(folder: &TempDir) -> Command {
     let mut command = Command::new(klamm_testing::in_repository("testing/conformance/oracle/kafka"));
     command.env("KLAMM_ORACLE_DIR", folder.file("kafka"));
     command

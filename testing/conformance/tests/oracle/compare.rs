@@ -144,7 +144,8 @@ fn entries_have_the_form_that_the_page_tells() {
     let entries = entries().unwrap_or_else(|what| panic!("{what}"));
     for entry in &entries {
         let area = entry.id.split('/').next().expect("a part");
-        assert!(crate::AREAS.contains(&area), "{}: no rows are of {area}", entry.id);
+        let has_rows = crate::AREAS.contains(&area) || area == crate::cluster::AREA;
+        assert!(has_rows, "{}: no rows are of {area}", entry.id);
         assert_eq!(entries.iter().filter(|other| other.id == entry.id).count(), 1, "{} twice", entry.id);
     }
     assert!(parse("### a/b\n- rows: `x`\n").is_err());

@@ -1,9 +1,11 @@
 //! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded answers compared field by field.
 //! What differs must stand in `docs/reference/differences.md`; what stands there must differ. The areas need Apache Kafka:
-//! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`.
+//! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`. `./test cluster` runs the
+//! comparison of three brokers.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.
 
 mod access;
+mod cluster;
 mod compare;
 mod normal;
 mod random;
@@ -14,6 +16,7 @@ mod schema;
 mod writer;
 
 use std::panic::resume_unwind;
+use std::thread::ScopedJoinHandle;
 use std::{env, thread};
 
 use klamm_conformance::{Server, unique};
@@ -42,9 +45,18 @@ areas! { basics topics records groups consumer_groups share_groups offsets descr
 #[ignore = "needs Apache Kafka: testing/conformance/oracle/kafka with cargo test ... -- --include-ignored"]
 fn access() {
     let (kafka, klamm) = (access::Kafka::start(), access::klamm());
-    compare_answers("access", [&kafka.address, klamm.addr()], |address, suffix, answers| {
+    compare_answers("access", [kafka.address.as_str(), klamm.addr()], |address, suffix, answers| {
         access::ask(address, suffix, answers);
     });
+}
+
+/// Every API on three brokers, also while some of them are down.
+#[test]
+#[ignore = "starts three brokers of Apache Kafka: ./test cluster"]
+fn three_brokers() {
+    // Kafka starts first, so that its JVMs do not starve Klamm's heartbeats.
+    let (kafka, klamm) = (cluster::Brokers::kafka(), cluster::Brokers::klamm());
+    compare_answers(cluster::AREA, [kafka, klamm], cluster::ask);
 }
 
 /// Asks both all rows of an area.
@@ -52,23 +64,21 @@ fn agree(area: &str, rows: fn(&mut Run)) {
     let kafka =
         env::var("KLAMM_CONFORMANCE_BOOTSTRAP").expect("KLAMM_CONFORMANCE_BOOTSTRAP names Apache Kafka");
     let klamm = Server::start_like_oracle(&["-c", "node.id=1"]);
-    compare_answers(area, [&kafka, klamm.addr()], |address, suffix, answers| {
+    compare_answers(area, [kafka.as_str(), klamm.addr()], |address, suffix, answers| {
         rows(&mut Run::new(address, suffix, answers));
     });
 }
 
 /// Asks Kafka and Klamm at the same time, and compares what they say.
-fn compare_answers(area: &str, [kafka, klamm]: [&str; 2], ask: impl Fn(&str, &str, Answers) + Sync) {
+fn compare_answers<T: Send>(area: &str, [kafka, klamm]: [T; 2], ask: impl Fn(T, &str, Answers) + Sync) {
     let suffix = unique("");
     let (theirs, ours) = (Answers::default(), Answers::default());
-    let asked = [(kafka, &theirs), (klamm, &ours)];
     let ends = thread::scope(|scope| {
-        let start = |(address, answers): &(&str, &Answers)| {
-            let (address, answers, suffix, ask) = ((*address).to_owned(), (*answers).clone(), &suffix, &ask);
-            scope.spawn(move || ask(&address, suffix, answers))
+        let start = |(target, answers): (T, Answers)| {
+            let (suffix, ask) = (&suffix, &ask);
+            scope.spawn(move || ask(target, suffix, answers))
         };
-        let runs: Vec<_> = asked.iter().map(start).collect();
-        runs.into_iter().map(|run| run.join()).collect::<Vec<_>>()
+        [(kafka, theirs.clone()), (klamm, ours.clone())].map(start).map(ScopedJoinHandle::join)
     });
     let (theirs, ours) = (theirs.lock().expect("whole"), ours.lock().expect("whole"));
     let verdict = judge(area, &theirs, &ours);

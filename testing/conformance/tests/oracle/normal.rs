@@ -58,7 +58,45 @@ const UNORDERED: &[(&str, &str)] = &[
     ("AddPartitionsToTxn", "resultsByPartition"),
     ("DescribeProducers", "topics"),
     ("DescribeProducers", "partitions"),
+    ("Metadata", "brokers"),
+    ("Metadata", "isrNodes"),
+    ("DescribeTopicPartitions", "isrNodes"),
+    ("DescribeCluster", "brokers"),
+    ("DescribeQuorum", "currentVoters"),
+    ("DescribeQuorum", "nodes"),
+    ("Tool", "rows"),
+    ("Tool", "brokers"),
+    ("Tool", "isrNodes"),
+    ("Tool", "currentVoters"),
 ];
+
+/// The fields that contain broker ids.
+const BROKER_IDS: &[&str] = &[
+    "nodeId",
+    "brokerId",
+    "leaderId",
+    "replicaId",
+    "replicaNodes",
+    "isrNodes",
+    "offlineReplicas",
+    "eligibleLeaderReplicas",
+    "lastKnownElr",
+    "replicas",
+    "addingReplicas",
+    "removingReplicas",
+];
+
+/// The words in a message that are followed by a broker id.
+const BEFORE_BROKER_IDS: &[&str] = &["broker id ", "expected ", "received "];
+
+/// A broker of a cluster. Elections decide which id has which role, so ids and ports are compared by role.
+#[derive(Debug, Clone)]
+pub(crate) struct KnownBroker {
+    pub(crate) id: i64,
+    pub(crate) port: u16,
+    pub(crate) role: &'static str,
+    pub(crate) is_fenced: bool,
+}
 
 /// What a run knows of its broker.
 #[derive(Debug, Default)]
@@ -71,6 +109,10 @@ pub(crate) struct Known {
     pub(crate) ids: BTreeMap<String, String>,
     /// The leader epoch of new topics: Kafka counts a partition's leaders, Klamm the owners of a shard.
     pub(crate) epoch: Option<i64>,
+    /// All brokers of its cluster. Empty for a single broker.
+    pub(crate) brokers: Vec<KnownBroker>,
+    /// Names that differ between the clusters, because they were chosen for their coordinator, and their replacements.
+    pub(crate) aliases: BTreeMap<String, String>,
 }
 
 impl Known {
@@ -106,12 +148,16 @@ impl Known {
                 let items = items.into_iter().filter(|item| !own(item));
                 let mut items: Vec<_> = items.map(|item| self.normal(api, field, item)).collect();
                 if UNORDERED.contains(&(api, field)) {
-                    items.sort_by_cached_key(|item| (item["name"].to_string(), item.to_string()));
+                    items.sort_by_cached_key(|item| {
+                        (item["name"].to_string(), item["nodeId"].to_string(), item.to_string())
+                    });
                 }
                 items.into()
             }
             Value::Number(number) => match number.as_i64() {
-                Some(number) => self.number(api, field, number),
+                Some(number) => {
+                    self.in_cluster(api, field, number).unwrap_or_else(|| self.number(api, field, number))
+                }
                 None => number.into(),
             },
             Value::String(text) => self.text(field, &text).into(),
@@ -125,6 +171,43 @@ impl Known {
             (api["apiKey"].to_string(), json!(format!("{}-{}", api["minVersion"], api["maxVersion"])))
         };
         apis.iter().map(range).collect::<serde_json::Map<_, _>>().into()
+    }
+
+    /// Returns the replacement of a number that differs by nature only in a cluster.
+    fn in_cluster(&self, api: &str, field: &str, number: i64) -> Option<Value> {
+        if self.brokers.is_empty() {
+            return None;
+        }
+        let broker = self.brokers.iter().find(|broker| broker.id == number);
+        match field {
+            _ if BROKER_IDS.contains(&field) => Some(json!(broker?.role)),
+            // Kafka names a random unfenced broker, because clients can't reach its controllers.
+            "controllerId" => {
+                Some(json!(if broker?.is_fenced { "a fenced broker" } else { "an unfenced broker" }))
+            }
+            "port" => {
+                let broker = self.brokers.iter().find(|broker| i64::from(broker.port) == number)?;
+                Some(json!(format!("port of {}", broker.role)))
+            }
+            "coordinatorEpoch" if number >= 0 => Some(json!("an epoch")),
+            "leaderEpoch" if matches!(api, "DescribeQuorum" | "DescribeShareGroupOffsets") => None,
+            "leaderEpoch" if (0..self.epoch?).contains(&number) => Some(json!("an earlier epoch")),
+            _ => None,
+        }
+    }
+
+    /// Replaces the broker ids and ports in a text by their roles.
+    fn with_roles(&self, field: &str, mut text: String) -> String {
+        for KnownBroker { id, port, role, .. } in &self.brokers {
+            if field == "resourceName" && text == id.to_string() {
+                return (*role).into();
+            }
+            text = text.replace(&format!(":{port}"), &format!(":port of {role}"));
+            for word in BEFORE_BROKER_IDS {
+                text = text.replace(&format!("{word}{id}"), &format!("{word}{role}"));
+            }
+        }
+        text
     }
 
     fn number(&self, api: &str, field: &str, number: i64) -> Value {
@@ -149,6 +232,7 @@ impl Known {
     fn text(&self, field: &str, text: &str) -> String {
         match field {
             "clusterId" => "a cluster".into(),
+            "tokenId" | "hmac" if !text.is_empty() => "a token".into(),
             "value" if text.starts_with('/') => "a folder".into(),
             "logDir" if text.starts_with('/') => "a folder".into(),
             "topicId" if text == "AAAAAAAAAAAAAAAAAAAAAA" => "none".into(),
@@ -161,7 +245,8 @@ impl Known {
                 self.ids.get(text).map_or("an id".into(), |name| format!("id of {}", self.unmarked(name)))
             }
             _ => {
-                let mut text = self.unmarked(text).replace(&format!(":{}", self.port), ":its port");
+                let text = self.with_roles(field, self.unmarked(text));
+                let mut text = text.replace(&format!(":{}", self.port), ":its port");
                 for (id, name) in &self.ids {
                     text = text.replace(id, &format!("id of {}", self.unmarked(name)));
                 }
@@ -171,6 +256,7 @@ impl Known {
     }
 
     fn unmarked(&self, text: &str) -> String {
+        let text = self.aliases.iter().fold(text.to_owned(), |text, (name, alias)| text.replace(name, alias));
         text.replace(&self.suffix, "~")
     }
 }

@@ -2,8 +2,8 @@
 
 use std::ops::{RangeFull, RangeInclusive};
 use std::sync::{Arc, Mutex};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 
 use klamm_conformance::Raw;
 use serde_json::{Value, json};
@@ -67,7 +67,7 @@ pub(crate) struct Run {
     address: String,
     line: Option<Line>,
     answers: Answers,
-    known: Known,
+    pub(crate) known: Known,
 }
 
 impl Run {
@@ -115,16 +115,21 @@ impl Run {
 
     /// [`Run::ask`] once, for state that rows need; not compared.
     pub(crate) fn prepare(&mut self, api: &'static str, version: i16, fields: Value) -> Value {
-        let line = self.line.as_mut().expect("one at a time");
         let deadline = Instant::now() + READY_LIMIT;
         loop {
-            line.send(api, version, &fields);
-            let answer = line.receive(api, version);
+            let answer = self.exchange(api, version, &fields);
             if !is_not_ready(&answer) || Instant::now() > deadline {
                 return answer;
             }
             thread::sleep(Duration::from_millis(50));
         }
+    }
+
+    /// Sends a request and returns its response, even if a coordinator is not ready. It is not compared.
+    pub(crate) fn exchange(&mut self, api: &'static str, version: i16, fields: &Value) -> Value {
+        let line = self.line.as_mut().expect("one at a time");
+        line.send(api, version, fields);
+        line.receive(api, version)
     }
 
     /// Sends a request that gets no answer.
@@ -135,6 +140,13 @@ impl Run {
     /// Another connection.
     pub(crate) fn line(&self) -> Line {
         Line::to(&self.address)
+    }
+
+    /// Opens another connection, and logs in on it.
+    pub(crate) fn line_of(&mut self, user: &str) -> Line {
+        let own = self.line.take();
+        self.log_in(user);
+        mem::replace(&mut self.line, own).expect("the new connection")
     }
 
     /// A row whose answer comes later: see [`Run::finish`].
@@ -149,7 +161,8 @@ impl Run {
         let (row, api, version, request) = line.waits.take().expect("a row was started");
         let mut answer = line.receive(api, version);
         let deadline = Instant::now() + READY_LIMIT;
-        while is_not_ready(&answer) && Instant::now() < deadline {
+        // In a cluster, these errors are the proper response of a broker that is not the coordinator.
+        while self.known.brokers.is_empty() && is_not_ready(&answer) && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(50));
             line.send(api, version, &request);
             answer = line.receive(api, version);
@@ -169,6 +182,17 @@ impl Run {
             false => line.receive(api, version)["errorCode"].clone(),
         };
         self.keep(format!("{api} v{version}: {row}"), request, api, json!({"errorCode": code}));
+    }
+
+    /// Like [`Run::finish`], but a broker that is silent until `deadline` gives "no answer". The line can't be used again.
+    pub(crate) fn finish_by(&mut self, mut line: Line, deadline: Instant) {
+        let limit = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        if line.raw.is_silent_for(limit) {
+            let (row, api, version, request) = line.waits.take().expect("a row was started");
+            self.keep(format!("{api} v{version}: {row}"), request, api, json!("no answer"));
+        } else {
+            self.finish(&mut line);
+        }
     }
 
     /// Keeps an answer that was made up of others.

@@ -41,6 +41,12 @@ impl Api {
         APIS.get(name).unwrap_or_else(|| panic!("no API is named {name}"))
     }
 
+    /// Returns the name of the API with this key.
+    pub(crate) fn name_of(key: i64) -> &'static str {
+        let found = APIS.iter().find(|(_, api)| i64::from(api.key) == key);
+        found.unwrap_or_else(|| panic!("no API has the key {key}")).0
+    }
+
     /// Whether lengths are varints and tags follow in that version.
     pub(crate) fn is_flexible(&self, version: i16) -> bool {
         self.flexible.is_some_and(|first| version >= first)

@@ -67,11 +67,11 @@ fn ready_group(run: &mut Run, name: &str, topic: &str, more: &[(&str, &str)]) ->
     group
 }
 
-fn join(group: &str, id: &str, topic: &str) -> Value {
+pub(crate) fn join(group: &str, id: &str, topic: &str) -> Value {
     json!({"groupId": group, "memberId": id, "memberEpoch": 0, "subscribedTopicNames": [topic]})
 }
 
-fn heartbeat(group: &str, id: &str, epoch: i64) -> Value {
+pub(crate) fn heartbeat(group: &str, id: &str, epoch: i64) -> Value {
     json!({"groupId": group, "memberId": id, "memberEpoch": epoch})
 }
 
@@ -90,7 +90,7 @@ fn describe_offsets(run: &mut Run, row: &str, group: &str, topics: Value) {
 }
 
 /// Each of `starts` is a partition and its start offset.
-fn alter(group: &str, topic: &str, starts: &[(i32, i64)]) -> Value {
+pub(crate) fn alter(group: &str, topic: &str, starts: &[(i32, i64)]) -> Value {
     let partitions: Vec<Value> = starts
         .iter()
         .map(|&(index, offset)| json!({"partitionIndex": index, "startOffset": offset}))
@@ -98,7 +98,7 @@ fn alter(group: &str, topic: &str, starts: &[(i32, i64)]) -> Value {
     json!({"groupId": group, "topics": [{"topicName": topic, "partitions": partitions}]})
 }
 
-fn delete(group: &str, topic: &str) -> Value {
+pub(crate) fn delete(group: &str, topic: &str) -> Value {
     json!({"groupId": group, "topics": [{"topicName": topic}]})
 }
 

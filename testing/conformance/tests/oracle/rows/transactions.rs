@@ -23,10 +23,10 @@ pub(crate) fn rows(run: &mut Run) {
 
 /// A producer with a transactional id.
 #[derive(Clone)]
-struct Producer {
-    name: String,
-    id: i64,
-    epoch: i64,
+pub(crate) struct Producer {
+    pub(crate) name: String,
+    pub(crate) id: i64,
+    pub(crate) epoch: i64,
 }
 
 fn begin(run: &mut Run, name: &str) -> Producer {
@@ -38,12 +38,12 @@ fn begin(run: &mut Run, name: &str) -> Producer {
     Producer { name, id: number(&told["producerId"]), epoch: number(&told["producerEpoch"]) }
 }
 
-fn number(value: &Value) -> i64 {
+pub(crate) fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_else(|| panic!("{value} is no number"))
 }
 
 /// Waits until all know of the end of the last transaction.
-fn settle(run: &mut Run, producer: &Producer) {
+pub(crate) fn settle(run: &mut Run, producer: &Producer) {
     let deadline = Instant::now() + Duration::from_secs(30);
     let request = json!({"transactionalIds": [producer.name]});
     while run.prepare("DescribeTransactions", 0, request.clone())["transactionStates"][0]["transactionState"]
@@ -60,22 +60,22 @@ impl Producer {
         Self { id: self.id + id, epoch: self.epoch + epoch, ..self.clone() }
     }
 
-    fn add(&self, topics: Value) -> Value {
+    pub(crate) fn add(&self, topics: Value) -> Value {
         json!({
             "v3AndBelowTransactionalId": self.name, "v3AndBelowProducerId": self.id,
             "v3AndBelowProducerEpoch": self.epoch, "v3AndBelowTopics": topics,
         })
     }
 
-    fn add_group(&self, group: &str) -> Value {
+    pub(crate) fn add_group(&self, group: &str) -> Value {
         json!({"transactionalId": self.name, "producerId": self.id, "producerEpoch": self.epoch, "groupId": group})
     }
 
-    fn end(&self, committed: bool) -> Value {
+    pub(crate) fn end(&self, committed: bool) -> Value {
         json!({"transactionalId": self.name, "producerId": self.id, "producerEpoch": self.epoch, "committed": committed})
     }
 
-    fn commit(&self, group: &str, topic: &str, offset: i64, more: Value) -> Value {
+    pub(crate) fn commit(&self, group: &str, topic: &str, offset: i64, more: Value) -> Value {
         let partition = json!({"partitionIndex": 0, "committedOffset": offset, "committedMetadata": "m"});
         let mut request = json!({
             "transactionalId": self.name, "groupId": group, "producerId": self.id, "producerEpoch": self.epoch,
@@ -85,7 +85,7 @@ impl Producer {
         request
     }
 
-    fn produce(&self, run: &Run, topic: &str, sequence: i32, is_transactional: bool) -> Value {
+    pub(crate) fn produce(&self, run: &Run, topic: &str, sequence: i32, is_transactional: bool) -> Value {
         let epoch = i16::try_from(self.epoch).expect("an epoch");
         let mut batch = BatchBuilder::new(Compression::of(Codec::None)).producer(self.id, epoch, sequence);
         if is_transactional {

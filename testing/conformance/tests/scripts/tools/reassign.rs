@@ -1,4 +1,4 @@
-//! `kafka-reassign-partitions` against three brokers. Klamm alone: the oracle is a single broker.
+//! `kafka-reassign-partitions` with a throttle, against three brokers of Klamm alone. `./test cluster` compares the tool's output.
 
 use std::{fs, thread};
 
