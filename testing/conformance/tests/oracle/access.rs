@@ -176,7 +176,7 @@ fn join_consumer_group(run: &mut Run, group: &str, topics: &[&str]) {
     });
 }
 
-/// What an answer says of authorization: its codes, what is left in its lists, and the bits of operations.
+/// Reduces a response to the parts that show authorization: its codes, the remaining items of its lists, and the bits of operations.
 fn verdict(answer: Value) -> Value {
     match answer {
         Value::Object(fields) => {

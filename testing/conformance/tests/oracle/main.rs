@@ -1,5 +1,5 @@
 //! The oracle's table: the same requests to Apache Kafka 4.4 and to Klamm, the decoded answers compared field by field.
-//! What differs must stand in `docs/reference/differences.md`; what stands there must differ. The areas need Apache Kafka:
+//! `docs/reference/differences.md` must list each difference, and each listed one must occur. The areas need Apache Kafka:
 //! `testing/conformance/oracle/kafka with cargo test -p klamm-conformance --test oracle -- --include-ignored`. `./test cluster` runs the
 //! comparison of three brokers.
 #![allow(clippy::disallowed_methods)] // Drives real processes from outside; nothing here is simulated.

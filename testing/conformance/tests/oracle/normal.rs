@@ -1,4 +1,4 @@
-//! What differs between two brokers by nature, and so is not compared. Each rule names its field and says what it takes
+//! Normalizes fields that always differ between two brokers. Each rule names its field and says which values it takes
 //! for the same; whatever no rule names is compared as it is, messages too.
 
 use std::collections::BTreeMap;
@@ -98,7 +98,7 @@ pub(crate) struct KnownBroker {
     pub(crate) is_fenced: bool,
 }
 
-/// What a run knows of its broker.
+/// The facts about its broker that a run knows.
 #[derive(Debug, Default)]
 pub(crate) struct Known {
     /// Its port.

@@ -128,7 +128,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// What a tagged field holds that the answer does not tell. A struct's defaults are not spelled out.
+/// Returns the value of a tagged field that the response omits. A struct's defaults are not spelled out.
 fn untold(field: &Field) -> Value {
     match (&field.default, &field.ty) {
         (Default::Number(number), _) => json!(number),

@@ -12,7 +12,7 @@ use crate::normal::Known;
 use crate::schema::Api;
 use crate::{reader, writer};
 
-/// What a broker that has just started says until its coordinators are loaded.
+/// The errors of a broker that has just started, until its coordinators are loaded.
 const NOT_READY: [&str; 3] = ["NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS"];
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// How long a broker says nothing until that is taken for its answer.
@@ -47,7 +47,7 @@ impl Versions for RangeFull {
 pub(crate) struct Answer {
     /// `API vN: what the row is about`.
     pub(crate) row: String,
-    /// What was asked.
+    /// The request that was sent.
     pub(crate) request: Value,
     /// The answer without what differs by nature; a text if there was none.
     pub(crate) answer: Value,

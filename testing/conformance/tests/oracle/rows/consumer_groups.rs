@@ -66,7 +66,7 @@ fn list(run: &mut Run, row: &str, group: &str, filters: Value) {
     run.keep(format!("ListGroups v5: {row}"), filters, "ListGroups", answer);
 }
 
-/// What a client remembers between heartbeats.
+/// The state that a client keeps between heartbeats.
 struct Member {
     group: Value,
     id: Value,

@@ -1,4 +1,4 @@
-//! What describes: folders, quotas, reassignments; and elections, which change nothing.
+//! The APIs that describe log directories, quotas and reassignments; and elections, which change nothing.
 
 use serde_json::{Value, json};
 

@@ -185,7 +185,7 @@ fn nameless(run: &mut Run) {
     run.ask("a group without a name", "DeleteGroups", 2, json!({"groupsNames": [""]}));
 }
 
-/// What the consumer protocol says of a subscription to one topic.
+/// Encodes a subscription to one topic in the consumer protocol.
 pub(crate) fn subscription(topic: &str) -> Value {
     let mut bytes = vec![0, 0, 0, 0, 0, 1];
     bytes.extend((topic.len() as i16).to_be_bytes());

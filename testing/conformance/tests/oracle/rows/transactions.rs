@@ -106,7 +106,7 @@ fn read(topic: &str, isolation: i8) -> Value {
         "topics": [{"topic": topic, "partitions": [partition]}]})
 }
 
-/// What readers see of the topic now.
+/// Reads the topic at both isolation levels.
 fn look(run: &mut Run, when: &str, topic: &str) {
     for (isolation, who) in [(0, "all"), (1, "committed")] {
         run.ask(&format!("{when}, {who}"), "Fetch", 11..=12, read(topic, isolation));
@@ -294,7 +294,7 @@ fn beginning_again(run: &mut Run) {
     run.ask("the first ends", "EndTxn", .., old.end(true));
 }
 
-/// What hangs is ended in its partition.
+/// Ends a hanging transaction directly in its partition.
 fn by_hand(run: &mut Run) {
     let topic = run.topic("hanging", 1);
     let me = begin(run, "hanging");
