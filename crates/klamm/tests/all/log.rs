@@ -252,12 +252,16 @@ fn the_page_on_the_log_matches_the_source() {
     assert!(rows.len() > 20, "{rows:?}");
     let documented: Vec<_> =
         rows.iter().flat_map(|row| row.split("`, `")).map(|line| line.trim_matches(['`', '…'])).collect();
+    let messages_of =
+        |name: &str| sources.split(name).skip(1).filter_map(message_of_call).collect::<Vec<_>>();
+    let problems = [messages_of("warn!("), messages_of("error!(")].concat();
+    let logged = [problems.concat(), messages_of("info!(").concat()].concat();
     for message in &documented {
-        assert!(sources.contains(message), "no code logs {message:?}");
+        // A search of all sources is slow, and only needed for a message that is defined outside its call.
+        assert!(logged.contains(message) || sources.contains(message), "no code logs {message:?}");
     }
     // A message that is only a placeholder, such as "{reason}", can't be checked.
-    let calls = ["warn!(", "error!("].into_iter().flat_map(|name| sources.split(name).skip(1));
-    let messages = calls.filter_map(message_of_call).filter(|message| message.contains(' '));
+    let messages = problems.into_iter().filter(|message| message.contains(' '));
     let missing: Vec<_> =
         messages.filter(|message| !documented.iter().any(|row| message.contains(row))).collect();
     assert!(missing.is_empty(), "docs/reference/log.md has no row for {missing:#?}");
