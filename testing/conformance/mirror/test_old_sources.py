@@ -84,6 +84,7 @@ def test_a_value_below_the_minimum_is_raised_and_is_no_difference(
     backend.produce(name, [b"unused"])
     old.log, old.replacements = [message(0, 0, None, b"value")], {b"7654321": b"1000000"}
     mirror = mirror_of(backend)
+    mirror.address = old.address
     assert any("segment.bytes is raised" in warning for warning in mirror.start()["warnings"])
     mirror.catch_up()
     assert target.topic_configs(name, "segment.bytes") == ["1048576"]
