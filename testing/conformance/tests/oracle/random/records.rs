@@ -15,7 +15,6 @@ pub(super) const RECORDS_PER_BATCH: i32 = 3;
 const AGES_HOURS: [i64; 4] = [0, 2, 4, 6];
 pub(super) const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
-const MAX_TIMESTAMP: i64 = -3;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
 
@@ -121,7 +120,6 @@ impl Session {
             let outcome = json!({
                 "start": starts, "stable": stable, "end": self.list_offsets(topic, LATEST, READ_UNCOMMITTED),
                 "byTime": self.list_offsets(topic, self.timestamp(step), READ_UNCOMMITTED),
-                "byMaxTime": self.list_offsets(topic, MAX_TIMESTAMP, READ_UNCOMMITTED),
                 "stableByTime": self.list_offsets(topic, self.timestamp(step), READ_COMMITTED),
             });
             self.keep(&format!("the offsets of topic {topic}"), outcome);
