@@ -33,6 +33,8 @@ public final class Tools {
         Map.entry("get-offsets", PACKAGE + "GetOffsetShell"),
         Map.entry("delete-records", PACKAGE + "DeleteRecordsCommand"),
         Map.entry("reassign", PACKAGE + "reassign.ReassignPartitionsCommand"),
+        Map.entry("leader-election", PACKAGE + "LeaderElectionCommand"),
+        Map.entry("metadata-quorum", PACKAGE + "MetadataQuorumCommand"),
         Map.entry("log-dirs", PACKAGE + "LogDirsCommand"),
         Map.entry("api-versions", PACKAGE + "BrokerApiVersionsCommand"),
         Map.entry("console-producer", PACKAGE + "ConsoleProducer"),

@@ -7,6 +7,8 @@ use crate::run::Run;
 
 /// Asks all of them.
 pub(crate) fn rows(run: &mut Run) {
+    // Kafka creates the topic for the offsets when a coordinator is first looked for.
+    run.prepare("FindCoordinator", 4, json!({"keyType": 0, "coordinatorKeys": ["any"]}));
     committing(run);
     fetching(run);
     nameless(run);
