@@ -101,40 +101,46 @@ impl Encoder {
         if api.serves(version) { Ok(()) } else { Err(EncodeError::Version { api, version }) }
     }
 
+    /// Appends a value of a fixed size. Unlike the methods of `BufMut`, this compiles to a store without a call of `memcpy`.
+    #[inline(never)]
+    fn put<const N: usize>(&mut self, bytes: [u8; N]) {
+        self.buffer.extend_from_slice(&bytes);
+    }
+
     pub(crate) fn bool(&mut self, value: bool) {
-        self.buffer.put_u8(u8::from(value));
+        self.put([u8::from(value)]);
     }
 
     pub(crate) fn i8(&mut self, value: i8) {
-        self.buffer.put_i8(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn i16(&mut self, value: i16) {
-        self.buffer.put_i16(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn u16(&mut self, value: u16) {
-        self.buffer.put_u16(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn i32(&mut self, value: i32) {
-        self.buffer.put_i32(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn i64(&mut self, value: i64) {
-        self.buffer.put_i64(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn f64(&mut self, value: f64) {
-        self.buffer.put_f64(value);
+        self.put(value.to_be_bytes());
     }
 
     pub(crate) fn uuid(&mut self, value: Uuid) {
-        self.buffer.put_slice(&value.0);
+        self.put(value.0);
     }
 
     pub(crate) fn error(&mut self, value: ErrorCode) {
-        self.buffer.put_i16(value.0);
+        self.put(value.0.to_be_bytes());
         if self.first_error.is_ok() {
             self.first_error = value;
         }
@@ -147,6 +153,9 @@ impl Encoder {
 
     #[inline(never)]
     pub(crate) fn uvarint(&mut self, value: u32) {
+        if value < 0x80 {
+            return self.put([value as u8]);
+        }
         let (bytes, length) = uvarint(value);
         self.buffer.put_slice(&bytes[..length]);
     }

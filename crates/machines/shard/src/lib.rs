@@ -35,9 +35,10 @@ pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
 pub use klamm_store::{Keep, Replication, ShardStore};
 pub use partitions::{
-    Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched, PartitionRead,
-    PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory, SegmentMetrics,
-    TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes, read_partitions,
+    ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched,
+    PartitionRead, PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory,
+    SegmentMetrics, TimestampQuery, Waiter, Watermarks, are_batches_intact, grown_file_bytes,
+    read_partitions,
 };
 pub use read_replica::ReadReplica;
 pub use runtime::{RecentWrites, ShardConfig};

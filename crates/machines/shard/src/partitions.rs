@@ -36,7 +36,7 @@ pub use memory::RecordsMemory;
 pub use partition::{PartitionView, Watermarks};
 pub use read::{Fetched, ReadError, ReadLimits, TimestampQuery, are_batches_intact};
 pub use view::PartitionsView;
-pub use waiters::Waiter;
+pub use waiters::{ChangeTracker, Waiter};
 
 /// The partitions of a shard as readers see them. They contain only durable records.
 pub struct Partitions {

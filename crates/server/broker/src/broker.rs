@@ -10,7 +10,7 @@ use std::{
 
 use arc_swap::ArcSwapOption;
 use klamm_cluster::Topic;
-use klamm_env::{Env, LogLimit};
+use klamm_env::{Env, LogLimit, MemoryPool};
 use klamm_group::{ClassicGroupDescription, Event, GroupResponse, RequestToken};
 use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::MovePhase;
@@ -29,8 +29,8 @@ use crate::{
         read_barrier::ReadBarrier,
     },
     fetch::{
-        filter_pools::FilterMemoryPools, read_replicas::ReadReplicas, replica_selector::ReplicaSelector,
-        sessions::FetchSessions,
+        connection_cache::CONNECTION_CACHES_BYTES_MAX, filter_pools::FilterMemoryPools,
+        read_replicas::ReadReplicas, replica_selector::ReplicaSelector, sessions::FetchSessions,
     },
     groups::patterns::PatternResolver,
     history, mirror,
@@ -97,6 +97,8 @@ pub struct Broker {
     /// Limits the memory of large batches that are being filtered.
     pub(crate) filter_pools: FilterMemoryPools,
     pub(crate) fetch_sessions: FetchSessions,
+    /// Limits the memory of the partitions that connections keep between fetches.
+    pub(crate) fetch_cache_memory: Arc<MemoryPool>,
     pub(crate) derived_logs: DerivedLogCache,
     pub(crate) read_replicas: ReadReplicas,
     pub(crate) replica_selector: ReplicaSelector,
@@ -163,6 +165,7 @@ impl Broker {
             serial_lane: SerialValidationQueue::default(),
             filter_pools: FilterMemoryPools::default(),
             fetch_sessions: FetchSessions::new(config.fetch_sessions_max),
+            fetch_cache_memory: MemoryPool::new(CONNECTION_CACHES_BYTES_MAX),
             derived_logs: DerivedLogCache::default(),
             read_replicas: ReadReplicas::default(),
             replica_selector: ReplicaSelector::new(),

@@ -4,6 +4,7 @@ mod authorization;
 mod concurrent;
 mod failover;
 mod features;
+mod fetch_tracking;
 mod gathering;
 mod group_configs;
 mod groups;

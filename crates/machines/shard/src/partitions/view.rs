@@ -371,6 +371,7 @@ impl View<Machine> for PartitionsView {
                 PartitionRecord::PhaseSet { partition, phase, .. } => {
                     if let Some(view) = self.shared.get(*partition) {
                         view.state.lock().phase = *phase;
+                        view.waiters.wake();
                     }
                 }
                 PartitionRecord::Compacted { partition, until } => {

@@ -50,7 +50,8 @@ impl Resource<'_> {
     }
 }
 
-/// Decides whether a principal may perform an operation on a resource.
+/// Decides whether a principal may perform an operation on a resource. A fetch repeats the check for an idle partition only when the
+/// cluster's metadata has changed.
 pub trait Authorizer: Send + Sync + 'static {
     /// Returns true if the principal, connecting from the address `from`, may perform the operation on the resource.
     fn allows(

@@ -107,6 +107,11 @@ impl Principal {
         }
         Self::named(text).with_groups(groups)
     }
+
+    /// Unlike equality, this also compares the groups and the kind of login.
+    pub(crate) fn has_same_rights_as(&self, other: &Self) -> bool {
+        (&self.name, &self.groups, self.by_token) == (&other.name, &other.groups, other.by_token)
+    }
 }
 
 impl PartialEq for Principal {

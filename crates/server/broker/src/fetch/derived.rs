@@ -18,8 +18,8 @@ use crate::{
     fetch::{
         filtered::RequestFilter,
         racks::{self, PreferredReplicas},
-        read::{FetchParams, PartitionResult},
-        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
+        requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
+        result::PartitionResult,
     },
     offsets_topic::{self, partitions::DerivedLog},
     request::{context::Incoming, errors},
@@ -42,7 +42,7 @@ pub(crate) async fn fetch(
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
     // If the client's filter is invalid, the path for stored partitions fails all partitions, including the derived ones.
-    if requested.keys().any(|key| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
+    if requested.iter().any(|(key, _)| is_derived(incoming, key)) && incoming.client.selection().is_ok() {
         Box::pin(fetch_stored_and_derived(incoming, rack, requested, params)).await
     } else {
         racks::fetch(incoming, rack, requested, params).await
@@ -50,7 +50,7 @@ pub(crate) async fn fetch(
 }
 
 fn is_derived(incoming: &Incoming, key: &PartitionKey) -> bool {
-    (key.id.0 == offsets_topic::ID.0 || &*key.name == offsets_topic::NAME)
+    key.may_be_derived()
         && incoming.broker.topic(&key.name, key.id).is_ok_and(|topic| topic.id == offsets_topic::ID)
 }
 
@@ -70,7 +70,7 @@ async fn fetch_stored_and_derived(
             }
         } else {
             positions.push(position);
-            stored.insert(key.clone(), requested.clone());
+            stored.push((key.clone(), *requested));
         }
     }
     let wait = if results.is_empty() { params.wait } else { Duration::ZERO };

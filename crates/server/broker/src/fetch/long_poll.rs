@@ -13,19 +13,14 @@ use crate::{
     PartitionShard,
     auth::authorizer::Operation,
     fetch::{
-        read::{FetchParams, FetchReader, PartitionLookup, PartitionResult, ReadOutput, ReadablePartition},
-        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
+        availability::AvailableData,
+        read::{FetchReader, PartitionLookup, ReadOutput, ReadablePartition},
+        requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
+        result::PartitionResult,
     },
     observability::traffic::Direction,
     request::context::Incoming,
 };
-
-/// The data that the requested partitions could return right now.
-struct AvailableData {
-    bytes: u64,
-    /// Whether waiting is pointless: a partition has an error or an offset out of range, or there is no partition.
-    must_respond: bool,
-}
 
 /// Returns a result for each requested partition, in order. Records that the client's filter rejects do not end the wait.
 pub(super) async fn fetch(
@@ -52,7 +47,7 @@ pub(super) async fn fetch(
             continue;
         }
         let available = availability(&found, &cursors, params);
-        if available.must_respond || timed_out || available.bytes >= params.bytes_min {
+        if timed_out || available.ends_wait(params) {
             let reader =
                 FetchReader { found: &found, requested, cursors: &cursors, params, selection, incoming };
             let output = reader.read().await;
@@ -62,7 +57,7 @@ pub(super) async fn fetch(
                 return apply_quota(incoming, output);
             }
             for (position, end) in output.scan.ends {
-                cursors.to_mut()[position].offset = end;
+                cursors.to_mut()[position].1.offset = end;
             }
         } else if !waiter.watches(found.iter().flatten().map(|readable| &readable.view)) {
             // The next round checks the partitions again after they are watched, so no append is missed.
@@ -127,7 +122,7 @@ async fn confirm_log_ends(
     confirmed_shards: &mut BTreeSet<ShardId>,
 ) -> bool {
     let mut waited = false;
-    for (lookup, cursor) in found.iter().zip(cursors.values()) {
+    for (lookup, (_, cursor)) in found.iter().zip(cursors) {
         let Ok(readable) = lookup else { continue };
         let is_ahead = cursor.offset > readable.view.watermarks().high_watermark;
         if is_ahead && confirmed_shards.insert(readable.shard_id) {
@@ -145,16 +140,14 @@ fn availability(
     params: &FetchParams,
 ) -> AvailableData {
     let mut available = AvailableData { bytes: 0, must_respond: cursors.is_empty() };
-    for (lookup, cursor) in found.iter().zip(cursors.values()) {
+    for (lookup, (_, cursor)) in found.iter().zip(cursors) {
         let Ok(readable) = lookup else {
             available.must_respond = true;
             continue;
         };
-        let marks = readable.view.watermarks();
-        available.must_respond |= cursor.offset > marks.high_watermark || cursor.offset < marks.log_start;
-        let end = if params.read_committed { marks.last_stable_offset } else { marks.high_watermark };
-        let bytes_max = u64::from(cursor.bytes_max.max(0).unsigned_abs());
-        available.bytes += readable.view.available_bytes(cursor.offset, end, bytes_max).min(bytes_max);
+        let partition = AvailableData::of(&readable.view, readable.view.watermarks(), cursor, params);
+        available.must_respond |= partition.must_respond;
+        available.bytes += partition.bytes;
     }
     available
 }

@@ -23,8 +23,8 @@ use crate::{
     broker::LocatedPartition,
     fetch::{
         long_poll,
-        read::{FetchParams, PartitionResult},
-        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
+        requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
+        result::PartitionResult,
     },
     request::context::Incoming,
 };
@@ -38,6 +38,11 @@ const LEADER_ONLY_ERRORS: [ErrorCode; 2] = [ErrorCode::OFFSET_OUT_OF_RANGE, Erro
 /// The broker that the consumer should fetch each partition from next, keyed by the partition's position in the request.
 pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
 
+/// Whether a consumer in this rack may be served by, or redirected to, a read replica.
+pub(super) fn may_use_replicas(incoming: &Incoming, rack: &str) -> bool {
+    !rack.is_empty() && incoming.broker.read_replicas.is_enabled()
+}
+
 /// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the request has no rack id.
 pub(crate) async fn fetch(
     incoming: &Incoming,
@@ -45,10 +50,9 @@ pub(crate) async fn fetch(
     requested: &RequestedPartitions,
     params: &FetchParams,
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
-    let broker = &incoming.broker;
-    if rack.is_empty() || !broker.read_replicas.is_enabled() {
+    if !may_use_replicas(incoming, rack) {
         (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new())
-    } else if broker.config.rack.as_deref() == Some(rack) {
+    } else if incoming.broker.config.rack.as_deref() == Some(rack) {
         fetch_in_rack(incoming, requested, params).await
     } else {
         fetch_across_racks(incoming, rack, requested, params).await
@@ -79,7 +83,7 @@ async fn fetch_across_racks(
     for (position, (key, requested)) in requested.iter().enumerate() {
         if !preferred.contains_key(&position) {
             positions.push(position);
-            remaining.insert(key.clone(), requested.clone());
+            remaining.push((key.clone(), *requested));
         }
     }
     let no_wait = FetchParams { wait: Duration::ZERO, ..*params };

@@ -2,11 +2,10 @@
 //!
 //! The first batch of a response is returned whole, even if it exceeds the limits, so that a consumer always makes progress.
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{ops::Range, sync::Arc};
 
-use bytes::Bytes;
 use klamm_model::{ShardId, TopicId};
-use klamm_partition::{AbortedTransaction, MovePhase, Transactions};
+use klamm_partition::{MovePhase, Transactions};
 use klamm_protocol::ErrorCode;
 use klamm_shard::{
     Fetched, PartitionRead, PartitionView, ReadError, ReadLimits, Watermarks, read_partitions,
@@ -18,7 +17,8 @@ use crate::{
         batches::without_empty_batches,
         client_filter::FetchFilter,
         filtered::{RequestFilter, ScanError, ScanRange},
-        sessions::RequestedPartitions,
+        requested::{FetchParams, RequestedPartitions},
+        result::PartitionResult,
     },
     request::{context::Incoming, errors},
 };
@@ -37,42 +37,6 @@ const FILTER_SCAN_PARTITION_BYTES_MIN: usize = 64 << 10;
 
 /// The number of partitions that are planned and read in one chunk. A read plan takes several times the memory of its results.
 const CHUNK_PARTITIONS_MAX: usize = 4096;
-
-/// The limits of a fetch.
-pub(crate) struct FetchParams {
-    pub(crate) wait: Duration,
-    pub(crate) bytes_min: u64,
-    pub(crate) bytes_max: usize,
-    /// Whether records of open transactions are left out (`isolation.level=read_committed`).
-    pub(crate) read_committed: bool,
-}
-
-/// The result of reading one partition. A fetch may have very many, so this type is kept small.
-pub(crate) struct PartitionResult {
-    /// The partition's index in the fetch's [`RequestedPartitions`].
-    pub(crate) position: usize,
-    pub(crate) error: ErrorCode,
-    pub(crate) high_watermark: i64,
-    pub(crate) last_stable_offset: i64,
-    pub(crate) log_start: i64,
-    /// The transactions whose records the client must discard.
-    pub(crate) aborted: Box<[AbortedTransaction]>,
-    pub(crate) pieces: Vec<Bytes>,
-}
-
-impl PartitionResult {
-    pub(crate) fn error(position: usize, error: ErrorCode) -> Self {
-        Self {
-            position,
-            error,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            log_start: -1,
-            aborted: Box::default(),
-            pieces: Vec::new(),
-        }
-    }
-}
 
 /// A partition that this broker serves and that the client may read.
 pub(super) struct ReadablePartition {
@@ -173,7 +137,7 @@ impl<'a> FetchReader<'a> {
         let (mut reads, mut states) = (Vec::new(), Vec::new());
         for position in chunk {
             let Ok(ReadablePartition { shard, view, .. }) = &found[position] else { continue };
-            let cursor = &self.cursors[position];
+            let (_, cursor) = &self.cursors[position];
             let (marks, transactions) = (view.watermarks(), read_committed.then(|| view.transactions()));
             reads.push(PartitionRead {
                 partitions: &shard.view,
@@ -204,7 +168,7 @@ impl<'a> FetchReader<'a> {
         for (read, state) in reads.iter().zip(states) {
             let range = ScanRange {
                 from: read.offset,
-                requested: self.requested[state.position].offset,
+                requested: self.requested[state.position].1.offset,
                 room: ReadLimits { bytes: remaining.bytes.min(read.bytes_max), end: read.end, ..remaining },
                 at_least_one: !scan.has_records,
             };
@@ -242,7 +206,7 @@ impl<'a> FetchReader<'a> {
             let result = match read {
                 Ok(fetched) => {
                     if fetched.bytes > 0 {
-                        let offsets = fetched.end - self.requested[position].offset;
+                        let offsets = fetched.end - self.requested[position].1.offset;
                         output.volumes.push(ReadVolume {
                             topic: view.id.topic,
                             bytes: fetched.bytes,
@@ -275,7 +239,7 @@ impl<'a> FetchReader<'a> {
         let after = view.watermarks();
         let aborted = match &before.transactions {
             Some(transactions) if fetched.bytes > 0 => {
-                transactions.aborted(self.cursors[before.position].offset, fetched.end)
+                transactions.aborted(self.cursors[before.position].1.offset, fetched.end)
             }
             _ => Vec::new(),
         };

@@ -1,53 +1,36 @@
-//! Translates a Fetch request into the partitions to read and the limits of the read.
+//! Checks the size of a Fetch request, and translates it into the limits of the read.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use klamm_protocol::FetchRequest;
 
 use crate::{
     auth::authorizer::Operation,
-    fetch::{
-        read::FetchParams,
-        sessions::{PartitionKey, RequestedPartition, RequestedPartitions},
-    },
+    fetch::requested::FetchParams,
     request::{
         context::{Incoming, NoResponse},
-        response_budget::UnknownPartitionCounter,
+        response_budget::{UNKNOWN_PARTITIONS_MAX, UnknownPartitionCounter},
     },
 };
 
-/// Returns the partitions that the request lists. Fails if too many of them are unknown.
-pub(crate) fn requested_partitions(
+/// Fails if the request lists too many unknown partitions.
+pub(crate) fn check_unknown_partitions(
     incoming: &Incoming,
     request: &FetchRequest<'_>,
-) -> Result<RequestedPartitions, NoResponse> {
-    let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
-    let (mut requested, mut unknown) =
-        (RequestedPartitions::with_capacity(count), UnknownPartitionCounter::default());
+) -> Result<(), NoResponse> {
+    if request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() <= UNKNOWN_PARTITIONS_MAX {
+        return Ok(());
+    }
+    let mut unknown = UnknownPartitionCounter::default();
     for topic in &request.topics {
-        let name: Arc<str> = Arc::from(&*topic.topic);
         let known = incoming.topic(Operation::Read, &topic.topic, topic.topic_id);
         for partition in &topic.partitions {
             if !known.as_ref().is_ok_and(|topic| topic.has_partition(partition.partition)) {
                 unknown.count_one()?;
             }
-            let key =
-                PartitionKey { name: Arc::clone(&name), id: topic.topic_id, index: partition.partition };
-            requested.insert(
-                key,
-                RequestedPartition {
-                    leader_epoch: partition.current_leader_epoch,
-                    offset: partition.fetch_offset,
-                    bytes_max: partition.partition_max_bytes,
-                    reported: None,
-                    from_replica: false,
-                },
-            );
         }
     }
-    // A fetch session may retain the map, and a request that repeats a partition leaves capacity unused.
-    requested.shrink_to_fit();
-    Ok(requested)
+    Ok(())
 }
 
 /// Returns the request's limits, capped by the broker's configuration and the client's quota.

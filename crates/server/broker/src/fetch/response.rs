@@ -10,9 +10,8 @@ use klamm_protocol::{
 use crate::{
     cluster::nodes::{LeaderHints, Node},
     fetch::{
-        racks::PreferredReplicas,
-        read::{FetchParams, PartitionResult},
-        sessions::RequestedPartitions,
+        partition_set::PartitionSet, racks::PreferredReplicas, requested::FetchParams,
+        result::PartitionResult,
     },
     request::context::{Incoming, TOPIC_IDS_VERSION_MIN},
 };
@@ -47,17 +46,21 @@ pub(crate) fn error_response<'a>(
     FetchResponse { error_code, responses: topics.map(topic).collect(), ..Default::default() }
 }
 
-/// Builds the response from the partitions' results. The caller sets its session id.
+/// Builds the response for the partitions at `positions`. `results` is in the same order, but lacks the idle ones. The caller sets the
+/// session id.
 pub(crate) fn build_response<'a>(
     incoming: &Incoming,
     params: &FetchParams,
-    requested: &RequestedPartitions,
+    partitions: &PartitionSet,
+    positions: &[usize],
     results: Vec<PartitionResult>,
     preferred: &PreferredReplicas,
 ) -> FetchResponse<'a> {
-    let mut responses = group_by_topic(params, requested, results, preferred);
+    let needs_hints =
+        incoming.version >= LEADER_HINTS_SINCE && results.iter().any(|result| result.error.is_err());
+    let mut responses = group_by_topic(params, partitions, positions, results, preferred);
     let mut hints = LeaderHints::new(incoming);
-    for topic in responses.iter_mut().filter(|_| incoming.version >= LEADER_HINTS_SINCE) {
+    for topic in responses.iter_mut().filter(|_| needs_hints) {
         for partition in &mut topic.partitions {
             let index = partition.partition_index;
             let leader = hints.leader(partition.error_code, &topic.topic, topic.topic_id, index);
@@ -69,30 +72,31 @@ pub(crate) fn build_response<'a>(
     FetchResponse { responses, node_endpoints: hints.nodes().map(endpoint).collect(), ..Default::default() }
 }
 
-/// Turns each run of adjacent results of one topic into a topic's response.
+/// Turns each run of adjacent partitions of one topic into a topic's response.
 fn group_by_topic<'a>(
     params: &FetchParams,
-    requested: &RequestedPartitions,
+    partitions: &PartitionSet,
+    positions: &[usize],
     results: Vec<PartitionResult>,
     preferred: &PreferredReplicas,
 ) -> Vec<FetchableTopicResponse<'a>> {
-    let key =
-        |result: &PartitionResult| requested.get_index(result.position).expect("each result was requested").0;
-    let same_topic =
-        |a: &PartitionResult, b: &PartitionResult| (&key(a).name, key(a).id) == (&key(b).name, key(b).id);
-    let run_lengths: Vec<usize> = results.chunk_by(same_topic).map(<[PartitionResult]>::len).collect();
-    let mut results = results.into_iter();
-    let mut responses: Vec<FetchableTopicResponse<'a>> = Vec::with_capacity(run_lengths.len());
-    for length in run_lengths {
-        let first = key(&results.as_slice()[0]);
-        let (topic, topic_id) = (Str::Owned(first.name.to_string()), first.id);
-        let partition = |result: PartitionResult| {
-            let index = key(&result).index;
-            partition_response(index, result, params, preferred)
+    let (mut results, mut responses, mut rest) = (results.into_iter(), Vec::new(), positions);
+    while let Some(first) = rest.first().map(|position| partitions.key(*position)) {
+        let is_same_topic = |position: &&usize| partitions.key(**position).is_of_topic(&first.name, first.id);
+        let run;
+        (run, rest) = rest.split_at(rest.iter().take_while(is_same_topic).count());
+        let partition = |position: &usize| {
+            let result = match results.as_slice() {
+                [next, ..] if next.position == *position => results.next(),
+                _ => None,
+            };
+            let result = result.unwrap_or_else(|| partitions.idle_result(*position));
+            partition_response(partitions.key(*position).index, result, params, preferred)
         };
-        let partitions = results.by_ref().take(length).map(partition).collect();
-        responses.push(FetchableTopicResponse { topic, topic_id, partitions });
+        let (topic, partitions) = (Str::Owned(first.name.to_string()), run.iter().map(partition).collect());
+        responses.push(FetchableTopicResponse { topic, topic_id: first.id, partitions });
     }
+    assert!(results.next().is_none(), "results are in the order of the positions");
     responses
 }
 

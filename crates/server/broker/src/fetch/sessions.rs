@@ -2,55 +2,27 @@
 //! cache is full, a new session evicts the least recently used one, if that was idle for two minutes. Otherwise the new consumer gets no
 //! session.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, time::Duration};
 
-use indexmap::IndexMap;
-use klamm_protocol::{ErrorCode, Uuid};
+use klamm_protocol::ErrorCode;
 use parking_lot::Mutex;
+
+use crate::fetch::partition_set::PartitionSet;
+
+/// The session id of a fetch without a session.
+pub(crate) const NO_SESSION: i32 = 0;
 
 /// The minimum idle time before a session may be evicted for a new one (Kafka's default).
 const EVICTION_IDLE_MIN: Duration = Duration::from_secs(120);
 
-/// The limit on the total number of partitions in all sessions. At the limit they use about 100 MiB.
+/// The limit on the total number of partitions in all sessions. At the limit they use at most 160 MB.
 const CACHED_PARTITIONS_MAX: usize = 500_000;
-
-/// Identifies a partition in a fetch request, by topic name or by topic id.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) struct PartitionKey {
-    /// The topic's name; empty if the fetch identifies topics by id (v13 and later).
-    pub(crate) name: Arc<str>,
-    /// The topic's id; zero if the fetch identifies topics by name.
-    pub(crate) id: Uuid,
-    pub(crate) index: i32,
-}
-
-/// The fetch position and limits of one partition.
-#[derive(Debug, Clone)]
-pub(crate) struct RequestedPartition {
-    pub(crate) leader_epoch: i32,
-    pub(crate) offset: i64,
-    pub(crate) bytes_max: i32,
-    /// The offsets last sent to the client. None if no response has contained the partition yet, or if the last one had an error for it.
-    pub(crate) reported: Option<ReportedOffsets>,
-    /// Whether this fetch reads the partition from a read replica. Never set in a session's stored partitions.
-    pub(crate) from_replica: bool,
-}
-
-/// The offsets of a partition in the last response that contained it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ReportedOffsets {
-    pub(crate) high_watermark: i64,
-    pub(crate) log_start: i64,
-}
-
-/// The partitions of a fetch, in the order in which they are served.
-pub(crate) type RequestedPartitions = IndexMap<PartitionKey, RequestedPartition>;
 
 /// A fetch session's state. It is taken out of the cache while a fetch uses it.
 pub(crate) struct FetchSession {
     pub(crate) id: i32,
     pub(crate) epoch: i32,
-    pub(crate) partitions: RequestedPartitions,
+    pub(crate) partitions: PartitionSet,
 }
 
 struct CachedSession {
@@ -114,6 +86,7 @@ impl FetchSessions {
     /// Returns a session to the cache and increments its epoch, which wraps to 1. A session that has outgrown the remaining capacity is
     /// dropped, and its client starts over with a full fetch.
     pub(crate) fn put_back(&self, mut session: FetchSession, now: Duration) {
+        session.partitions.shrink();
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
         let mut cache = self.cache.lock();
         if cache.remove(session.id) && cache.has_capacity_for(session.partitions.len()) {
@@ -123,46 +96,53 @@ impl FetchSessions {
 
     /// Closes a session, if it exists.
     pub(crate) fn close(&self, id: i32) {
-        self.cache.lock().remove(id);
+        if id != NO_SESSION {
+            self.cache.lock().remove(id);
+        }
     }
 
-    /// Creates a session and returns its id, which is drawn from `random`. If the cache has no capacity, returns the partitions as the
-    /// error. The first incremental fetch has epoch 1.
+    /// Moves the partitions into a new session and returns its id, which is drawn from `random`. Returns None if the cache has no
+    /// capacity. The first incremental fetch has epoch 1.
     pub(crate) fn create(
         &self,
-        partitions: RequestedPartitions,
+        partitions: &mut PartitionSet,
         now: Duration,
         mut random: impl FnMut() -> u64,
-    ) -> Result<i32, RequestedPartitions> {
+    ) -> Option<i32> {
         let mut cache = self.cache.lock();
         if cache.by_id.len() >= self.sessions_max || !cache.has_capacity_for(partitions.len()) {
             let oldest = cache.by_id.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
             match oldest.map(|(id, cached)| (*id, cached.used_at)) {
                 Some((id, used)) if now.saturating_sub(used) >= EVICTION_IDLE_MIN => drop(cache.remove(id)),
-                _ => return Err(partitions),
+                _ => return None,
             }
             if !cache.has_capacity_for(partitions.len()) {
-                return Err(partitions);
+                return None;
             }
         }
         let id = loop {
             let id = (random() & 0x7fff_ffff) as i32;
-            if id != 0 && !cache.by_id.contains_key(&id) {
+            if id != NO_SESSION && !cache.by_id.contains_key(&id) {
                 break id;
             }
         };
-        cache.insert(id, FetchSession { id, epoch: 1, partitions }, now);
-        Ok(id)
+        cache.insert(id, FetchSession { id, epoch: 1, partitions: std::mem::take(partitions) }, now);
+        Some(id)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use klamm_protocol::{
+        FetchRequest,
+        fetch::{FetchPartition, FetchTopic},
+    };
+
     use super::*;
 
     fn sessions() -> (FetchSessions, i32) {
         let sessions = FetchSessions::new(1);
-        let id = sessions.create(IndexMap::new(), Duration::ZERO, || 7).unwrap();
+        let id = sessions.create(&mut PartitionSet::default(), Duration::ZERO, || 7).unwrap();
         (sessions, id)
     }
 
@@ -178,16 +158,17 @@ mod tests {
         assert_eq!(sessions.take(id, 3).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND));
     }
 
-    fn partitions(indexes: std::ops::Range<i32>) -> RequestedPartitions {
-        let requested = RequestedPartition {
-            leader_epoch: -1,
-            offset: 0,
-            bytes_max: 0,
-            reported: None,
-            from_replica: false,
-        };
-        let key = |index| PartitionKey { name: "t".into(), id: Uuid::ZERO, index };
-        indexes.map(|index| (key(index), requested.clone())).collect()
+    fn request(indexes: std::ops::Range<i32>) -> FetchRequest<'static> {
+        let partitions =
+            indexes.map(|partition| FetchPartition { partition, ..Default::default() }).collect();
+        let topic = FetchTopic { topic: "t".into(), partitions, ..Default::default() };
+        FetchRequest { topics: vec![topic], ..Default::default() }
+    }
+
+    fn partitions(indexes: std::ops::Range<i32>) -> PartitionSet {
+        let mut partitions = PartitionSet::default();
+        partitions.replace(&request(indexes));
+        partitions
     }
 
     #[test]
@@ -196,11 +177,11 @@ mod tests {
         let half = CACHED_PARTITIONS_MAX as i32 / 2;
         let mut ids = 1..;
         let mut create =
-            |count| sessions.create(partitions(0..count), Duration::ZERO, || ids.next().unwrap());
+            |count| sessions.create(&mut partitions(0..count), Duration::ZERO, || ids.next().unwrap());
         let (first, second) = (create(half).unwrap(), create(half).unwrap());
-        assert!(create(1).is_err(), "no room");
+        assert!(create(1).is_none(), "no room");
         let mut session = sessions.take(first, 1).unwrap();
-        session.partitions.extend(partitions(half..half + 1));
+        session.partitions.update(&request(half..half + 1));
         sessions.put_back(session, Duration::ZERO);
         assert_eq!(sessions.take(first, 2).err(), Some(ErrorCode::FETCH_SESSION_ID_NOT_FOUND), "it grew");
         let third = create(half).unwrap();
@@ -212,8 +193,8 @@ mod tests {
     #[test]
     fn only_idle_sessions_are_evicted() {
         let (sessions, first) = sessions();
-        assert!(sessions.create(IndexMap::new(), Duration::from_secs(119), || 8).is_err());
-        let second = sessions.create(IndexMap::new(), Duration::from_secs(120), || 8).unwrap();
+        assert!(sessions.create(&mut PartitionSet::default(), Duration::from_secs(119), || 8).is_none());
+        let second = sessions.create(&mut PartitionSet::default(), Duration::from_secs(120), || 8).unwrap();
         assert_ne!(first, second);
         assert!(sessions.take(first, 1).is_err());
     }

@@ -10,14 +10,12 @@ use klamm_protocol::{ErrorCode, FetchRequest, FetchResponse};
 use crate::{
     auth::authorizer::{Operation, Resource},
     fetch::{
-        derived,
-        incremental::{
-            SessionGuard, has_partition_update, record_reported_offsets, update_session_partitions,
-        },
-        read::FetchParams,
-        request::{fetch_params, requested_partitions},
+        changed,
+        incremental::{SessionGuard, has_partition_update},
+        request::{check_unknown_partitions, fetch_params},
+        requested::FetchParams,
         response::{build_response, error_response},
-        sessions::{FetchSession, FetchSessions, RequestedPartitions},
+        sessions::{FetchSession, FetchSessions, NO_SESSION},
     },
     request::context::{Incoming, NoResponse},
 };
@@ -31,10 +29,10 @@ const FINAL_SESSION_EPOCH: i32 = -1;
 
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
-    mut request: FetchRequest<'a>,
+    request: FetchRequest<'a>,
 ) -> Result<FetchResponse<'a>, NoResponse> {
-    // Parse and authorize the request, and find its session.
-    let requested = requested_partitions(incoming, &request)?;
+    // Check and authorize the request, and find its session.
+    check_unknown_partitions(incoming, &request)?;
     if let Err(code) = authorize_replica_fetch(incoming, &request) {
         return Ok(error_response(incoming.version, &request, code));
     }
@@ -43,13 +41,11 @@ pub(crate) async fn handle<'a>(
         Ok(session) => session,
         Err(code) => return Ok(error_response(incoming.version, &request, code)),
     };
-    // Free the request's topics, which `requested` has replaced. A fetch of many partitions needs that memory for its response.
-    request.topics = Vec::new();
 
     // Wait for records, read them, and respond.
     Ok(match session {
-        None => full_fetch(incoming, &request, requested, &params).await,
-        Some(session) => incremental_fetch(incoming, &request, requested, &params, session).await,
+        None => full_fetch(incoming, request, &params).await,
+        Some(session) => incremental_fetch(incoming, request, &params, session).await,
     })
 }
 
@@ -79,40 +75,50 @@ fn take_session(
 /// Responds for every requested partition, and creates a session if the client requests one and the cache has capacity.
 async fn full_fetch<'a>(
     incoming: &Incoming,
-    request: &FetchRequest<'a>,
-    mut requested: RequestedPartitions,
+    mut request: FetchRequest<'a>,
     params: &FetchParams,
 ) -> FetchResponse<'a> {
-    let (results, preferred) = derived::fetch(incoming, &request.rack_id, &requested, params).await;
-    record_reported_offsets(&mut requested, &results);
-    let mut response = build_response(incoming, params, &requested, results, &preferred);
-    if request.session_epoch == INITIAL_SESSION_EPOCH && !requested.is_empty() {
-        let (sessions, env) = (&incoming.broker.fetch_sessions, &incoming.broker.env);
-        response.session_id =
-            sessions.create(requested, env.clock.monotonic(), || env.entropy.u64()).unwrap_or(0);
+    let broker = &incoming.broker;
+    let mut cached = incoming.fetch_cache.take(&broker.fetch_cache_memory);
+    let partitions = &mut cached.partitions;
+    let positions = partitions.replace(&request);
+    // A fetch of many partitions needs this memory for its response.
+    request.topics = Vec::new();
+
+    let (results, preferred) = changed::fetch(incoming, &request.rack_id, partitions, params).await;
+    partitions.record_reported_offsets(&results);
+    let mut response = build_response(incoming, params, partitions, &positions, results, &preferred);
+    if request.session_epoch == INITIAL_SESSION_EPOCH && !positions.is_empty() {
+        partitions.forget_unlisted();
+        let (now, random) = (broker.env.clock.monotonic(), || broker.env.entropy.u64());
+        response.session_id = broker.fetch_sessions.create(partitions, now, random).unwrap_or(NO_SESSION);
     }
+    incoming.fetch_cache.put_back(cached, &broker.fetch_cache_memory);
     response
 }
 
-/// Applies the request to its session, reads all of the session's partitions, and responds for those that have changed.
+/// Applies the request to its session, and responds for the session's partitions that have changed.
 async fn incremental_fetch<'a>(
     incoming: &Incoming,
-    request: &FetchRequest<'a>,
-    requested: RequestedPartitions,
+    mut request: FetchRequest<'a>,
     params: &FetchParams,
     session: FetchSession,
 ) -> FetchResponse<'a> {
     let session_id = session.id;
     let mut guard = SessionGuard::new(&incoming.broker, session);
     let partitions = guard.partitions();
-    update_session_partitions(partitions, requested, request);
+    partitions.update(&request);
+    request.topics = Vec::new();
 
-    let (mut results, preferred) = derived::fetch(incoming, &request.rack_id, partitions, params).await;
-    results.retain(|result| has_partition_update(&partitions[result.position], result, &preferred));
-    record_reported_offsets(partitions, &results);
-    let with_records: Vec<usize> =
-        results.iter().filter(|result| !result.pieces.is_empty()).map(|result| result.position).collect();
-    let response = build_response(incoming, params, partitions, results, &preferred);
-    guard.move_to_back(with_records);
-    FetchResponse { session_id, ..response }
+    let (mut results, preferred) = changed::fetch(incoming, &request.rack_id, partitions, params).await;
+    results.retain(|result| has_partition_update(partitions.reported(result.position), result, &preferred));
+    partitions.record_reported_offsets(&results);
+    for with_records in results.iter().filter(|result| !result.pieces.is_empty()) {
+        partitions.move_to_back(with_records.position);
+    }
+    let positions: Vec<usize> = results.iter().map(|result| result.position).collect();
+    FetchResponse {
+        session_id,
+        ..build_response(incoming, params, partitions, &positions, results, &preferred)
+    }
 }

@@ -22,6 +22,7 @@ use crate::{
         authorizer::{Operation, Resource},
         sasl::Login,
     },
+    fetch::connection_cache::ConnectionFetchCache,
     observability::{access_log::DeniedCaller, outside_commits::NonMemberCommitTracker},
     produce::inflate_budget::{DecompressionBudget, OutOfFrameMemory},
     produce::order::ProduceOrder,
@@ -77,6 +78,7 @@ pub(crate) struct Incoming {
     pub(crate) extra_memory: OutOfFrameMemory,
     /// Keeps the connection's Produce requests in order.
     pub(crate) produce_order: Arc<ProduceOrder>,
+    pub(crate) fetch_cache: Arc<ConnectionFetchCache>,
     pub(crate) share_sessions: Arc<ConnectionShareSessions>,
     pub(crate) outside_commits: Arc<NonMemberCommitTracker>,
     pub(crate) waited_us: AtomicU64,

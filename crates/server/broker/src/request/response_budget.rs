@@ -14,7 +14,7 @@ const REPEAT_BUDGET_REQUEST_SIZE_FACTOR: usize = 4;
 const REPEAT_BUDGET_EXTRA_BYTES: usize = 1 << 20;
 
 /// The maximum number of unknown partitions in one request. Each one's response entry takes far more memory than its name.
-const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+pub(crate) const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 
 /// Counts the unknown partitions that a request names, to enforce their limit.
 #[derive(Default)]

@@ -1,0 +1,314 @@
+//! The partitions that a consumer fetches, kept from one request to the next (`docs/adr/0068-fetches-track-changes.md`).
+//!
+//! A partition is *idle* if the consumer has read it to the end and knows its current offsets. A fetch neither looks up nor reads an idle
+//! partition. The partition becomes *stale* when it changes, when the consumer requests another offset, or when the [`LookupContext`]
+//! changes. [`PartitionSet::refresh`] looks up the stale partitions, and each of them is then idle or *pending*. A fetch reads the pending
+//! ones.
+//!
+//! Invariant: the tracker watches each listed partition that is not stale, or has a change of it to report.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use indexmap::IndexMap;
+use klamm_protocol::{ErrorCode, FetchRequest, fetch::FetchPartition};
+use klamm_shard::{ChangeTracker, PartitionView};
+
+use crate::fetch::{
+    availability::AvailableData,
+    lookup_context::{LookupContext, LookupInputs},
+    requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
+    result::PartitionResult,
+};
+
+/// The memory of one partition in a set, with its registration in the partition and the spare capacity of the tables.
+const PARTITION_BYTES: usize = 320;
+/// A set is rebuilt when it has this many more unlisted partitions than listed ones.
+const UNLISTED_SURPLUS_MAX: usize = 64;
+/// The rank of a partition that a session has forgotten.
+const UNLISTED: u64 = 0;
+
+/// The offsets of a partition in the last response that contained it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ReportedOffsets {
+    pub(crate) high_watermark: i64,
+    pub(crate) last_stable_offset: i64,
+    pub(crate) log_start: i64,
+}
+
+impl ReportedOffsets {
+    /// Returns the offsets that a result reports, or None if it is an error.
+    pub(crate) fn of(result: &PartitionResult) -> Option<Self> {
+        let PartitionResult { error, high_watermark, last_stable_offset, log_start, .. } = *result;
+        error.is_ok().then_some(Self { high_watermark, last_stable_offset, log_start })
+    }
+}
+
+/// Authorizes and locates a partition.
+type FindView<'a> = &'a dyn Fn(&PartitionKey, &RequestedPartition) -> Result<Arc<PartitionView>, ErrorCode>;
+
+struct Entry {
+    requested: RequestedPartition,
+    /// None if no response has contained the partition yet, or if the last one had an error for it.
+    reported: Option<ReportedOffsets>,
+    /// Partitions are served in the order of their ranks.
+    rank: u64,
+    /// The position of the partition that followed this one in the last request. Clients repeat their order, so this saves hashing.
+    successor: u32,
+    is_stale: bool,
+}
+
+/// The partitions of a fetch session, or of a connection's fetches without a session. A partition is identified by its position.
+#[derive(Default)]
+pub(crate) struct PartitionSet {
+    entries: IndexMap<PartitionKey, Entry>,
+    last_rank: u64,
+    /// Partitions with a higher rank are *listed*: they belong to the current fetch. Clients often list the others again soon.
+    unlisted_rank_max: u64,
+    listed: usize,
+    /// The memory of the topics' names.
+    name_bytes: usize,
+    may_have_derived: bool,
+    stale: Vec<usize>,
+    /// The bytes that each pending partition has available, and their sum.
+    pending: BTreeMap<usize, u64>,
+    pending_bytes: u64,
+    tracker: ChangeTracker,
+    context: Option<LookupContext>,
+}
+
+impl PartitionSet {
+    /// Returns the number of partitions that the set keeps in memory.
+    pub(crate) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Estimates the set's memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.len() * PARTITION_BYTES + self.name_bytes
+    }
+
+    /// Whether a partition may belong to the derived offsets topic, whose changes are not tracked.
+    pub(super) fn may_have_derived(&self) -> bool {
+        self.may_have_derived
+    }
+
+    pub(super) fn key(&self, position: usize) -> &PartitionKey {
+        self.entries.get_index(position).expect("positions are stable during a fetch").0
+    }
+
+    pub(crate) fn reported(&self, position: usize) -> Option<ReportedOffsets> {
+        self.entries[position].reported
+    }
+
+    /// Replaces the listed partitions with those of a full fetch. Returns their positions in the request's order, without repeats.
+    pub(crate) fn replace(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
+        (self.unlisted_rank_max, self.listed) = (self.last_rank, 0);
+        self.list_all(request)
+    }
+
+    /// Adds or updates the partitions of an incremental fetch, and removes those that it lists as forgotten.
+    pub(crate) fn update(&mut self, request: &FetchRequest<'_>) {
+        self.list_all(request);
+        for topic in &request.forgotten_topics_data {
+            let mut key = PartitionKey { name: Arc::from(&*topic.topic), id: topic.topic_id, index: 0 };
+            for index in &topic.partitions {
+                key.index = *index;
+                if let Some(entry) = self.entries.get_mut(&key) {
+                    self.listed -= usize::from(entry.rank > self.unlisted_rank_max);
+                    (entry.rank, entry.reported) = (UNLISTED, None);
+                }
+            }
+        }
+    }
+
+    /// Lists the request's partitions, and returns the positions of those that were not listed before.
+    fn list_all(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
+        // A cancelled fetch may have left pending partitions.
+        self.take_pending();
+        let mut added = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
+        let (mut previous, mut expected) = (None::<usize>, 0);
+        for topic in &request.topics {
+            let mut name: Option<Arc<str>> = None;
+            for partition in &topic.partitions {
+                let (id, index) = (topic.topic_id, partition.partition);
+                let position = match self.entries.get_index(expected) {
+                    Some((key, _)) if key.index == index && key.is_of_topic(&topic.topic, id) => expected,
+                    _ => {
+                        let name = Arc::clone(name.get_or_insert_with(|| Arc::from(&*topic.topic)));
+                        let position = self.find_or_insert(PartitionKey { name, id, index });
+                        if let Some(previous) = previous {
+                            self.entries[previous].successor = position as u32;
+                        }
+                        position
+                    }
+                };
+                if self.list(position, partition) {
+                    added.push(position);
+                }
+                (previous, expected) = (Some(position), self.entries[position].successor as usize);
+            }
+        }
+        self.listed += added.len();
+        added
+    }
+
+    fn find_or_insert(&mut self, key: PartitionKey) -> usize {
+        let entry = self.entries.entry(key);
+        let position = entry.index();
+        entry.or_insert_with_key(|key| {
+            self.name_bytes += key.name.len();
+            self.may_have_derived |= key.may_be_derived();
+            let requested = RequestedPartition::default();
+            Entry { requested, reported: None, rank: UNLISTED, successor: 0, is_stale: false }
+        });
+        position
+    }
+
+    /// Applies the request's fields for one partition. Returns true if the partition was not listed before.
+    fn list(&mut self, position: usize, partition: &FetchPartition) -> bool {
+        let (entry, requested) = (&mut self.entries[position], RequestedPartition::from(partition));
+        let is_added = entry.rank <= self.unlisted_rank_max;
+        if is_added {
+            self.last_rank += 1;
+            entry.rank = self.last_rank;
+        }
+        if entry.requested != requested || entry.reported.is_none() {
+            entry.requested = requested;
+            self.mark_stale(position);
+        }
+        is_added
+    }
+
+    fn mark_stale(&mut self, position: usize) {
+        if !std::mem::replace(&mut self.entries[position].is_stale, true) {
+            self.stale.push(position);
+        }
+    }
+
+    /// Looks up the stale partitions, and returns the data that the pending ones could return now.
+    pub(super) fn refresh(
+        &mut self,
+        inputs: &LookupInputs<'_>,
+        find_view: FindView<'_>,
+        params: &FetchParams,
+    ) -> AvailableData {
+        if !self.context.as_ref().is_some_and(|context| context.is_current(inputs)) {
+            self.context = Some(LookupContext::capture(inputs));
+            (0..self.len()).for_each(|position| self.mark_stale(position));
+        }
+        self.tracker.take_changed().into_iter().for_each(|position| self.mark_stale(position));
+        let mut must_respond = self.listed == 0;
+        while let Some(position) = self.stale.pop() {
+            self.entries[position].is_stale = false;
+            self.pending_bytes -= self.pending.remove(&position).unwrap_or(0);
+            if let Some(available) = self.inspect(position, find_view, params) {
+                must_respond |= available.must_respond;
+                self.pending_bytes += available.bytes;
+                self.pending.insert(position, available.bytes);
+            }
+        }
+        AvailableData { bytes: self.pending_bytes, must_respond }
+    }
+
+    /// Watches a partition, and returns the data that it has available. Returns None if it is idle or unlisted.
+    fn inspect(
+        &mut self,
+        position: usize,
+        find_view: FindView<'_>,
+        params: &FetchParams,
+    ) -> Option<AvailableData> {
+        let (key, entry) = self.entries.get_index_mut(position).expect("stale positions are valid");
+        if entry.rank <= self.unlisted_rank_max {
+            // This makes the partition stale when it is listed again.
+            entry.reported = None;
+            return None;
+        }
+        // The fetch responds at once and reads this partition anyway, so a lookup would be wasted.
+        let is_behind = entry.reported.is_some_and(|last| entry.requested.offset < last.last_stable_offset);
+        if is_behind && self.pending_bytes >= params.bytes_min {
+            return Some(AvailableData::MUST_RESPOND);
+        }
+        let Ok(view) = find_view(key, &entry.requested) else {
+            return Some(AvailableData::MUST_RESPOND);
+        };
+        self.tracker.watch(position, &view);
+        let marks = view.watermarks();
+        let available = AvailableData::of(&view, marks, &entry.requested, params);
+        let current = ReportedOffsets {
+            high_watermark: marks.high_watermark,
+            last_stable_offset: marks.last_stable_offset,
+            log_start: marks.log_start,
+        };
+        let is_at_end = !available.must_respond && entry.requested.offset >= params.readable_end(marks);
+        (!is_at_end || entry.reported != Some(current)).then_some(available)
+    }
+
+    /// Waits until a watched partition has changed since the last refresh.
+    pub(super) async fn changed(&self) {
+        self.tracker.changed().await;
+    }
+
+    /// Returns the pending partitions in the order in which they are served. The next fetch looks them up again.
+    pub(super) fn take_pending(&mut self) -> Vec<usize> {
+        self.pending_bytes = 0;
+        let pending = std::mem::take(&mut self.pending);
+        self.prepare_read(pending.into_keys().collect())
+    }
+
+    /// Like [`Self::take_pending`], for all listed partitions.
+    pub(super) fn take_listed(&mut self) -> Vec<usize> {
+        let listed = (0..self.len()).filter(|position| self.entries[*position].rank > self.unlisted_rank_max);
+        self.prepare_read(listed.collect())
+    }
+
+    fn prepare_read(&mut self, mut positions: Vec<usize>) -> Vec<usize> {
+        positions.sort_unstable_by_key(|position| self.entries[*position].rank);
+        positions.iter().for_each(|position| self.mark_stale(*position));
+        positions
+    }
+
+    /// Returns the fetch offsets and limits of these partitions.
+    pub(super) fn requested(&self, positions: &[usize]) -> RequestedPartitions {
+        positions.iter().map(|at| (self.key(*at).clone(), self.entries[*at].requested)).collect()
+    }
+
+    /// Remembers the offsets that a response reports, for the next fetch to compare with.
+    pub(crate) fn record_reported_offsets(&mut self, results: &[PartitionResult]) {
+        for result in results {
+            self.entries[result.position].reported = ReportedOffsets::of(result);
+        }
+    }
+
+    /// Returns the result of an idle partition.
+    pub(crate) fn idle_result(&self, position: usize) -> PartitionResult {
+        let ReportedOffsets { high_watermark, last_stable_offset, log_start } =
+            self.reported(position).expect("an idle partition has been reported");
+        let empty = PartitionResult::error(position, ErrorCode::NONE);
+        PartitionResult { high_watermark, last_stable_offset, log_start, ..empty }
+    }
+
+    /// Makes the next fetch serve a listed partition after all others.
+    pub(crate) fn move_to_back(&mut self, position: usize) {
+        self.last_rank += 1;
+        self.entries[position].rank = self.last_rank;
+    }
+
+    /// Forgets the offsets of the unlisted partitions, so that a new session reports them when they are added to it.
+    pub(crate) fn forget_unlisted(&mut self) {
+        let unlisted = self.entries.values_mut().filter(|entry| entry.rank <= self.unlisted_rank_max);
+        unlisted.for_each(|entry| entry.reported = None);
+    }
+
+    /// Drops the unlisted partitions if they outnumber the listed ones. This changes the positions.
+    pub(crate) fn shrink(&mut self) {
+        if self.len() <= 2 * self.listed + UNLISTED_SURPLUS_MAX {
+            return;
+        }
+        let Self { entries, last_rank, unlisted_rank_max, listed, .. } = std::mem::take(self);
+        *self = Self { last_rank, unlisted_rank_max, listed, ..Self::default() };
+        for (key, entry) in entries.into_iter().filter(|(_, entry)| entry.rank > unlisted_rank_max) {
+            let position = self.find_or_insert(key);
+            self.entries[position] = Entry { is_stale: false, ..entry };
+        }
+    }
+}
