@@ -56,6 +56,12 @@ impl SimDisk {
         self
     }
 
+    /// Replaces the seeded limits of the disk's random latency.
+    #[cfg(test)]
+    pub(crate) fn limit_latency(&self, ms_max: u64) {
+        self.0.lock().limit_latency(ms_max);
+    }
+
     /// The disk as the next broker sees it; an earlier mount is dead.
     pub fn mount(&self) -> Arc<dyn Disk> {
         let mut state = self.0.lock();

@@ -33,6 +33,11 @@ pub trait PeerHandler: Send + Sync + 'static {
         None
     }
 
+    /// Receives the first call of each connection. The returned guard is dropped when the connection ends, before this side closes it.
+    fn connection_guard(&self, _from: BrokerId, _kind: u16, _body: &Bytes) -> Option<Box<dyn Send>> {
+        None
+    }
+
     /// A hook for auditing, which receives each call with the caller's address before the call is handled.
     fn audit(&self, _address: &str, _kind: u16, _body: &Bytes) {}
 }

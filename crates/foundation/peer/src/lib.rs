@@ -7,6 +7,7 @@
 //! Contract: a call is handled at most once. [`PeerError`] shows whether a failed call may have been handled.
 
 mod call;
+mod crash;
 mod error;
 mod frame;
 mod handler;
@@ -26,6 +27,7 @@ mod stream;
 mod tests;
 
 pub use call::{Call, Raw, Repeated, WireEncoding, serve};
+pub use crash::{Crash, CrashDetector};
 pub use error::{PeerError, Refusal, TransportError, UnknownKind, Unreachable};
 pub use handler::{PeerHandler, Response};
 pub use limits::Limits;

@@ -157,6 +157,10 @@ pub struct PendingCall {
 }
 
 impl PendingCall {
+    pub(crate) fn into_connection(self) -> PeerConnection {
+        self.connection
+    }
+
     /// Whether the peer is known to submit this connection's calls in order. False until the handshake is complete.
     pub fn is_ordered(&self) -> bool {
         self.connection.version.get().is_some_and(|version| *version >= ORDERED_CALLS_VERSION_MIN)

@@ -75,6 +75,7 @@ async fn read_calls<H: PeerHandler>(
     let idle_max = limits.idle_max * IDLE_TIMEOUT_FACTOR;
     let mut calls = JoinSet::new();
     let mut bytes = 0;
+    let mut guard = None;
     loop {
         let has_capacity = calls.len() < limits.calls_max && bytes < limits.calls_bytes_max;
         let frame = tokio::select! { biased;
@@ -98,6 +99,7 @@ async fn read_calls<H: PeerHandler>(
             Ok(Err(error)) => return ConnectionError::Frame(error),
             Err(error) => return error,
         };
+        guard.get_or_insert_with(|| shared.handler.connection_guard(from, request.kind, &request.body));
         shared.handler.audit(address, request.kind, &request.body);
         let (shared, responses, size) = (Arc::clone(shared), responses.clone(), request.body.len());
         bytes += size;

@@ -31,9 +31,9 @@ klamm_peer::calls! {
         Leave = 4: () => (),
         /// From the controller: stop serving these shards.
         Release = 5: Repeated<ShardId> => (),
-        /// From a controller that is stepping down: become the next controller.
+        /// From a controller that is stepping down: become the next controller. From another broker: the caller has lost the controller.
         Succeed = 6: () => (),
-        /// From the controller: prepare to take these shards over from another broker.
+        /// From the controller: prepare to take these shards over from another broker. Without shards, it is a crash detector's keepalive.
         Prepare = 7: Repeated<ShardId> => (),
         /// From the controller: check whether the stores respond.
         CheckStores = 8: () => CheckStoresResponse,

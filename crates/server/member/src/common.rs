@@ -10,8 +10,8 @@ use std::{
 };
 
 use klamm_broker::{Broker, LocalShards};
-use klamm_cluster::Registration;
-use klamm_env::Env;
+use klamm_cluster::{Cluster, Registration};
+use klamm_env::{Env, watch};
 use klamm_model::{BrokerId, ShardId};
 use klamm_peer::{Call, PeerAddress, PeerError, Peers, Unreachable};
 use klamm_shard::ShardState;
@@ -21,6 +21,7 @@ use tokio::{sync::Notify, time::timeout};
 use crate::{
     Settings, Stores,
     calls::{Kind, ShardLoad},
+    crashes::Crashes,
     host::ShardHost,
 };
 
@@ -46,6 +47,7 @@ pub(crate) struct MemberContext {
     pub(crate) has_left: AtomicBool,
     /// The last monotonic time at which this broker knew that it was not fenced.
     pub(crate) confirmed_at: Mutex<Duration>,
+    pub(crate) crashes: watch::Sender<Crashes>,
 }
 
 impl MemberContext {
@@ -99,8 +101,44 @@ impl MemberContext {
 
     /// Records that this broker was not fenced at the monotonic time `at`.
     pub(crate) fn confirm_membership(&self, at: Duration) {
-        *self.confirmed_at.lock() = at;
-        self.local_shards.set_unfenced_until(at + crate::timing::SUSPECT_BROKER_AFTER);
+        // The lock is held throughout, so that a concurrent `suspend_lease` is not overwritten.
+        let mut confirmed_at = self.confirmed_at.lock();
+        *confirmed_at = at;
+        let lease =
+            if self.may_be_presumed_dead() { Duration::ZERO } else { crate::timing::SUSPECT_BROKER_AFTER };
+        self.local_shards.set_unfenced_until(at + lease);
+    }
+
+    /// Makes reads confirm their shards' ownership for a while, because `watcher` may replace this broker without waiting for its lease.
+    pub(crate) fn suspend_lease(&self, watcher: BrokerId) {
+        let confirmed_at = self.confirmed_at.lock();
+        self.crashes.send_modify(|crashes| {
+            crashes.lost_watchers.insert(watcher, self.env.clock.monotonic());
+        });
+        if self.may_be_presumed_dead() {
+            self.local_shards.set_unfenced_until(*confirmed_at);
+        }
+    }
+
+    fn may_be_presumed_dead(&self) -> bool {
+        self.crashes
+            .borrow()
+            .may_be_presumed_dead(&self.local_shards.image.load(), self.env.clock.monotonic())
+    }
+
+    /// Returns whether a broker has crashed recently, and not before the monotonic time `since`.
+    pub(crate) fn has_crashed_since(&self, image: &Cluster, id: BrokerId, since: Duration) -> bool {
+        self.crashes.borrow().crashed_at(image, id, self.env.clock.monotonic()).is_some_and(|at| at >= since)
+    }
+
+    /// Returns whether any broker has crashed recently.
+    pub(crate) fn is_failing_over(&self) -> bool {
+        self.crashes.borrow().latest(self.env.clock.monotonic()).is_some()
+    }
+
+    /// Returns whether this broker should replace a crashed controller without waiting for the election timeout.
+    pub(crate) fn should_succeed(&self, image: &Cluster) -> bool {
+        self.crashes.borrow().should_succeed(image, self.id, self.env.clock.monotonic())
     }
 
     /// Returns the time since this broker last knew that it was not fenced.

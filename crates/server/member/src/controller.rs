@@ -1,4 +1,4 @@
-//! The controller role: it receives the other brokers' heartbeats, fences brokers that go silent, and assigns shards to brokers.
+//! The controller role: it receives the other brokers' heartbeats, fences brokers that crash or go silent, and assigns shards to brokers.
 
 use std::{
     collections::BTreeMap,
@@ -121,11 +121,15 @@ impl Controller {
     /// Runs the controller until another broker takes shard 0 over, or should do so. In the second case, returns that broker.
     pub(crate) async fn run(&self, common: &MemberContext) -> Option<BrokerId> {
         let checks = async {
+            let mut crashes = common.crashes.subscribe();
             let mut changes = common.local_shards.image.changes();
             loop {
                 // The next check retries anything that fails now.
                 match self.check_cluster(common).await {
-                    Ok(()) => self.wait_for_next_check(common, &mut changes).await,
+                    Ok(()) => tokio::select! { biased;
+                        Ok(()) = crashes.changed() => {}
+                        () = self.wait_for_next_check(common, &mut changes) => {}
+                    },
                     Err(_) => sleep(URGENT_CHECK_INTERVAL).await,
                 }
             }
@@ -307,6 +311,7 @@ impl Controller {
             let silence =
                 if registration.id == common.id { Duration::ZERO } else { now.saturating_sub(heard) };
             if silence > SESSION_TIMEOUT
+                || common.has_crashed_since(&image, registration.id, heard)
                 || silence > SUSPECT_BROKER_AFTER && common.refuses_connections(registration).await
             {
                 tracing::warn!(broker = registration.id, "a broker does not answer; others get its shards");

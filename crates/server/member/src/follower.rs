@@ -40,6 +40,8 @@ const CUT_OFF_READ_TIMEOUT: Duration = Duration::from_secs(8);
 const FAILOVER_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The delay after a call that failed.
 const BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(100));
+/// The delay after a call that failed shortly after a crash, when a new controller is imminent.
+const FAILOVER_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(20));
 
 /// Follows the controller until this broker takes shard 0 over, or can't stay in the cluster.
 pub(crate) async fn run(
@@ -49,6 +51,7 @@ pub(crate) async fn run(
     let mut last_contact = common.env.clock.monotonic();
     let mut seen = follower.next();
     let (mut next_election, log_limit) = (last_contact, LogLimit::once_per_minute());
+    let mut crashes = common.crashes.subscribe();
     loop {
         let controller = follower.machine().controller().filter(|id| *id != common.id);
         let sent = common.env.clock.monotonic();
@@ -154,7 +157,14 @@ pub(crate) async fn run(
         let takeover = ELECTION_STAGGER_MAX.min(3 * read_at.saturating_sub(now));
         let election_timeout = election_timeout
             + ELECTION_STAGGER.max(takeover) * election_rank(common, follower.machine(), controller);
-        if now > last_contact + election_timeout && !common.has_left() {
+        let should_succeed = is_port_closed
+            && follower.machine().controller() == controller
+            && common.should_succeed(follower.machine());
+        if should_succeed {
+            // The controller's last entries are no sign of life.
+            seen = follower.next();
+        }
+        if (should_succeed || now > last_contact + election_timeout) && !common.has_left() {
             if planted(Bug::SeizeMetadata) {
                 return take_over_metadata_shard(common, controller, None).await;
             }
@@ -179,7 +189,8 @@ pub(crate) async fn run(
                 next_election = next_election_time(&common.env, now);
             }
         }
-        sleep(BACKOFF.initial()).await;
+        let backoff = if common.is_failing_over() { FAILOVER_BACKOFF } else { BACKOFF };
+        let _ = timeout(backoff.initial(), crashes.changed()).await;
     }
 }
 

@@ -7,12 +7,15 @@
 //! Code map: [`join`] finds the controller or becomes it. `host` starts and stops shards according to the metadata. `controller` and
 //! `follower` are the two roles, and `member` switches between them. `common` is the state that both use. `calls` defines the calls between
 //! brokers, and `timing` decides when the controller wakes. `removal` removes shards whose only disk is leaving or lost.
+//! `failover` detects that another broker's process has ended, and `crashes` holds that evidence.
 
 mod calls;
 mod clocks;
 mod common;
 mod controller;
+mod crashes;
 mod error;
+mod failover;
 mod fenced;
 mod follower;
 mod host;
@@ -23,6 +26,7 @@ mod settings;
 mod timing;
 
 pub use error::{LoadCause, LoadError};
+pub use failover::Failover;
 pub use host::HostError;
 pub use joining::{JoinError, JoinFailure, Joined, join};
 pub use member::{Member, StartError};

@@ -36,7 +36,9 @@ use crate::{
     },
     common::MemberContext,
     controller::Controller,
+    crashes::Crashes,
     error::{FatalError, LoadError, ServeError, is_peer_stopping},
+    failover::{self, Failover},
     follower,
     host::{HostError, ShardHost},
     joining::Role,
@@ -240,6 +242,7 @@ impl Member {
             idle_heartbeat: Notify::new(),
             has_left: AtomicBool::new(false),
             confirmed_at: Mutex::new(env.clock.monotonic()),
+            crashes: klamm_env::watch::Sender::new(Crashes::default()),
         };
         let state = Arc::new(State {
             common,
@@ -252,8 +255,9 @@ impl Member {
             *state.leading.lock() = Some(Arc::new(Controller::new(cluster.clone())));
         }
         // Start the peer server before the shards load, because brokers that can't register would depose this controller.
-        let server = listener
-            .and_then(|listener| PeerServer::start(&env, listener, me, CallHandler(Arc::clone(&state))).ok());
+        let server = listener.and_then(|listener| {
+            PeerServer::start(&env, listener, me.clone(), CallHandler(Arc::clone(&state))).ok()
+        });
         let first = match &role {
             Role::Controller(cluster) => {
                 load_shards(&state, cluster).await?;
@@ -269,7 +273,21 @@ impl Member {
         if state.metadata.is_some() || state.common.settings.classes.iter().any(has_replicas) {
             tasks.push(tokio::spawn(report_replicas(Arc::clone(&state))));
         }
+        if server.is_some() {
+            let state = Arc::clone(&state);
+            tasks.push(tokio::spawn(async move { failover::detect_crashes(&state.common, me).await }));
+        }
         Ok(Self { state, tasks, server })
+    }
+
+    /// Returns a handle for waiting until a failover is complete.
+    pub fn failover(&self) -> Failover {
+        let common = &self.state.common;
+        Failover {
+            clock: Arc::clone(&common.env.clock),
+            image: Arc::clone(&common.local_shards.image),
+            crashes: common.crashes.clone(),
+        }
     }
 
     /// Waits until this broker fails permanently, and returns the reason.
@@ -509,10 +527,29 @@ fn has_other_controller(cluster: &Cluster, than: BrokerId) -> bool {
     controller.and_then(|id| cluster.broker(id)).is_some_and(|known| known.is_live())
 }
 
+/// Suspends this broker's lease when the connection of another broker's crash detector ends.
+struct WatcherGuard {
+    state: Arc<State>,
+    watcher: BrokerId,
+}
+
+impl Drop for WatcherGuard {
+    fn drop(&mut self) {
+        self.state.common.suspend_lease(self.watcher);
+    }
+}
+
 /// Serves the calls of other brokers.
 struct CallHandler(Arc<State>);
 
 impl PeerHandler for CallHandler {
+    fn connection_guard(&self, from: BrokerId, kind: u16, body: &Bytes) -> Option<Box<dyn Send>> {
+        if !failover::is_keepalive(kind, body) {
+            return None;
+        }
+        Some(Box::new(WatcherGuard { state: Arc::clone(&self.0), watcher: from }))
+    }
+
     async fn handle(&self, from: BrokerId, kind: u16, body: Bytes) -> Result<Bytes, Refusal> {
         if kind >= CALL_KIND_MIN {
             return self.0.common.broker.handle_peer_call(kind, body).await;
@@ -587,9 +624,12 @@ impl CallHandler {
         match self.0.controller() {
             Some(_) => {}
             None if common.has_left() => return Err(ServeError::Stopping),
-            // The caller may only be cut off from the controller, which would keep serving reads. If the controller has really stopped, an
-            // election follows.
-            None if has_other_controller(&common.local_shards.image.load(), from) => {}
+            // The caller may only be cut off from the controller, which would keep serving reads. So it counts as one witness of a crash.
+            None if has_other_controller(&common.local_shards.image.load(), from) => {
+                common.crashes.send_modify(|crashes| {
+                    crashes.witnesses.insert(from, common.env.clock.monotonic());
+                });
+            }
             None => common.succeed.notify_one(),
         }
         Ok(())

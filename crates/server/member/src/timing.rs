@@ -4,6 +4,7 @@
 //! [`klamm_peer::phase`].
 //!
 //! Invariant: checks are at least [`URGENT_CHECK_INTERVAL`] apart, and anything urgent is checked within one `URGENT_CHECK_INTERVAL`.
+//! Only evidence of a crash starts a check sooner.
 
 use std::time::Duration;
 

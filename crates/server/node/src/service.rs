@@ -4,7 +4,9 @@ use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use klamm_broker::{Broker, Listener};
+use klamm_member::Failover;
 use klamm_net::{Call, ConnectionInfo, Response, Service, Session};
+use klamm_protocol::ApiKey;
 
 use crate::faults::FaultInjector;
 
@@ -14,9 +16,10 @@ pub(crate) struct KafkaService {
     pub(crate) listener: Arc<Listener>,
     /// Injects faults into requests. Set only under `klamm dev`.
     pub(crate) injector: Option<FaultInjector>,
+    pub(crate) failover: Failover,
 }
 
-pub(crate) struct KafkaSession(klamm_broker::Session, Option<FaultInjector>);
+pub(crate) struct KafkaSession(klamm_broker::Session, Option<FaultInjector>, Failover);
 
 impl Service for KafkaService {
     type Session = KafkaSession;
@@ -30,6 +33,7 @@ impl Service for KafkaService {
         KafkaSession(
             klamm_broker::Session::open(broker, listener, info.local, info.peer),
             self.injector.clone(),
+            self.failover.clone(),
         )
     }
 }
@@ -40,10 +44,12 @@ impl Session for KafkaSession {
     }
 
     fn call(&mut self, frame: Bytes) -> Call {
-        match &self.1 {
+        let is_metadata = frame.starts_with(&(ApiKey::Metadata as i16).to_be_bytes());
+        let call = match &self.1 {
             Some(injector) => injector.call(frame, |frame| handle(&mut self.0, frame)),
             None => handle(&mut self.0, frame),
-        }
+        };
+        if is_metadata { after_failover(call, self.2.clone()) } else { call }
     }
 
     fn extra_bytes(&self) -> usize {
@@ -57,6 +63,17 @@ impl Session for KafkaSession {
     fn frame_bytes_max(&self) -> usize {
         self.0.frame_bytes_max()
     }
+}
+
+/// Delays a Metadata request while a crashed broker's partitions get new leaders. After a response without them, librdkafka would wait a
+/// second before it asks again.
+fn after_failover(call: Call, failover: Failover) -> Call {
+    let Call { overlaps, response } = call;
+    let response = async move {
+        failover.wait_for_leaders().await;
+        response.await
+    };
+    Call { overlaps, response: Box::pin(response) }
 }
 
 fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {

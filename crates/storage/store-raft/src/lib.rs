@@ -14,6 +14,7 @@
 //! snapshot_install  InstallSnapshot on a follower: copies the values that it lacks
 //! pipeline          AppendEntries on the leader, several in flight; follower: processes them in order
 //! heartbeats        one timer for all groups, in place of their ticks
+//! failover          starts elections as soon as a leader's process has ended
 //! machine, state    applies commands, and tracks where this disk stores the bytes
 //! values, pieces    the map of values with its counts of live bytes; the pieces of one value
 //! piece_table       the on-disk list of a large value's pieces, read on demand
@@ -48,6 +49,7 @@ mod driver;
 mod early_ack;
 mod election_pace;
 mod error;
+mod failover;
 mod files;
 mod follower;
 mod founding;
@@ -240,6 +242,7 @@ pub async fn open(
         tokio::spawn(Arc::clone(&node).join()),
         tokio::spawn(Arc::clone(&node).reconcile()),
         tokio::spawn(Arc::clone(&node).send_heartbeats()),
+        tokio::spawn(Arc::clone(&node).replace_crashed_leaders()),
         tokio::spawn(Arc::clone(&node).run_gc()),
         tokio::spawn(Arc::clone(&node).report_pressure()),
         tokio::spawn(Arc::clone(&node).run_scrub()),

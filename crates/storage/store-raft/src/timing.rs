@@ -1,4 +1,4 @@
-//! Raft's timers. They allow a round trip of 300 ms between brokers, and replace a dead leader in about 1.5 s.
+//! Raft's timers. They allow a round trip of 300 ms between brokers, and replace a silent leader in about 1.5 s.
 
 use std::{ops::Range, time::Duration};
 

@@ -67,17 +67,24 @@ async fn story(client: Client, log: Log, kill: Rc<Cell<Option<i32>>>) -> turmoil
     write(&client, &log).await.map(drop)
 }
 
+/// Returns the host of one of three brokers that replicate to their own disks.
+pub(super) fn replicating_host(seed: u64, number: usize, sync_ms: u64, time: &Time, log: &Log) -> Host {
+    let name = format!("broker{number}");
+    let disk = SimDisk::new(&name, Dice::new(seed, &name), log.clone()).of(&name).slower(sync_ms);
+    let mut host = Host::new(seed, number, time.clone(), log.clone(), disk, Control::default());
+    host.config.cluster_brokers = [0, 1, 2].map(|number| format!("broker{number}:9093")).join(",");
+    host.config.advertised_address = Some(guide::address(number));
+    host.config.klamm_erase_interval_ms = 0;
+    host.config.peer_listen = "0.0.0.0:9093".to_owned();
+    host.config.klamm_journal_file_bytes = 1 << 20;
+    host
+}
+
 fn simulate(seed: u64, round_trip: Duration, sync_ms: u64, time: &Time, log: &Log) -> turmoil::Result {
     let mut sim = network(seed, &mut Dice::new(seed, "network"), Duration::from_secs(150));
-    let disk = |name: &str| SimDisk::new(name, Dice::new(seed, name), log.clone()).of(name).slower(sync_ms);
     let names = [0, 1, 2].map(|number| format!("broker{number}"));
     for (number, name) in names.iter().enumerate() {
-        let mut host = Host::new(seed, number, time.clone(), log.clone(), disk(name), Control::default());
-        host.config.cluster_brokers = names.each_ref().map(|name| format!("{name}:9093")).join(",");
-        host.config.advertised_address = Some(guide::address(number));
-        host.config.klamm_erase_interval_ms = 0;
-        host.config.peer_listen = "0.0.0.0:9093".to_owned();
-        host.config.klamm_journal_file_bytes = 1 << 20;
+        let host = replicating_host(seed, number, sync_ms, time, log);
         sim.host(name.as_str(), move || host.live());
         names[..number].iter().for_each(|other| sim.set_link_latency(&**other, &**name, round_trip / 2));
     }

@@ -16,6 +16,8 @@ mod defect;
 #[cfg(test)]
 mod distance;
 mod factors;
+#[cfg(test)]
+mod failover;
 mod faults;
 mod filler;
 mod forker;

@@ -226,6 +226,11 @@ impl State {
         Ok((pause, dies))
     }
 
+    #[cfg(test)]
+    pub(super) fn limit_latency(&mut self, ms_max: u64) {
+        self.pace = Pace { sync_ms_max: ms_max, change_ms_max: ms_max };
+    }
+
     /// The bytes of all files.
     pub(super) fn bytes(&self) -> u64 {
         self.files.values().map(|content| content.lock().bytes().len() as u64).sum()

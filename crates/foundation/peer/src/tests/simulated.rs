@@ -262,3 +262,65 @@ fn errors_show_whether_a_call_may_have_been_handled() {
     assert!(all.iter().all(|count| *count > 100), "{all:?}");
     assert_eq!(run_with_resets(0), run_with_resets(0), "the same again");
 }
+
+/// An [`ECHO`] as a typed call.
+#[derive(Clone, Copy)]
+struct Keepalive;
+
+impl crate::Call for Keepalive {
+    type Service = ();
+    type Request = ();
+    type Response = ();
+    const KIND: u16 = ECHO;
+}
+
+/// A fault of the broker that a crash detector watches.
+#[derive(Clone, Copy)]
+enum Fault {
+    Exit,
+    /// The broker closes its connections, but keeps listening.
+    CloseConnections,
+    /// Turmoil refuses connections across a partition, as a firewall may.
+    Partition,
+}
+
+/// Returns the number of crashes that are reported in a minute with one fault.
+fn reported_crashes(fault: Fault) -> usize {
+    let reported = Arc::new(AtomicUsize::new(0));
+    let mut sim = turmoil::Builder::new().rng_seed(3).simulation_duration(Duration::from_secs(70)).build();
+    sim.host("two", move || async move {
+        let env = env(&Rng::new(1), false);
+        let mut me = member(2);
+        if matches!(fault, Fault::CloseConnections) {
+            me.limits.idle_max = Duration::from_secs(1);
+        }
+        let listener = env.net.listen("0.0.0.0:9093").await?;
+        let server = PeerServer::start(&env, listener, me, Handler::default())?;
+        sleep(Duration::from_secs(15)).await;
+        match fault {
+            Fault::Exit => server.stop().await,
+            Fault::CloseConnections => {}
+            Fault::Partition => turmoil::partition("one", "two"),
+        }
+        pending().await
+    });
+    let counter = Arc::clone(&reported);
+    sim.client("one", async move {
+        let mut detector =
+            crate::CrashDetector::<u8>::new(env(&Rng::new(2), false), member(1), Keepalive, &());
+        detector.set_peers([(2, PeerAddress { id: 2, address: "two:9093".to_owned() })].into());
+        while SimClock.monotonic() < Duration::from_secs(60) {
+            if detector.crash_before_next_tick().await.is_some() {
+                counter.fetch_add(1, SeqCst);
+            }
+        }
+        Ok(())
+    });
+    sim.run().expect("it ends");
+    reported.load(SeqCst)
+}
+
+#[test]
+fn a_crash_needs_both_a_closed_connection_and_a_refusal() {
+    assert_eq!([Fault::Exit, Fault::CloseConnections, Fault::Partition].map(reported_crashes), [1, 0, 0]);
+}

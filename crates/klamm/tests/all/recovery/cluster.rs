@@ -6,7 +6,7 @@ use klamm::Env;
 use klamm_store_raft::Operator;
 
 use super::{DiskCluster, WorkDir, committed, create_on_all, section, wait_until};
-use crate::common::stores::{FILL, consume_numbers_from};
+use crate::common::stores::{Broker, FILL, consume_numbers_from};
 
 /// Waits until all disks are members, and have all their replicas.
 fn wait_until_settled(disks: &DiskCluster<'_>) {
@@ -18,6 +18,12 @@ fn wait_until_settled(disks: &DiskCluster<'_>) {
             are_members && operator.is_settled().await == Ok(true)
         })
     });
+}
+
+/// Freezes all brokers before it kills them, so that none starts a failover in between.
+fn kill_together(brokers: Vec<Broker>) {
+    brokers.iter().for_each(|broker| broker.process.freeze().unwrap());
+    drop(brokers);
 }
 
 fn check_old_disk_refused(disks: &DiskCluster<'_>, id: usize) {
@@ -39,7 +45,7 @@ fn one_disk_of_three_becomes_a_cluster_of_three_again() {
     // Write enough data that the disks have snapshots, segments and a trimmed log.
     brokers[0].run(FILL);
     brokers[0].run("seq 301 600 | klamm produce numbers -q --batch-bytes 100");
-    drop(brokers);
+    kill_together(brokers);
     fs::rename(work_dir.path("data-1"), work_dir.path("old")).unwrap();
     fs::remove_dir_all(work_dir.path("data-3")).unwrap();
 
@@ -92,7 +98,7 @@ fn partitions_that_the_disk_lacks_are_reported_and_start_empty() {
     brokers[0].run("klamm topic create numbers -p 8");
     brokers[0].run(&write(0));
     wait_until_settled(&disks);
-    drop(brokers);
+    kill_together(brokers);
 
     // Each shard is on three of the four disks.
     let lacks = |id: &usize| {
@@ -140,7 +146,7 @@ fn a_disk_with_piece_tables_is_recovered() {
     brokers[0].run("seq -f %01000g 1 10000 | klamm produce numbers -q --batch-bytes 16000");
     wait_until("a piece table", || has_piece_table(&work_dir, "data-2"));
     brokers[0].run("seq 10001 10100 | klamm produce numbers -q");
-    drop(brokers);
+    kill_together(brokers);
 
     let report = work_dir.klamm("cluster recover --data data-2 --yes").unwrap();
     assert!(section(&report, "Lost").is_empty(), "{report}");

@@ -211,7 +211,12 @@ impl Klamm {
             let injector = faults.clone().map(|faults| FaultInjector { faults, broker: id });
             (
                 listener,
-                Arc::new(KafkaService { broker: Arc::clone(&broker), listener: broker_listener, injector }),
+                Arc::new(KafkaService {
+                    broker: Arc::clone(&broker),
+                    listener: broker_listener,
+                    injector,
+                    failover: member.failover(),
+                }),
             )
         });
         let server = Server::start(served.collect(), start.limits(), Arc::clone(&env.clock));
