@@ -95,6 +95,7 @@ fn simulate(seed: u64, hours: u64, rots: bool, time: &Time, log: &Log) -> Result
     host.config.klamm_journal_file_bytes = FILE_BYTES;
     host.config.log_retention_check_interval_ms = INTERVAL_MS;
     host.config.klamm_erase_interval_ms = klamm_node::Config::default().klamm_erase_interval_ms;
+    host.config.klamm_reorder_after_ms = klamm_node::Config::default().klamm_reorder_after_ms;
     sim.host("broker", move || host.live());
     let told = Rc::new(Told::default());
     let net = SimNet::new(Dice::new(seed, "worker's net"), log.clone());

@@ -1,5 +1,6 @@
 //! The segment cleaner. It deletes segments without live data, merges segments with little live data, and combines the segments of a large
-//! remote shard. It runs one job at a time, concurrently with sealing, which it never delays. A failed job is retried after a backoff.
+//! remote shard. With nothing else to do, it sorts a segment by partition on request. It runs one job at a time, concurrently with sealing,
+//! which it never delays. A failed job is retried after a backoff.
 
 use std::{future::pending, sync::Arc, time::Duration};
 
@@ -23,6 +24,7 @@ pub(crate) enum CleanerOutcome {
     Deleted(Result<(), SegmentError>),
     Merged(Merge, Result<Option<SegmentInfo>, SegmentError>),
     Combined(Merge, Option<SegmentInfo>),
+    Reordered(Merge, Option<SegmentInfo>),
     Swept(Result<(), SegmentError>),
     BackoffElapsed,
 }
@@ -39,9 +41,10 @@ enum SweepState {
 pub(crate) struct SegmentCleaner {
     shard: ShardId,
     segments: Arc<dyn Segments>,
-    /// The shard's progress, through which checkpoints are requested. It is set only for a store that needs a checkpoint before it can
-    /// delete the inputs of a merge.
-    checkpoints: Option<Arc<ShardProgress>>,
+    /// The shard's progress, through which checkpoints and reordering are requested.
+    progress: Arc<ShardProgress>,
+    /// True for a remote store, which needs a checkpoint before it can delete the inputs of a merge.
+    is_remote: bool,
     /// Whether segments were merged since the cleaner last requested a checkpoint.
     has_merged: bool,
     /// The segments that are waiting to be deleted.
@@ -53,6 +56,7 @@ pub(crate) struct SegmentCleaner {
     job: Option<BoxFuture<'static, CleanerOutcome>>,
     merge_log_limit: LogLimit,
     combine_log_limit: LogLimit,
+    reorder_log_limit: LogLimit,
     failure_log_limit: LogLimit,
 }
 
@@ -62,7 +66,8 @@ impl SegmentCleaner {
         Self {
             shard,
             segments: Arc::clone(&store.segments),
-            checkpoints: store.is_shared.then(|| Arc::clone(progress)),
+            progress: Arc::clone(progress),
+            is_remote: store.is_shared,
             has_merged: false,
             to_delete: Vec::new(),
             may_have_replaced: true,
@@ -70,6 +75,7 @@ impl SegmentCleaner {
             job: None,
             merge_log_limit: LogLimit::once_per_minute(),
             combine_log_limit: LogLimit::once_per_minute(),
+            reorder_log_limit: LogLimit::once_per_minute(),
             failure_log_limit: LogLimit::once_per_minute(),
         }
     }
@@ -82,7 +88,7 @@ impl SegmentCleaner {
         let pressure = self.segments.pressure();
         view.adapt_to_pressure(pressure);
         // A local store streams the result of a merge to a file. A remote store builds it in memory.
-        let is_in_memory = self.checkpoints.is_some();
+        let is_in_memory = self.is_remote;
         let merged_bytes = if is_in_memory { file_bytes.min(view.unsealed_bytes_max()) } else { file_bytes };
         self.to_delete.extend(view.take_dead(trimmed));
         if std::mem::take(&mut self.may_have_replaced) {
@@ -101,14 +107,11 @@ impl SegmentCleaner {
             self.job = Some(delete.map(CleanerOutcome::Deleted).boxed());
         } else if self.sweep_state == SweepState::Due {
             self.job = Some(async move { CleanerOutcome::Swept(segments.sweep().await) }.boxed());
-        } else if let Some(progress) = &self.checkpoints
-            && self.has_merged
-            && pressure.is_some()
-        {
+        } else if self.is_remote && self.has_merged && pressure.is_some() {
             // Request a checkpoint to free the last merge's inputs, because the next merge needs their space.
             self.has_merged = false;
             let (request, done) = oneshot::channel();
-            progress.checkpoint_requests.lock().push(request);
+            self.progress.checkpoint_requests.lock().push(request);
             self.job = Some(done.map(|_| CleanerOutcome::BackoffElapsed).boxed());
         } else if let Some(merge) = view.plan_merge(trimmed, merged_bytes) {
             let permits = view.merge_permits().filter(|_| is_in_memory);
@@ -130,7 +133,29 @@ impl SegmentCleaner {
                 }
             };
             self.job = Some(combine.boxed());
+        } else {
+            self.start_requested_reordering::<M>(view, trimmed);
         }
+    }
+
+    fn start_requested_reordering<M: Machine>(&mut self, view: &mut impl View<M>, trimmed: Slot) {
+        let request = self.progress.reorder_request.lock().take();
+        let Some(request) = request.filter(|request| request.end <= trimmed) else { return };
+        let Some(merge) = view.plan_reordering(request.segment) else {
+            let _ = request.done.send(());
+            return;
+        };
+        let segments = Arc::clone(&self.segments);
+        let reorder = async move {
+            match segments.reorder(&merge).await {
+                Ok(info) => {
+                    let _ = request.done.send(());
+                    CleanerOutcome::Reordered(merge, info)
+                }
+                failed => CleanerOutcome::Merged(merge, failed),
+            }
+        };
+        self.job = Some(reorder.boxed());
     }
 
     /// Notifies the cleaner that a checkpoint of this owner has become the journal's head.
@@ -172,6 +197,13 @@ impl SegmentCleaner {
                 if let Some(combinations) = self.combine_log_limit.count(now) {
                     let (segments, bytes) = (merge.inputs.len(), info.map_or(0, |info| info.bytes));
                     tracing::info!(shard = self.shard.0, segments, bytes, combinations, "segments combined");
+                }
+            }
+            CleanerOutcome::Reordered(merge, info) => {
+                view.merged(&merge, info.as_ref());
+                self.may_have_replaced = true;
+                if let Some(segments) = self.reorder_log_limit.count(now) {
+                    tracing::info!(shard = self.shard.0, segments, "segments reordered");
                 }
             }
             CleanerOutcome::Merged(merge, Ok(info)) => {

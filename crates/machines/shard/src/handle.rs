@@ -11,6 +11,7 @@ use std::{
 use klamm_env::{Counted, LatencyHistogram, watch};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, Slot};
+use klamm_store::SegmentId;
 use parking_lot::Mutex;
 use tokio::sync::{
     Notify, RwLock,
@@ -119,6 +120,18 @@ pub struct ShardProgress {
     appends: LatencyHistogram,
     /// The callers of [`Shard::checkpoint`] whose checkpoint has not been started by rolling the journal yet.
     pub(crate) checkpoint_requests: Mutex<Vec<oneshot::Sender<()>>>,
+    /// The segment that the cleaner sorts by partition once it has no other job.
+    pub(crate) reorder_request: Mutex<Option<ReorderRequest>>,
+}
+
+/// A request to sort a segment by partition.
+#[derive(Debug)]
+pub(crate) struct ReorderRequest {
+    pub(crate) segment: SegmentId,
+    /// The exclusive end of the segment's slots.
+    pub(crate) end: Slot,
+    /// Signaled if the segment is sorted, gone or known to be damaged. Dropped if the request should be repeated.
+    pub(crate) done: oneshot::Sender<()>,
 }
 
 impl ShardProgress {

@@ -4,7 +4,8 @@
 //! trims the journal. `pipeline` tracks the entries in flight, `room` limits writes to a full disk, and `recovery` loads a shard.
 //! `following` and `read_replica` read a shard that another broker owns, `checkpoint` saves snapshots and manifests, and `cleaning` deletes
 //! and merges old segments. A [`View`] is the state that readers see, and contains only durable data. The cluster's view is an [`Image`].
-//! The view of partitions is [`Partitions`], which fetches read without entering the queue.
+//! The view of partitions is [`Partitions`], which fetches read without entering the queue. A [`Reorderer`] chooses the
+//! segments that are sorted by partition.
 //!
 //! Invariant: every reply waits until the last entry that had been appended when the request was decided is durable. This also holds for
 //! replies to reads and duplicates. When an append fails, the whole state is dropped and reloaded; nothing is undone in place.
@@ -20,6 +21,7 @@ mod partitions;
 mod pipeline;
 mod read_replica;
 mod recovery;
+mod reordering;
 mod room;
 mod runtime;
 mod takeover_permit;
@@ -41,6 +43,7 @@ pub use partitions::{
     read_partitions,
 };
 pub use read_replica::ReadReplica;
+pub use reordering::Reorderer;
 pub use runtime::{RecentWrites, ShardConfig};
 pub use takeover_permit::TakeoverPermit;
 pub use view::{PositionedRecord, PublishedEntry, ServedBytes, View};

@@ -95,6 +95,11 @@ pub trait View<M: Machine>: Send + 'static {
         let _ = (below, file_bytes);
         None
     }
+    /// Like [`View::plan_merge`], for [`klamm_store::Segments::reorder`]. Returns None if the segment is gone or damaged.
+    fn plan_reordering(&mut self, segment: SegmentId) -> Option<Merge> {
+        let _ = segment;
+        None
+    }
     /// Like [`View::merged`], for a combination.
     fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         self.merged(merge, segment);

@@ -34,6 +34,11 @@ const BLOCKS_PER_REQUEST: u64 = READ_AHEAD_BLOCKS / 2;
 /// A blob's name and the number of a block within it.
 type BlockKey = (Arc<str>, u64);
 
+/// Returns the key of an excerpt of a blob. Its number counts down from the maximum, which no block reaches.
+fn excerpt_key(name: &Arc<str>, position: u64) -> BlockKey {
+    (Arc::clone(name), u64::MAX - position)
+}
+
 #[derive(Clone)]
 struct Block {
     bytes: Bytes,
@@ -144,6 +149,16 @@ impl BlockCache {
         {
             self.spawn_background_load(blobs, name, missing..blocks.end, total);
         }
+    }
+
+    /// Returns the bytes that [`Self::insert_excerpt`] cached for this position of a blob.
+    pub(crate) fn excerpt(&self, name: &Arc<str>, position: u64) -> Option<Bytes> {
+        self.blocks.peek(&excerpt_key(name, position)).map(|block| block.bytes)
+    }
+
+    /// Caches fewer bytes than a block. They must have been verified, because [`Self::evict`] does not remove them.
+    pub(crate) fn insert_excerpt(&self, name: &Arc<str>, position: u64, bytes: Bytes) {
+        self.blocks.insert(excerpt_key(name, position), Block { bytes, read_ahead_permit: Arc::default() });
     }
 
     /// Evicts all blocks of a blob of size `total`.

@@ -404,6 +404,9 @@ impl Segments for RemoteShard {
         let stored = self.table.lock().get(id)?;
         let (name, range) =
             (self.index_name(&stored.blob_name), extent.index_at..extent.index_at + block_bytes(extent));
+        if let Some(block) = self.read_local_index_block(&stored, &name, extent).await {
+            return Ok(decode_block(id, &block));
+        }
         let request = ReadRequest { within: range.clone(), range, total: stored.index_bytes };
         let block = flatten(self.read_cached(&self.index, id, &name, request).await?);
         check_block(extent, &block, stored.data_bytes)

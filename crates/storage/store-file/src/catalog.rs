@@ -103,6 +103,11 @@ impl Catalog {
         }
     }
 
+    /// Returns the trailer of the first journal file that starts at or after `from`, if that file is sealed.
+    pub(crate) fn next_sealed(&self, from: Slot) -> Option<&Trailer> {
+        self.files.range(from..).next()?.1.sealed.as_ref()
+    }
+
     /// Returns true if a file with this id exists, whether or not it is sealed.
     pub(crate) fn contains(&self, id: SegmentId) -> bool {
         if id.generation == 0 { self.files.contains_key(&id.first) } else { self.merged.contains_key(&id) }

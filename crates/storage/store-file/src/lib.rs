@@ -1,6 +1,6 @@
 //! The file carrier, which stores one shard in a directory on a local disk. When a journal file is complete, an index is appended to it and
 //! the same file becomes a segment, so data is written once. Only merging rewrites data: it copies the batches that are still needed out of
-//! old segments.
+//! old segments, sorted by partition.
 //!
 //! Code map:
 //!
@@ -11,8 +11,8 @@
 //! - `preallocation` allocates space ahead of the writer, and `ahead` decides how much.
 //! - `catalog` and `keys` are the in-memory index, which can be rebuilt.
 //! - `driver`, `segments` and `snapshots` implement the three traits of `klamm-store`.
-//! - `merge` writes the needed batches of several segments into one.
-//! - `read` reads bytes, in the ranges that `coalesce` plans.
+//! - `merge` writes the needed batches of several segments into one. `reorder` uses it to sort a cold segment by partition.
+//! - `read` reads bytes, in the ranges that `coalesce` plans. `read_ahead` loads a partition's next batches from merged segments.
 //! - [`offline`] reads and encodes single files for repairs.
 //! - `space` monitors the disk's free space.
 //!
@@ -20,7 +20,7 @@
 //! it. A failed write or sync stops the process, with one exception: a full disk, if the file already has its header and its name. When a
 //! put is rejected, all puts queued behind it are rejected too.
 //!
-//! `docs/adr/0003` and `0008` give the reasons.
+//! `docs/adr/0003`, `0008` and `0071` give the reasons.
 
 mod ahead;
 mod catalog;
@@ -40,6 +40,8 @@ mod open_merged;
 mod placing;
 mod preallocation;
 mod read;
+mod read_ahead;
+mod reorder;
 mod scan;
 mod segments;
 mod shared;

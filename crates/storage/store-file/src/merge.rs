@@ -26,16 +26,42 @@ const BYTES_PER_SYNC: u64 = 4 << 20;
 const INDEX_BYTES_PER_YIELD: usize = 256 << 10;
 /// A merge sleeps this long after each write, which leaves disk bandwidth to the journal.
 const THROTTLE_DELAY: Duration = Duration::from_millis(1);
+/// Reordering reads, or writes and syncs, this many bytes at a time.
+pub(crate) const REORDER_STEP_BYTES: u64 = 1 << 20;
+/// The pause after each such step. It limits reordering to 65 MB/s of reads and writes together.
+pub(crate) const REORDER_STEP_PAUSE: Duration = Duration::from_millis(16);
+
+/// The reason for a merge, which determines its pace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MergePurpose {
+    /// The merge removes records or joins segments.
+    Clean,
+    /// The merge only sorts a segment by partition.
+    Reorder,
+}
+
+/// Fails if the disk is short of space. Reordering frees none, and delays the deletions and merges that do.
+pub(crate) fn require_ample_space(shared: &Shared) -> Result<(), SegmentError> {
+    match shared.options.space.as_ref().and_then(|space| space.pressure()) {
+        Some(_) => Err(SegmentError::Full("the disk is too full to reorder segments".to_owned())),
+        None => Ok(()),
+    }
+}
 
 impl FileStore {
-    pub(crate) async fn merge_segments(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+    pub(crate) async fn merge_segments(
+        &self,
+        merge: &Merge,
+        purpose: MergePurpose,
+    ) -> Result<Option<SegmentInfo>, SegmentError> {
         let guard = Arc::clone(&self.merge_lock).lock_owned().await;
         if let Some(reason) = self.shared.writer.lock().stop_reason.clone() {
             return Err(SegmentError::Io(reason));
         }
         let inputs = self.read_input_infos(merge).await?;
         let path = self.shared.journal_dir().join(TEMPORARY_FILE);
-        let mut writer = MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?).await?;
+        let mut writer =
+            MergeWriter::create(Arc::clone(&self.shared), path, merge.output()?, purpose).await?;
         let copied = match merge.copy(self, &inputs, &mut writer).await {
             Ok(()) => writer.write_partition_index_block().await,
             error => error,
@@ -102,6 +128,7 @@ impl FileStore {
 struct MergeWriter {
     shared: Arc<Shared>,
     id: SegmentId,
+    purpose: MergePurpose,
     path: PathBuf,
     file: Arc<dyn File>,
     end: u64,
@@ -112,7 +139,12 @@ struct MergeWriter {
 }
 
 impl MergeWriter {
-    async fn create(shared: Arc<Shared>, path: PathBuf, id: SegmentId) -> Result<Self, SegmentError> {
+    async fn create(
+        shared: Arc<Shared>,
+        path: PathBuf,
+        id: SegmentId,
+        purpose: MergePurpose,
+    ) -> Result<Self, SegmentError> {
         let created = async {
             shared.disk.remove(&path).await?; // left by an interrupted merge
             shared.disk.open(&path, OpenMode::Create).await
@@ -120,7 +152,17 @@ impl MergeWriter {
         let file = created
             .await
             .map_err(|error| SegmentError::Io(format!("cannot make {}: {error}", path.display())))?;
-        Ok(Self { shared, id, path, file, end: 0, synced: 0, run: Vec::new(), directory: Vec::new() })
+        Ok(Self {
+            shared,
+            id,
+            purpose,
+            path,
+            file,
+            end: 0,
+            synced: 0,
+            run: Vec::new(),
+            directory: Vec::new(),
+        })
     }
 
     /// Converts a write or sync error. A full disk is only reported to the caller; any other error also stops the process.
@@ -147,7 +189,11 @@ impl MergeWriter {
     async fn record_write_and_throttle(&mut self, bytes: usize) -> Result<(), SegmentError> {
         self.end += bytes as u64;
         self.shared.options.consumed(bytes as u64);
-        if self.end - self.synced >= BYTES_PER_SYNC {
+        if self.purpose == MergePurpose::Reorder && self.end - self.synced >= REORDER_STEP_BYTES {
+            require_ample_space(&self.shared)?;
+            self.sync().await?;
+            tokio::time::sleep(REORDER_STEP_PAUSE).await;
+        } else if self.end - self.synced >= BYTES_PER_SYNC {
             self.sync().await?;
         }
         tokio::time::sleep(THROTTLE_DELAY).await;
@@ -170,7 +216,10 @@ impl MergeWriter {
 
     /// Syncs the file, renames it to the segment's name, and adds it to the catalog.
     async fn commit(mut self, trailer: Trailer) -> Result<(), SegmentError> {
-        self.sync().await?;
+        if let Err(error) = self.sync().await {
+            self.remove().await;
+            return Err(error);
+        }
         let path = self.shared.segment_path(self.id);
         if let Err(error) = self.shared.disk.rename(&self.path, &path).await {
             // The rename may have taken effect. Remove the file, because a later merge of some of the same inputs does not expect it.

@@ -5,6 +5,7 @@ use std::{
     collections::{VecDeque, hash_map::DefaultHasher},
     hash::BuildHasherDefault,
     io,
+    path::Path,
     sync::Arc,
 };
 
@@ -23,6 +24,7 @@ use crate::{
     FileStore, Options,
     coalesce::{BatchLocation, CoalescedRead, coalesce},
     error::is_resource_exhausted,
+    shared::Shared,
 };
 
 /// Entries are read in chunks of this size.
@@ -107,13 +109,11 @@ impl ReadCaches {
         handles.push_front(found);
         handles.front().map(|(_, file)| Arc::clone(file))
     }
-}
 
-impl FileStore {
     /// Returns a handle for a file, and opens the file if no handle is cached.
-    pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
+    pub(crate) async fn open(&self, shared: &Shared, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
         {
-            let catalog = self.shared.catalog.lock();
+            let catalog = shared.catalog.lock();
             if !catalog.contains(id) {
                 return Err(ReadError::Gone);
             }
@@ -122,22 +122,44 @@ impl FileStore {
                 return Ok(Arc::clone(handle));
             }
         }
-        if let Some(handle) = self.reader.handle(id) {
+        if let Some(handle) = self.handle(id) {
             return Ok(handle);
         }
-        let path = self.shared.segment_path(id);
+        let path = shared.segment_path(id);
         let message = |error: &io::Error| format!("cannot open {}: {error}", path.display());
-        let file =
-            self.shared.disk.open(&path, OpenMode::Read).await.map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => ReadError::Gone,
-                _ if is_resource_exhausted(&error) => ReadError::Exhausted(message(&error)),
-                _ => ReadError::Io(message(&error)),
-            })?;
-        self.reader.cache_handle(id, Arc::clone(&file));
-        if !self.shared.catalog.lock().contains(id) {
-            self.reader.evict_handle(id); // deleted meanwhile
+        let file = open_segment(shared, id, &path).await.map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => ReadError::Gone,
+            _ if is_resource_exhausted(&error) => ReadError::Exhausted(message(&error)),
+            _ => ReadError::Io(message(&error)),
+        })?;
+        self.cache_handle(id, Arc::clone(&file));
+        if !shared.catalog.lock().contains(id) {
+            self.evict_handle(id); // deleted meanwhile
         }
         Ok(file)
+    }
+
+    /// Caches an extent's index block, which must have been verified.
+    pub(crate) fn cache_index_block(&self, id: SegmentId, extent: &Extent, block: Bytes) {
+        self.blocks.insert((id, extent.index_at), block);
+    }
+}
+
+/// Opens a segment's file for reading. In a merged segment, the kernel's read-ahead would run into the next partition's batches.
+/// `OpenMode::Write` is the mode that disables it.
+async fn open_segment(shared: &Shared, id: SegmentId, path: &Path) -> io::Result<Arc<dyn File>> {
+    if id.generation > 0
+        && let Ok(file) = shared.disk.open(path, OpenMode::Write).await
+    {
+        return Ok(file);
+    }
+    shared.disk.open(path, OpenMode::Read).await
+}
+
+impl FileStore {
+    /// See [`ReadCaches::open`].
+    pub(crate) async fn handle(&self, id: SegmentId) -> Result<Arc<dyn File>, ReadError> {
+        self.reader.open(&self.shared, id).await
     }
 
     /// Reads an entry from the file `first`, whose entries end at `end`. Callers may hold an entry for a long time, so it does not share
@@ -199,7 +221,7 @@ impl FileStore {
                 &error,
             )
         })?;
-        self.reader.blocks.insert(name, block.clone());
+        self.reader.cache_index_block(id, extent, block.clone());
         Ok(block)
     }
 

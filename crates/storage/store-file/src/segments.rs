@@ -20,6 +20,7 @@ use crate::{
     catalog::{Catalog, JournalFile},
     error::is_disk_full,
     format::trailer::Trailer,
+    merge::MergePurpose,
     read::ReadError,
 };
 
@@ -152,7 +153,19 @@ impl Segments for FileStore {
     }
 
     async fn merge(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
-        self.merge_segments(merge).await
+        self.merge_segments(merge, MergePurpose::Clean).await
+    }
+
+    fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
+        self.start_read_ahead(last, extents, bytes);
+    }
+
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.find_unsorted(slots).await
+    }
+
+    async fn reorder(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.reorder_segment(merge).await
     }
 
     fn replaced(&self) -> Vec<SegmentId> {

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use tokio::{sync::Notify, task::JoinHandle};
 
 use crate::{
-    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches, shared::Shared,
-    writer::Writer,
+    DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches,
+    read_ahead::ReadAheadQueue, shared::Shared, writer::Writer,
 };
 
 /// The handler that is called with the reason when the process must stop, because the state on disk can no longer be trusted.
@@ -76,7 +76,8 @@ impl Options {
 /// The store for one shard's directory. Dropping it stops its flush and preallocation tasks.
 pub struct FileStore {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) reader: ReadCaches,
+    pub(crate) reader: Arc<ReadCaches>,
+    pub(crate) read_ahead_queue: Arc<ReadAheadQueue>,
     pub(crate) head_lock: tokio::sync::Mutex<()>,
     pub(crate) seal_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
@@ -100,7 +101,7 @@ impl FileStore {
         fatal: FatalHandler,
         recovered: RecoveredState,
     ) -> Self {
-        let reader = ReadCaches::new(&options);
+        let reader = Arc::new(ReadCaches::new(&options));
         let shared = Arc::new(Shared {
             disk,
             folder: folder.to_owned(),
@@ -133,6 +134,7 @@ impl FileStore {
         Self {
             shared,
             reader,
+            read_ahead_queue: Arc::default(),
             head_lock: tokio::sync::Mutex::default(),
             seal_lock: tokio::sync::Mutex::default(),
             snapshot_lock: tokio::sync::Mutex::default(),

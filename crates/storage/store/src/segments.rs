@@ -362,6 +362,22 @@ pub trait Segments: Send + Sync + 'static {
     fn prefetch(&self, id: SegmentId, extent: &Extent, from: Offset) {
         let _ = (id, extent, from);
     }
+    /// Hints that a consumer is reading up to the batch `last`, and will continue with the next `bytes` of its partition. `extents` starts
+    /// with the extent of that batch. A local disk starts to load the parts that are sorted by partition into the page cache.
+    fn read_ahead(&self, last: &BatchAt, extents: &[(SegmentId, Extent)], bytes: u64) {
+        let _ = (last, extents, bytes);
+    }
+    /// Returns the first segment within `slots` that is still in write order, and that [`Segments::reorder`] can sort now. Returns `None`
+    /// while the disk lacks the space, and for a store that sorts its segments by itself.
+    async fn next_unsorted(&self, slots: Range<Slot>) -> Result<Option<SegmentInfo>, SegmentError> {
+        let _ = slots;
+        Ok(None)
+    }
+    /// Like [`Segments::merge`], for a merge that only sorts a segment by partition (`docs/adr/0071`). It is not urgent, so it runs slowly,
+    /// and fails with [`SegmentError::Full`] as soon as the disk is short of space.
+    async fn reorder(&self, merge: &Merge) -> Result<Option<SegmentInfo>, SegmentError> {
+        self.merge(merge).await
+    }
     /// Returns true if [`Segments::combine`] is cheaper than [`Segments::merge`].
     fn can_combine(&self) -> bool {
         false

@@ -2,7 +2,8 @@
 //!
 //! Partitions are served in the order of the request, and the first batch of the first partition that has one always fits (KIP-74). If a
 //! store interleaves partitions in its files, each partition is guaranteed only a small share. The rest of the response goes to the batches
-//! that come first in the files, so that a consumer of many partitions passes through the files once, in large reads.
+//! that come first in the files, so that a consumer of many partitions passes through the files once, in large reads. A merged segment
+//! is sorted by partition, so a partition takes all that fits from it.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -129,7 +130,11 @@ impl<'a> FetchPlan<'a> {
                 }
                 Ok(LocatedBatches::Stored { batches, decoded }) => {
                     let is_interleaved = partitions.segments.is_interleaved();
-                    let count = if is_interleaved {
+                    let is_merged = batches[0].segment().is_some_and(|id| id.generation > 0);
+                    if is_interleaved && is_merged {
+                        partitions.read_ahead(view, &batches, reads.len());
+                    }
+                    let count = if is_interleaved && !is_merged {
                         count_fitting_batches(&batches, share).max(1)
                     } else {
                         batches.len()

@@ -8,7 +8,7 @@ use klamm_records::{
     BatchBuilder, Compression, DecompressCap, Limits, TimestampOffset, first_at_or_after, max_timestamp,
     single, validate,
 };
-use klamm_store::{BatchAt, Extent, ExtentList, SegmentError, SegmentId, Value, flatten};
+use klamm_store::{BatchAt, Extent, ExtentList, SegmentError, SegmentId, Segments, Value, flatten};
 
 use super::{
     PartitionView, Partitions,
@@ -26,6 +26,10 @@ const PREFETCH_THRESHOLD_BYTES: usize = 4 << 20;
 /// Nothing is prefetched for a partition with fewer bytes than this in a part, because readers of many such partitions would only evict
 /// each other's data from the cache.
 const PREFETCH_RUN_BYTES_MIN: usize = 1 << 20;
+/// The bytes that are read ahead in merged segments for all partitions of a fetch, unless the fetch itself is larger.
+const READ_AHEAD_BYTES: usize = 8 << 20;
+/// Read-ahead covers at most this many further reads of the same size.
+const READ_AHEAD_READS_MAX: usize = 12;
 
 /// The complete batches that a read of one partition returned.
 #[derive(Debug, Clone, Default)]
@@ -230,6 +234,26 @@ impl Partitions {
         if let Some((id, extent)) = next {
             self.segments.prefetch(id, &extent, from);
         }
+    }
+
+    /// Starts to load the batches that follow `batches`, which a fetch of `partitions` partitions is about to read from a merged segment.
+    pub(super) fn read_ahead(&self, view: &PartitionView, batches: &[BatchAt], partitions: usize) {
+        let Some(last) = batches.last() else { return };
+        let read_bytes: usize = batches.iter().map(|batch| batch.bytes as usize).sum();
+        let bytes = (READ_AHEAD_BYTES / partitions).clamp(read_bytes, read_bytes * READ_AHEAD_READS_MAX);
+        let extents: Vec<_> = view
+            .state
+            .lock()
+            .extents
+            .iter_from_offset(last.base_offset)
+            .take(1 + READ_AHEAD_READS_MAX)
+            .collect();
+        self.segments.read_ahead(last, &extents, bytes as u64);
+    }
+
+    /// Returns the store of the shard's segments.
+    pub(crate) fn segment_store(&self) -> &dyn Segments {
+        &*self.segments
     }
 
     /// Reads an extent's batch positions from its segment's index. The result may also include batches before the extent.

@@ -12,7 +12,7 @@
 //! deleted together with an expired batch that follows it, or with its segment.
 
 use klamm_model::Offset;
-use klamm_store::{BatchAt, Extent, Keep, SegmentError, SegmentId};
+use klamm_store::{BatchAt, Extent, Keep, KeepOf, SegmentError, SegmentId};
 
 use super::{
     PartitionView, Partitions, ReadError,
@@ -87,6 +87,29 @@ impl From<&Extent> for BatchRun {
 }
 
 impl Partitions {
+    /// Returns the live extents in a segment that retention by `keep` would not delete completely. It reads no index.
+    pub(crate) fn retained_extents(&self, segment: SegmentId, keep: &KeepOf<'_>) -> Vec<Extent> {
+        let views: Vec<_> = self.views.read().values().cloned().collect();
+        let mut retained = Vec::new();
+        for view in views {
+            let Some(keep) = keep(view.id) else { continue };
+            let state = view.state.lock();
+            for (_, extent) in
+                state.extents.iter_from_slot(segment.first).take_while(|(id, _)| *id == segment)
+            {
+                let remaining_bytes = state.extents.bytes() - state.extents.bytes_before(extent.base_offset);
+                let prefix = DeletablePrefix { keep, remaining_bytes, start: extent.base_offset };
+                if prefix.evaluate(&BatchRun::from(&extent)) != RetentionDecision::Delete {
+                    retained.push(extent);
+                }
+            }
+        }
+        // A fork and its source list the same extent. The largest part of it counts.
+        retained.sort_unstable_by_key(|extent| (extent.partition, std::cmp::Reverse(extent.bytes)));
+        retained.dedup_by_key(|extent| extent.partition);
+        retained
+    }
+
     /// Returns the log start offset that retention by `keep` leads to, which is never below the current one. While the first batch is
     /// retained, it reads the store only once after each change of the log start offset.
     pub async fn retention_start_offset(

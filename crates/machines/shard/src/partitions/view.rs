@@ -480,6 +480,11 @@ impl View<Machine> for PartitionsView {
         Some(self.build_merge(inputs, BTreeMap::new()))
     }
 
+    fn plan_reordering(&mut self, segment: SegmentId) -> Option<Merge> {
+        self.segments.mergeable_end_slot(segment)?;
+        Some(self.build_merge(vec![segment], BTreeMap::new()))
+    }
+
     fn combined(&mut self, merge: &Merge, segment: Option<&SegmentInfo>) {
         self.replace_merged_segments(merge, segment);
     }

@@ -1,5 +1,7 @@
 //! Tests of a fetch of many partitions: which batches it chooses, and how many disk reads it needs.
 
+mod reordering;
+
 use std::{
     io::{self, IoSlice},
     ops::Range,

@@ -1,8 +1,9 @@
 //! Compacts topics with `cleanup.policy=compact`. At each interval, `schedule` finds the partitions that are due. This module maps the keys
 //! of their uncompacted records to their last offsets, and then the shard rewrites their segments by the [`Rules`]. `erasure` removes the
-//! bytes of records that were deleted in other ways.
+//! bytes of records that were deleted in other ways, and `reordering` sorts cold segments by partition.
 
 mod erasure;
+mod reordering;
 mod schedule;
 
 use std::{
@@ -32,7 +33,7 @@ const TOMBSTONE_SEARCH_BYTES_MAX: u64 = 256 << 20;
 /// The schedules of the compacted partitions that this broker serves, by shard.
 type SchedulesByShard = BTreeMap<ShardId, BTreeMap<PartitionId, CompactionSchedule>>;
 
-/// The background tasks for compaction and erasure. Dropping this handle aborts them.
+/// The background tasks for compaction, erasure and reordering. Dropping this handle aborts them.
 pub struct Compaction {
     broker: Arc<Broker>,
     /// Locked for a whole round, because two rounds must not rewrite the same segments.
@@ -75,6 +76,14 @@ impl Compaction {
     pub fn with_erasure_task(mut self, interval: Duration) -> Self {
         if !interval.is_zero() {
             self.tasks.push(tokio::spawn(erasure::run(Arc::clone(&self.broker), interval)));
+        }
+        self
+    }
+
+    /// Also starts the task that sorts scattered segments on local disks by partition, once they have this age. A zero age disables it.
+    pub fn with_reordering_task(mut self, age: Duration) -> Self {
+        if !age.is_zero() {
+            self.tasks.push(tokio::spawn(reordering::run(Arc::clone(&self.broker), age)));
         }
         self
     }

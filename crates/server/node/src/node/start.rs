@@ -224,7 +224,8 @@ impl Klamm {
         let interval = Duration::from_millis(config.log_retention_check_interval_ms);
         let retention = Retention::start(Arc::clone(&broker), interval);
         let compaction = Compaction::start(Arc::clone(&broker))
-            .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms));
+            .with_erasure_task(Duration::from_millis(config.klamm_erase_interval_ms))
+            .with_reordering_task(Duration::from_millis(config.klamm_reorder_after_ms));
         let interval = Duration::from_millis(config.remote_log_manager_task_interval_ms);
         let is_tiered = stores.plan.classes().contains(&StorageClass::Tiered);
         let tiering = is_tiered.then(|| Tiering::start(Arc::clone(&broker), interval));

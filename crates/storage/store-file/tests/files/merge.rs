@@ -1,5 +1,7 @@
 //! Tests merging under faults: a crash after any step, a full disk, damage, and files of other releases.
 
+mod reordering;
+
 use std::{
     collections::BTreeMap,
     io::{self, IoSlice},
@@ -38,6 +40,8 @@ struct CrashState {
     has_spare: AtomicBool,
     /// Files with writes that were not synced.
     unsynced: Mutex<Vec<PathBuf>>,
+    /// The position and size of each completed read.
+    reads: Mutex<Vec<(u64, u64)>>,
 }
 
 impl CrashState {
@@ -116,7 +120,9 @@ impl File for CrashingFile {
         self.0.write_at(position, slices)
     }
     async fn read_at(&self, position: u64, bytes: usize) -> io::Result<Bytes> {
-        self.0.read_at(position, bytes).await
+        let read = self.0.read_at(position, bytes).await;
+        self.2.reads.lock().push((position, bytes as u64));
+        read
     }
     async fn sync_data(&self) -> io::Result<()> {
         self.2.change()?;
@@ -214,6 +220,7 @@ async fn open(temp: &Temp, changes: u64) -> (OpenedStore, Arc<CrashState>) {
         renames_started: 0.into(),
         has_spare: false.into(),
         unsynced: Mutex::default(),
+        reads: Mutex::default(),
     });
     let disk = Arc::new(CrashingDisk(Arc::clone(&state)));
     let opened = FileStore::open(disk, temp.path(), SHARD, small_files(), Arc::new(drop)).await.unwrap();

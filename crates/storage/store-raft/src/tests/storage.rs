@@ -192,6 +192,19 @@ async fn a_segment_of_small_batches_is_written_once_and_has_few_pieces() {
 }
 
 #[tokio::test]
+async fn emptying_kept_files_sorts_their_batches_by_partition() {
+    let mut replica = Replica::with_batches(400).await;
+    let first = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    let second = replica.keep_file(FormatLevel::PIECE_TABLES).await;
+    for file in [first, second] {
+        replica.machine.storage.relocation.lock().files = BTreeSet::from([file]);
+        replica.machine.build_snapshot().await.expect("it is saved");
+    }
+    assert_eq!(replica.stored().pieces().len(), 2 * PARTITIONS, "each partition has one run in each file");
+    replica.check_bytes().await;
+}
+
+#[tokio::test]
 async fn format_level_1_has_no_piece_tables() {
     let mut replica = Replica::with_batches(100).await;
     replica.keep_file(FormatLevel::FIRST).await;
