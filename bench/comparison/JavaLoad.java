@@ -1,5 +1,5 @@
 // The load by Apache Kafka's Java client. loads.py describes the protocol, and librdkafka_load.py has the jobs `produce` and
-// `read`, too. The other jobs are those of GroupLoad.
+// `read`, too. The other jobs are those of GroupLoad and SteadyLoad.
 
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -56,6 +56,7 @@ public final class JavaLoad {
     public static void main(String[] arguments) throws IOException {
         var input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         var group = new GroupLoad();
+        SteadyLoad steady = null;
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             try {
                 Job job = Job.parse(line);
@@ -68,6 +69,13 @@ public final class JavaLoad {
                     case "start-workers" -> group.startWorkers(job);
                     case "drain" -> group.drain(job);
                     case "leave" -> group.leave();
+                    case "start-steady" -> {
+                        steady = null; // After a failed start, `stop-steady` must fail too.
+                        steady = new SteadyLoad(job);
+                        yield Map.of();
+                    }
+                    case "run-steady" -> steady.run(job);
+                    case "stop-steady" -> steady.stop();
                     default -> throw new IllegalArgumentException("unknown operation " + job.text("operation"));
                 };
                 System.out.println(reply.entrySet().stream().map(each -> '"' + each.getKey() + "\":" + each.getValue())

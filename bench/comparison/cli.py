@@ -2,6 +2,7 @@
 
   bench/compare-brokers                                     the main table
   bench/compare-brokers --rows clients,latency              default librdkafka and Java clients
+  bench/compare-brokers --rows everyday                     single records, idle partitions and old data
   bench/compare-brokers --rows groups                       a queue, and a large consumer group
   bench/compare-brokers --only klamm --quick --rows produce-16k-x3 --perf profiles
   bench/compare-brokers --only klamm --binary old=/tmp/klamm --binary new=target/release/klamm
@@ -140,13 +141,17 @@ def start_loads(arguments: argparse.Namespace, java: bool, stack: ExitStack) -> 
     python = tools.installed("python", "python/bin/python", update=not arguments.no_build)
     librdkafka: Command = [python, "-I", tools.PACKAGE / "librdkafka_load.py"]
     clients: dict[Client, Load] = {"librdkafka": load("librdkafka", librdkafka)}
+    steady: dict[Client, Load] = {"librdkafka": load("librdkafka-steady", [python, "-I", tools.PACKAGE / "librdkafka_steady.py"])}
     versions = "librdkafka " + run([python, "-c", "import confluent_kafka; print(confluent_kafka.libversion()[0])"])
     if java:
         class_path = tools.kafka_class_path(arguments.kafka_version)
         run(["javac", "-proc:none", "-cp", class_path, "-d", folder / "classes", *tools.PACKAGE.glob("*.java")])
-        clients["java"] = load("java", ["java", subjects.QUIET_JAVA, "-cp", f"{class_path}:{folder / 'classes'}", "JavaLoad"])
+        java_load = [subjects.QUIET_JAVA, "-cp", f"{class_path}:{folder / 'classes'}", "JavaLoad"]
+        clients["java"] = load("java", ["java", *java_load])
+        # At low rates the optimising compiler would compete for the cores throughout the first broker's rounds.
+        steady["java"] = load("java-steady", ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmn512m", *java_load])
         versions += f", Java client {arguments.kafka_version}"
-    return Loads(clients, load("admin", librdkafka), folder), versions
+    return Loads(clients, load("admin", librdkafka), steady, folder), versions
 
 
 def compare(arguments: argparse.Namespace, rows: list[Row]) -> int:

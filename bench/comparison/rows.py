@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from fnmatch import fnmatchcase
+from itertools import product
 from typing import Literal
 
 from .errors import BenchError
@@ -37,6 +38,11 @@ class Metric(Enum):
     QUEUE_CPU = "CPU µs/record"
     QUEUE_RATE = "records/s"
     CONSUMER_CPU = "the consumers' own CPU µs/record"
+    BROKER_LOAD = "brokers, % of a core"
+    CLIENT_LOAD = "clients, % of a core"
+    RECORD_CPU = "brokers, CPU µs/record"
+    SWITCHES = "context switches per record"
+    READ_P99 = "p99 from send to read, ms"
 
 
 class Scenario(Enum):
@@ -47,6 +53,7 @@ class Scenario(Enum):
     FAILOVER = auto()
     SETTLE = auto()
     QUEUE = auto()
+    STEADY = auto()
 
 
 @dataclass(frozen=True)
@@ -69,6 +76,11 @@ class Workload:
     records_per_s: int = 0
     # Of the consumer group or share group.
     members: int = 0
+    # Separate clients of a steady load. Each reader reads all partitions.
+    producers: int = 1
+    readers: int = 0
+    # Consumer groups of one member, each with its own topic of `partitions`.
+    groups: int = 0
     # A lower bound on rounds than the command's, for figures that do not depend on warm-up.
     rounds_max: int | None = None
     # The round trip that a proxy adds between brokers. None: no proxy.
@@ -138,6 +150,23 @@ def group_rows() -> Iterator[Row]:
     yield Row("settle-x1", "groups", about, settling(200), (Metric.SETTLE_CPU, Metric.SETTLE_TIME))
 
 
+def single_records(brokers: int, partitions: int, records_per_s: int) -> Workload:
+    workload = Workload(Scenario.STEADY, brokers, partitions, megabytes=0, seconds=4, records_per_s=records_per_s)
+    return replace(workload, record_bytes=500, json_values=False, producer=(("linger.ms", "0"),))
+
+
+def everyday_rows() -> Iterator[Row]:
+    clients: tuple[Client, ...] = ("librdkafka", "java")
+    metrics = (Metric.BROKER_LOAD, Metric.SWITCHES, Metric.P50, Metric.P99, Metric.READ_P99, Metric.CLIENT_LOAD)
+    for brokers, client in product((1, 3), clients):
+        workload = replace(single_records(brokers, 24, 1000), client=client, producers=50, readers=3)
+        yield Row(f"small-{client}-x{brokers}", "everyday", "50 producers, 1,000 records/s, 3 readers at the tail", workload, metrics)
+    for partitions, client in product((20, 2000), clients):
+        workload = replace(single_records(1, partitions, 200), client=client, readers=1, round_robin=True)
+        about = f"200 records/s, one reader at the tail of {partitions:,} partitions"
+        yield Row(f"tail-{partitions}-{client}-x1", "everyday", about, workload, metrics)
+
+
 def all_rows() -> Iterator[Row]:
     yield from table_rows()
     for brokers in (1, 3):
@@ -146,6 +175,7 @@ def all_rows() -> Iterator[Row]:
         workload = Workload(Scenario.CATCH_UP, brokers, 12, megabytes=500, seconds=5, records_per_s=1000)
         metrics = (Metric.P99_WITH_READER, Metric.P99, Metric.P99_GROWTH)
         yield Row(f"catch-up-x{brokers}", "latency", "1,000 records/s while a reader catches up from disk", workload, metrics)
+    yield from everyday_rows()
     yield from group_rows()
     # Last, because it restarts a broker, which is then cold.
     workload = Workload(Scenario.FAILOVER, 3, 6, seconds=6, producer=IDEMPOTENT, records_per_s=500, rounds_max=3)

@@ -5,16 +5,17 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import zip_longest
 from pathlib import Path
 
-from . import perf
+from . import perf, scenarios, steady
 from .cluster import Cluster, launch
 from .errors import BenchError
 from .report import Results, number
 from .rounds import Round, finished
 from .rows import Row, Scenario, Workload
-from .scenarios import SCENARIOS, Context, no_profile
+from .scenarios import Context, no_profile
 from .subjects import Subject
 from .topic import Kept, Loads, new_topic
 
@@ -23,6 +24,16 @@ DISK_BYTES_MAX = 8e9
 STORED_PER_BYTE_MAX = 2
 RECLAIM_S = 60
 START_S = 120
+SCENARIOS = {
+    Scenario.THROUGHPUT: scenarios.throughput,
+    Scenario.IDLE: scenarios.idle,
+    Scenario.LATENCY: scenarios.latency,
+    Scenario.CATCH_UP: scenarios.catch_up,
+    Scenario.FAILOVER: scenarios.failover,
+    Scenario.SETTLE: scenarios.settle,
+    Scenario.QUEUE: scenarios.queue,
+    Scenario.STEADY: steady.steady,
+}
 
 
 @dataclass(frozen=True)
@@ -54,11 +65,16 @@ class Runner:
                 print(f"{subject.label} did not start: {error}", file=sys.stderr)
                 self.results.rounds.update({(subject.label, each): [Round(error=f"no start: {error}")] for each in workloads})
                 return
-            for workload, rows in workloads.items():
-                self.run_series(cluster, workload, rows)
+            kept = Kept()
+            for workload, following in zip_longest(workloads, list(workloads)[1:]):
+                self.run_series(cluster, workload, workloads[workload], kept)
+                kept.stop_clients()
+                # Rows that differ only in their client share the topic: Kafka is slow to create and delete many partitions.
+                if following is None or replace(following, client=workload.client) != workload:
+                    kept.release()
 
-    def run_series(self, cluster: Cluster, workload: Workload, rows: list[Row]) -> None:
-        label, folder, kept = cluster.subject.label, self.perf_folder, Kept()
+    def run_series(self, cluster: Cluster, workload: Workload, rows: list[Row], kept: Kept) -> None:
+        label, folder = cluster.subject.label, self.perf_folder
         rounds = self.results.rounds.setdefault((label, workload), [])
         rounds_max = min(self.rounds_max, workload.rounds_max or self.rounds_max)
         while not finished(rounds, [row.metrics[0] for row in rows], rounds_max, self.warm_seconds):
@@ -71,7 +87,6 @@ class Runner:
             # Sampling costs CPU time, so this round's figures do not count. Its failure does.
             if (profiled := self.run_round(cluster, rows, kept, "profile", profile)).error is not None:
                 rounds.append(profiled)
-        kept.release()
 
     def run_round(
         self, cluster: Cluster, rows: list[Row], kept: Kept, name: str, profile: Callable[[str], AbstractContextManager[None]]

@@ -202,14 +202,3 @@ def queue(context: Context) -> None:
         Metric.QUEUE_RATE: records / drained["seconds"],
         Metric.CONSUMER_CPU: drained["cpu_s"] / records * 1e6,
     }
-
-
-SCENARIOS = {
-    Scenario.THROUGHPUT: throughput,
-    Scenario.IDLE: idle,
-    Scenario.LATENCY: latency,
-    Scenario.CATCH_UP: catch_up,
-    Scenario.FAILOVER: failover,
-    Scenario.SETTLE: settle,
-    Scenario.QUEUE: queue,
-}

@@ -16,10 +16,13 @@ from .rows import Client, Workload
 
 @dataclass(frozen=True)
 class Loads:
-    """`admin` is a second librdkafka process, which can work while a client does. `folder` has the files of values."""
+    """`admin` is a second librdkafka process, which can work while a client does. `steady` has the loads of steady.py.
+
+    `folder` has the files of values."""
 
     clients: dict[Client, Load]
     admin: Load
+    steady: dict[Client, Load]
     folder: Path
 
 
@@ -111,13 +114,22 @@ def new_topic(cluster: Cluster, loads: Loads, workload: Workload) -> Iterator[To
 
 @dataclass
 class Kept:
-    """A topic that the rounds of one workload share, because it or its group takes longer to set up than a round. `stack` removes both."""
+    """A topic that the rounds of one workload share, because it or its group takes longer to set up than a round. `stack` removes both.
+
+    `load` runs the clients of a steady workload, and `clients` stops them. The topic can outlive them."""
 
     topic: Topic | None = None
     stack: ExitStack = field(default_factory=ExitStack)
+    load: Load | None = None
+    clients: ExitStack = field(default_factory=ExitStack)
+
+    def stop_clients(self) -> None:
+        self.load = None
+        self.clients.close()
 
     def release(self) -> None:
         """The next round begins anew. It also finds out if a broker has failed."""
+        self.stop_clients()
         self.topic = None
         with suppress(BenchError, OSError):
             self.stack.close()

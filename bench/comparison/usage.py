@@ -3,7 +3,7 @@
 import errno
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +28,16 @@ def peak_resident_bytes(pid: int) -> int:
 def written_bytes(pid: int) -> int:
     """Bytes that the process wrote to a disk, or made dirty in the page cache."""
     return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/io").read_text().splitlines() if line.startswith("write_bytes"))
+
+
+def context_switches(pids: Iterable[int]) -> dict[int, int]:
+    """Voluntary and involuntary switches of each live thread, by its id."""
+    switches = {}
+    for thread in (thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            lines = (thread / "status").read_text().splitlines()
+            switches[int(thread.name)] = sum(int(line.split()[1]) for line in lines if "ctxt_switches:" in line)
+    return switches
 
 
 def loopback_bytes() -> int:
