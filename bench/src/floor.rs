@@ -2,6 +2,7 @@
 //! every Fetch, with the same bytes. A thread a connection and one that syncs. So the same load runs against it as against a broker.
 
 pub mod least;
+pub mod paced;
 
 use std::{
     fs::{self, File},

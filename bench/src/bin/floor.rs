@@ -5,6 +5,7 @@
 //! - `floor send` sends from memory.
 //! - `floor run` does both in two processes. Each prints its own CPU seconds per GB.
 //! - `floor least` prints the floors of the table of `bench/compare-brokers` (`klamm_bench::floor::least`).
+//! - `floor paced` prints the floors of its rows of single records (`klamm_bench::floor::paced`).
 //! - `floor serve` is the floor as a server (`klamm_bench::floor`).
 #![allow(clippy::disallowed_methods, reason = "a tool beside the broker: it measures time and opens sockets")]
 
@@ -20,7 +21,7 @@ use std::{
 use clap::{Args, Parser, Subcommand};
 use klamm_bench::{
     cpu::Cpu,
-    floor::{FILE_BYTES, Floor, allocated, least},
+    floor::{FILE_BYTES, Floor, allocated, least, paced},
 };
 
 /// How much is written between two syncs, in bytes.
@@ -46,6 +47,12 @@ enum Role {
     /// The least CPU time for producing to one and to three replicas, and for reading: the median of five rounds.
     Least {
         /// The folder for the files; on a disk, with 2 GB free.
+        #[arg(long, default_value = "/tmp")]
+        folder: PathBuf,
+    },
+    /// The least CPU time for single records at a fixed rate, with readers at the tail: the median of three rounds.
+    Paced {
+        /// The folder for the files; on a disk.
         #[arg(long, default_value = "/tmp")]
         folder: PathBuf,
     },
@@ -113,6 +120,7 @@ fn main() -> io::Result<()> {
         Role::Receive(receive) => run_receiver(&receive, TcpListener::bind(&receive.address)?),
         Role::Send(send) => run_sender(&send),
         Role::Least { folder } => print_least(&folder),
+        Role::Paced { folder } => print_paced(&folder),
         Role::Serve(Serve { folder, early, answer_bytes, record_bytes, resident_bytes, cold_bytes }) => {
             let listener = TcpListener::bind("127.0.0.1:0")?;
             let address = listener.local_addr()?;
@@ -149,6 +157,18 @@ fn print_least(folder: &Path) -> io::Result<()> {
     }
     print("read, check and send", &|| least::fetch(folder, true, 1_000_000_000))?;
     print("sendfile", &|| least::fetch(folder, false, 1_000_000_000))
+}
+
+fn print_paced(folder: &Path) -> io::Result<()> {
+    for (row, load) in paced::ROWS {
+        let mut rounds = (0..3).map(|_| load.run(folder, 1)).collect::<io::Result<Vec<_>>>()?;
+        rounds.sort_by(|one, other| one.cores.total_cmp(&other.cores));
+        let [low, median, high] = [0, 1, 2].map(|round| 100.0 * rounds[round].cores);
+        let paced::Cost { record_us, records_per_s, .. } = rounds[1];
+        let share = format!("{median:.1} % of a core ({low:.1} to {high:.1})");
+        println!("{row}: {share}, {record_us:.0} CPU µs/record, {records_per_s:.0} records/s");
+    }
+    Ok(())
 }
 
 fn run_receiver(receive: &Receive, listener: TcpListener) -> io::Result<()> {

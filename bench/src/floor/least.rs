@@ -13,6 +13,8 @@ use std::{
 
 use rustix::fs::{FallocateFlags, OFlags, fallocate, sendfile};
 
+use super::paced::thread_cpu_s;
+
 /// An idempotent producer has so many requests in flight. They all share a sync here, which is the best case.
 const IN_FLIGHT: usize = 5;
 const PAGE_BYTES: usize = 4096;
@@ -30,12 +32,6 @@ pub struct Cost {
 
 /// Gives its thread's CPU seconds.
 type Server<'a> = ScopedJoinHandle<'a, io::Result<f64>>;
-
-fn thread_cpu_s() -> io::Result<f64> {
-    let stat = fs::read_to_string("/proc/thread-self/schedstat")?;
-    let nanoseconds = stat.split(' ').next().and_then(|field| field.parse::<f64>().ok());
-    nanoseconds.map(|ns| ns / 1e9).ok_or_else(|| io::Error::other("schedstat has no CPU time"))
-}
 
 fn checksum(bytes: &[u8]) {
     std::hint::black_box(crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes));
