@@ -22,7 +22,7 @@ from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
-from . import report, subjects, tools, usage
+from . import report, subjects, throttle, tools, usage
 from .errors import BenchError
 from .loads import Load
 from .processes import Command, run
@@ -66,6 +66,8 @@ def parse() -> argparse.Namespace:
     add("--megabytes", type=positive, metavar="N", help="the bound on a round's bytes, instead of each row's own")
     add("--seconds", type=positive, metavar="N", help="the bound on a round's producing time, instead of each row's own")
     add("--members", type=int, metavar="N", help="the members of settle-x1, which has ten partitions for each (default: 200)")
+    add("--background-seconds", type=positive, default=0, metavar="N", help="the least wait between writing and reading in cold-x1")
+    add("--read-iops", type=int, metavar="N", help="limit the brokers' disk reads per second in cold-x1, with a temporary cgroup")
     add("--rounds-max", type=int, metavar="N", help="the most rounds of a row (default: 12)")
     add("--warm-seconds", type=positive, default=60, metavar="N", help="after five rounds, a row ends at this time (default: %(default)s)")
     add("--no-build", action="store_true", help="take the broker in the target folder as it is")
@@ -88,6 +90,8 @@ def parse() -> argparse.Namespace:
         parser.error("--rounds-max must be at least 1")
     if arguments.members is not None and arguments.members < 1:
         parser.error("--members must be at least 1")
+    if arguments.read_iops is not None and arguments.read_iops < 1:
+        parser.error("--read-iops must be at least 1")
     return arguments
 
 
@@ -97,12 +101,17 @@ def chosen_rows(arguments: argparse.Namespace) -> list[Row]:
         if workload.scenario is Scenario.SETTLE:
             return replace(row, workload=settling(arguments.members or workload.members))
         megabytes = arguments.megabytes or workload.megabytes / (3 if arguments.quick else 1)
+        if workload.scenario is Scenario.COLD:  # no bound on time: all brokers must hold the same data
+            workload = replace(workload, megabytes=megabytes, background_seconds=arguments.background_seconds)
+            return replace(row, workload=replace(workload, read_iops=arguments.read_iops))
         seconds = arguments.seconds or (QUICK_SECONDS if arguments.quick else workload.seconds)
         return replace(row, workload=replace(workload, megabytes=megabytes, seconds=seconds))
 
     rows = select(arguments.rows or ["all" if arguments.list else "table"])
     if arguments.delay_ms and all(row.workload.brokers == 1 for row in rows):
         raise BenchError("--delay-ms needs a row of three brokers")
+    if (arguments.read_iops or arguments.background_seconds) and all(row.workload.scenario is not Scenario.COLD for row in rows):
+        raise BenchError("--read-iops and --background-seconds need the row cold-x1")
     return with_delays([bounded(row) for row in rows], arguments.delay_ms)
 
 
@@ -162,10 +171,14 @@ def compare(arguments: argparse.Namespace, rows: list[Row]) -> int:
     outputs = [(path, render) for path, render in ((arguments.json, report.as_json), (arguments.markdown, report.markdown)) if path]
     for path, _ in outputs:
         path.touch()  # a wrong path fails now, and not after the run
+    with throttle.limit_reads([], arguments.folder or Path(tempfile.gettempdir()), arguments.read_iops):
+        pass  # and so does a missing permission
     chosen = chosen_subjects(arguments)
     with ExitStack() as stack:
         loads, versions = start_loads(arguments, any(row.workload.client == "java" for row in rows), stack)
         about = f"{usage.machine()}; {versions}. Medians of the last three rounds{', which were short (--quick)' * arguments.quick}."
+        if arguments.read_iops:
+            about += f" cold-x1 is limited to {arguments.read_iops:,} disk reads per second."
         results = report.Results(about, {subject.label: subject.version for subject in chosen}, rows)
         try:
             Runner(loads, results, arguments.rounds_max, arguments.warm_seconds, arguments.perf, arguments.perf_args).run(chosen)

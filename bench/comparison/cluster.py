@@ -30,6 +30,8 @@ class Cluster:
     start_s: float = 0
     # When the last topic was deleted, by the monotonic clock.
     deleted_at: float = -math.inf
+    # Whether it has topics that are never deleted.
+    filled: bool = False
 
     def check(self) -> None:
         for server in (*self.helpers, *self.brokers):
@@ -47,6 +49,9 @@ class Cluster:
 
     def written_bytes(self) -> int:
         return sum(map(usage.written_bytes, self.pids()))
+
+    def read_bytes(self) -> int:
+        return sum(map(usage.read_bytes, self.pids()))
 
     def stored_bytes(self) -> int:
         return usage.stored_bytes(self.data)

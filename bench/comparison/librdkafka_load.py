@@ -108,15 +108,16 @@ def quantiles(latencies_s: list[float]) -> Reply:
 
 
 def read(job: Job) -> Reply:
-    """Reads `records` from the start of all partitions. With `verify` it adds up their CRCs."""
+    """Reads `records` from the start of all partitions, or of `partition`. With `verify` it adds up their CRCs."""
     # The binding demands a group; assigned partitions and no commits leave it unused.
     consumer = Consumer({"bootstrap.servers": job["bootstrap"], "group.id": "bench", "enable.auto.commit": False, **config(job)})
     wanted, verify = int(job["records"]), job["verify"] == "1"
+    partitions = [int(job["partition"])] if "partition" in job else range(int(job["partitions"]))
     records = size = checksum = 0
     try:
         consumer.list_topics(job["topic"], timeout=TIMEOUT_S)
         began = progressed = time.monotonic()
-        consumer.assign([TopicPartition(job["topic"], partition, 0) for partition in range(int(job["partitions"]))])
+        consumer.assign([TopicPartition(job["topic"], partition, 0) for partition in partitions])
         while records < wanted:
             messages = consumer.consume(min(1000, wanted - records), 0.1)
             for message in messages:

@@ -43,6 +43,13 @@ class Metric(Enum):
     RECORD_CPU = "brokers, CPU µs/record"
     SWITCHES = "context switches per record"
     READ_P99 = "p99 from send to read, ms"
+    DISK_READ = "bytes read from disk per byte"
+    DISK_READS = "disk reads per MB"
+    CACHED_READ_RATE = "second read, MB/s"
+    PLAIN_FILE_RATE = "a plain file, MB/s"
+    PARTITION_MEMORY = "added memory per partition, kB"
+    LOAD_WITHOUT_RECORDS = "brokers without records, % of a core"
+    FIRST_WRITE = "until a broker accepts a write, s"
 
 
 class Scenario(Enum):
@@ -54,6 +61,8 @@ class Scenario(Enum):
     SETTLE = auto()
     QUEUE = auto()
     STEADY = auto()
+    COLD = auto()
+    SCALE = auto()
 
 
 @dataclass(frozen=True)
@@ -81,6 +90,12 @@ class Workload:
     readers: int = 0
     # Consumer groups of one member, each with its own topic of `partitions`.
     groups: int = 0
+    # All connections to the broker. Those that the clients do not need are idle.
+    connections: int = 0
+    # Before a cold read: the least wait for the brokers' background work.
+    background_seconds: float = 0
+    # During a cold read: the limit on the brokers' disk reads per second.
+    read_iops: int | None = None
     # A lower bound on rounds than the command's, for figures that do not depend on warm-up.
     rounds_max: int | None = None
     # The round trip that a proxy adds between brokers. None: no proxy.
@@ -155,16 +170,35 @@ def single_records(brokers: int, partitions: int, records_per_s: int) -> Workloa
     return replace(workload, record_bytes=500, json_values=False, producer=(("linger.ms", "0"),))
 
 
+def cold_row() -> Row:
+    """Java's producer takes one batch from each partition in turn. librdkafka would send runs of one partition's batches."""
+    workload = full_batches(Scenario.COLD, 1, 200, 4096, 600)
+    workload = replace(workload, client="java", producer=(("batch.size", "4096"),), seconds=600)
+    metrics = (Metric.DISK_READ, Metric.DISK_READS, Metric.READ_RATE, Metric.CACHED_READ_RATE, Metric.PLAIN_FILE_RATE, Metric.DISK_WRITTEN)
+    return Row("cold-x1", "everyday", "read one partition of 200 from the disk, written in batches of 4 KiB", workload, metrics)
+
+
 def everyday_rows() -> Iterator[Row]:
     clients: tuple[Client, ...] = ("librdkafka", "java")
     metrics = (Metric.BROKER_LOAD, Metric.SWITCHES, Metric.P50, Metric.P99, Metric.READ_P99, Metric.CLIENT_LOAD)
     for brokers, client in product((1, 3), clients):
         workload = replace(single_records(brokers, 24, 1000), client=client, producers=50, readers=3)
         yield Row(f"small-{client}-x{brokers}", "everyday", "50 producers, 1,000 records/s, 3 readers at the tail", workload, metrics)
+    yield cold_row()
     for partitions, client in product((20, 2000), clients):
         workload = replace(single_records(1, partitions, 200), client=client, readers=1, round_robin=True)
         about = f"200 records/s, one reader at the tail of {partitions:,} partitions"
         yield Row(f"tail-{partitions}-{client}-x1", "everyday", about, workload, metrics)
+
+
+def scale_rows() -> Iterator[Row]:
+    metrics = (Metric.RECORD_CPU, Metric.PARTITION_MEMORY, Metric.MEMORY, Metric.LOAD_WITHOUT_RECORDS, Metric.READ_P99, Metric.CLIENT_LOAD)
+    # A round is as long as the consumers' commit interval.
+    base = replace(single_records(1, 40, 1000), scenario=Scenario.SCALE, seconds=5, producers=50, round_robin=True)
+    for groups, connections in ((50, 1000), (500, 10_000)):
+        partitions = groups * base.partitions
+        about = f"1,000 records/s, {partitions:,} partitions, {groups} groups, {connections:,} connections"
+        yield Row(f"scale-{partitions}-x1", "scale", about, replace(base, groups=groups, connections=connections), metrics)
 
 
 def all_rows() -> Iterator[Row]:
@@ -177,9 +211,10 @@ def all_rows() -> Iterator[Row]:
         yield Row(f"catch-up-x{brokers}", "latency", "1,000 records/s while a reader catches up from disk", workload, metrics)
     yield from everyday_rows()
     yield from group_rows()
+    yield from scale_rows()
     # Last, because it restarts a broker, which is then cold.
     workload = Workload(Scenario.FAILOVER, 3, 6, seconds=6, producer=IDEMPOTENT, records_per_s=500, rounds_max=3)
-    yield Row("failover-x3", "failover", "500 records/s while a leader is killed", workload, (Metric.OUTAGE,))
+    yield Row("failover-x3", "failover", "500 records/s while a leader is killed", workload, (Metric.OUTAGE, Metric.FIRST_WRITE))
 
 
 def select(patterns: Sequence[str]) -> list[Row]:

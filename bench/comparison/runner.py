@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
 
-from . import perf, scenarios, steady
+from . import cold, perf, scale, scenarios, steady
 from .cluster import Cluster, launch
 from .errors import BenchError
 from .report import Results, number
@@ -33,6 +33,8 @@ SCENARIOS = {
     Scenario.SETTLE: scenarios.settle,
     Scenario.QUEUE: scenarios.queue,
     Scenario.STEADY: steady.steady,
+    Scenario.COLD: cold.cold,
+    Scenario.SCALE: scale.scale,
 }
 
 
@@ -46,10 +48,12 @@ class Runner:
     perf_arguments: Sequence[str]
 
     def run(self, subjects: Sequence[Subject]) -> None:
-        shapes: dict[tuple[int, float | None], dict[Workload, list[Row]]] = {}
+        shapes: dict[tuple[int, float | None, str], dict[Workload, list[Row]]] = {}
         for row in self.results.rows:
-            shapes.setdefault((row.workload.brokers, row.workload.delay_ms), {}).setdefault(row.workload, []).append(row)
-        for (brokers, delay_ms), workloads in shapes.items():
+            # Memory for each partition can only be measured on a new broker.
+            owner = row.name if row.workload.scenario is Scenario.SCALE else ""
+            shapes.setdefault((row.workload.brokers, row.workload.delay_ms, owner), {}).setdefault(row.workload, []).append(row)
+        for (brokers, delay_ms, _), workloads in shapes.items():
             for subject in subjects:
                 if brokers == 1 or not subject.minio:
                     self.run_cluster(subject, brokers, delay_ms, workloads)
@@ -94,7 +98,8 @@ class Runner:
         workload, result, began = rows[0].workload, Round(), time.monotonic()
         wanted = [metric for row in rows for metric in row.metrics]
         try:
-            wait_for_disk(cluster, workload)
+            if workload.scenario is not Scenario.COLD or kept.topic is None:
+                wait_for_disk(cluster, workload)
             SCENARIOS[workload.scenario](Context(cluster, self.loads, workload, wanted, result, profile, kept))
         except (BenchError, OSError) as error:
             result.error = str(error)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass, replace
 
-from . import usage
+from . import probe, usage
 from .cluster import Cluster
 from .errors import BenchError
 from .meter import Meter
@@ -139,13 +139,19 @@ def failover(context: Context) -> None:
     # In turn, so that partition 0 gets a record right after the kill.
     with context.topic(replace(context.workload, round_robin=True)) as topic:
         context.meter()
-        leader = context.cluster.brokers[int(topic.describe()["leader"]) - 1]
+        index, survivors = int(topic.describe()["leader"]) - 1, context.cluster.bootstrap.split(",")
+        leader = context.cluster.brokers[index]
+        del survivors[index]
         topic.start_producing()
         topic.wait_for_timed_records()
         time.sleep(context.workload.seconds / 3)
+        killed_at = time.monotonic()
         leader.kill()
         try:
+            probes = probe.first_writes(survivors, str(topic.job["topic"]), 0)
+            context.result.figures[Metric.FIRST_WRITE] = min(probes) - killed_at
             context.result.figures[Metric.OUTAGE] = topic.finish_producing()["max_ms"] / 1000
+            topic.acknowledged["records"] += len(probes)  # empty values add neither bytes nor CRCs
         finally:
             leader.start()
         topic.describe()

@@ -41,6 +41,8 @@ class Subject:
     topic_config: dict[str, str] = field(default_factory=dict)
     minio: Path | None = None
     profiled: bool = False
+    # Files that the broker keeps open for each partition.
+    files_per_partition: int = 0
 
 
 def klamm(label: str, binary: Path, settings: list[str], minio: Path | None = None, with_http: bool = False) -> Subject:
@@ -91,7 +93,7 @@ def kafka(label: str, version: str, class_path: str, flush: bool, settings: Sequ
         return ["java", *jvm, QUIET_JAVA, "-cp", class_path, "kafka.Kafka", properties]
 
     durability = "flush.messages=1" if flush else "does not sync"
-    return Subject(label, f"Apache Kafka {version}, {durability}", command, {"flush.messages": "1"} if flush else {})
+    return Subject(label, f"Apache Kafka {version}, {durability}", command, {"flush.messages": "1"} if flush else {}, files_per_partition=1)
 
 
 def nisshi(binary: Path, minio: Path) -> Subject:

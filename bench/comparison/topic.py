@@ -11,7 +11,7 @@ from .cluster import Cluster
 from .errors import BenchError
 from .loads import TIMEOUT_S, Load, Reply
 from .payloads import values_file
-from .rows import Client, Workload
+from .rows import Client, Metric, Workload
 
 
 @dataclass(frozen=True)
@@ -91,6 +91,9 @@ class Topic:
     def verify(self) -> None:
         """Records, bytes and the sum of the values' CRCs are as acknowledged, and the topic has no further records."""
         self.read(verify=True)
+        self.verify_end_offsets()
+
+    def verify_end_offsets(self) -> None:
         if (stored := self.describe()["records"]) != self.acknowledged["records"]:
             raise BenchError(f"{self.acknowledged['records']:.0f} records acknowledged, but the end offsets add up to {stored:.0f}")
 
@@ -122,6 +125,10 @@ class Kept:
     stack: ExitStack = field(default_factory=ExitStack)
     load: Load | None = None
     clients: ExitStack = field(default_factory=ExitStack)
+    # Measured once, during the setup.
+    figures: dict[Metric, float] = field(default_factory=dict)
+    # The partition that the last cold round read.
+    partition: int = 0
 
     def stop_clients(self) -> None:
         self.load = None
@@ -130,6 +137,6 @@ class Kept:
     def release(self) -> None:
         """The next round begins anew. It also finds out if a broker has failed."""
         self.stop_clients()
-        self.topic = None
+        self.topic, self.figures = None, {}
         with suppress(BenchError, OSError):
             self.stack.close()

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 CPUCLOCK_SCHED = 2
+TCP_ESTABLISHED = "01"
 
 
 def cpu_s(pid: int) -> float:
@@ -28,6 +29,17 @@ def peak_resident_bytes(pid: int) -> int:
 def written_bytes(pid: int) -> int:
     """Bytes that the process wrote to a disk, or made dirty in the page cache."""
     return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/io").read_text().splitlines() if line.startswith("write_bytes"))
+
+
+def read_bytes(pid: int) -> int:
+    """Bytes that the process read from a disk, the kernel's read-ahead included."""
+    return next(int(line.split()[1]) for line in Path(f"/proc/{pid}/io").read_text().splitlines() if line.startswith("read_bytes"))
+
+
+def connections(port: int) -> int:
+    """Established TCP connections to a local port."""
+    sockets = (line.split() for table in Path("/proc/net").glob("tcp*") for line in table.read_text().splitlines())
+    return sum(fields[1].endswith(f":{port:04X}") and fields[3] == TCP_ESTABLISHED for fields in sockets)
 
 
 def context_switches(pids: Iterable[int]) -> dict[int, int]:

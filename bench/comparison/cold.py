@@ -1,0 +1,94 @@
+"""Reading one partition of many from the disk. The topic is written once, and each round reads another partition."""
+
+import os
+import tempfile
+import time
+import zlib
+from pathlib import Path
+
+from . import usage
+from .errors import BenchError
+from .loads import Reply
+from .rows import Metric, Scenario, full_batches
+from .scenarios import QUIET_AFTER_PRODUCE_S, Context
+from .throttle import limit_reads
+from .topic import Topic
+
+# More than Klamm's tail in memory and its open journal file hold, which is 64 MiB each.
+PADDING_MEGABYTES = 140
+# Kafka's controller writes a little even when it is idle.
+QUIET_BYTES_MAX = 1 << 20
+BACKGROUND_S_MAX = 300
+# A prime, so that successive rounds read partitions that are not neighbours on the disk.
+PARTITION_STEP = 37
+PLAIN_FILE_MIB = 128
+
+
+def wait_for_background_writes(context: Context) -> None:
+    time.sleep(context.workload.background_seconds)
+    deadline = time.monotonic() + BACKGROUND_S_MAX
+    while time.monotonic() < deadline:
+        before = context.cluster.written_bytes()
+        time.sleep(QUIET_AFTER_PRODUCE_S)
+        if context.cluster.written_bytes() - before < QUIET_BYTES_MAX:
+            return
+    raise BenchError(f"the brokers were still writing after {BACKGROUND_S_MAX} s without load")
+
+
+def fill(context: Context) -> Topic:
+    """A second topic of one partition pushes the records out of the broker's memory and into closed segments."""
+    cluster, kept = context.cluster, context.kept
+    topic = kept.stack.enter_context(context.topic())
+    padding = kept.stack.enter_context(context.topic(full_batches(Scenario.THROUGHPUT, 1, 1, 1_000_000, PADDING_MEGABYTES)))
+    context.meter()
+    before = cluster.written_bytes()
+    size, padding_size = topic.produce()["bytes"], padding.produce()["bytes"]
+    wait_for_background_writes(context)
+    kept.figures[Metric.DISK_WRITTEN] = (cluster.written_bytes() - before - padding_size) / size
+    topic.verify_end_offsets()
+    context.result.acknowledged_bytes += int(size)
+    return topic
+
+
+def read_partition(topic: Topic, partition: int) -> Reply:
+    """The partition must hold the load's untimed record, and its turns of the others."""
+    size, partitions, data = topic.workload.record_bytes, topic.workload.partitions, topic.values.read_bytes()
+    starts = [index * size % len(data) for index in (0, *range(partition, int(topic.acknowledged["records"]) - partitions, partitions))]
+    checksum = sum(zlib.crc32(data[start : start + size]) for start in starts) % 2**32
+    job = {"operation": "read", "partition": partition, "records": len(starts), "verify": 1, **topic.job}
+    found = topic.loads.admin.call(job, topic.workload.consumer)
+    if (found["bytes"], found["checksum"]) != (len(starts) * size, checksum):
+        raise BenchError(f"partition {partition} does not hold the acknowledged records")
+    return found
+
+
+def plain_file_mb_s(folder: Path, iops: int | None) -> float:
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        block = bytearray(os.urandom(1 << 20))
+        size = sum(file.write(block) for _ in range(PLAIN_FILE_MIB))
+        os.fdatasync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        file.seek(0)
+        with limit_reads([os.getpid()], folder, iops):
+            began = time.monotonic()
+            while file.readinto(block):
+                pass
+            return size / 1e6 / (time.monotonic() - began)
+
+
+def cold(context: Context) -> None:
+    cluster, workload, kept, figures = context.cluster, context.workload, context.kept, context.result.figures
+    topic = kept.topic = kept.topic or fill(context)
+    kept.partition = (kept.partition + PARTITION_STEP) % workload.partitions
+    usage.evict(cluster.data, sync=True)
+    with limit_reads(cluster.pids(), cluster.data, workload.read_iops) as throttle, context.profile("cold"):
+        before = cluster.read_bytes()
+        found = read_partition(topic, kept.partition)
+        megabytes = found["bytes"] / 1e6
+        figures[Metric.DISK_READ] = (cluster.read_bytes() - before) / found["bytes"]
+        if throttle:
+            figures[Metric.DISK_READS] = throttle.reads() / megabytes
+    figures[Metric.READ_RATE] = megabytes / found["seconds"]
+    figures[Metric.CACHED_READ_RATE] = megabytes / read_partition(topic, kept.partition)["seconds"]
+    figures[Metric.PLAIN_FILE_RATE] = plain_file_mb_s(context.loads.folder, workload.read_iops)
+    figures |= kept.figures
