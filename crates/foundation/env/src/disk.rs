@@ -125,6 +125,8 @@ pub trait File: Send + Sync {
         }
         Ok(read)
     }
+    /// Asks the kernel to read only the requested bytes through this handle.
+    fn disable_read_ahead(&self) {}
     /// Makes everything written before the call durable.
     async fn sync_data(&self) -> io::Result<()>;
     /// The file's size in bytes.

@@ -13,9 +13,10 @@ use std::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{Advice, FallocateFlags, FlockOperation, OFlags};
+use tokio::sync::oneshot;
 
 use crate::{
-    Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, config_file,
+    Blocks, Counted, Disk, File, FolderLock, LatencyHistogram, OpenMode, Space, chain, config_file,
     folders::FolderHandles, range_reader::RangeReader,
 };
 
@@ -60,6 +61,19 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// Like [`run_blocking`], but a [`crate::chained`] caller continues on the blocking thread. So the responses that wait for a write leave
+/// without another thread switch.
+async fn run_blocking_and_continue<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = oneshot::channel();
+    tokio::task::spawn_blocking(move || {
+        let outcome = work();
+        chain::notify_and_continue(|| drop(sender.send(outcome)));
+    });
+    result.await.map_err(|_| io::Error::other("the write panicked or was cancelled"))?
 }
 
 /// Returns the end of the file's last data, according to the file system's map of holes. Preallocated, unwritten space counts as a hole.
@@ -286,7 +300,7 @@ impl File for OsFile {
 
     async fn append(&self, mut blocks: Blocks, pieces: Vec<Bytes>, durable: bool) -> io::Result<Blocks> {
         let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
-        run_blocking(move || {
+        run_blocking_and_continue(move || {
             blocks.append(&pieces, |position, bytes| write_blocks(&file, position, bytes))?;
             if durable {
                 sync_data(&file, &syncs)?;
@@ -318,9 +332,14 @@ impl File for OsFile {
         self.reader.read(&self.file, ranges).await
     }
 
+    fn disable_read_ahead(&self) {
+        // This is only a hint.
+        let _ = rustix::fs::fadvise(&*self.file, 0, None, Advice::Random);
+    }
+
     async fn sync_data(&self) -> io::Result<()> {
         let (file, syncs) = (Arc::clone(&self.file), Arc::clone(&self.syncs));
-        run_blocking(move || sync_data(&file, &syncs)).await
+        run_blocking_and_continue(move || sync_data(&file, &syncs)).await
     }
 
     async fn size(&self) -> io::Result<u64> {

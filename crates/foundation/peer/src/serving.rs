@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use klamm_env::Connection;
 use klamm_model::BrokerId;
 use tokio::{
@@ -74,10 +75,13 @@ async fn read_calls<H: PeerHandler>(
     let limits = &shared.me.limits;
     let idle_max = limits.idle_max * IDLE_TIMEOUT_FACTOR;
     let mut calls = JoinSet::new();
+    // A submitted call only waits for its response, so it needs no task of its own.
+    let mut submitted_calls = FuturesUnordered::new();
     let mut bytes = 0;
     let mut guard = None;
     loop {
-        let has_capacity = calls.len() < limits.calls_max && bytes < limits.calls_bytes_max;
+        let in_flight = calls.len() + submitted_calls.len();
+        let has_capacity = in_flight < limits.calls_max && bytes < limits.calls_bytes_max;
         let frame = tokio::select! { biased;
             Some(ended) = calls.join_next() => match ended {
                 Ok(freed) => {
@@ -86,8 +90,12 @@ async fn read_calls<H: PeerHandler>(
                 }
                 Err(panic) => return ConnectionError::HandlerPanicked(panic.to_string()),
             },
+            Some(freed) = submitted_calls.next() => {
+                bytes -= freed;
+                continue;
+            }
             frame = reader.next(), if has_capacity => frame,
-            () = sleep(idle_max), if calls.is_empty() => {
+            () = sleep(idle_max), if in_flight == 0 => {
                 if shared.clock.monotonic() < reader.last_read() + idle_max {
                     continue;
                 }
@@ -104,13 +112,19 @@ async fn read_calls<H: PeerHandler>(
         let (shared, responses, size) = (Arc::clone(shared), responses.clone(), request.body.len());
         bytes += size;
         let submitted = shared.handler.submit(request.kind, &request.body);
-        calls.spawn(async move {
+        let is_submitted = submitted.is_some();
+        let call = async move {
             let call = request.call;
             let outcome = handle(request, submitted, from, &shared).await;
             // The send fails only if the connection has closed.
             let _ = responses.send(ResponseFrame { call, outcome }).await;
             size
-        });
+        };
+        if is_submitted {
+            submitted_calls.push(call);
+        } else {
+            calls.spawn(call);
+        }
     }
 }
 

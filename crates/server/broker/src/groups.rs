@@ -66,7 +66,14 @@ impl GroupShard {
             local_shards,
             notifier,
         ));
-        tokio::spawn(task::run(env, shard.clone(), Arc::clone(&image), cluster, config, receiver));
+        tokio::spawn(klamm_env::chained(task::run(
+            env,
+            shard.clone(),
+            Arc::clone(&image),
+            cluster,
+            config,
+            receiver,
+        )));
         Self { shard, image, transaction_completed, consumer_config, requests }
     }
 

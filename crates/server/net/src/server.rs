@@ -166,7 +166,9 @@ fn admit<S: Service>(
             });
         }
         Ok(Some(session)) => {
-            tokio::spawn(ConnectionDriver::new(connection, session, admitted, peer).run());
+            tokio::spawn(klamm_env::chained(
+                ConnectionDriver::new(connection, session, admitted, peer).run(),
+            ));
         }
         Err(panic) => {
             add(&shared.counters.panics, 1);

@@ -146,14 +146,12 @@ impl ReadCaches {
 }
 
 /// Opens a segment's file for reading. In a merged segment, the kernel's read-ahead would run into the next partition's batches.
-/// `OpenMode::Write` is the mode that disables it.
 async fn open_segment(shared: &Shared, id: SegmentId, path: &Path) -> io::Result<Arc<dyn File>> {
-    if id.generation > 0
-        && let Ok(file) = shared.disk.open(path, OpenMode::Write).await
-    {
-        return Ok(file);
+    let file = shared.disk.open(path, OpenMode::Read).await?;
+    if id.generation > 0 {
+        file.disable_read_ahead();
     }
-    shared.disk.open(path, OpenMode::Read).await
+    Ok(file)
 }
 
 impl FileStore {

@@ -8,10 +8,10 @@ use std::{
     },
 };
 
-use klamm_env::{Disk, Gate};
+use klamm_env::{ChainedTask, Disk, Gate};
 use klamm_model::ShardId;
 use parking_lot::Mutex;
-use tokio::{sync::Notify, task::JoinHandle};
+use tokio::sync::Notify;
 
 use crate::{
     DiskSpace, catalog::Catalog, flush, format::head::Heads, preallocation, read::ReadCaches,
@@ -82,7 +82,7 @@ pub struct FileStore {
     pub(crate) seal_lock: tokio::sync::Mutex<()>,
     pub(crate) snapshot_lock: tokio::sync::Mutex<()>,
     pub(crate) merge_lock: Arc<tokio::sync::Mutex<()>>,
-    tasks: Mutex<Vec<JoinHandle<()>>>,
+    tasks: Mutex<Vec<ChainedTask>>,
 }
 
 /// The state that `open` recovered from the directory.
@@ -128,8 +128,8 @@ impl FileStore {
         shared.publish_gauges(&shared.writer.lock());
         shared.flush_needed.notify_one();
         let tasks = vec![
-            tokio::spawn(flush::run(Arc::clone(&shared))),
-            tokio::spawn(preallocation::run(Arc::clone(&shared))),
+            ChainedTask::spawn(flush::run(Arc::clone(&shared))),
+            ChainedTask::spawn(preallocation::run(Arc::clone(&shared))),
         ];
         Self {
             shared,
@@ -154,8 +154,7 @@ impl FileStore {
         self.shared.close();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
-            task.abort();
-            let _ = task.await;
+            task.abort_and_join().await;
         }
         drop(self.merge_lock.lock().await); // waits for a merge that is committing
         drop(self.shared.resize_lock.lock().await); // waits for a resize in progress
@@ -165,7 +164,7 @@ impl FileStore {
 
 impl Drop for FileStore {
     fn drop(&mut self) {
-        self.tasks.get_mut().iter().for_each(JoinHandle::abort);
+        self.tasks.get_mut().iter().for_each(ChainedTask::abort);
         self.shared.gate.close();
     }
 }

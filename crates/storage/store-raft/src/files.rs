@@ -88,21 +88,15 @@ impl ValueFiles {
         file.read_at(range.start, (range.end - range.start) as usize).await
     }
 
-    /// Opens a value file, without the kernel's read-ahead for an isolated read. `OpenMode::Write` is the mode that disables it.
-    async fn open_for_reading(&self, number: u64, is_isolated: bool) -> io::Result<Arc<dyn File>> {
-        let path = self.folder.join(name(number));
-        if is_isolated && let Ok(file) = self.env.disk.open(&path, OpenMode::Write).await {
-            return Ok(file);
-        }
-        self.env.disk.open(&path, OpenMode::Read).await
-    }
-
     /// Reads ranges of a value file, and fails if any is incomplete. Adjacent ranges share one read.
     pub(crate) async fn read_ranges(&self, number: u64, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let runs: Vec<&[Range<u64>]> = ranges.chunk_by(|one, next| one.end == next.start).collect();
         let is_isolated =
             runs.len() == 1 && ranges[ranges.len() - 1].end - ranges[0].start <= ISOLATED_READ_BYTES_MAX;
-        let file = self.open_for_reading(number, is_isolated).await?;
+        let file = self.env.disk.open(&self.folder.join(name(number)), OpenMode::Read).await?;
+        if is_isolated {
+            file.disable_read_ahead();
+        }
         let mut all = Vec::with_capacity(ranges.len());
         for run in runs {
             let (start, end) = (run[0].start, run[run.len() - 1].end);

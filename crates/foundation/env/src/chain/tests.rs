@@ -1,0 +1,139 @@
+//! Chained tasks on a multi-threaded runtime.
+
+use std::{sync::mpsc as blocking, thread};
+
+use tokio::{runtime::Runtime, sync::mpsc};
+
+use super::*;
+
+/// A limit that no test reaches, however busy the machine is.
+const UNLIMITED: Duration = Duration::from_secs(3600);
+
+fn runtime() -> Runtime {
+    runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap()
+}
+
+/// Returns an idle task that calls `work` when it is woken.
+fn idle_task(runtime: &Runtime, work: impl FnOnce() + Send + 'static) -> Arc<Task> {
+    let future: BoxFuture<()> = Box::pin(async move { work() });
+    let runtime = runtime.handle().clone();
+    Arc::new(Task { future: Mutex::new(Some(future)), state: 0.into(), was_slow: false.into(), runtime })
+}
+
+/// Wakes `count` tasks of `owner` in a chain of `runtime`. Returns how many ran on this thread, once all have run.
+fn count_chained(
+    runtime: &Runtime,
+    owner: &Runtime,
+    time_max: Duration,
+    count: usize,
+    was_slow: bool,
+) -> usize {
+    let (sender, threads) = blocking::channel();
+    run(runtime.handle().id(), time_max, |now| {
+        for sender in vec![sender; count] {
+            let task = idle_task(owner, move || sender.send(thread::current().id()).unwrap());
+            task.was_slow.store(was_slow, Ordering::Relaxed);
+            task.wake();
+        }
+        now
+    });
+    (0..count).filter(|_| threads.recv().unwrap() == thread::current().id()).count()
+}
+
+#[test]
+fn woken_tasks_run_on_the_waking_thread_within_the_limits() {
+    let (own, other) = (runtime(), runtime());
+    assert_eq!(count_chained(&own, &own, UNLIMITED, 4, false), 4);
+    assert_eq!(count_chained(&own, &own, UNLIMITED, 100, false), QUEUED_TASKS_MAX);
+    assert_eq!(count_chained(&own, &own, Duration::ZERO, 4, false), 0, "the time is up");
+    assert_eq!(count_chained(&own, &own, UNLIMITED, 4, true), 0, "the tasks are slow");
+    assert_eq!(count_chained(&own, &other, UNLIMITED, 4, false), 0, "they belong to another runtime");
+}
+
+#[test]
+fn a_task_that_blocks_releases_the_rest_of_its_chain() {
+    let (runtime, (sender, receiver)) = (runtime(), blocking::channel());
+    let _context = runtime.enter();
+    run(runtime.handle().id(), UNLIMITED, |now| {
+        idle_task(&runtime, move || sender.send(()).unwrap()).wake();
+        assert_eq!(crate::busy(|| receiver.recv_timeout(Duration::from_secs(60))), Ok(()));
+        now
+    });
+}
+
+#[test]
+fn the_join_handle_reports_outputs_and_panics() {
+    runtime().block_on(async {
+        assert_eq!(tokio::spawn(chained(async { 7 })).await.unwrap(), 7);
+        let panicked = tokio::spawn(chained::<()>(async { panic!("on purpose") })).await.unwrap_err();
+        assert_eq!(panicked.into_panic().downcast_ref(), Some(&"on purpose"));
+    });
+}
+
+#[test]
+fn abort_and_shutdown_drop_a_future_that_is_being_polled() {
+    for is_aborted in [true, false] {
+        let (runtime, (sender, started)) = (runtime(), blocking::channel());
+        let task = runtime.spawn(chained(async move {
+            sender.send(()).unwrap();
+            thread::sleep(50 * CHAIN_TIME_MAX);
+            tokio::time::sleep(UNLIMITED).await;
+        }));
+        started.recv().unwrap();
+        if is_aborted {
+            task.abort();
+            assert!(runtime.block_on(task).unwrap_err().is_cancelled());
+        } else {
+            drop(runtime);
+        }
+        assert_eq!(started.try_recv(), Err(blocking::TryRecvError::Disconnected));
+    }
+}
+
+#[test]
+fn an_aborted_task_is_not_polled_by_a_chain() {
+    let (runtime, (sender, steps)) = (runtime(), blocking::channel());
+    let (_context, (resume, resumed)) = (runtime.enter(), oneshot::channel::<Waker>());
+    let mut resume = Some(resume);
+    let task = ChainedTask::spawn(poll_fn(move |cx| {
+        match resume.take() {
+            Some(resume) => resume.send(cx.waker().clone()).unwrap(),
+            None => sender.send(()).unwrap(),
+        }
+        Poll::Pending
+    }));
+    let waker = runtime.block_on(resumed).unwrap();
+    task.abort();
+    notify_and_continue(|| waker.wake());
+    assert_eq!(steps.recv(), Err(blocking::RecvError));
+}
+
+#[test]
+fn no_wake_up_is_lost_between_workers_and_blocking_threads() {
+    runtime().block_on(async {
+        let (requests, mut queue) = mpsc::channel::<oneshot::Sender<()>>(4);
+        for requests in vec![requests; 40] {
+            tokio::spawn(chained(async move {
+                for _ in 0..500 {
+                    let (sender, response) = oneshot::channel();
+                    requests.send(sender).await.unwrap();
+                    response.await.unwrap();
+                    yield_to_ready_tasks().await;
+                }
+            }));
+        }
+        let server = tokio::spawn(chained(async move {
+            let mut served = 0;
+            while let Some(response) = queue.recv().await {
+                served += 1;
+                let respond = move || response.send(()).unwrap();
+                match served % 3 {
+                    0 => drop(tokio::task::spawn_blocking(|| notify_and_continue(respond))),
+                    _ => respond(),
+                }
+            }
+            served
+        }));
+        assert_eq!(server.await.unwrap(), 40 * 500);
+    });
+}
