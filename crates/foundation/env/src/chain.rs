@@ -231,10 +231,13 @@ fn close() {
 
 /// Calls `notify` on one of Tokio's blocking threads, and then runs the chained tasks that it woke on the same thread.
 pub(crate) fn notify_and_continue(notify: impl FnOnce()) {
-    run(Handle::current().id(), CHAIN_TIME_MAX, |now| {
+    let runtime = Handle::current();
+    let first = |now| {
         notify();
         now
-    });
+    };
+    // A blocking thread has no cooperative budget, so a long task would never yield. `block_on` provides one.
+    runtime.block_on(async { run(runtime.id(), CHAIN_TIME_MAX, first) });
 }
 
 /// Like [`tokio::task::block_in_place`], which knows nothing of this thread's chain.

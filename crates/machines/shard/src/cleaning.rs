@@ -152,6 +152,8 @@ impl SegmentCleaner {
                     let _ = request.done.send(());
                     CleanerOutcome::Reordered(merge, info)
                 }
+                // Deletions and merges are urgent now, so the cleaner neither backs off nor cancels them.
+                Err(SegmentError::Full(_)) => CleanerOutcome::BackoffElapsed,
                 failed => CleanerOutcome::Merged(merge, failed),
             }
         };

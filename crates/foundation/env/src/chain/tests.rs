@@ -62,6 +62,15 @@ fn a_task_that_blocks_releases_the_rest_of_its_chain() {
 }
 
 #[test]
+fn a_chain_on_a_blocking_thread_has_a_cooperative_budget() {
+    let runtime = runtime();
+    let must_yield =
+        |_| std::pin::pin!(coop::consume_budget()).poll(&mut Context::from_waker(Waker::noop())).is_pending();
+    let checked = runtime.spawn_blocking(move || notify_and_continue(|| assert!((0..1000).any(must_yield))));
+    runtime.block_on(checked).unwrap();
+}
+
+#[test]
 fn the_join_handle_reports_outputs_and_panics() {
     runtime().block_on(async {
         assert_eq!(tokio::spawn(chained(async { 7 })).await.unwrap(), 7);

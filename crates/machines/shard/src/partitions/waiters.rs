@@ -89,6 +89,10 @@ impl ChangeTracker {
             self.unregister(token);
             partition.waiters.0.lock().trackers.push((Arc::clone(&self.changes), token));
             self.registered[token] = Arc::downgrade(partition);
+            // The partition may have been removed since the caller found it, and then never changes again.
+            if partition.state.lock().dropped {
+                partition.waiters.wake();
+            }
         }
     }
 
@@ -147,6 +151,14 @@ mod tests {
             busy.waiters.wake();
             assert!(tracker.take_changed().is_empty());
         }
+    }
+
+    #[test]
+    fn tracker_reports_a_partition_that_was_removed_before_the_watch() {
+        let (mut tracker, removed) = (ChangeTracker::default(), partition());
+        removed.state.lock().dropped = true;
+        tracker.watch(3, &removed);
+        assert_eq!(tracker.take_changed(), [3]);
     }
 
     #[test]

@@ -89,6 +89,7 @@ async fn full_fetch<'a>(
     partitions.record_reported_offsets(&results);
     let mut response = build_response(incoming, params, partitions, &positions, results, &preferred);
     if request.session_epoch == INITIAL_SESSION_EPOCH && !positions.is_empty() {
+        partitions.shrink();
         partitions.forget_unlisted();
         let (now, random) = (broker.env.clock.monotonic(), || broker.env.entropy.u64());
         response.session_id = broker.fetch_sessions.create(partitions, now, random).unwrap_or(NO_SESSION);
