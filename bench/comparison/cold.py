@@ -1,4 +1,4 @@
-"""Reading one partition of many from the disk. The topic is written once, and each round reads another partition."""
+"""Reading one partition of many from the disk. The topic is written once, and each round reads other partitions."""
 
 import os
 import tempfile
@@ -6,9 +6,8 @@ import time
 import zlib
 from pathlib import Path
 
-from . import usage
+from . import usage, wire
 from .errors import BenchError
-from .loads import Reply
 from .rows import Metric, Scenario, full_batches
 from .scenarios import QUIET_AFTER_PRODUCE_S, Context
 from .throttle import limit_reads
@@ -21,6 +20,8 @@ QUIET_BYTES_MAX = 1 << 20
 BACKGROUND_S_MAX = 300
 # A prime, so that successive rounds read partitions that are not neighbours on the disk.
 PARTITION_STEP = 37
+# One partition would fit into the burst that the kernel allows before it throttles.
+PARTITIONS_PER_ROUND = 10
 PLAIN_FILE_MIB = 128
 
 
@@ -50,7 +51,7 @@ def fill(context: Context) -> Topic:
     return topic
 
 
-def read_partition(topic: Topic, partition: int) -> Reply:
+def verify_partition(topic: Topic, partition: int) -> None:
     """The partition must hold the load's untimed record, and its turns of the others."""
     size, partitions, data = topic.workload.record_bytes, topic.workload.partitions, topic.values.read_bytes()
     starts = [index * size % len(data) for index in (0, *range(partition, int(topic.acknowledged["records"]) - partitions, partitions))]
@@ -59,7 +60,6 @@ def read_partition(topic: Topic, partition: int) -> Reply:
     found = topic.loads.admin.call(job, topic.workload.consumer)
     if (found["bytes"], found["checksum"]) != (len(starts) * size, checksum):
         raise BenchError(f"partition {partition} does not hold the acknowledged records")
-    return found
 
 
 def plain_file_mb_s(folder: Path, iops: int | None) -> float:
@@ -79,16 +79,21 @@ def plain_file_mb_s(folder: Path, iops: int | None) -> float:
 def cold(context: Context) -> None:
     cluster, workload, kept, figures = context.cluster, context.workload, context.kept, context.result.figures
     topic = kept.topic = kept.topic or fill(context)
-    kept.partition = (kept.partition + PARTITION_STEP) % workload.partitions
+    size = 0
     usage.evict(cluster.data, sync=True)
-    with limit_reads(cluster.pids(), cluster.data, workload.read_iops) as throttle, context.profile("cold"):
-        before = cluster.read_bytes()
-        found = read_partition(topic, kept.partition)
-        megabytes = found["bytes"] / 1e6
-        figures[Metric.DISK_READ] = (cluster.read_bytes() - before) / found["bytes"]
+    with (
+        wire.connect(cluster.bootstrap) as connection,
+        limit_reads(cluster.pids(), cluster.data, workload.read_iops) as throttle,
+        context.profile("cold"),
+    ):
+        before, began = cluster.read_bytes(), time.monotonic()
+        for _ in range(PARTITIONS_PER_ROUND):
+            kept.partition = (kept.partition + PARTITION_STEP) % workload.partitions
+            size += wire.replay(connection, str(topic.job["topic"]), kept.partition)
+        figures[Metric.READ_RATE] = size / 1e6 / (time.monotonic() - began)
+        figures[Metric.DISK_READ] = (cluster.read_bytes() - before) / size
         if throttle:
-            figures[Metric.DISK_READS] = throttle.reads() / megabytes
-    figures[Metric.READ_RATE] = megabytes / found["seconds"]
-    figures[Metric.CACHED_READ_RATE] = megabytes / read_partition(topic, kept.partition)["seconds"]
+            figures[Metric.DISK_READS] = throttle.reads() / (size / 1e6)
+    verify_partition(topic, kept.partition)
     figures[Metric.PLAIN_FILE_RATE] = plain_file_mb_s(context.loads.folder, workload.read_iops)
     figures |= kept.figures

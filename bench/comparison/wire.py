@@ -6,7 +6,9 @@ import time
 
 from .errors import BenchError
 
-PRODUCE, API_VERSIONS = 0, 18
+PRODUCE, FETCH, API_VERSIONS = 0, 1, 18
+# The clients' default for `max.partition.fetch.bytes`.
+FETCH_BYTES = 1 << 20
 TIMEOUT_S = 60
 # Length, attributes, timestamp delta, offset delta, no key, an empty value, no headers.
 EMPTY_RECORD = bytes([12, 0, 0, 0, 1, 0, 0])
@@ -50,3 +52,21 @@ def produce_empty_record(connection: socket.socket, topic: str, partition: int) 
     one_partition = struct.pack(">i", 1) + string(topic) + struct.pack(">ii", 1, partition)
     body = struct.pack(">hhi", -1, -1, TIMEOUT_S * 1000) + one_partition + len(batch).to_bytes(4) + batch
     return call(connection, PRODUCE, 7, body).startswith(one_partition + bytes(2))
+
+
+def replay(connection: socket.socket, topic: str, partition: int) -> int:
+    """Fetches a partition from offset 0 to its end, and returns the bytes of its batches."""
+    one_partition = struct.pack(">i", 1) + string(topic) + struct.pack(">ii", 1, partition)
+    offset, end, total = 0, 1, 0
+    while offset < end:
+        body = struct.pack(">iiiib", -1, 0, 1, FETCH_BYTES, 0) + one_partition + struct.pack(">qi", offset, FETCH_BYTES)
+        response = call(connection, FETCH, 4, body)
+        error, end, _, _, size = struct.unpack_from(">hqqii", response, 4 + len(one_partition))
+        if error or size <= 0:
+            raise BenchError(f"a fetch of partition {partition} at offset {offset} returned no records, with the error code {error}")
+        at = len(response) - size
+        # Kafka cuts the last batch off at the limit.
+        while at + (length := 12 + int.from_bytes(response[at + 8 : at + 12])) <= len(response):
+            base_offset, last_delta = struct.unpack_from(">q15xi", response, at)
+            offset, total, at = base_offset + last_delta + 1, total + length, at + length
+    return total
