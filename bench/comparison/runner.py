@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import zip_longest
 from pathlib import Path
 
-from . import cold, perf, scale, scenarios, steady
+from . import cold, perf, scale, scenarios, steady, usage
 from .cluster import Cluster, launch
 from .errors import BenchError
 from .report import Results, number
@@ -24,6 +24,7 @@ DISK_BYTES_MAX = 8e9
 STORED_PER_BYTE_MAX = 2
 RECLAIM_S = 60
 START_S = 120
+STOLEN_SHARE_MAX = 0.05
 SCENARIOS = {
     Scenario.THROUGHPUT: scenarios.throughput,
     Scenario.IDLE: scenarios.idle,
@@ -97,6 +98,7 @@ class Runner:
     ) -> Round:
         workload, result, began = rows[0].workload, Round(), time.monotonic()
         wanted = [metric for row in rows for metric in row.metrics]
+        stolen_before_s = usage.stolen_s_per_core()
         try:
             if workload.scenario is not Scenario.COLD or kept.topic is None:
                 wait_for_disk(cluster, workload)
@@ -109,6 +111,8 @@ class Runner:
                 result.error = str(cause)
             kept.release()
         result.seconds = time.monotonic() - began
+        if usage.stolen_s_per_core() - stolen_before_s > STOLEN_SHARE_MAX * result.seconds:
+            result.warnings.append(f"the hypervisor took more than {100 * STOLEN_SHARE_MAX:.0f} % of the cores' time")
         figures = "; ".join(f"{metric.value} {number(result.figures.get(metric))}" for row in rows for metric in row.metrics[:2])
         outcome = figures if result.error is None else f"FAILED: {result.error}"
         print(f"{cluster.subject.label} {rows[0].name} {name} ({result.seconds:.0f} s): {outcome}", file=sys.stderr)

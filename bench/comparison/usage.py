@@ -52,6 +52,11 @@ def context_switches(pids: Iterable[int]) -> dict[int, int]:
     return switches
 
 
+def stolen_s_per_core() -> float:
+    """The time for which a hypervisor has kept this machine's cores waiting."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK") / (os.cpu_count() or 1)
+
+
 def loopback_bytes() -> int:
     """Bytes that any process has sent over the loopback device."""
     lines = Path("/proc/net/dev").read_text().splitlines()
