@@ -307,7 +307,7 @@ keys! {
         Kind::Millis { min: 1, max: i64::MAX };
     /// How often the bytes of deleted records are removed from the stores; 0 for never.
     klamm_erase_interval_ms: u64, "klamm.erase.interval.ms" = "86400000", Kind::Millis { min: 0, max: MILLIS_MAX };
-    /// The age at which a file of small, interleaved batches on an unreplicated disk is sorted by partition; 0 for never.
+    /// The age at which a file of small batches on an unreplicated disk is sorted by partition; 0 for never.
     klamm_reorder_after_ms: u64, "klamm.reorder.after.ms" = "3600000", Kind::Millis { min: 0, max: MILLIS_MAX };
     /// In the storage class tiered, how long records stay on the brokers' disks; -2 for their whole retention.
     log_local_retention_ms: i64, "log.local.retention.ms" = "-2", Kind::Millis { min: -2, max: i64::MAX };

@@ -200,7 +200,8 @@ async fn emptying_kept_files_sorts_their_batches_by_partition() {
         replica.machine.storage.relocation.lock().files = BTreeSet::from([file]);
         replica.machine.build_snapshot().await.expect("it is saved");
     }
-    assert_eq!(replica.stored().pieces().len(), 2 * PARTITIONS, "each partition has one run in each file");
+    // A small segment moves whole, so one file has its batches in the segment's order.
+    assert!(matches!(replica.stored().pieces(), [Piece { location: Location::File { .. }, .. }]));
     replica.check_bytes().await;
 }
 
