@@ -20,6 +20,15 @@ struct Registrations {
 }
 
 impl Waiters {
+    fn add_tracker(&self, changes: &Arc<Changes>, token: usize) {
+        let trackers = &mut self.0.lock().trackers;
+        // Most partitions have one consumer, and a vector would allocate for four.
+        if trackers.is_empty() {
+            trackers.reserve_exact(1);
+        }
+        trackers.push((Arc::clone(changes), token));
+    }
+
     /// Notifies all waiters and trackers of the partition.
     pub(super) fn wake(&self) {
         let mut registrations = self.0.lock();
@@ -87,7 +96,7 @@ impl ChangeTracker {
         }
         if self.registered[token].as_ptr() != Arc::as_ptr(partition) {
             self.unregister(token);
-            partition.waiters.0.lock().trackers.push((Arc::clone(&self.changes), token));
+            partition.waiters.add_tracker(&self.changes, token);
             self.registered[token] = Arc::downgrade(partition);
             // The partition may have been removed since the caller found it, and then never changes again.
             if partition.state.lock().dropped {

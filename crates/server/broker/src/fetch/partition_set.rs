@@ -65,6 +65,8 @@ pub(crate) struct PartitionSet {
     /// Partitions with a higher rank are *listed*: they belong to the current fetch. Clients often list the others again soon.
     unlisted_rank_max: u64,
     listed: usize,
+    /// Whether the current fetch is a full one, whose response also has the offsets of idle partitions.
+    is_full_fetch: bool,
     /// The memory of the topics' names.
     name_bytes: usize,
     may_have_derived: bool,
@@ -103,11 +105,20 @@ impl PartitionSet {
     /// Replaces the listed partitions with those of a full fetch. Returns their positions in the request's order, without repeats.
     pub(crate) fn replace(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
         (self.unlisted_rank_max, self.listed) = (self.last_rank, 0);
-        self.list_all(request)
+        self.is_full_fetch = true;
+        if !self.entries.is_empty() {
+            return self.list_all(request);
+        }
+        // Growing in steps would double the peak memory. A request that repeats partitions leaves capacity unused.
+        self.entries.reserve_exact(request.topics.iter().map(|topic| topic.partitions.len()).sum());
+        let positions = self.list_all(request);
+        self.entries.shrink_to_fit();
+        positions
     }
 
     /// Adds or updates the partitions of an incremental fetch, and removes those that it lists as forgotten.
     pub(crate) fn update(&mut self, request: &FetchRequest<'_>) {
+        self.is_full_fetch = false;
         self.list_all(request);
         for topic in &request.forgotten_topics_data {
             let mut key = PartitionKey { name: Arc::from(&*topic.topic), id: topic.topic_id, index: 0 };
@@ -240,6 +251,9 @@ impl PartitionSet {
             log_start: marks.log_start,
         };
         let is_at_end = !available.must_respond && entry.requested.offset >= params.readable_end(marks);
+        if is_at_end && self.is_full_fetch {
+            entry.reported = Some(current);
+        }
         (!is_at_end || entry.reported != Some(current)).then_some(available)
     }
 
