@@ -2,7 +2,8 @@
 //!
 //! A request passes through several tasks that each run for microseconds. Tokio wakes another thread whenever two tasks are ready, and that
 //! costs more than their work. So a [`chained`] task that another one wakes joins the waking thread's *chain*, a short queue. All other
-//! wake-ups start a new chain in a Tokio task.
+//! wake-ups start a new chain in a Tokio task. Tasks that one thread wakes before that chain starts share it, so that the requests of
+//! several sockets reach their shard together.
 //!
 //! Invariant: a thread never leaves tasks in its chain. It passes them to Tokio when [`CHAIN_TIME_MAX`] is up, and before it blocks.
 
@@ -16,7 +17,7 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     pin::Pin,
     sync::{
-        Arc,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU8, Ordering},
     },
     task::{Context, Poll, Wake, Waker},
@@ -34,6 +35,8 @@ use tokio::{
 const CHAIN_TIME_MAX: Duration = Duration::from_millis(1);
 /// The most tasks that wait in a chain. A larger fan-out is spread over Tokio's threads.
 const QUEUED_TASKS_MAX: usize = 16;
+/// The most tasks with which a chain starts. This leaves space for the tasks that they wake.
+const INITIAL_TASKS_MAX: usize = QUEUED_TASKS_MAX / 2;
 
 /// The bits of [`Task::state`]. A task with neither is idle, and a finished task stays `RUNNING`.
 const NOTIFIED: u8 = 1;
@@ -43,7 +46,12 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 thread_local! {
     static CHAIN: RefCell<Chain> = const { RefCell::new(Chain { open: None, queue: VecDeque::new() }) };
+    /// The last chain that this thread has spawned for others to join.
+    static NEXT_CHAIN: RefCell<Weak<InitialTasks>> = const { RefCell::new(Weak::new()) };
 }
+
+/// The tasks with which a spawned chain starts. The list is empty once it has started.
+type InitialTasks = Mutex<Vec<Arc<Task>>>;
 
 struct Chain {
     /// The runtime whose tasks may join, and the time at which the chain ends. None if this thread runs no chain.
@@ -153,14 +161,37 @@ impl Wake for Task {
 impl Task {
     fn schedule(self: &Arc<Self>) {
         // The thread-local is gone if a destructor of another one wakes the task.
-        let open = CHAIN.try_with(|chain| chain.borrow().open).ok().flatten();
+        let Ok(open) = CHAIN.try_with(|chain| chain.borrow().open) else { return self.start_chain() };
         match open {
+            None if !self.was_slow.load(Ordering::Relaxed) => {
+                return self.join_next_chain();
+            }
             // The current task may run for much longer.
             Some((_, end)) if Instant::now() >= end => close(),
             Some((runtime, _)) if runtime == self.runtime.id() && self.try_join_chain() => return,
             _ => {}
         }
         self.start_chain();
+    }
+
+    /// Joins the chain that this thread has spawned last. Spawns another if that one is full or has started.
+    fn join_next_chain(self: &Arc<Self>) {
+        if let Ok(Some(next)) = NEXT_CHAIN.try_with(|next| next.borrow().upgrade()) {
+            let mut tasks = next.lock();
+            let is_waiting = tasks.first().is_some_and(|first| first.runtime.id() == self.runtime.id());
+            if is_waiting && tasks.len() < INITIAL_TASKS_MAX {
+                return tasks.push(Arc::clone(self));
+            }
+        }
+        let mut tasks = Vec::with_capacity(INITIAL_TASKS_MAX);
+        tasks.push(Arc::clone(self));
+        let (tasks, runtime) = (Arc::new(Mutex::new(tasks)), self.runtime.id());
+        let _ = NEXT_CHAIN.try_with(|next| next.replace(Arc::downgrade(&tasks)));
+        let enqueue = move |now| {
+            CHAIN.with_borrow_mut(|chain| chain.queue.extend(tasks.lock().drain(..)));
+            now
+        };
+        self.runtime.spawn(async move { run(runtime, CHAIN_TIME_MAX, enqueue) });
     }
 
     fn try_join_chain(self: &Arc<Self>) -> bool {
@@ -171,7 +202,7 @@ impl Task {
         })
     }
 
-    /// Each chain has a Tokio task of its own. In the supervising one, a chain that blocks would delay that task's next poll.
+    /// Spawns a chain with only this task. In the supervising Tokio task, a chain that blocks would delay that task's next poll.
     fn start_chain(self: &Arc<Self>) {
         let task = Arc::clone(self);
         self.runtime.spawn(async move { run(task.runtime.id(), CHAIN_TIME_MAX, |now| task.poll(now)) });

@@ -51,6 +51,28 @@ fn woken_tasks_run_on_the_waking_thread_within_the_limits() {
 }
 
 #[test]
+fn tasks_that_wake_together_share_a_chain_within_the_limits() {
+    // These runtimes run no task before `block_on`.
+    let [own, other] = [(); 2].map(|()| runtime::Builder::new_current_thread().build().unwrap());
+    let (sender, mut finished) = mpsc::channel(2 * INITIAL_TASKS_MAX);
+    let wake_and_count_chains = |owner: &Runtime, was_slow: bool| {
+        let sender = sender.clone();
+        let task = idle_task(owner, move || sender.try_send(()).unwrap());
+        task.was_slow.store(was_slow, Ordering::Relaxed);
+        task.wake();
+        owner.metrics().num_alive_tasks()
+    };
+    assert!((0..INITIAL_TASKS_MAX).all(|_| wake_and_count_chains(&own, false) == 1));
+    assert_eq!(wake_and_count_chains(&own, false), 2, "the first chain is full");
+    assert_eq!(wake_and_count_chains(&own, true), 3, "the task is slow");
+    assert_eq!(wake_and_count_chains(&other, false), 1, "it belongs to another runtime");
+    (0..INITIAL_TASKS_MAX + 2).for_each(|_| own.block_on(finished.recv()).unwrap());
+    other.block_on(finished.recv()).unwrap();
+    wake_and_count_chains(&other, false);
+    assert_eq!(other.block_on(finished.recv()), Some(()), "a task joins no chain that has started");
+}
+
+#[test]
 fn a_task_that_blocks_releases_the_rest_of_its_chain() {
     let (runtime, (sender, receiver)) = (runtime(), blocking::channel());
     let _context = runtime.enter();
