@@ -68,27 +68,27 @@ impl PayloadWriter {
 
     /// Writes one byte.
     pub fn u8(&mut self, value: u8) {
-        self.arena.put_u8(value);
+        self.arena.extend_from_slice(&[value]);
     }
 
     /// Writes a big-endian `u32`.
     pub fn u32(&mut self, value: u32) {
-        self.arena.put_u32(value);
+        self.arena.extend_from_slice(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `i32`.
     pub fn i32(&mut self, value: i32) {
-        self.arena.put_i32(value);
+        self.arena.extend_from_slice(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `u64`.
     pub fn u64(&mut self, value: u64) {
-        self.arena.put_u64(value);
+        self.arena.extend_from_slice(&value.to_be_bytes());
     }
 
     /// Writes a big-endian `i64`.
     pub fn i64(&mut self, value: i64) {
-        self.arena.put_i64(value);
+        self.arena.extend_from_slice(&value.to_be_bytes());
     }
 
     /// Copies `bytes` into the payload, without a length prefix.

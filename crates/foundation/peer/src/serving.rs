@@ -1,6 +1,6 @@
 //! Serves the connection of an authenticated broker. Its calls run concurrently, and their responses are sent in any order.
 
-use std::{sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use klamm_env::Connection;
@@ -79,27 +79,33 @@ async fn read_calls<H: PeerHandler>(
     let mut submitted_calls = FuturesUnordered::new();
     let mut bytes = 0;
     let mut guard = None;
+    let mut last_completed = Duration::ZERO;
+    // This timer is reset only when it fires, so that calls do not pay for it.
+    let mut idle_timer = pin!(sleep(idle_max));
     loop {
         let in_flight = calls.len() + submitted_calls.len();
         let has_capacity = in_flight < limits.calls_max && bytes < limits.calls_bytes_max;
         let frame = tokio::select! { biased;
             Some(ended) = calls.join_next() => match ended {
                 Ok(freed) => {
-                    bytes -= freed;
+                    (bytes, last_completed) = (bytes - freed, shared.clock.monotonic());
                     continue;
                 }
                 Err(panic) => return ConnectionError::HandlerPanicked(panic.to_string()),
             },
             Some(freed) = submitted_calls.next() => {
-                bytes -= freed;
+                (bytes, last_completed) = (bytes - freed, shared.clock.monotonic());
                 continue;
             }
             frame = reader.next(), if has_capacity => frame,
-            () = sleep(idle_max), if in_flight == 0 => {
-                if shared.clock.monotonic() < reader.last_read() + idle_max {
-                    continue;
+            () = &mut idle_timer => {
+                let last_active = reader.last_read().max(last_completed);
+                let left = (last_active + idle_max).saturating_sub(shared.clock.monotonic());
+                if left.is_zero() && in_flight == 0 {
+                    return ConnectionError::Idle;
                 }
-                return ConnectionError::Idle;
+                idle_timer.set(sleep(if left.is_zero() { idle_max } else { left }));
+                continue;
             }
         };
         let request = match frame.map(RequestFrame::decode) {

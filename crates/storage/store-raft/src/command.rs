@@ -88,7 +88,7 @@ impl ValueName {
 impl Command {
     /// Encodes the command, except for the value of a put, whose bytes must follow.
     pub(crate) fn encode_header(&self) -> Bytes {
-        let mut out = PayloadWriter::default();
+        let mut out = PayloadWriter::with_capacity(64);
         match self {
             Self::Put { name, .. } => {
                 out.u8(0);

@@ -17,8 +17,10 @@ use klamm_peer::PeerError;
 use klamm_store::Value;
 use klamm_store_remote::{DEADLINE, Failure};
 use openraft::{
-    Config, ReadPolicy, SnapshotPolicy, async_runtime::WatchReceiver as _, errors::Fatal,
-    type_config::alias::InstantOf,
+    Config, ReadPolicy, SnapshotPolicy,
+    async_runtime::WatchReceiver as _,
+    errors::Fatal,
+    type_config::{TypeConfigExt as _, alias::InstantOf},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -264,7 +266,7 @@ impl Group {
                 if let Ok(DoneOrRedirect::Redirect(Some(leader))) = routed
                     && leader != own
                 {
-                    routed = forward(leader).await.map_err(ReplicaError::Peer);
+                    routed = Box::pin(forward(leader)).await.map_err(ReplicaError::Peer);
                 }
                 match routed {
                     Ok(DoneOrRedirect::Done(response)) => return response,
@@ -280,7 +282,13 @@ impl Group {
         })
     }
 
-    pub(crate) async fn read_index(&self) -> Result<DoneOrRedirect<u64>, ReplicaError> {
+    /// Serves another replica's ReadIndex request. Its reads wait for commit indexes, so the pipelines send the next ones sooner.
+    pub(crate) async fn read_index_for_replica(&self) -> Result<DoneOrRedirect<u64>, ReplicaError> {
+        self.machine.log.index.lock().last_remote_read = Some(Types::now());
+        self.read_index().await
+    }
+
+    async fn read_index(&self) -> Result<DoneOrRedirect<u64>, ReplicaError> {
         if !self.raft.is_leader() {
             return Ok(DoneOrRedirect::Redirect(self.raft.current_leader().await));
         }

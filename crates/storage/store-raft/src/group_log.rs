@@ -22,7 +22,7 @@ use klamm_store::{Key, Name, Value, Written};
 use openraft::{
     AsyncRuntime as _, EntryPayload, LogState, OptionalSend, RaftLogReader,
     storage::{IOFlushed, RaftLogStorage},
-    type_config::TypeConfigExt as _,
+    type_config::{TypeConfigExt as _, alias::InstantOf},
 };
 use parking_lot::Mutex;
 use rand::Rng as _;
@@ -115,6 +115,8 @@ pub(crate) struct GroupIndex {
     pub(crate) pace: ElectionPace,
     /// A lower limit than [`REPLICATION_MESSAGE_BYTES`], while a replica's disk is short of space.
     pub(crate) message_bytes_max: Option<usize>,
+    /// When another replica last requested a read barrier from this one.
+    pub(crate) last_remote_read: Option<InstantOf<Types>>,
     /// Notified after entries were appended.
     pub(crate) appended: Arc<tokio::sync::Notify>,
     /// The tokens of `acks=1` puts in flight, each signaled when the next put under its key is written. A put removes its token when it
@@ -334,7 +336,7 @@ impl GroupIndex {
 }
 
 fn record(group: u32, kind: u8) -> PayloadWriter {
-    let mut out = PayloadWriter::default();
+    let mut out = PayloadWriter::with_capacity(wire::SMALL_MESSAGE_BYTES);
     out.u32(group);
     out.u8(kind);
     out

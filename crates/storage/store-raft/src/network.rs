@@ -11,7 +11,7 @@ use futures_util::Stream;
 use klamm_model::ShardId;
 use klamm_peer::{Call as PeerCall, PeerError, PendingCall};
 use openraft::{
-    OptionalSend, RaftNetworkFactory, RaftNetworkV2,
+    Instant as _, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::RPCOption,
@@ -37,8 +37,10 @@ use crate::{
     types::{LogId, Snapshot, Types, Vote},
 };
 
-/// How long a new commit index waits for entries to piggyback on. This delays no response to a producer.
+/// How long a new commit index waits for entries to piggyback on, while other replicas serve reads. This delays no producer.
 const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(5);
+/// A group counts as read by other replicas for this long after one of them requested a read barrier.
+const REMOTE_READER_LIFETIME: Duration = Duration::from_secs(5);
 /// The timeout of InstallSnapshot, during which the follower copies all values.
 const INSTALL_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 
@@ -194,6 +196,10 @@ impl Transport for RaftClient {
             }
             notified.await;
         }
+    }
+
+    fn has_remote_readers(&self) -> bool {
+        self.index.lock().last_remote_read.is_some_and(|at| at.elapsed() < REMOTE_READER_LIFETIME)
     }
 }
 

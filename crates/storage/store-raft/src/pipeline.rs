@@ -36,6 +36,8 @@ const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// The most times that a request without entries is replaced by a later one. `openraft` may offer such requests endlessly, and retains each
 /// until there is a response.
 const EMPTY_REQUEST_REPLACEMENTS_MAX: usize = 64;
+/// How long a new commit index waits for entries if no replica serves reads. Sent alone, it costs almost as much as an entry.
+const UNREAD_COMMIT_DELAY: Duration = Duration::from_millis(100);
 
 type Request = AppendEntriesRequest<Types>;
 type Response = Result<AppendEntriesResponse<Types>, RPCError<Types>>;
@@ -49,6 +51,8 @@ pub(crate) trait Transport: Send + Sync {
     async fn send(&self, request: &Request, time_limit: Duration) -> Result<Box<dyn Call>, RPCError<Types>>;
     /// Waits until the leader's log has an entry after `last`.
     async fn wait_for_entry_after(&self, last: Option<LogId>);
+    /// Returns whether other replicas may be waiting for the commit index, in order to serve reads.
+    fn has_remote_readers(&self) -> bool;
 }
 
 /// A request in flight.
@@ -84,8 +88,9 @@ struct Pipeline<'a, S> {
     is_ended: bool,
 }
 
-/// Sends the requests of `input`, and yields their results in order, up to the first failure. A request without entries waits up to
-/// `commit_delay` for a later one that replaces it.
+/// Sends the requests of `input`, and yields their results in order, up to the first failure. A request without entries waits for a
+/// later one that replaces it: up to `commit_delay` if other replicas serve reads, and otherwise up to [`UNREAD_COMMIT_DELAY`]. With a
+/// `commit_delay` of zero, it never waits.
 pub(crate) fn replicate<'a, S>(
     transport: &'a dyn Transport,
     input: S,
@@ -137,12 +142,16 @@ impl<S: Stream<Item = Request> + Send + Unpin> Pipeline<'_, S> {
         }
     }
 
-    /// Returns the next request for an empty window. A request without entries waits up to `commit_delay` to be replaced.
+    /// Returns the next request for an empty window. A request without entries waits for a while to be replaced.
     async fn next_request_for_empty_window(&mut self) -> Option<Request> {
         let mut request = self.input.next().await?;
-        let mut due = pin!(sleep(self.commit_delay));
+        if !request.entries.is_empty() || self.commit_delay.is_zero() {
+            return Some(request);
+        }
+        let is_urgent = self.transport.has_remote_readers();
+        let mut due = pin!(sleep(if is_urgent { self.commit_delay } else { UNREAD_COMMIT_DELAY }));
         for _ in 0..EMPTY_REQUEST_REPLACEMENTS_MAX {
-            if !request.entries.is_empty() || self.commit_delay.is_zero() {
+            if !request.entries.is_empty() {
                 break;
             }
             tokio::select! { biased;

@@ -18,7 +18,7 @@ use crate::{node::Node, placement::place_replicas, rpc::ReportPressure};
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A report expires after this time unless it is repeated.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
-/// The interval between checks of this disk's free space while its log is being written.
+/// The interval between checks of a disk that is short of space. Otherwise each sync is followed by a check, which costs less than a timer.
 const FREE_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the pressure of the worst disk in the best quorum of a group with `voters` voters. `disks` has the pressures of the voters that
@@ -92,7 +92,9 @@ impl Node {
             if waited.is_err() {
                 return;
             }
-            sleep(FREE_SPACE_CHECK_INTERVAL).await;
+            if pressure.is_some() {
+                sleep(FREE_SPACE_CHECK_INTERVAL).await;
+            }
         }
     }
 

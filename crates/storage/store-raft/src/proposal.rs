@@ -16,7 +16,7 @@ impl Route {
     pub(crate) async fn propose(&self, command: Command) -> Result<Outcome, Failure> {
         match self {
             Self::Local(group) => group.propose(command).await,
-            Self::Remote(remote) => remote.call(Propose, &command).await,
+            Self::Remote(remote) => Box::pin(remote.call(Propose, &command)).await,
         }
     }
 }

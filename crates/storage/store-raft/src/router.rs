@@ -9,7 +9,7 @@ use klamm_store_remote::{DEADLINE, Failure};
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, JoinState},
     command::ValueName,
     error::MembershipError,
     group::Group,
@@ -39,7 +39,12 @@ pub(crate) struct RemoteGroup {
 impl Node {
     /// Returns the route to a group. It is remote if this broker has no replica, or only a paused follower.
     pub(crate) async fn route(self: &Arc<Self>, id: u32) -> Result<Route, Failure> {
-        match self.local_group(id).await? {
+        let is_member = matches!(*self.join_state.borrow(), JoinState::Member(_));
+        if let Some(group) = self.running_group(id).filter(|group| is_member && group.is_leader()) {
+            return Ok(Route::Local(group));
+        }
+        // This future is large, because it can start a replica.
+        match Box::pin(self.local_group(id)).await? {
             Some(group) if group.is_leader() || !self.is_replica_paused(id, self.disk) => {
                 Ok(Route::Local(group))
             }

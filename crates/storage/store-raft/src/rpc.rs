@@ -100,7 +100,7 @@ pub(crate) struct GroupHeader {
 impl GroupHeader {
     /// Encodes the body of a call about the group. Large pieces are shared, not copied.
     pub(crate) fn encode_with<C: Call<Service = Kind>>(self, _call: C, request: &C::Request) -> Value {
-        let mut out = PayloadWriter::default();
+        let mut out = PayloadWriter::with_capacity(wire::SMALL_MESSAGE_BYTES);
         out.u32(self.group);
         out.u64(self.disk);
         <C::Request as WireEncoding<Kind>>::write_to(request, &mut out);

@@ -15,6 +15,9 @@ use crate::{
     types::{Entry, LogId, SnapshotMeta, StoredMembership, Types, Vote},
 };
 
+/// The initial capacity of a message or a log record. It holds an entry with one small batch.
+pub(crate) const SMALL_MESSAGE_BYTES: usize = 1024;
+
 /// The smallest encoded size of an entry.
 const ENTRY_BYTES_MIN: usize = 21;
 

@@ -4,7 +4,7 @@
 //! of the previous entry. So entries with equal headers are equal, and a chain of hashes has only one
 //! history.
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use klamm_model::{BrokerId, Bug, Epoch, NEWER_RELEASE_PHRASE, ShardId, Slot, planted};
 
 /// The size of an encoded header.
@@ -115,7 +115,9 @@ pub fn crc32c<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> u32 {
 impl Header {
     /// Returns the header's persisted form.
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
-        let mut out = BytesMut::with_capacity(HEADER_BYTES);
+        let mut header = [0; HEADER_BYTES];
+        let (fields, crc) = header.split_at_mut(HEADER_BYTES - 4);
+        let mut out = &mut *fields;
         out.put_u32(MAGIC);
         out.put_u8(VERSION);
         out.put_u8(match self.kind {
@@ -136,9 +138,9 @@ impl Header {
         out.put_u32(self.payload_bytes);
         out.put_u32(self.payload_crc);
         out.put_u32(0);
-        let crc = crc32c([&out[..]]);
-        out.put_u32(crc);
-        out[..].try_into().expect("the fields add up to the header's size")
+        assert!(out.is_empty(), "the fields add up to the header's size");
+        crc.copy_from_slice(&crc32c([&*fields]).to_be_bytes());
+        header
     }
 
     /// Decodes a header. Verifies the header's checksum, but not the payload's.

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    AppendResult, Call, Request, Response, Transport, WINDOW_BYTES_MAX, WINDOW_REQUESTS_MAX, replicate,
+    AppendResult, Call, Request, Response, Transport, UNREAD_COMMIT_DELAY, WINDOW_BYTES_MAX,
+    WINDOW_REQUESTS_MAX, replicate,
 };
 use crate::{
     command::{Command, ValueName},
@@ -26,6 +27,7 @@ const DELAY: Duration = Duration::from_millis(5);
 #[derive(Default)]
 struct Follower {
     reorders: bool,
+    serves_reads: bool,
     /// If true, the leader's log has no entries beyond those already sent.
     is_log_sent: bool,
     calls: Mutex<Vec<Option<oneshot::Sender<AppendEntriesResponse<Types>>>>>,
@@ -57,6 +59,10 @@ impl Transport for Follower {
         if self.is_log_sent {
             pending::<()>().await;
         }
+    }
+
+    fn has_remote_readers(&self) -> bool {
+        self.serves_reads
     }
 }
 
@@ -162,17 +168,21 @@ async fn the_first_request_reports_its_conflict() {
 
 #[tokio::test(start_paused = true)]
 async fn commit_index_piggybacks_on_the_next_entries() {
-    let follower = Follower { is_log_sent: true, ..Follower::default() };
-    let (_input, mut stream) = follower.stream(vec![commit(1), commit(1), append(2, 1), commit(2)]);
-    assert!(is_waiting(&mut stream));
-    assert_eq!(follower.received(), 1);
-    follower.respond(0, AppendEntriesResponse::Success);
-    assert_eq!(acknowledged(&mut stream).await, log_id(2));
-    assert!(is_waiting(&mut stream));
-    assert_eq!(follower.received(), 1, "the last one waits for entries");
-    tokio::time::sleep(2 * DELAY).await;
-    assert!(is_waiting(&mut stream));
-    assert_eq!(follower.received(), 2, "and is sent without them");
+    for (serves_reads, delay) in [(true, DELAY), (false, UNREAD_COMMIT_DELAY)] {
+        let follower = Follower { is_log_sent: true, serves_reads, ..Follower::default() };
+        let (_input, mut stream) = follower.stream(vec![commit(1), commit(1), append(2, 1), commit(2)]);
+        assert!(is_waiting(&mut stream));
+        assert_eq!(follower.received(), 1);
+        follower.respond(0, AppendEntriesResponse::Success);
+        assert_eq!(acknowledged(&mut stream).await, log_id(2));
+        assert!(is_waiting(&mut stream));
+        tokio::time::sleep(delay / 2).await;
+        assert!(is_waiting(&mut stream));
+        assert_eq!(follower.received(), 1, "the last one waits for entries");
+        tokio::time::sleep(delay).await;
+        assert!(is_waiting(&mut stream));
+        assert_eq!(follower.received(), 2, "and is sent without them");
+    }
 }
 
 #[tokio::test(start_paused = true)]

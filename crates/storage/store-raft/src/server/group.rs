@@ -49,7 +49,7 @@ pub(super) async fn dispatch(
         Kind::FetchValue => serve(FetchValue, input, |range| serve_value_range(group, range)).await,
         Kind::FetchValues => serve(FetchValues, input, |names| serve_value_batch(group, names)).await,
         Kind::Propose => serve(Propose, input, |command| group.commit_if_leader(command)).await,
-        Kind::ReadIndex => serve(ReadIndex, input, |()| group.read_index()).await,
+        Kind::ReadIndex => serve(ReadIndex, input, |()| group.read_index_for_replica()).await,
         Kind::RequestLeadership => {
             serve(RequestLeadership, input, |disk| transfer_if_caught_up(group, disk)).await
         }
