@@ -3,7 +3,7 @@
 //!
 //! Invariants:
 //!
-//! - `at <= end <= frame.len()`, and nothing is read beyond `end`.
+//! - `rest` holds the bytes before the position `end` that are still unread. Nothing else is read.
 //! - The memory of an array is charged to the budget before it is allocated. A count that the remaining bytes
 //!   cannot hold is refused.
 //! - With the default budget, a frame of n bytes needs at most 3 n + 1 MiB. Text, bytes and records are
@@ -23,8 +23,7 @@ const MEMORY_BUDGET_BYTES_MIN: usize = 1 << 20;
 /// Reads values from a frame.
 #[derive(Debug, Clone)]
 pub struct Decoder<'a> {
-    frame: &'a [u8],
-    at: usize,
+    rest: &'a [u8],
     end: usize,
     budget: usize,
 }
@@ -43,17 +42,17 @@ impl<'a> Decoder<'a> {
 
     /// Creates a decoder that may allocate at most `budget_bytes` bytes.
     pub fn with_budget(frame: &'a [u8], budget_bytes: usize) -> Self {
-        Self { frame, at: 0, end: frame.len(), budget: budget_bytes }
+        Self { rest: frame, end: frame.len(), budget: budget_bytes }
     }
 
     /// Returns the position of the next byte in the frame.
     pub fn at(&self) -> usize {
-        self.at
+        self.end - self.rest.len()
     }
 
     /// Returns the number of unread bytes.
     pub fn left(&self) -> usize {
-        self.end - self.at
+        self.rest.len()
     }
 
     /// Returns the number of bytes that the decoder may still allocate.
@@ -68,7 +67,7 @@ impl<'a> Decoder<'a> {
     pub fn finish(self) -> Result<()> {
         match self.left() {
             0 => Ok(()),
-            left => Err(DecodeError::Trailing { at: self.at, left }),
+            left => Err(DecodeError::Trailing { at: self.at(), left }),
         }
     }
 
@@ -77,21 +76,20 @@ impl<'a> Decoder<'a> {
         if api.serves(version) { Ok(()) } else { Err(DecodeError::Version { api, version }) }
     }
 
+    fn truncated(&self, wanted: usize) -> DecodeError {
+        DecodeError::Truncated { at: self.at(), wanted, left: self.left() }
+    }
+
     #[inline]
     fn take(&mut self, wanted: usize) -> Result<&'a [u8]> {
-        if wanted > self.left() {
-            return Err(DecodeError::Truncated { at: self.at, wanted, left: self.left() });
-        }
-        let taken = &self.frame[self.at..self.at + wanted];
-        self.at += wanted;
-        Ok(taken)
+        self.rest.split_off(..wanted).ok_or_else(|| self.truncated(wanted))
     }
 
     #[inline]
     fn fixed<const N: usize>(&mut self) -> Result<[u8; N]> {
-        let mut bytes = [0; N];
-        bytes.copy_from_slice(self.take(N)?);
-        Ok(bytes)
+        let (bytes, rest) = self.rest.split_first_chunk().ok_or_else(|| self.truncated(N))?;
+        self.rest = rest;
+        Ok(*bytes)
     }
 
     #[inline]
@@ -139,11 +137,11 @@ impl<'a> Decoder<'a> {
 
     #[inline]
     pub(crate) fn uvarint(&mut self) -> Result<u32> {
-        let start = self.at;
+        let start = self.at();
         // Fast path: nearly all varints have one byte.
-        if self.left() > 0 && self.frame[start] < 0x80 {
-            self.at += 1;
-            return Ok(self.frame[start].into());
+        if let [byte @ ..0x80, ref rest @ ..] = *self.rest {
+            self.rest = rest;
+            return Ok(byte.into());
         }
         let mut value = 0;
         for shift in (0..35).step_by(7) {
@@ -168,13 +166,13 @@ impl<'a> Decoder<'a> {
         match usize::try_from(length) {
             Ok(length) => Ok(Some(length)),
             Err(_) if length == -1 => Ok(None),
-            Err(_) => Err(DecodeError::NegativeLength { at: self.at, length }),
+            Err(_) => Err(DecodeError::NegativeLength { at: self.at(), length }),
         }
     }
 
     #[inline(never)]
     pub(crate) fn string(&mut self, flex: bool) -> Result<Str<'a>> {
-        let at = self.at;
+        let at = self.at();
         self.string_opt(flex)?.ok_or(DecodeError::Null { at })
     }
 
@@ -182,16 +180,16 @@ impl<'a> Decoder<'a> {
     pub(crate) fn string_opt(&mut self, flex: bool) -> Result<Option<Str<'a>>> {
         let Some(length) = self.length(flex, true)? else { return Ok(None) };
         if length > STRING_BYTES_MAX {
-            return Err(DecodeError::StringTooLong { at: self.at, length });
+            return Err(DecodeError::StringTooLong { at: self.at(), length });
         }
-        let start = self.at;
+        let start = self.at();
         let text = std::str::from_utf8(self.take(length)?);
         text.map(|text| Some(Str::Borrowed(text)))
             .map_err(|e| DecodeError::Utf8 { at: start + e.valid_up_to() })
     }
 
     pub(crate) fn bytes(&mut self, flex: bool) -> Result<Blob<'a>> {
-        let at = self.at;
+        let at = self.at();
         self.bytes_opt(flex)?.ok_or(DecodeError::Null { at })
     }
 
@@ -203,7 +201,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn records(&mut self, flex: bool) -> Result<Records<'a>> {
-        let at = self.at;
+        let at = self.at();
         self.records_opt(flex)?.ok_or(DecodeError::Null { at })
     }
 
@@ -222,7 +220,7 @@ impl<'a> Decoder<'a> {
         size_min: usize,
         element: impl FnMut(&mut Self) -> Result<T>,
     ) -> Result<Vec<T>> {
-        let at = self.at;
+        let at = self.at();
         self.array_opt(flex, size_min, element)?.ok_or(DecodeError::Null { at })
     }
 
@@ -246,7 +244,7 @@ impl<'a> Decoder<'a> {
     fn array_length(&mut self, flex: bool, size_min: usize, element_bytes: usize) -> Result<Option<usize>> {
         let Some(count) = self.length(flex, false)? else { return Ok(None) };
         if count.checked_mul(size_min).is_none_or(|bytes| bytes > self.left()) {
-            return Err(DecodeError::Count { at: self.at, count, left: self.left() });
+            return Err(DecodeError::Count { at: self.at(), count, left: self.left() });
         }
         self.charge_budget(count.saturating_mul(element_bytes))?;
         Ok(Some(count))
@@ -255,7 +253,7 @@ impl<'a> Decoder<'a> {
     #[inline]
     fn charge_budget(&mut self, wanted: usize) -> Result<()> {
         let left = self.budget;
-        self.budget = left.checked_sub(wanted).ok_or(DecodeError::Budget { at: self.at, wanted, left })?;
+        self.budget = left.checked_sub(wanted).ok_or(DecodeError::Budget { at: self.at(), wanted, left })?;
         Ok(())
     }
 
@@ -267,8 +265,8 @@ impl<'a> Decoder<'a> {
     #[inline]
     pub(crate) fn tags(&mut self, mut known: impl FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
         // Fast path: nearly all structs have no tagged fields.
-        if self.left() > 0 && self.frame[self.at] == 0 {
-            self.at += 1;
+        if let [0, rest @ ..] = self.rest {
+            self.rest = rest;
             return Ok(());
         }
         self.tagged_fields(&mut known)
@@ -279,23 +277,18 @@ impl<'a> Decoder<'a> {
     fn tagged_fields(&mut self, known: &mut dyn FnMut(&mut Self, u32) -> Result<bool>) -> Result<()> {
         let count = self.uvarint()? as usize;
         if count > self.left() / 2 {
-            return Err(DecodeError::Count { at: self.at, count, left: self.left() });
+            return Err(DecodeError::Count { at: self.at(), count, left: self.left() });
         }
         for _ in 0..count {
             let tag = self.uvarint()?;
             let size = self.uvarint()? as usize;
-            if size > self.left() {
-                return Err(DecodeError::Truncated { at: self.at, wanted: size, left: self.left() });
+            let rest = self.take(size)?;
+            let mut field = Self { rest, end: self.at(), budget: self.budget };
+            let is_known = known(&mut field, tag);
+            self.budget = field.budget;
+            if is_known? && field.left() > 0 {
+                return Err(DecodeError::TagSize { at: field.at(), tag, left: field.left() });
             }
-            let outer = std::mem::replace(&mut self.end, self.at + size);
-            if known(self, tag)? {
-                if self.left() > 0 {
-                    return Err(DecodeError::TagSize { at: self.at, tag, left: self.left() });
-                }
-            } else {
-                self.at = self.end;
-            }
-            self.end = outer;
         }
         Ok(())
     }

@@ -90,6 +90,11 @@ impl Encoder {
         Ok(self.finish())
     }
 
+    /// Reserves capacity for this many more bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.buffer.reserve(bytes);
+    }
+
     fn seal_buffer(&mut self) {
         if !self.buffer.is_empty() {
             self.parts.push(OutputSegment::Own(self.buffer.split()));
@@ -103,7 +108,7 @@ impl Encoder {
 
     /// Appends a value of a fixed size. Unlike the methods of `BufMut`, this compiles to a store without a call of `memcpy`.
     #[inline(never)]
-    fn put<const N: usize>(&mut self, bytes: [u8; N]) {
+    pub(crate) fn put<const N: usize>(&mut self, bytes: [u8; N]) {
         self.buffer.extend_from_slice(&bytes);
     }
 

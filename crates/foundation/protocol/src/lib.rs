@@ -12,6 +12,7 @@
 //! meaning. It knows Kafka's default values and no others. Record batches are in the crate `records`.
 
 mod api;
+mod compact_fetch;
 mod decoder;
 mod encoder;
 mod error;
@@ -25,6 +26,7 @@ mod message;
 pub mod sample;
 mod types;
 
+pub use compact_fetch::{CompactFetchResponse, EmptyPartition};
 pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use error::{DecodeError, EncodeError};

@@ -3,6 +3,7 @@
 #![allow(missing_docs)]
 
 mod codec;
+mod compact_fetch;
 mod frames;
 mod golden;
 mod hostile;
