@@ -18,8 +18,9 @@ mod state;
 mod view;
 mod waiters;
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
+use foldhash::HashMap;
 use klamm_model::PartitionId;
 use klamm_store::{KeepOf, Segments, Tiering};
 use parking_lot::{Mutex, RwLock};

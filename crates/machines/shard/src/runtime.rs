@@ -32,7 +32,7 @@ use self::{
     group_commit::GroupCommit,
 };
 use crate::{
-    Shard, ShardState, TakeoverPermit, View,
+    PartitionsView, Shard, ShardState, TakeoverPermit, View,
     checkpoint::{Checkpoint, ChunkHashCache, RollPoint},
     cleaning::SegmentCleaner,
     halt::Halt,
@@ -88,6 +88,14 @@ impl<M: Machine> Shard<M> {
             Context { env, store, config, state: state_sender, stop_signal, progress: Arc::clone(&progress) };
         tokio::spawn(klamm_env::chained(run(context, requests, view)));
         Self { queue, enqueue_lock: Arc::default(), state, stop, progress, is_remote }
+    }
+}
+
+impl Shard<klamm_partition::Partitions> {
+    /// Like [`Shard::start`]. It is not generic, so the write path is compiled with this crate's optimisation instead of the caller's.
+    #[inline(never)]
+    pub fn start_partitions(env: Env, store: ShardStore, config: ShardConfig, view: PartitionsView) -> Self {
+        Self::start(env, store, config, view)
     }
 }
 
@@ -328,6 +336,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let mut is_stopping = false;
         // This timer is reset only when it fires. Resetting it for each entry would wake the timer thread each time.
         let mut hold_timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut stop = pin!(stop_requested(&mut stop_signal));
         loop {
             // The cleaner goes first, because it may request a checkpoint.
             self.cleaner.start(self.view, self.trimmed, self.context.config.file_bytes);
@@ -358,7 +367,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 outcome = self.cleaner.wait_for_job() => {
                     self.cleaner.on_job_finished(outcome, self.view, self.context.env.clock.monotonic());
                 }
-                () = stop_requested(&mut stop_signal), if !is_stopping => is_stopping = true,
+                () = &mut stop, if !is_stopping => is_stopping = true,
                 () = sleep_unless_zero(abandon_in.unwrap_or_default()), if abandon_in.is_some() => return Ok(()),
                 () = sleep_unless_zero(flush_in.unwrap_or_default()), if flush_in.is_some() => {
                     self.decide_and_append(pending).await?;

@@ -332,6 +332,24 @@ impl Broker {
     /// Finds the local shard that holds a partition of a stored topic. The derived offsets topic fails with the error that Kafka returns
     /// for writes to internal topics.
     pub(crate) fn locate(&self, topic: Arc<Topic>, index: i32) -> Result<LocatedPartition, ErrorCode> {
+        let shard_id = self.shard_of_partition(&topic, index)?;
+        let shard = self.local_shards.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })
+    }
+
+    /// Combines [`Self::locate`] and [`LocatedPartition::view`], without cloning the shard's handle.
+    pub(crate) fn locate_view(
+        &self,
+        topic: &Topic,
+        index: i32,
+        client_epoch: i32,
+    ) -> Result<Arc<PartitionView>, ErrorCode> {
+        let (shard_id, shards) = (self.shard_of_partition(topic, index)?, self.local_shards.shards());
+        let shard = shards.get(&shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        Ok(serving_view(shard, PartitionId { topic: topic.id, index }, client_epoch)?.0)
+    }
+
+    fn shard_of_partition(&self, topic: &Topic, index: i32) -> Result<ShardId, ErrorCode> {
         if topic.id == offsets_topic::ID {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }
@@ -341,8 +359,7 @@ impl Broker {
         if self.local_shards.image.load().restoring_topic(topic.id).is_some() {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        let shard = self.local_shards.shard(shard_id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        Ok(LocatedPartition { id: PartitionId { topic: topic.id, index }, shard_id, shard })
+        Ok(shard_id)
     }
 }
 
@@ -359,27 +376,35 @@ impl LocatedPartition {
 
     /// Returns the partition's view and leader epoch. Fails unless `client_epoch` is the current leader epoch, or negative.
     pub(crate) fn view(&self, client_epoch: i32) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
-        // Get the view before checking the state: if the shard is serving afterwards, the view is not from a load that is still in
-        // progress.
-        let view = self.shard.view.get(self.id);
-        let ShardState::Serving(epoch) = self.shard.shard.state() else {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        };
-        // The metadata lists the partition, but its shard does not hold it yet, or no longer does. As in Kafka, this error makes the client
-        // refresh its metadata.
-        let view = view.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        // The partition was in this shard before and is now moving back, and this broker's metadata still shows the old location.
-        if view.phase() == MovePhase::Arriving {
-            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
-        }
-        let epoch = view.leader_epoch(epoch);
-        if client_epoch >= 0 && client_epoch != epoch.leader_epoch() {
-            return Err(if client_epoch < epoch.leader_epoch() {
-                ErrorCode::FENCED_LEADER_EPOCH
-            } else {
-                ErrorCode::UNKNOWN_LEADER_EPOCH
-            });
-        }
-        Ok((view, epoch))
+        serving_view(&self.shard, self.id, client_epoch)
     }
+}
+
+fn serving_view(
+    served: &PartitionShard,
+    id: PartitionId,
+    client_epoch: i32,
+) -> Result<(Arc<PartitionView>, Epoch), ErrorCode> {
+    // Get the view before checking the state: if the shard is serving afterwards, the view is not from a load that is still in
+    // progress.
+    let view = served.view.get(id);
+    let ShardState::Serving(epoch) = served.shard.state() else {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    };
+    // The metadata lists the partition, but its shard does not hold it yet, or no longer does. As in Kafka, this error makes the client
+    // refresh its metadata.
+    let view = view.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    // The partition was in this shard before and is now moving back, and this broker's metadata still shows the old location.
+    if view.phase() == MovePhase::Arriving {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    let epoch = view.leader_epoch(epoch);
+    if client_epoch >= 0 && client_epoch != epoch.leader_epoch() {
+        return Err(if client_epoch < epoch.leader_epoch() {
+            ErrorCode::FENCED_LEADER_EPOCH
+        } else {
+            ErrorCode::UNKNOWN_LEADER_EPOCH
+        });
+    }
+    Ok((view, epoch))
 }

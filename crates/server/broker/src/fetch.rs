@@ -1,7 +1,8 @@
 //! The steps of a Fetch request. `handlers/01_fetch.rs` calls them in this order:
 //!
 //! 1. `request` checks the request. Its partitions go into the `partition_set` of its session (`sessions`, `incremental`) or of its
-//!    connection (`connection_cache`). `changed` waits until there is enough data, and selects the partitions that need a read.
+//!    connection (`connection_cache`). `changed` waits until there is enough data, and selects the partitions that need a read. If their
+//!    batches are all in memory, it reads them and skips steps 2 and 3.
 //! 2. `derived` serves partitions of `__consumer_offsets`, and passes the others to `racks`, which picks the replica to read from.
 //! 3. `long_poll` locates the partitions, and waits if `changed` could not. `read` reads them, through `filtered` if the client has a
 //!    filter. `schema_decoder` decodes records for a filter on fields.

@@ -363,7 +363,7 @@ impl ShardHost {
         let replication = store.replication.clone();
         let (recent_writes, permit) = (self.recent_writes.clone(), self.takeover_permit(&store));
         let config = ShardConfig { recent_writes, permit, ..self.shard_config(id, above) };
-        let shard = Shard::start(self.env.clone(), store, config, filler);
+        let shard = Shard::start_partitions(self.env.clone(), store, config, filler);
         ShardHandle::Partitions(PartitionShard { shard, view, replication })
     }
 

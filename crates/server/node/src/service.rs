@@ -3,6 +3,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use klamm_broker::{Broker, Listener};
 use klamm_member::Failover;
 use klamm_net::{Call, ConnectionInfo, Response, Service, Session};
@@ -78,12 +79,11 @@ fn after_failover(call: Call, failover: Failover) -> Call {
 
 fn handle(session: &mut klamm_broker::Session, frame: Bytes) -> Call {
     let (overlaps, response) = session.call(frame);
-    let response = async move {
-        match response.await {
-            klamm_broker::ResponseAction::Frame(frame) => Response::Frame(frame),
-            klamm_broker::ResponseAction::Nothing => Response::Nothing,
-            klamm_broker::ResponseAction::Close(reason) => Response::close(reason),
-        }
-    };
+    // An `async` block would hold the large future twice.
+    let response = response.map(|action| match action {
+        klamm_broker::ResponseAction::Frame(frame) => Response::Frame(frame),
+        klamm_broker::ResponseAction::Nothing => Response::Nothing,
+        klamm_broker::ResponseAction::Close(reason) => Response::close(reason),
+    });
     Call { overlaps, response: Box::pin(response) }
 }

@@ -62,6 +62,18 @@ impl From<usize> for ReadLimits {
     }
 }
 
+impl PartitionView {
+    /// Like [`Partitions::read`], without I/O. Returns None if the batches are not in memory, or if the read would fail.
+    pub fn read_in_memory(&self, offset: Offset, limits: ReadLimits, at_least_one: bool) -> Option<Fetched> {
+        let source = self.state.lock().locate(offset, limits.end, limits.bytes);
+        match source {
+            BatchSource::End => Some(Fetched::default()),
+            BatchSource::Tail(batches) => Some(fetch_from_tail(batches, limits.bytes, at_least_one)),
+            _ => None,
+        }
+    }
+}
+
 /// The reason that a read from a partition failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {

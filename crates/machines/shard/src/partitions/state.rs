@@ -358,14 +358,9 @@ impl PartitionState {
             bytes += size;
             first || bytes <= bytes_max
         };
-        // The tail can't serve compacted offsets, because it still has the records that compaction removed.
-        if offset >= self.compacted && self.tail.front().is_some_and(|first| first.base_offset <= offset) {
-            let from = self.tail.partition_point(|batch| batch.last_offset < offset);
-            let batches = self.tail.range(from..).take_while(|batch| batch.base_offset < end);
-            let served = batches.map(|batch| (batch.last_offset, batch.served.clone()));
-            return BatchSource::Tail(
-                served.take_while(|(_, s)| within(s.first.len() + s.second.len())).collect(),
-            );
+        if let Some(batches) = self.tail_batches(offset, end) {
+            let served = batches.take_while(|(_, served)| within(served.first.len() + served.second.len()));
+            return BatchSource::Tail(served.collect());
         }
         if let Some((id, extent)) = self.extents.iter_from_offset(offset).next() {
             return BatchSource::Sealed(id, extent);
@@ -374,6 +369,25 @@ impl PartitionState {
         let from = self.open.partition_point(|batch| batch.last_offset < offset);
         let batches = self.open.range(from..).copied().take_while(|batch| batch.base_offset < end);
         BatchSource::Open(batches.take_while(|batch| within(batch.bytes as usize)).collect())
+    }
+
+    /// Returns the batches from `offset` that start before `end`, each with its last offset. Returns None if the tail lacks `offset`.
+    fn tail_batches(
+        &self,
+        offset: Offset,
+        end: Offset,
+    ) -> Option<impl Iterator<Item = (Offset, ServedBytes)>> {
+        // The tail can't serve compacted offsets, because it still has the records that compaction removed.
+        if offset < self.compacted || self.tail.front()?.base_offset > offset {
+            return None;
+        }
+        // Most readers need only the newest batch, and a search would miss the CPU's cache at each step.
+        let from = match self.tail.back()?.base_offset == offset {
+            true => self.tail.len() - 1,
+            false => self.tail.partition_point(|batch| batch.last_offset < offset),
+        };
+        let batches = self.tail.range(from..).take_while(move |batch| batch.base_offset < end);
+        Some(batches.map(|batch| (batch.last_offset, batch.served.clone())))
     }
 
     /// Returns the segment in which the log starts, or None if nothing is sealed.

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use klamm_bearer::Bearer;
-use klamm_env::busy;
+use klamm_env::{Clock, busy};
 use klamm_model::{FormatLevel, LevelTooLow};
 use klamm_security::{Credential, Mechanism, plain, scram};
 use parking_lot::Mutex;
@@ -138,9 +138,9 @@ impl Login {
     }
 
     /// Returns the client's principal, or None if the client has not authenticated or its login has expired.
-    pub(crate) fn principal(&self, now: Duration) -> Option<Principal> {
+    pub(crate) fn principal(&self, clock: &dyn Clock) -> Option<Principal> {
         let state = self.0.lock();
-        state.principal.clone().filter(|_| state.expires_at.is_none_or(|expires_at| now < expires_at))
+        state.principal.clone().filter(|_| state.expires_at.is_none_or(|at| clock.monotonic() < at))
     }
 
     /// Whether the client has never authenticated. False for a client whose login has only expired.

@@ -5,15 +5,18 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use klamm_protocol::ErrorCode;
-use klamm_shard::PartitionView;
+use klamm_shard::{PartitionView, ReadLimits};
 
 use crate::{
     auth::authorizer::Operation,
     fetch::{
+        batches::without_empty_batches,
         derived,
+        long_poll::apply_quota,
         lookup_context::LookupInputs,
         partition_set::PartitionSet,
         racks::{self, PreferredReplicas},
+        read::{ReadOutput, StateBeforeRead},
         requested::{FetchParams, PartitionKey, RequestedPartition},
         result::PartitionResult,
     },
@@ -33,12 +36,16 @@ pub(crate) async fn fetch(
         && !partitions.may_have_derived();
     let (positions, wait) = if is_tracked {
         wait_for_data(incoming, partitions, params).await;
-        (partitions.take_pending(), Duration::ZERO)
+        let positions = partitions.take_pending();
+        if let Some(output) = read_in_memory(incoming, partitions, &positions, params) {
+            return (apply_quota(incoming, output), PreferredReplicas::new());
+        }
+        (positions, Duration::ZERO)
     } else {
         (partitions.take_listed(), params.wait)
     };
     let (requested, params) = (partitions.requested(&positions), FetchParams { wait, ..*params });
-    let (mut results, preferred) = derived::fetch(incoming, rack, &requested, &params).await;
+    let (mut results, preferred) = Box::pin(derived::fetch(incoming, rack, &requested, &params)).await;
     for result in &mut results {
         result.position = positions[result.position];
     }
@@ -67,6 +74,29 @@ async fn wait_for_data(incoming: &Incoming, partitions: &mut PartitionSet, param
     }
 }
 
+/// Serves a consumer at the end of its partitions, which needs no read plan. Returns None if a partition needs the store or has an error.
+fn read_in_memory(
+    incoming: &Incoming,
+    partitions: &PartitionSet,
+    positions: &[usize],
+    params: &FetchParams,
+) -> Option<ReadOutput> {
+    let (mut output, mut remaining) = (ReadOutput::with_capacity(positions.len()), params.bytes_max);
+    for &position in positions {
+        let requested = partitions.requested_at(position);
+        let view = find_view(incoming, partitions.key(position), requested).ok()?;
+        let before = StateBeforeRead::capture(position, &view, params);
+        let bytes = remaining.min(requested.bytes_max.max(0).unsigned_abs() as usize);
+        let limits = ReadLimits { end: before.end(), ..bytes.into() };
+        let fetched = view.read_in_memory(requested.offset, limits, output.volumes.is_empty())?;
+        let fetched = without_empty_batches(fetched);
+        remaining = remaining.saturating_sub(fetched.bytes);
+        output.add_volume(&view, requested.offset, &fetched);
+        output.results.push(before.into_result(&view, requested.offset, fetched));
+    }
+    Some(output)
+}
+
 /// Authorizes and locates a partition that this broker leads.
 fn find_view(
     incoming: &Incoming,
@@ -74,5 +104,5 @@ fn find_view(
     requested: &RequestedPartition,
 ) -> Result<Arc<PartitionView>, ErrorCode> {
     let topic = incoming.topic(Operation::Read, &key.name, key.id)?;
-    Ok(incoming.broker.locate(topic, key.index)?.view(requested.leader_epoch)?.0)
+    incoming.broker.locate_view(&topic, key.index, requested.leader_epoch)
 }

@@ -154,7 +154,7 @@ fn availability(
 
 /// Charges the records to the client's quota and adds them to the metrics. If the quota is exceeded, the results are returned without
 /// records.
-fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<PartitionResult> {
+pub(super) fn apply_quota(incoming: &Incoming, output: ReadOutput) -> Vec<PartitionResult> {
     let ReadOutput { mut results, volumes, .. } = output;
     if incoming.try_charge_fetched_bytes(volumes.iter().map(|volume| volume.bytes).sum()) {
         for volume in &volumes {

@@ -65,6 +65,8 @@ pub(crate) struct PartitionSet {
     /// Partitions with a higher rank are *listed*: they belong to the current fetch. Clients often list the others again soon.
     unlisted_rank_max: u64,
     listed: usize,
+    /// The position of the partition with which the next request probably starts. librdkafka rotates its list by one each time.
+    expected_first: usize,
     /// Whether the current fetch is a full one, whose response also has the offsets of idle partitions.
     is_full_fetch: bool,
     /// The memory of the topics' names.
@@ -96,6 +98,10 @@ impl PartitionSet {
 
     pub(super) fn key(&self, position: usize) -> &PartitionKey {
         self.entries.get_index(position).expect("positions are stable during a fetch").0
+    }
+
+    pub(super) fn requested_at(&self, position: usize) -> &RequestedPartition {
+        &self.entries[position].requested
     }
 
     pub(crate) fn reported(&self, position: usize) -> Option<ReportedOffsets> {
@@ -135,9 +141,11 @@ impl PartitionSet {
     /// Lists the request's partitions, and returns the positions of those that were not listed before.
     fn list_all(&mut self, request: &FetchRequest<'_>) -> Vec<usize> {
         // A cancelled fetch may have left pending partitions.
-        self.take_pending();
+        if !self.pending.is_empty() {
+            self.take_pending();
+        }
         let mut added = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
-        let (mut previous, mut expected) = (None::<usize>, 0);
+        let (mut previous, mut expected) = (None::<usize>, self.expected_first);
         for topic in &request.topics {
             let mut name: Option<Arc<str>> = None;
             for partition in &topic.partitions {
@@ -160,6 +168,7 @@ impl PartitionSet {
             }
         }
         self.listed += added.len();
+        self.expected_first = added.get(1).copied().unwrap_or(0);
         added
     }
 
@@ -291,14 +300,6 @@ impl PartitionSet {
         for result in results {
             self.entries[result.position].reported = ReportedOffsets::of(result);
         }
-    }
-
-    /// Returns the result of an idle partition.
-    pub(crate) fn idle_result(&self, position: usize) -> PartitionResult {
-        let ReportedOffsets { high_watermark, last_stable_offset, log_start } =
-            self.reported(position).expect("an idle partition has been reported");
-        let empty = PartitionResult::error(position, ErrorCode::NONE);
-        PartitionResult { high_watermark, last_stable_offset, log_start, ..empty }
     }
 
     /// Makes the next fetch serve a listed partition after all others.

@@ -93,22 +93,73 @@ impl FilterScanProgress {
 }
 
 /// A partition's state just before it is read.
-struct StateBeforeRead {
+pub(super) struct StateBeforeRead {
     position: usize,
     marks: Watermarks,
     /// The partition's transaction state, used to list aborted transactions. Set only for `read_committed`.
     transactions: Option<Transactions>,
 }
 
+impl StateBeforeRead {
+    pub(super) fn capture(position: usize, view: &PartitionView, params: &FetchParams) -> Self {
+        Self {
+            position,
+            marks: view.watermarks(),
+            transactions: params.read_committed.then(|| view.transactions()),
+        }
+    }
+
+    /// Returns the exclusive end of the read.
+    pub(super) fn end(&self) -> i64 {
+        if self.transactions.is_some() { self.marks.last_stable_offset } else { i64::MAX }
+    }
+
+    /// Builds the result of a successful read at `offset`. The log start offset is from before the read and the high watermark from after
+    /// it, so all returned records lie between the two.
+    pub(super) fn into_result(self, view: &PartitionView, offset: i64, fetched: Fetched) -> PartitionResult {
+        let after = view.watermarks();
+        let aborted = match &self.transactions {
+            Some(transactions) if fetched.bytes > 0 => transactions.aborted(offset, fetched.end),
+            _ => Vec::new(),
+        };
+        PartitionResult {
+            position: self.position,
+            error: ErrorCode::NONE,
+            high_watermark: after.high_watermark,
+            last_stable_offset: after.last_stable_offset,
+            log_start: self.marks.log_start,
+            aborted: aborted.into(),
+            pieces: fetched.pieces,
+        }
+    }
+}
+
+impl ReadOutput {
+    pub(super) fn with_capacity(partitions: usize) -> Self {
+        Self {
+            results: Vec::with_capacity(partitions),
+            volumes: Vec::new(),
+            scan: FilterScanProgress::default(),
+        }
+    }
+
+    /// Records the amount that a read returned to a client that requested `offset`.
+    pub(super) fn add_volume(&mut self, view: &PartitionView, offset: i64, fetched: &Fetched) {
+        if fetched.bytes > 0 {
+            self.volumes.push(ReadVolume {
+                topic: view.id.topic,
+                bytes: fetched.bytes,
+                offsets: fetched.end - offset,
+            });
+        }
+    }
+}
+
 impl<'a> FetchReader<'a> {
     /// Reads all partitions, and returns a result for each.
     pub(super) async fn read(&self) -> ReadOutput {
         let count = self.found.len();
-        let mut output = ReadOutput {
-            results: Vec::with_capacity(count),
-            volumes: Vec::new(),
-            scan: FilterScanProgress::default(),
-        };
+        let mut output = ReadOutput::with_capacity(count);
         let mut remaining =
             ReadLimits { stored_bytes: STORAGE_READ_BYTES_MAX, ..ReadLimits::from(self.params.bytes_max) };
         for first in (0..count).step_by(CHUNK_PARTITIONS_MAX) {
@@ -133,20 +184,20 @@ impl<'a> FetchReader<'a> {
 
     /// Prepares a read for each readable partition of a chunk.
     fn plan(&self, chunk: Range<usize>) -> (Vec<PartitionRead<'a>>, Vec<StateBeforeRead>) {
-        let (found, read_committed) = (self.found, self.params.read_committed);
+        let found = self.found;
         let (mut reads, mut states) = (Vec::new(), Vec::new());
         for position in chunk {
             let Ok(ReadablePartition { shard, view, .. }) = &found[position] else { continue };
             let (_, cursor) = &self.cursors[position];
-            let (marks, transactions) = (view.watermarks(), read_committed.then(|| view.transactions()));
+            let before = StateBeforeRead::capture(position, view, self.params);
             reads.push(PartitionRead {
                 partitions: &shard.view,
                 view,
                 offset: cursor.offset,
-                end: if read_committed { marks.last_stable_offset } else { i64::MAX },
+                end: before.end(),
                 bytes_max: cursor.bytes_max.max(0).unsigned_abs() as usize,
             });
-            states.push(StateBeforeRead { position, marks, transactions });
+            states.push(before);
         }
         (reads, states)
     }
@@ -205,15 +256,8 @@ impl<'a> FetchReader<'a> {
             let (read, before) = reads.next().expect("each readable partition was read");
             let result = match read {
                 Ok(fetched) => {
-                    if fetched.bytes > 0 {
-                        let offsets = fetched.end - self.requested[position].1.offset;
-                        output.volumes.push(ReadVolume {
-                            topic: view.id.topic,
-                            bytes: fetched.bytes,
-                            offsets,
-                        });
-                    }
-                    self.result_with_records(view, before, fetched)
+                    output.add_volume(view, self.requested[position].1.offset, &fetched);
+                    before.into_result(view, self.cursors[position].1.offset, fetched)
                 }
                 // The partition is moving, and its log may already continue in another shard.
                 Err(ScanError::Read(ReadError::OutOfRange)) if view.phase() != MovePhase::Serving => {
@@ -225,32 +269,6 @@ impl<'a> FetchReader<'a> {
                 Err(ScanError::Schema(failure)) => PartitionResult::error(position, failure.error_code()),
             };
             output.results.push(result);
-        }
-    }
-
-    /// Builds the result of a successful read. The log start offset is from before the read and the high watermark from after it, so all
-    /// returned records lie between the two.
-    fn result_with_records(
-        &self,
-        view: &PartitionView,
-        before: StateBeforeRead,
-        fetched: Fetched,
-    ) -> PartitionResult {
-        let after = view.watermarks();
-        let aborted = match &before.transactions {
-            Some(transactions) if fetched.bytes > 0 => {
-                transactions.aborted(self.cursors[before.position].1.offset, fetched.end)
-            }
-            _ => Vec::new(),
-        };
-        PartitionResult {
-            position: before.position,
-            error: ErrorCode::NONE,
-            high_watermark: after.high_watermark,
-            last_stable_offset: after.last_stable_offset,
-            log_start: before.marks.log_start,
-            aborted: aborted.into(),
-            pieces: fetched.pieces,
         }
     }
 }

@@ -1,16 +1,16 @@
 //! Builds the Fetch response.
 
 use klamm_protocol::{
-    ErrorCode, FetchRequest, FetchResponse, Records, Str,
-    fetch::{
-        AbortedTransaction, FetchTopic, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-    },
+    CompactFetchResponse, EmptyPartition, ErrorCode, FetchRequest, Records, Str,
+    fetch::{AbortedTransaction, LeaderIdAndEpoch, NodeEndpoint, PartitionData},
 };
 
 use crate::{
     cluster::nodes::{LeaderHints, Node},
     fetch::{
-        partition_set::PartitionSet, racks::PreferredReplicas, requested::FetchParams,
+        partition_set::PartitionSet,
+        racks::PreferredReplicas,
+        requested::{FetchParams, PartitionKey},
         result::PartitionResult,
     },
     request::context::{Incoming, TOPIC_IDS_VERSION_MIN},
@@ -28,22 +28,23 @@ pub(crate) fn error_response<'a>(
     version: i16,
     request: &FetchRequest<'a>,
     error_code: ErrorCode,
-) -> FetchResponse<'a> {
-    let partition = |index| PartitionData {
-        partition_index: index,
-        error_code,
-        high_watermark: -1,
-        aborted_transactions: Some(Vec::new()),
-        records: Some(Records::default()),
-        ..Default::default()
-    };
-    let topic = |topic: &FetchTopic<'a>| FetchableTopicResponse {
-        topic: topic.topic.clone(),
-        partitions: topic.partitions.iter().map(|requested| partition(requested.partition)).collect(),
-        ..Default::default()
-    };
-    let topics = request.topics.iter().filter(|_| version < TOPIC_IDS_VERSION_MIN);
-    FetchResponse { error_code, responses: topics.map(topic).collect(), ..Default::default() }
+) -> CompactFetchResponse<'a> {
+    let mut response = CompactFetchResponse::default();
+    response.error_code = error_code;
+    for topic in request.topics.iter().filter(|_| version < TOPIC_IDS_VERSION_MIN) {
+        response.start_topic(topic.topic.clone(), topic.topic_id);
+        for requested in &topic.partitions {
+            response.push_empty(EmptyPartition {
+                partition_index: requested.partition,
+                error_code,
+                high_watermark: -1,
+                last_stable_offset: -1,
+                log_start_offset: -1,
+                lists_aborted: true,
+            });
+        }
+    }
+    response
 }
 
 /// Builds the response for the partitions at `positions`. `results` is in the same order, but lacks the idle ones. The caller sets the
@@ -55,49 +56,40 @@ pub(crate) fn build_response<'a>(
     positions: &[usize],
     results: Vec<PartitionResult>,
     preferred: &PreferredReplicas,
-) -> FetchResponse<'a> {
-    let needs_hints =
-        incoming.version >= LEADER_HINTS_SINCE && results.iter().any(|result| result.error.is_err());
-    let mut responses = group_by_topic(params, partitions, positions, results, preferred);
-    let mut hints = LeaderHints::new(incoming);
-    for topic in responses.iter_mut().filter(|_| needs_hints) {
-        for partition in &mut topic.partitions {
-            let index = partition.partition_index;
-            let leader = hints.leader(partition.error_code, &topic.topic, topic.topic_id, index);
-            if let Some((leader_id, leader_epoch)) = leader {
+) -> CompactFetchResponse<'a> {
+    let mut response = CompactFetchResponse::with_capacity(positions.len());
+    let (mut results, mut hints) = (results.into_iter().peekable(), LeaderHints::new(incoming));
+    let mut topic: Option<&PartitionKey> = None;
+    for &position in positions {
+        let key = partitions.key(position);
+        if topic.is_none_or(|topic| !key.is_of_topic(&topic.name, topic.id)) {
+            response.start_topic(Str::Owned(key.name.to_string()), key.id);
+            topic = Some(key);
+        }
+        if results.peek().is_none_or(|next| next.position != position) {
+            let offsets = partitions.reported(position).expect("an idle partition has been reported");
+            response.push_empty(EmptyPartition {
+                partition_index: key.index,
+                error_code: ErrorCode::NONE,
+                high_watermark: offsets.high_watermark,
+                last_stable_offset: offsets.last_stable_offset,
+                log_start_offset: offsets.log_start,
+                lists_aborted: params.read_committed,
+            });
+        } else if let Some(result) = results.next() {
+            let mut partition = partition_response(key.index, result, params, preferred);
+            if incoming.version >= LEADER_HINTS_SINCE
+                && let Some((leader_id, leader_epoch)) =
+                    hints.leader(partition.error_code, &key.name, key.id, key.index)
+            {
                 partition.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
             }
+            response.push(partition);
         }
     }
-    FetchResponse { responses, node_endpoints: hints.nodes().map(endpoint).collect(), ..Default::default() }
-}
-
-/// Turns each run of adjacent partitions of one topic into a topic's response.
-fn group_by_topic<'a>(
-    params: &FetchParams,
-    partitions: &PartitionSet,
-    positions: &[usize],
-    results: Vec<PartitionResult>,
-    preferred: &PreferredReplicas,
-) -> Vec<FetchableTopicResponse<'a>> {
-    let (mut results, mut responses, mut rest) = (results.into_iter(), Vec::new(), positions);
-    while let Some(first) = rest.first().map(|position| partitions.key(*position)) {
-        let is_same_topic = |position: &&usize| partitions.key(**position).is_of_topic(&first.name, first.id);
-        let run;
-        (run, rest) = rest.split_at(rest.iter().take_while(is_same_topic).count());
-        let partition = |position: &usize| {
-            let result = match results.as_slice() {
-                [next, ..] if next.position == *position => results.next(),
-                _ => None,
-            };
-            let result = result.unwrap_or_else(|| partitions.idle_result(*position));
-            partition_response(partitions.key(*position).index, result, params, preferred)
-        };
-        let (topic, partitions) = (Str::Owned(first.name.to_string()), run.iter().map(partition).collect());
-        responses.push(FetchableTopicResponse { topic, topic_id: first.id, partitions });
-    }
     assert!(results.next().is_none(), "results are in the order of the positions");
-    responses
+    response.node_endpoints = hints.nodes().map(endpoint).collect();
+    response
 }
 
 fn partition_response<'a>(

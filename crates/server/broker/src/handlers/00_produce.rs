@@ -35,7 +35,7 @@ pub(crate) async fn handle<'a>(
     let mut admission = BatchAdmission::new(incoming, request.acks, request_error, arrived);
     let mut plan = admission.admit_topics(request.topic_data).await;
     if let Some(id) = transactional_id {
-        plan.verify_transaction_partitions(incoming, id).await;
+        Box::pin(plan.verify_transaction_partitions(incoming, id)).await;
     }
     plan.record_failed_batches(incoming, arrived);
 

@@ -5,7 +5,7 @@
 //! Left out: replication by fetches (a request with a replica id requires ClusterAction, and is then served like a consumer's), diverging
 //! epochs, and requests with more than 10,000 unknown partitions.
 
-use klamm_protocol::{ErrorCode, FetchRequest, FetchResponse};
+use klamm_protocol::{CompactFetchResponse, ErrorCode, FetchRequest};
 
 use crate::{
     auth::authorizer::{Operation, Resource},
@@ -30,7 +30,7 @@ const FINAL_SESSION_EPOCH: i32 = -1;
 pub(crate) async fn handle<'a>(
     incoming: &Incoming,
     request: FetchRequest<'a>,
-) -> Result<FetchResponse<'a>, NoResponse> {
+) -> Result<CompactFetchResponse<'a>, NoResponse> {
     // Check and authorize the request, and find its session.
     check_unknown_partitions(incoming, &request)?;
     if let Err(code) = authorize_replica_fetch(incoming, &request) {
@@ -77,7 +77,7 @@ async fn full_fetch<'a>(
     incoming: &Incoming,
     mut request: FetchRequest<'a>,
     params: &FetchParams,
-) -> FetchResponse<'a> {
+) -> CompactFetchResponse<'a> {
     let broker = &incoming.broker;
     let mut cached = incoming.fetch_cache.take(&broker.fetch_cache_memory);
     let partitions = &mut cached.partitions;
@@ -104,7 +104,7 @@ async fn incremental_fetch<'a>(
     mut request: FetchRequest<'a>,
     params: &FetchParams,
     session: FetchSession,
-) -> FetchResponse<'a> {
+) -> CompactFetchResponse<'a> {
     let session_id = session.id;
     let mut guard = SessionGuard::new(&incoming.broker, session);
     let partitions = guard.partitions();
@@ -118,8 +118,7 @@ async fn incremental_fetch<'a>(
         partitions.move_to_back(with_records.position);
     }
     let positions: Vec<usize> = results.iter().map(|result| result.position).collect();
-    FetchResponse {
-        session_id,
-        ..build_response(incoming, params, partitions, &positions, results, &preferred)
-    }
+    let mut response = build_response(incoming, params, partitions, &positions, results, &preferred);
+    response.session_id = session_id;
+    response
 }

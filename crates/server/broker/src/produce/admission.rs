@@ -223,6 +223,9 @@ impl<'r> BatchAdmission<'r> {
 
 /// As in Kafka, merges the entries of a repeated topic, and keeps only the last batch of a repeated partition.
 fn merge_duplicate_entries(topics: Vec<TopicProduceData<'_>>) -> Vec<TopicProduceData<'_>> {
+    if matches!(&topics[..], [only] if only.partition_data.len() == 1) {
+        return topics;
+    }
     let mut distinct = IndexMap::with_capacity(topics.len());
     for mut topic in topics {
         match distinct.entry((topic.name.clone(), topic.topic_id)) {

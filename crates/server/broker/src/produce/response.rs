@@ -64,6 +64,9 @@ pub(crate) async fn with_leader_hints<'a>(
     incoming: &Incoming,
     mut responses: Vec<TopicProduceResponse<'a>>,
 ) -> ProduceResponse<'a> {
+    if responses.iter().flat_map(|topic| &topic.partition_responses).all(|each| each.error_code.is_ok()) {
+        return ProduceResponse { responses, ..Default::default() };
+    }
     let mut hints = LeaderHints::new(incoming);
     let errors = responses.iter().flat_map(|topic| {
         let error_entry = |response: &PartitionProduceResponse<'_>| {

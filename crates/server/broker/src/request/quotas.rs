@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use klamm_env::Clock;
 use klamm_security::Quota;
 use parking_lot::Mutex;
 
@@ -137,13 +138,17 @@ pub(crate) struct MutedUntil(AtomicU64);
 
 impl MutedUntil {
     /// Returns the remaining throttle time.
-    pub(crate) fn remaining(&self, now: Duration) -> Duration {
-        Duration::from_micros(self.0.load(Relaxed)).saturating_sub(now)
+    pub(crate) fn remaining(&self, clock: &dyn Clock) -> Duration {
+        match self.0.load(Relaxed) {
+            0 => Duration::ZERO,
+            until => Duration::from_micros(until).saturating_sub(clock.monotonic()),
+        }
     }
 
     /// Whether the client was throttled, and has waited for all of that time.
     pub(super) fn has_waited(&self, now: Duration) -> bool {
-        self.0.load(Relaxed) > 0 && self.remaining(now).is_zero()
+        let until = Duration::from_micros(self.0.load(Relaxed));
+        !until.is_zero() && until <= now
     }
 
     pub(super) fn extend(&self, until: Duration) {

@@ -188,24 +188,33 @@ fn request_span(incoming: &Incoming) -> Span {
     trace_span!("request", otel.name = api, otel.kind = "server", version = incoming.version, client, %address, error = Empty, otel.status_code = Empty)
 }
 
-async fn handle_request(incoming: Incoming) -> ResponseAction {
-    let broker = Arc::clone(&incoming.broker);
+/// Forwards the request to the controller, or handles it with state that is known to be current.
+async fn route_request(incoming: &Incoming) -> CompletedRequest {
+    if let Some(forwarded) = forward_if_needed(incoming).await {
+        return forwarded;
+    }
+    match confirm_freshness(incoming).await {
+        Ok(()) => dispatch::dispatch(incoming).await,
+        Err(error) => fail_request(incoming, not_owner_error(incoming.api), &error),
+    }
+}
+
+async fn handle_request(incoming: &Incoming) -> ResponseAction {
+    let broker = &incoming.broker;
     let wait = incoming.throttle_delay();
     if !wait.is_zero() {
         tokio::time::sleep(wait).await;
     }
     let started = broker.env.clock.monotonic();
-    let completed = if let Some(reason) = restoring::refusal(&incoming) {
+    let completed = if let Some(reason) = restoring::refusal(incoming) {
         CompletedRequest { action: ResponseAction::Close(reason), error: ErrorCode::BROKER_NOT_AVAILABLE }
-    } else if let Some(forwarded) = forward_if_needed(&incoming).await {
-        forwarded
+    } else if matches!(incoming.api, ApiKey::Produce | ApiKey::Fetch) {
+        // These need no routing, whose large future would be copied for each request.
+        dispatch::dispatch(incoming).await
     } else {
-        match confirm_freshness(&incoming).await {
-            Ok(()) => dispatch::dispatch(&incoming).await,
-            Err(error) => fail_request(&incoming, not_owner_error(incoming.api), &error),
-        }
+        Box::pin(route_request(incoming)).await
     };
-    broker.request_log.log_completed(&incoming, started, &completed);
+    broker.request_log.log_completed(incoming, started, &completed);
     if completed.error != ErrorCode::NONE {
         Span::current().record("otel.status_code", "ERROR").record("error", completed.error.name());
     }
@@ -279,7 +288,7 @@ impl Session {
     /// Returns the size limit of the next request. It is small until the client has authenticated, so unknown clients can't use much
     /// memory.
     pub fn frame_bytes_max(&self) -> usize {
-        match self.login.principal(self.broker.env.clock.monotonic()) {
+        match self.login.principal(&*self.broker.env.clock) {
             Some(_) => usize::MAX,
             None => PRE_LOGIN_FRAME_BYTES_MAX,
         }
@@ -313,10 +322,7 @@ impl Session {
         };
         let handling = async move {
             match parsed {
-                Ok(incoming) => {
-                    let span = request_span(&incoming);
-                    handle_request(incoming).instrument(span).await
-                }
+                Ok(ref incoming) => handle_request(incoming).instrument(request_span(incoming)).await,
                 Err(action) => {
                     if is_raw && matches!(action, ResponseAction::Close(_)) {
                         tokio::time::sleep(FAILED_LOGIN_DELAY).await;
@@ -330,7 +336,7 @@ impl Session {
 
     /// Starts a call of a private API.
     fn call_private_api(&self, api: &PrivateApi, frame: Bytes) -> BoxFuture<'static, ResponseAction> {
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        let principal = self.login.principal(&*self.broker.env.clock);
         let caller = principal.map(|principal| Caller {
             broker: Arc::clone(&self.broker),
             principal,
@@ -341,7 +347,7 @@ impl Session {
 
     /// Returns how long the connection's requests are still throttled.
     fn throttle_remaining(&self) -> Duration {
-        self.muted.remaining(self.broker.env.clock.monotonic())
+        self.muted.remaining(&*self.broker.env.clock)
     }
 
     /// Handles a raw SASL token, which has no Kafka request header.
@@ -377,7 +383,7 @@ impl Session {
             }
             return Err(self.refuse(format!("{api} version {version} is not served")));
         }
-        let principal = self.login.principal(self.broker.env.clock.monotonic());
+        let principal = self.login.principal(&*self.broker.env.clock);
         if principal.is_none() && !APIS_ALLOWED_BEFORE_LOGIN.contains(&api) {
             return Err(self.refuse(format!("{api} came before the client logged in")));
         }

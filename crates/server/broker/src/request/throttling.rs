@@ -73,6 +73,9 @@ impl Drop for RequestTimeMeter<'_> {
 /// Returns the account key and the rate of the quota that applies to this user and client id, or None if there is none.
 fn account(broker: &Broker, quota: Quota, principal: &Principal, client: &str) -> Option<(AccountKey, f64)> {
     let image = broker.local_shards.image.load();
+    if image.quotas().is_empty() {
+        return None;
+    }
     let user = image.quotas().account_name(quota, principal.name(), principal.subject(&image, ""), client);
     let found = image.quotas().find(quota, user, client)?;
     let part = |counts: bool, name: &str| if counts { name.to_owned() } else { String::new() };
@@ -135,7 +138,7 @@ impl Incoming {
 
     /// Returns the part of the connection's remaining throttle time that applies to this request's API.
     fn remaining_throttle(&self) -> Duration {
-        let remaining = self.muted.remaining(self.broker.env.clock.monotonic());
+        let remaining = self.muted.remaining(&*self.broker.env.clock);
         match self.api {
             ApiKey::ShareFetch | ApiKey::ShareAcknowledge => remaining.min(self.brief_throttle_max()),
             _ => remaining,
@@ -198,7 +201,7 @@ impl Incoming {
 
     /// Returns how long a share session must still wait before it acquires records. Deleting the quota ends the pause.
     pub(crate) fn remaining_fetch_pause(&self, pause: &MutedUntil) -> Duration {
-        let remaining = pause.remaining(self.broker.env.clock.monotonic());
+        let remaining = pause.remaining(&*self.broker.env.clock);
         if remaining.is_zero() || self.has_quota(Quota::Fetch) { remaining } else { Duration::ZERO }
     }
 

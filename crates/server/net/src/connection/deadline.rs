@@ -10,7 +10,9 @@ use std::{
 use tokio::time::{Sleep, sleep};
 
 use super::ConnectionDriver;
-use crate::{close_reason::CloseReason, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session};
+use crate::{
+    close_reason::CloseReason, framer::FrameBudget, limits::FRAME_BYTES_PER_SECOND_MIN, service::Session,
+};
 
 /// The minimum sleep. The clock and the timer may disagree by this much without causing a busy loop.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
@@ -45,11 +47,11 @@ impl Timer {
 impl<S: Session> ConnectionDriver<S> {
     /// Returns `Ready` if a timeout has expired and the connection must close. Otherwise arms the timer for the next deadline.
     pub(super) fn poll_timeouts(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
-        let budget = self.frame_budget();
+        let may_read = |budget: FrameBudget| budget.open && !self.framer.exceeds_budget(budget);
         let waits_for_peer = self.close_reason.is_none()
             && !self.read_closed
             && match self.framer.has_partial_frame() {
-                true => budget.open && !self.framer.exceeds_budget(budget),
+                true => may_read(self.frame_budget()),
                 false => !self.had_frame,
             };
         if waits_for_peer {
@@ -73,16 +75,27 @@ impl<S: Session> ConnectionDriver<S> {
     /// Returns the earliest time at which the connection is dropped if nothing happens, and the reason.
     fn deadline(&self) -> Option<(Duration, CloseReason)> {
         let limits = &self.shared().limits;
-        let stalled =
-            (!self.outgoing.is_empty()).then(|| (self.last_active + limits.idle_max, CloseReason::Stalled));
-        let idle = self.calls.is_empty().then(|| (self.last_active + limits.idle_max, CloseReason::Idle));
-        let slow = self.frame_since.map(|since| {
+        let mut earliest: Option<(Duration, CloseReason)> = None;
+        let mut consider = |at: Duration, reason: CloseReason| {
+            if earliest.as_ref().is_none_or(|(other, _)| at < *other) {
+                earliest = Some((at, reason));
+            }
+        };
+        if !self.outgoing.is_empty() {
+            consider(self.last_active + limits.idle_max, CloseReason::Stalled);
+        } else if self.calls.is_empty() {
+            consider(self.last_active + limits.idle_max, CloseReason::Idle);
+        }
+        if let Some(since) = self.frame_since {
             let earned = (self.framer.received_bytes() / FRAME_BYTES_PER_SECOND_MIN) as u64;
-            (since + limits.first_request_max + Duration::from_secs(earned), CloseReason::Slow)
-        });
-        let login =
-            self.session.is_before_login().then(|| (self.opened_at + limits.login_max, CloseReason::Slow));
-        let until = self.close_deadline.map(|until| (until, CloseReason::PeerClosed));
-        [stalled, idle, slow, login, until].into_iter().flatten().min_by_key(|(at, _)| *at)
+            consider(since + limits.first_request_max + Duration::from_secs(earned), CloseReason::Slow);
+        }
+        if self.session.is_before_login() {
+            consider(self.opened_at + limits.login_max, CloseReason::Slow);
+        }
+        if let Some(until) = self.close_deadline {
+            consider(until, CloseReason::PeerClosed);
+        }
+        earliest
     }
 }
