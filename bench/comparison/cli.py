@@ -70,6 +70,7 @@ def parse() -> argparse.Namespace:
     add("--read-iops", type=int, metavar="N", help="limit the brokers' disk reads per second in cold-x1, with a temporary cgroup")
     add("--rounds-max", type=int, metavar="N", help="the most rounds of a row (default: 12)")
     add("--warm-seconds", type=positive, default=60, metavar="N", help="after five rounds, a row ends at this time (default: %(default)s)")
+    add("--jvm-seconds", type=positive, default=0, metavar="N", help="Kafka first runs each row this long for each of its brokers")
     add("--no-build", action="store_true", help="take the broker in the target folder as it is")
     add("--json", type=Path, metavar="FILE", help="write the figures of every round")
     add("--markdown", type=Path, metavar="FILE", help="write the table")
@@ -181,7 +182,8 @@ def compare(arguments: argparse.Namespace, rows: list[Row]) -> int:
             about += f" cold-x1 is limited to {arguments.read_iops:,} disk reads per second."
         results = report.Results(about, {subject.label: subject.version for subject in chosen}, rows)
         try:
-            Runner(loads, results, arguments.rounds_max, arguments.warm_seconds, arguments.perf, arguments.perf_args).run(chosen)
+            limits = (arguments.rounds_max, arguments.warm_seconds, arguments.jvm_seconds)
+            Runner(loads, results, *limits, arguments.perf, arguments.perf_args).run(chosen)
         except KeyboardInterrupt:
             results.about += " The run was interrupted."
             raise

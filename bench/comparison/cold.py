@@ -1,6 +1,7 @@
 """Reading one partition of many from the disk. The topic is written once, and each round reads other partitions."""
 
 import os
+import socket
 import tempfile
 import time
 import zlib
@@ -76,24 +77,30 @@ def plain_file_mb_s(folder: Path, iops: int | None) -> float:
             return size / 1e6 / (time.monotonic() - began)
 
 
+def replay(connection: socket.socket, topic: Topic, partitions: list[int]) -> tuple[int, float]:
+    """Returns the bytes of these partitions, and the rate at which they were read in MB/s."""
+    began = time.monotonic()
+    size = sum(wire.replay(connection, str(topic.job["topic"]), partition) for partition in partitions)
+    return size, size / 1e6 / (time.monotonic() - began)
+
+
 def cold(context: Context) -> None:
     cluster, workload, kept, figures = context.cluster, context.workload, context.kept, context.result.figures
     topic = kept.topic = kept.topic or fill(context)
-    size = 0
+    partitions = [(kept.partition + PARTITION_STEP * step) % workload.partitions for step in range(1, PARTITIONS_PER_ROUND + 1)]
+    kept.partition = partitions[-1]
     usage.evict(cluster.data, sync=True)
     with (
         wire.connect(cluster.bootstrap) as connection,
         limit_reads(cluster.pids(), cluster.data, workload.read_iops) as throttle,
         context.profile("cold"),
     ):
-        before, began = cluster.read_bytes(), time.monotonic()
-        for _ in range(PARTITIONS_PER_ROUND):
-            kept.partition = (kept.partition + PARTITION_STEP) % workload.partitions
-            size += wire.replay(connection, str(topic.job["topic"]), kept.partition)
-        figures[Metric.READ_RATE] = size / 1e6 / (time.monotonic() - began)
+        before = cluster.read_bytes()
+        size, figures[Metric.READ_RATE] = replay(connection, topic, partitions)
         figures[Metric.DISK_READ] = (cluster.read_bytes() - before) / size
         if throttle:
             figures[Metric.DISK_READS] = throttle.reads() / (size / 1e6)
+        _, figures[Metric.CACHED_READ_RATE] = replay(connection, topic, partitions)
     verify_partition(topic, kept.partition)
     figures[Metric.PLAIN_FILE_RATE] = plain_file_mb_s(context.loads.folder, workload.read_iops)
     figures |= kept.figures

@@ -45,6 +45,7 @@ class Metric(Enum):
     READ_P99 = "p99 from send to read, ms"
     DISK_READ = "bytes read from disk per byte"
     DISK_READS = "disk reads per MB"
+    CACHED_READ_RATE = "again from the page cache, MB/s"
     PLAIN_FILE_RATE = "a plain file, MB/s"
     PARTITION_MEMORY = "added memory per partition, kB"
     LOAD_WITHOUT_RECORDS = "brokers without records, % of a core"
@@ -173,7 +174,7 @@ def cold_row() -> Row:
     """Java's producer takes one batch from each partition in turn. librdkafka would send runs of one partition's batches."""
     workload = full_batches(Scenario.COLD, 1, 200, 4096, 600)
     workload = replace(workload, client="java", producer=(("batch.size", "4096"),), seconds=600)
-    metrics = (Metric.DISK_READ, Metric.DISK_READS, Metric.READ_RATE, Metric.PLAIN_FILE_RATE, Metric.DISK_WRITTEN)
+    metrics = (Metric.DISK_READ, Metric.DISK_READS, Metric.READ_RATE, Metric.CACHED_READ_RATE, Metric.PLAIN_FILE_RATE, Metric.DISK_WRITTEN)
     return Row("cold-x1", "everyday", "read one partition of 200 from the disk, written in batches of 4 KiB", workload, metrics)
 
 

@@ -45,6 +45,7 @@ class Runner:
     results: Results
     rounds_max: int
     warm_seconds: float
+    jvm_seconds: float
     perf_folder: Path | None
     perf_arguments: Sequence[str]
 
@@ -82,6 +83,8 @@ class Runner:
         label, folder = cluster.subject.label, self.perf_folder
         rounds = self.results.rounds.setdefault((label, workload), [])
         rounds_max = min(self.rounds_max, workload.rounds_max or self.rounds_max)
+        if cluster.subject.is_jvm and workload.rounds_max is None and workload.scenario is not Scenario.COLD:
+            rounds += self.warm_up_jvm(cluster, rows, kept)
         while not finished(rounds, [row.metrics[0] for row in rows], rounds_max, self.warm_seconds):
             rounds.append(self.run_round(cluster, rows, kept, f"round {len(rounds) + 1}", no_profile))
         if folder and cluster.subject.profiled and workload.scenario is not Scenario.FAILOVER:
@@ -92,6 +95,14 @@ class Runner:
             # Sampling costs CPU time, so this round's figures do not count. Its failure does.
             if (profiled := self.run_round(cluster, rows, kept, "profile", profile)).error is not None:
                 rounds.append(profiled)
+
+    def warm_up_jvm(self, cluster: Cluster, rows: list[Row], kept: Kept) -> list[Round]:
+        """Runs rounds that do not count, because short rounds can agree while the JVM still compiles. Returns a failed round, if any."""
+        deadline = time.monotonic() + self.jvm_seconds * rows[0].workload.brokers
+        while time.monotonic() < deadline:
+            if (result := self.run_round(cluster, rows, kept, "warm-up", no_profile)).error is not None:
+                return [result]
+        return []
 
     def run_round(
         self, cluster: Cluster, rows: list[Row], kept: Kept, name: str, profile: Callable[[str], AbstractContextManager[None]]

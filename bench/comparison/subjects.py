@@ -41,6 +41,7 @@ class Subject:
     topic_config: dict[str, str] = field(default_factory=dict)
     minio: Path | None = None
     profiled: bool = False
+    is_jvm: bool = False
     # Files that the broker keeps open for each partition.
     files_per_partition: int = 0
 
@@ -93,7 +94,8 @@ def kafka(label: str, version: str, class_path: str, flush: bool, settings: Sequ
         return ["java", *jvm, QUIET_JAVA, "-cp", class_path, "kafka.Kafka", properties]
 
     durability = "flush.messages=1" if flush else "does not sync"
-    return Subject(label, f"Apache Kafka {version}, {durability}", command, {"flush.messages": "1"} if flush else {}, files_per_partition=1)
+    topic_config = {"flush.messages": "1"} if flush else {}
+    return Subject(label, f"Apache Kafka {version}, {durability}", command, topic_config, is_jvm=True, files_per_partition=1)
 
 
 def nisshi(binary: Path, minio: Path) -> Subject:
