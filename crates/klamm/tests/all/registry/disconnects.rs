@@ -10,7 +10,8 @@ use super::{
 
 const REGISTER: &str = "POST /subjects/wide/versions";
 const VERSIONS: usize = 10;
-const BRANCHES: usize = 300;
+/// The check costs the square of this. It must stay far below the time limit of a registration, also on a busy machine.
+const BRANCHES: usize = 120;
 
 /// Returns a request body with a JSON Schema that is a wide union. All such schemas are compatible. They are quick to parse but slow to
 /// compare, because the check searches one union for each branch of the other.
