@@ -64,6 +64,10 @@ impl FormatLevel {
     pub const OFFSET_ORDER: Self = Self(3);
     /// The schema registry's setting `validateNewSchemas`.
     pub const SCHEMA_STRICTNESS: Self = Self(3);
+    /// Bundle logs, and the links to them in journals (`docs/adr/0073`).
+    pub const BUNDLES: Self = Self(3);
+    /// The calls with which a broker serves the clients of its zone for partitions that it does not own (`docs/adr/0074`).
+    pub const ZONES: Self = Self(3);
 
     /// Checks that this level, the cluster's, is at least the level that `feature` needs.
     ///

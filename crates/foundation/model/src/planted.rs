@@ -101,6 +101,14 @@ pub enum Bug {
     CopyUnverified,
     /// Retention uses the system's wall clock instead of the steady clock.
     TrustWallClock,
+    /// A takeover does not seal the previous owner's bundle log.
+    SkipBundleSeal,
+    /// A closed bundle log is deleted before its shards have trimmed their journals.
+    DeleteBundlesEarly,
+    /// An owner appends staged batches without waiting for the proxy's previous call.
+    RelayOutOfOrder,
+    /// A proxy acknowledges batches whose call to the owner got no response.
+    RelayAssumesSuccess,
 }
 
 impl Bug {
@@ -175,6 +183,10 @@ impl Bug {
     /// The bugs that appear only with full disks, corrupt files and wrong clocks, respectively.
     pub const MACHINES: [Self; 3] = [Self::IgnoreFreeSpace, Self::CopyUnverified, Self::TrustWallClock];
 
+    /// The bugs in bundle logs and in zone-local writes.
+    pub const ZONES: [Self; 4] =
+        [Self::SkipBundleSeal, Self::DeleteBundlesEarly, Self::RelayOutOfOrder, Self::RelayAssumesSuccess];
+
     /// Looks a bug up by the name of its variant.
     pub fn named(name: &str) -> Result<Self, UnknownBug> {
         let all = [
@@ -186,6 +198,7 @@ impl Bug {
             &Self::CONSUMER_GROUPS,
             &Self::SHARE_GROUPS,
             &Self::MACHINES,
+            &Self::ZONES,
         ]
         .concat();
         let found = all.iter().find(|bug| format!("{bug:?}") == name).copied();

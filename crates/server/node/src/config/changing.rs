@@ -7,6 +7,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "auto.leader.rebalance.enable",
     "klamm.balance.interval.ms",
     "klamm.balance.min.bytes",
+    "klamm.put.interval.ms",
     "auto.create.topics.enable",
     "num.partitions",
     "default.replication.factor",

@@ -246,6 +246,12 @@ keys! {
     /// Lets consumers with client.rack fetch from a broker in their rack. Empty: they fetch from leaders.
     replica_selector_class: String, "replica.selector.class" = "",
         Kind::Optional(&Kind::Word(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]));
+    /// The zone of each listener's clients, as LISTENER:ZONE, comma-separated. A zone is a broker.rack.
+    klamm_zone_listeners: String, "klamm.zone.listeners" = "", Kind::Text;
+    /// The zone of the clients in each subnet, as CIDR=ZONE, comma-separated. A zone is a broker.rack.
+    klamm_zone_subnets: String, "klamm.zone.subnets" = "", Kind::Text;
+    /// The mean time between a broker's small puts to an object store; 0: no limit. Empty: 250 in new clusters.
+    klamm_put_interval_ms: Option<i64>, "klamm.put.interval.ms" = "", Kind::Optional(&Kind::Millis { min: 0, max: 1500 });
     /// Where other brokers connect, if there are any. Empty: the host of listen, and a free port.
     peer_listen: String, "peer.listen" = "", Kind::Optional(&Kind::Address);
     /// The host advertised to other brokers. Empty: the one advertised to clients.
