@@ -59,6 +59,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
             "klamm-tls",
             "klamm-protocol",
             "klamm-store-blobs",
+            "klamm-store-bundles",
             "klamm-store-file",
             "klamm-store-object",
             "klamm-store-postgres",
@@ -222,6 +223,7 @@ pub const ALLOWED: &[(&str, &[&str])] = &[
     ("klamm-registry", &["klamm-machine", "klamm-model"]),
     // The carriers. They never import each other.
     ("klamm-store-blobs", &["klamm-store", "klamm-model"]),
+    ("klamm-store-bundles", &["klamm-store", "klamm-env", "klamm-model"]),
     ("klamm-store-file", &["klamm-store", "klamm-env", "klamm-model"]),
     ("klamm-store-slatedb", &["klamm-store-object", "klamm-store-remote", "klamm-store", "klamm-model"]),
     ("klamm-store-object", &["klamm-store", "klamm-env", "klamm-model"]),

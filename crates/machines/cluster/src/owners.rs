@@ -21,6 +21,8 @@ const GROUP_TAG: u8 = 5;
 
 /// The feature that makes a cluster check the audience of tokens by default. Clients can't change it, and older brokers ignore it.
 const AUDIENCE_CHECK_FEATURE: &str = "klamm.audience.check";
+/// The feature that gives a cluster a put budget by default. It is hidden in the same way.
+const PUT_BUDGET_FEATURE: &str = "klamm.put.budget";
 
 /// A resource, other than a topic, that has a dynamic configuration.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,16 +76,20 @@ impl Cluster {
     /// Returns the command that sets a new cluster's features, or None if the cluster is already initialized. Submit it before
     /// [`Command::Initialize`], so that a crash between the two can't leave a cluster without its features.
     pub fn initial_features(&self) -> Option<Command> {
-        let change = ConfigsChange::Incremental(vec![(
-            AUDIENCE_CHECK_FEATURE.to_owned(),
-            ConfigChange::Set("1".to_owned()),
-        )]);
+        let enable = |feature: &str| (feature.to_owned(), ConfigChange::Set("1".to_owned()));
+        let change =
+            ConfigsChange::Incremental(vec![enable(AUDIENCE_CHECK_FEATURE), enable(PUT_BUDGET_FEATURE)]);
         self.id().is_none().then_some(Command::Configure { owner: ConfigOwner::Features, change })
     }
 
     /// Whether the cluster was created by a version that accepted tokens for any audience when none was configured.
     pub fn predates_audience_check(&self) -> bool {
         self.id().is_some() && !self.configs_of(&ConfigOwner::Features).contains_key(AUDIENCE_CHECK_FEATURE)
+    }
+
+    /// Whether the cluster was created by a version that has a put budget by default.
+    pub fn has_default_put_budget(&self) -> bool {
+        self.configs_of(&ConfigOwner::Features).contains_key(PUT_BUDGET_FEATURE)
     }
 
     /// Returns the configurations that are set for this owner itself, without inherited values.

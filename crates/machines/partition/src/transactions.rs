@@ -33,6 +33,13 @@ pub struct AbortedTransaction {
     stable_offset: Offset,
 }
 
+impl AbortedTransaction {
+    /// Creates a transaction as a Fetch response lists it, without its end.
+    pub fn starting_at(producer: ProducerId, first_offset: Offset) -> Self {
+        Self { producer, first_offset, last_offset: Offset::MAX, stable_offset: first_offset }
+    }
+}
+
 /// The open and aborted transactions of a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Transactions {

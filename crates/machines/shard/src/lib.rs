@@ -35,7 +35,9 @@ pub use halt::{Halt, HaltCause};
 pub use handle::{Ack, ReadyError, Shard, ShardError, ShardProgress, ShardState};
 pub use image::{Image, ImageView, Observer};
 pub use inspection::{ShardInspection, inspect, inspect_partitions};
-pub use klamm_store::{Keep, Replication, ShardStore};
+pub use klamm_store::{
+    Admission, BlobError, Keep, Replication, ShardStore, StagedLocation, Staging, StagingWriter,
+};
 pub use partitions::{
     ChangeTracker, Compacted, CompactionPlan, DamageCheckStep, DirtyStats, EraseError, Fetched,
     PartitionRead, PartitionView, Partitions, PartitionsView, ReadError, ReadLimits, RecordsMemory,

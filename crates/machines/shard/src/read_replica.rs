@@ -93,7 +93,11 @@ impl ReadReplica {
         while self.next < end {
             let slots = self.next.0..end.0.min(self.next.0 + CONCURRENT_READS_MAX);
             let reads: Vec<_> = slots.map(|slot| journal.read(Slot(slot), 1)).collect();
-            for read in join_all(reads).await {
+            for (position, read) in join_all(reads).await.into_iter().enumerate() {
+                // An entry in a bundle is found only after the entry that links its log.
+                if position > 0 && !read.as_ref().is_ok_and(|entries| !entries.is_empty()) {
+                    break;
+                }
                 let entry = read?.into_iter().next();
                 let entry = entry.filter(|entry| self.hash.is_none_or(|hash| hash == entry.header.previous));
                 let entry = entry.ok_or(RecoverError::Trimmed(self.next))?;

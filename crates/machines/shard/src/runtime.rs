@@ -1,7 +1,7 @@
 //! The task of a shard. [`run`] takes the shard over, serves it, and reloads it after a failed append. [`Owner::serve`] is the event
 //! loop, in which a request passes through these steps:
 //!
-//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `backlog`).
+//! 1. It is received from the queue, and stays pending while a batch forms (`gathering`, `group_commit`, `put_budget`, `backlog`).
 //! 2. The state machine decides its commands and replays their records (`deciding`).
 //! 3. The records are appended to the journal. Several entries can be in flight (`appending`).
 //! 4. When the entry is durable, its records are published to the view and the replies are released (`appending`).
@@ -14,6 +14,7 @@ mod backlog;
 mod deciding;
 mod gathering;
 mod group_commit;
+mod put_budget;
 
 use std::{collections::VecDeque, future::poll_fn, pin::pin, sync::Arc, time::Duration};
 
@@ -21,7 +22,7 @@ use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::Fu
 use klamm_env::{Backoff, Env, LogLimit, watch};
 use klamm_machine::Machine;
 use klamm_model::{BrokerId, Epoch, ShardId, Slot};
-use klamm_store::{AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
+use klamm_store::{Admission, AppendError, Claim, EntryHash, Key, Nonce, SegmentError, Segments, ShardStore};
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::gathering::RecentWrites;
@@ -30,6 +31,7 @@ use self::{
     backlog::BacklogThrottle,
     gathering::BatchLinger,
     group_commit::GroupCommit,
+    put_budget::BudgetGate,
 };
 use crate::{
     PartitionsView, Shard, ShardState, TakeoverPermit, View,
@@ -250,6 +252,7 @@ struct Owner<'a, M: Machine, V> {
     backlog: BacklogThrottle,
     gathering: BatchLinger,
     group_commit: GroupCommit,
+    budget: BudgetGate,
     /// The wall time of the last entry of an earlier owner, in milliseconds.
     inherited_time_ms: i64,
     /// The journal is trimmed below this slot.
@@ -312,6 +315,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
             file_first_write: Some(context.env.clock.monotonic()),
             gathering: BatchLinger::new(context.store.pace, context.config.recent_writes.clone()),
             group_commit: GroupCommit::default(),
+            budget: BudgetGate::new(context.store.journal.gate()),
             backlog: BacklogThrottle::default(),
             inherited_time_ms: last_time_ms,
             trimmed,
@@ -370,8 +374,12 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
                 () = &mut stop, if !is_stopping => is_stopping = true,
                 () = sleep_unless_zero(abandon_in.unwrap_or_default()), if abandon_in.is_some() => return Ok(()),
                 () = sleep_unless_zero(flush_in.unwrap_or_default()), if flush_in.is_some() => {
-                    self.decide_and_append(pending).await?;
+                    if self.budget.begin() {
+                        self.decide_and_append(pending).await?;
+                        self.budget.end();
+                    }
                 }
+                () = self.budget.changed() => {}
                 () = hold_timer.as_mut(), if polls_hold => hold_timer.set(tokio::time::sleep(GROUP_COMMIT_POLL_INTERVAL)),
                 () = sleep_unless_zero(roll_in.unwrap_or_default()), if roll_in.is_some() => {
                     self.roll_aged_file().await?;
@@ -397,7 +405,11 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
         let is_batch_full = self.gathering.is_full() || pending_count >= PENDING_REQUESTS_MAX;
         let can_receive = !is_stopping && can_append && !is_batch_full && throttle.is_zero();
 
-        let linger = if is_stopping { Duration::ZERO } else { self.gathering.remaining_linger(now, is_idle) };
+        let linger = match self.budget.admission(can_append && !is_stopping) {
+            Admission::Unlimited if !is_stopping => Some(self.gathering.remaining_linger(now, is_idle)),
+            Admission::Unlimited | Admission::Granted => Some(Duration::ZERO),
+            Admission::Waiting => None,
+        };
         // Group commit waits for more requests, which is pointless unless they can be received.
         let is_held = can_receive
             && !self.context.store.is_shared
@@ -405,7 +417,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
 
         LoopSchedule {
             can_receive,
-            flush_in: (has_pending && can_append && !is_held).then_some(linger),
+            flush_in: linger.filter(|_| has_pending && can_append && !is_held),
             polls_hold: has_pending && is_held && is_idle,
             roll_in: self.time_until_file_age_max(now).filter(|_| !is_stopping),
             throttle,
@@ -415,6 +427,7 @@ impl<'a, M: Machine, V: View<M>> Owner<'a, M, V> {
 
     fn on_requests_received(&mut self, received: &[Request<M>]) {
         self.gathering.add(received.iter().map(|request| request.pinned_bytes).sum());
+        self.budget.add(received);
         if received.iter().any(|request| request.expedites) {
             self.gathering.expedite();
         }

@@ -16,13 +16,13 @@ use klamm_model::{BrokerId, Epoch, PartitionId, ShardId, StorageClass, TopicId};
 use klamm_partition::MovePhase;
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_registry_api::SchemaCache;
-use klamm_shard::{PartitionView, ShardError, ShardState};
+use klamm_shard::{PartitionView, ShardError, ShardState, Staging};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
     Authorizer, GroupShard, Listener, Listeners, LocalShards, Loggers, LoginConfig, PartitionShard,
-    TableStore, Tunables,
+    TableStore, Tunables, ZoneMap,
     auth::sessions::LocalSessions,
     cluster::{
         departed::DepartedBrokers, followers::MetadataFollowers, mover::Mover, outbox::Outbox,
@@ -40,12 +40,16 @@ use crate::{
         traffic::TopicTrafficCounters,
     },
     offsets_topic::{self, partitions::DerivedLogCache},
-    produce::{inflate_budget::SerialValidationQueue, producer_ids::ProducerIds},
+    produce::{
+        inflate_budget::SerialValidationQueue, producer_ids::ProducerIds, relay::RelayLanes,
+        staged::StagedAppends,
+    },
     registry::{external::ExternalRegistry, metrics::ResponseCounters},
     request::quotas::QuotaAccounts,
     share::sessions::ShareSessions,
     snapshot::HostInfo,
     transactions::CommitGate,
+    zones::traffic::ZoneCounters,
 };
 
 /// The broker's static configuration, which does not change while it runs.
@@ -102,6 +106,15 @@ pub struct Broker {
     pub(crate) derived_logs: DerivedLogCache,
     pub(crate) read_replicas: ReadReplicas,
     pub(crate) replica_selector: ReplicaSelector,
+    pub(crate) zone_map: OnceLock<ZoneMap>,
+    /// The object store through which proxies pass batches to owners. Unset while there can be no proxies.
+    pub(crate) staging: OnceLock<Arc<dyn Staging>>,
+    pub(crate) relay_lanes: RelayLanes,
+    pub(crate) staged_appends: StagedAppends,
+    pub(crate) zone_counters: ZoneCounters,
+    /// Rate-limits warnings about clients whose zone has no broker.
+    pub(crate) unknown_zone_log_limit: LogLimit,
+    put_interval: OnceLock<Box<dyn Fn() -> Duration + Send + Sync>>,
     controller_tasks: ArcSwapOption<ControllerTasks>,
     /// On the controller: how far each other broker has read the metadata journal.
     pub followers: MetadataFollowers,
@@ -169,6 +182,13 @@ impl Broker {
             derived_logs: DerivedLogCache::default(),
             read_replicas: ReadReplicas::default(),
             replica_selector: ReplicaSelector::new(),
+            zone_map: OnceLock::new(),
+            staging: OnceLock::new(),
+            relay_lanes: RelayLanes::new(),
+            staged_appends: StagedAppends::new(),
+            zone_counters: ZoneCounters::default(),
+            unknown_zone_log_limit: LogLimit::once_per_minute(),
+            put_interval: OnceLock::new(),
             request_log: RequestLog::new(config.slow_request),
             requests: RequestCounters::new(),
             traffic: TopicTrafficCounters::default(),
@@ -240,6 +260,16 @@ impl Broker {
     /// Records which entry of [`BrokerConfig::log_dirs`] holds each shard of the storage class `disk`. Only the first call has an effect.
     pub fn set_shard_dirs(&self, dirs: BTreeMap<ShardId, String>) {
         let _ = self.shard_dirs.set(dirs);
+    }
+
+    /// Sets the function that returns the interval of the stores' put budget. Only the first call has an effect.
+    pub fn set_put_interval_source(&self, source: impl Fn() -> Duration + Send + Sync + 'static) {
+        let _ = self.put_interval.set(Box::new(source));
+    }
+
+    /// Returns how long a write can wait for the put budget; zero if there is none.
+    pub(crate) fn put_interval(&self) -> Duration {
+        self.put_interval.get().map_or(Duration::ZERO, |source| source())
     }
 
     /// Returns the listener with this name.
@@ -349,7 +379,7 @@ impl Broker {
         Ok(serving_view(shard, PartitionId { topic: topic.id, index }, client_epoch)?.0)
     }
 
-    fn shard_of_partition(&self, topic: &Topic, index: i32) -> Result<ShardId, ErrorCode> {
+    pub(crate) fn shard_of_partition(&self, topic: &Topic, index: i32) -> Result<ShardId, ErrorCode> {
         if topic.id == offsets_topic::ID {
             return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
         }

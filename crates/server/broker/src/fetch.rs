@@ -20,6 +20,7 @@ pub(crate) mod incremental;
 mod long_poll;
 mod lookup_context;
 pub(crate) mod partition_set;
+mod proxied;
 pub(crate) mod racks;
 pub(crate) mod read;
 pub(crate) mod read_replicas;

@@ -25,6 +25,7 @@ mod request;
 mod share;
 pub mod snapshot;
 mod transactions;
+mod zones;
 
 #[cfg(test)]
 mod tests;
@@ -66,3 +67,5 @@ pub use request::error_response::error_response;
 pub use request::in_process::IN_PROCESS_ADDRESS;
 pub use request::listener::{Listener, Listeners, LoginConfig, Sasl, TokenValidator};
 pub use request::session::Session;
+pub use zones::map::ZoneMap;
+pub use zones::traffic::ZoneTraffic;

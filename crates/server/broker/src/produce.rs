@@ -5,7 +5,8 @@
 //! 3. `append` submits the plan to the shards and collects their replies.
 //! 4. `response` builds the response.
 //!
-//! `internal` appends the batches that the broker builds itself.
+//! `internal` appends the batches that the broker builds itself. A proxy passes batches through `relay`, and their owner
+//! receives them in `staged`.
 
 pub(crate) mod admission;
 pub(crate) mod append;
@@ -17,8 +18,11 @@ pub(crate) mod order;
 pub(crate) mod plan;
 pub(crate) mod producer_ids;
 pub(crate) mod refusal;
+pub(crate) mod relay;
 mod reservation;
 pub(crate) mod response;
 pub(crate) mod schemas;
+pub(crate) mod staged;
+mod staged_format;
 pub(crate) mod validation;
 pub(crate) mod window;

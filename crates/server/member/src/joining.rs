@@ -112,6 +112,13 @@ pub struct Joined {
     pub(crate) role: Role,
 }
 
+impl Joined {
+    /// Returns the random id with which this run of the broker's process registers.
+    pub fn incarnation(&self) -> [u8; 16] {
+        self.registration.incarnation
+    }
+}
+
 /// Registers the broker with the cluster's controller, or makes it the controller.
 ///
 /// # Errors

@@ -25,6 +25,7 @@ mod secrets;
 mod tls_sources;
 mod users;
 mod value;
+mod zones;
 
 use std::{
     collections::BTreeMap,
@@ -214,6 +215,7 @@ impl Config {
         self.check_consumer_groups()?;
         self.check_registry()?;
         self.path_prefix()?;
+        self.zone_map()?;
         if self
             .klamm_format_level_initial
             .zip(self.klamm_format_level_max)

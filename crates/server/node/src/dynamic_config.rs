@@ -13,7 +13,7 @@ use klamm_broker::{
     RejectedOverride, Setting, Tunables,
 };
 use klamm_cluster::{ConfigOwner, balancing::Policy, topic_config::Configs};
-use klamm_model::BrokerId;
+use klamm_model::{BrokerId, FormatLevel};
 use klamm_net::Server;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -247,6 +247,14 @@ impl DynamicConfigState {
         broker.loggers.configure(&config.klamm_log);
         if let Some(stores) = self.stores.upgrade() {
             stores.set_copy_rate(config.follower_replication_throttled_rate);
+            let image = self.parts.image.load();
+            stores.set_put_interval(config.klamm_put_interval_ms, image.has_default_put_budget());
+            if config.klamm_put_interval_ms > Some(0)
+                && let Err(error) =
+                    image.format_level().require(FormatLevel::BUNDLES, "klamm.put.interval.ms")
+            {
+                tracing::warn!(why = %error, "the configuration may not do what is meant");
+            }
         }
         broker.set_tunables(tunables(&static_config, &config, self.id, &overrides));
     }

@@ -1,5 +1,6 @@
 //! A running broker, and its shutdown. A process can run several brokers.
 
+mod bundles;
 mod error;
 mod folder_format;
 mod readiness;

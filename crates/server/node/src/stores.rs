@@ -1,5 +1,6 @@
 //! Opens the concrete storage backends. No other module names them.
 
+mod bundling;
 mod layout;
 mod optional;
 mod plan;
@@ -23,6 +24,7 @@ use klamm_env::{Backoff, Env};
 use klamm_model::{BrokerId, FormatLevel, ShardId, StorageClass};
 use klamm_store::{Backend, Blobs, ConnectError, ShardStore, Usage, memory::MemoryStore};
 use klamm_store_blobs::{BlobSnapshots, BlockCache};
+use klamm_store_bundles::BundlingBackend;
 use klamm_store_file::{
     DataFolder, DiskSpace, FatalHandler, FileStore, FolderError, OpenError, Options, SpaceMonitor,
 };
@@ -84,6 +86,8 @@ pub(crate) struct Stores {
     pub(crate) initial_level: FormatLevel,
     /// Remote stores by their URLs.
     backends: BTreeMap<String, Arc<dyn Backend>>,
+    /// Those of `backends` whose journals can share puts.
+    bundling: BTreeMap<String, Arc<BundlingBackend>>,
     pub(crate) cache: Arc<BlockCache>,
     file_bytes: u64,
     opened: Mutex<Vec<Arc<FileStore>>>,
@@ -369,6 +373,7 @@ impl Stores {
                 vacant.insert(backend);
             }
         }
+        let bundling = bundling::wrap_object_stores(env, &plan, &mut backends);
         let opened = Mutex::new(opened);
         let cache = BlockCache::new(memory.cache_bytes);
         let level_max = clamp_format_level(config.klamm_format_level_max, FormatLevel::NEWEST);
@@ -381,6 +386,7 @@ impl Stores {
             shard_folders: Mutex::default(),
             initial_level: clamp_format_level(config.klamm_format_level_initial, level_max),
             backends,
+            bundling,
             cache,
             file_bytes,
             opened,

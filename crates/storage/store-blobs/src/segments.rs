@@ -353,6 +353,7 @@ impl Segments for RemoteShard {
         table.restore(added).map_err(|error| self.unreadable_manifest_error(&error))?;
         self.table.lock().update(removed, table);
         self.start_epoch(self.epoch(), head);
+        self.driver.forget_below(head);
         Ok(true)
     }
 
@@ -368,6 +369,8 @@ impl Segments for RemoteShard {
     fn head_moved(&self, end: Slot) {
         self.head.fetch_max(end.0, Ordering::Relaxed);
         self.table.lock().head_moved(end);
+        // A trim deletes, and so evicts, only the entries that are not in bundles.
+        self.entries.evict_below(end);
     }
 
     async fn roll(&self, _: Slot) -> Result<(), SegmentError> {

@@ -11,8 +11,8 @@ use std::{
 use async_trait::async_trait;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, Written,
-    value_bytes,
+    Blobs, Driver, DriverError, Listing, Name, NewerSet, PutError, SegmentId, Small, Value, WriteGate,
+    Written, value_bytes,
 };
 use parking_lot::Mutex;
 
@@ -133,6 +133,10 @@ impl Driver for RemoteShard {
     async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
         self.entries.evict(names);
         self.driver.delete(names).await
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        self.driver.gate()
     }
 
     fn gets_ahead(&self) -> usize {

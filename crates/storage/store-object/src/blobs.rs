@@ -5,10 +5,10 @@ use std::{ops::Range, sync::Arc, time::Duration};
 use async_trait::async_trait;
 use bytes::Bytes;
 use klamm_env::Clock;
-use klamm_store::{BlobError, BlobInfo, Blobs, Small, Value, flatten};
+use klamm_store::{BlobError, BlobInfo, Blobs, PutError, Small, Value, flatten};
 use object_store::{ObjectStore, path::Path};
 
-use crate::{client::Client, failure::Failure};
+use crate::{client::Client, driver::put_if_absent, failure::Failure};
 
 /// The blobs under a prefix that holds no other objects.
 #[derive(Debug)]
@@ -65,6 +65,14 @@ fn error(name: &str) -> impl Fn(Failure) -> BlobError {
 impl Blobs for ObjectBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         self.client.put(&self.path(name), value).await.map_err(error(name))
+    }
+
+    fn can_create(&self) -> bool {
+        true
+    }
+
+    async fn create(&self, name: &str, value: Value) -> Result<(), PutError> {
+        put_if_absent(&self.client, &self.path(name), value).await
     }
 
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError> {

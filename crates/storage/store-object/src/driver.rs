@@ -50,6 +50,16 @@ impl ObjectDriver {
     }
 }
 
+pub(crate) async fn put_if_absent(client: &Client, path: &Path, value: Value) -> Result<(), PutError> {
+    match client.create(path, value).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(PutError::Exists),
+        Err(failure) if failure.refused() => Err(PutError::Refused(failure.to_string())),
+        // A store may respond to two racing creates with a conflict. The caller reads the key back to find out which one won.
+        Err(failure) => Err(PutError::Unknown(failure.to_string())),
+    }
+}
+
 fn matches_listing(listing: Listing, name: Name) -> bool {
     match (listing, name) {
         (Listing::Heads, Name::Head(_)) => true,
@@ -62,13 +72,7 @@ fn matches_listing(listing: Listing, name: Name) -> bool {
 #[async_trait]
 impl Driver for ObjectDriver {
     async fn put(&self, name: Name, value: Value, _: Written) -> Result<(), PutError> {
-        match self.client.create(&names::path(&self.prefix, name), value).await {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(PutError::Exists),
-            Err(failure) if failure.refused() => Err(PutError::Refused(failure.to_string())),
-            // A store may respond to two racing creates with a conflict. The caller reads the key back to find out which one won.
-            Err(failure) => Err(PutError::Unknown(failure.to_string())),
-        }
+        put_if_absent(&self.client, &names::path(&self.prefix, name), value).await
     }
 
     async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {

@@ -10,7 +10,7 @@ use std::ops::Range;
 use async_trait::async_trait;
 use bytes::Bytes;
 
-use crate::Value;
+use crate::{PutError, Value};
 
 /// A blob's entry in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,6 +38,14 @@ impl BlobError {
 pub trait Blobs: Send + Sync + 'static {
     /// Stores a blob durably.
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError>;
+    /// Returns true if the store supports [`Blobs::create`]. In such a store, every value that can be read is durable.
+    fn can_create(&self) -> bool {
+        false
+    }
+    /// Stores a blob durably if its name is absent, in one atomic step and without retries. Callers may race with different values.
+    async fn create(&self, _name: &str, _value: Value) -> Result<(), PutError> {
+        Err(PutError::Refused("it has no conditional puts".to_owned()))
+    }
     /// Returns a blob, or `None` if it does not exist.
     async fn get(&self, name: &str) -> Result<Option<Bytes>, BlobError>;
     /// Returns a byte range of a blob, truncated at the blob's end, or `None` if the blob does not exist.

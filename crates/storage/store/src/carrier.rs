@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::{
     AppendError, Driver, DriverError, Entry, EntryHash, EntryKind, Head, Header, Journal, Key, Listing, Name,
-    NewerSet, PutError, ReadError, Tail, TrimError, Value, Written,
+    NewerSet, PutError, ReadError, Tail, TrimError, Value, WriteGate, Written,
     ahead::ReadAhead,
     chain::Chain,
     entry::{self, EntryError},
@@ -421,6 +421,10 @@ impl<D: Driver> Journal for Carrier<D> {
             }
         }
         Err(ReadError::Io("concurrent trims invalidated every read of the head marker; try again".to_owned()))
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        self.driver.gate()
     }
 
     fn is_newer(&self, slot: Slot) -> bool {

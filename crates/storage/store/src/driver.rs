@@ -3,14 +3,14 @@
 //! Contract: `put` is an atomic put-if-absent. After it returns `Ok`, the value is durable and `get` sees it. A deleted name reads as
 //! absent. A driver knows nothing about the journal protocol, which [`crate::Carrier`] implements.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use klamm_model::Slot;
 use tokio::sync::oneshot;
 
-use crate::Key;
+use crate::{Key, WriteGate};
 
 /// A byte string that is held as a list of buffers, to avoid copying them into one.
 pub type Value = Vec<Bytes>;
@@ -126,7 +126,7 @@ impl DriverError {
 pub enum Small {
     /// The value, or `None` if the name is absent.
     Value(Option<Value>),
-    /// The value exists, but exceeds the size limit.
+    /// The value exceeds the size limit, or only `Driver::get` can find it.
     Larger,
 }
 
@@ -151,6 +151,14 @@ pub trait Driver: Send + Sync + 'static {
     async fn confirm(&self, _name: Name, _prefix: &[u8]) -> Result<bool, DriverError> {
         Ok(true)
     }
+
+    /// Returns the gate at which the journal's owner waits for its broker's put budget, if the store can have one.
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        None
+    }
+
+    /// Lets the driver drop what it keeps in memory about the entries below a checkpoint's slot. The caller never scans the journal again.
+    fn forget_below(&self, _slot: Slot) {}
 
     /// Returns `Some` while the store's disks are short of space.
     fn pressure(&self) -> Option<crate::SpacePressure> {
@@ -182,7 +190,15 @@ pub trait Driver: Send + Sync + 'static {
 }
 
 #[async_trait]
-impl<D: Driver + ?Sized> Driver for std::sync::Arc<D> {
+impl<D: Driver + ?Sized> Driver for Arc<D> {
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        (**self).gate()
+    }
+
+    fn forget_below(&self, slot: Slot) {
+        (**self).forget_below(slot);
+    }
+
     fn pressure(&self) -> Option<crate::SpacePressure> {
         (**self).pressure()
     }

@@ -1,10 +1,12 @@
 //! The journal's contract: an ordered, durable sequence of slots. One test suite ([`crate::suite`]) checks it for every carrier. The rules
 //! are in `docs/adr/0002`, and are model-checked in `testing/journal-model/`.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use klamm_model::Slot;
 
-use crate::{Entry, EntryHash, Head, Key, Written, newer::damage_phrase};
+use crate::{Entry, EntryHash, Head, Key, WriteGate, Written, newer::damage_phrase};
 
 /// The end of the chain, as found by a valid scan (rule 7 of `docs/adr/0002`).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +85,10 @@ pub trait Journal: Send + Sync + 'static {
     async fn head(&self) -> Result<Option<Head>, ReadError>;
     /// Writes `head` as the new head marker, then deletes the entries below it. Its Checkpoint entry must already be acknowledged.
     async fn trim(&self, head: Head) -> Result<(), TrimError>;
+    /// See [`crate::Driver::gate`].
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        None
+    }
     /// True if a [`ReadError::Damaged`] at this slot was caused by an entry or head marker of a later release.
     fn is_newer(&self, slot: Slot) -> bool {
         let _ = slot;

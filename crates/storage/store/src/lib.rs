@@ -21,6 +21,7 @@ mod chain;
 mod driver;
 pub mod entry;
 mod extent_list;
+mod gate;
 mod head;
 pub mod index;
 mod journal;
@@ -47,6 +48,9 @@ pub use driver::{
 };
 pub use entry::{Entry, EntryHash, EntryKind, Header, Key, Nonce};
 pub use extent_list::{ExtentIter, ExtentList};
+pub use gate::{
+    Admission, Bundled, LARGE_PUT_BYTES, Staged, StagedLocation, Staging, StagingWriter, WriteGate,
+};
 pub use head::Head;
 pub use journal::{AppendError, Journal, ReadError, Tail, TrimError};
 pub use manifest::{ManifestEntry, ManifestStream};

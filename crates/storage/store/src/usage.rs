@@ -4,6 +4,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::LARGE_PUT_BYTES;
+
 /// A kind of request, as distinguished by the price lists of object stores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Request {
@@ -49,6 +51,7 @@ pub struct Count {
 pub struct Usage {
     requests: [AtomicU64; Request::ALL.len()],
     bytes: [AtomicU64; Request::ALL.len()],
+    large_puts: AtomicU64,
 }
 
 impl Usage {
@@ -57,9 +60,18 @@ impl Usage {
         self.requests[request as usize].fetch_add(1, Relaxed);
     }
 
-    /// Counts bytes that a request sent or received.
+    /// Counts bytes that a request sent or received. The body of a put is counted with one call.
     pub fn add_bytes(&self, request: Request, bytes: u64) {
         self.bytes[request as usize].fetch_add(bytes, Relaxed);
+        if request == Request::Put && bytes >= LARGE_PUT_BYTES as u64 {
+            self.large_puts.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns the number of requests that count against a put budget: lists, and puts below [`LARGE_PUT_BYTES`].
+    pub fn small_writes(&self) -> u64 {
+        let writes = self.count(Request::Put).requests + self.count(Request::List).requests;
+        writes.saturating_sub(self.large_puts.load(Relaxed))
     }
 
     /// Returns the totals for one kind of request.

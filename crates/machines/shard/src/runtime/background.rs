@@ -14,7 +14,8 @@ use klamm_env::{Backoff, LogLimit};
 use klamm_machine::Machine;
 use klamm_model::{Epoch, ShardId, Slot};
 use klamm_store::{
-    AppendError, EntryKind, Head, SegmentError, SegmentInfo, ShardStore, SnapshotError, TrimError,
+    AppendError, Bundled, EntryKind, Head, Key, SegmentError, SegmentInfo, ShardStore, SnapshotError,
+    TrimError,
 };
 
 use super::Owner;
@@ -69,8 +70,14 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
     /// Rolls the active file if it has reached its limit of bytes or entries.
     pub(super) async fn roll_if_full(&mut self) -> Result<(), AppendError> {
         let entries = self.next.slot.0 - self.file_start.0;
-        let is_full = self.is_file_size_reached() || entries >= self.context.store.pace.file_entries_max;
-        if is_full { self.roll().await } else { Ok(()) }
+        let has_many_entries =
+            entries >= self.context.store.pace.file_entries_max && self.active_file_bundled() == Bundled::No;
+        if has_many_entries || self.is_file_size_reached() { self.roll().await } else { Ok(()) }
+    }
+
+    /// A file with bundled entries has no limits of age and entries. It is rolled when their log closes.
+    fn active_file_bundled(&self) -> Bundled {
+        self.budget.bundled_from(Key { epoch: self.epoch, slot: self.file_start })
     }
 
     /// True if the active file has reached the size at which it is rolled.
@@ -96,7 +103,11 @@ impl<M: Machine, V: View<M>> Owner<'_, M, V> {
 
     /// The time until the active file is rolled because of its age. None if it has no age limit or can't be rolled now.
     pub(super) fn time_until_file_age_max(&self, now: Duration) -> Option<Duration> {
-        let age_max = self.context.store.pace.file_age_max?;
+        let age_max = match self.active_file_bundled() {
+            Bundled::No => self.context.store.pace.file_age_max?,
+            Bundled::InOpenLog => return None,
+            Bundled::InClosedLog => Duration::ZERO,
+        };
         let age = now.saturating_sub(self.file_first_write?);
         (self.boundaries.is_empty() && self.file_start < self.next.slot).then(|| age_max.saturating_sub(age))
     }

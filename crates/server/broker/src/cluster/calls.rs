@@ -15,6 +15,7 @@ use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::{Raw, Repeated};
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
+use klamm_shard::StagedLocation;
 use klamm_transaction::{Participants, Producer};
 
 use crate::{Principal, ResponseAction};
@@ -77,6 +78,8 @@ klamm_peer::calls! {
         ReadCounters = 55: () => Bytes,
         /// To any broker: return the history's points that are younger than so many milliseconds, each in Protobuf. Since format level 3.
         CopyHistory = 56: u64 => Repeated<Bytes>,
+        /// To a shard's owner, from a proxy: append staged batches. The response has the outcome of each. Since format level 3.
+        AppendStaged = 57: StagedReference => Bytes,
     }
 }
 
@@ -88,6 +91,17 @@ pub(crate) struct ForwardedRequest {
     pub(crate) local: SocketAddr,
     pub(crate) peer: SocketAddr,
     pub(crate) frame: Bytes,
+}
+
+/// A reference to the batches that a proxy has staged in the object store.
+pub(crate) struct StagedReference {
+    /// The random id of the proxy's sequence of calls.
+    pub(crate) lane: u64,
+    pub(crate) number: u64,
+    /// All of the lane's calls below this number have succeeded.
+    pub(crate) completed: u64,
+    pub(crate) location: StagedLocation,
+    pub(crate) checksum: u32,
 }
 
 /// A request for batches of a partition that is being moved.

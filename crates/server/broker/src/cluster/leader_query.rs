@@ -20,7 +20,7 @@ use crate::{
 /// How long a follower waits for a leader's response.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(4);
 /// The size of a frame's length prefix.
-const LENGTH_BYTES: usize = 4;
+pub(crate) const LENGTH_BYTES: usize = 4;
 
 /// Partition indexes by topic name.
 pub(crate) type PartitionsByTopic = BTreeMap<String, BTreeSet<i32>>;

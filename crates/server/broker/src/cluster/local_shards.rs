@@ -154,6 +154,13 @@ impl LocalShards {
         self.served.down_broker.load(Ordering::Relaxed) == broker
     }
 
+    /// Completes when the metadata shows that a broker is fenced or gone.
+    pub(crate) async fn wait_until_not_live(&self, broker: BrokerId) {
+        let mut changes = self.image.changes();
+        let is_live = || self.image.load().broker(broker).is_some_and(|known| known.is_live());
+        while is_live() && changes.changed().await.is_ok() {}
+    }
+
     /// Records a broker whose address refuses connections. None clears the record.
     pub fn set_down_broker(&self, broker: Option<BrokerId>) {
         self.served.down_broker.store(broker.unwrap_or(NO_BROKER), Ordering::Relaxed);

@@ -126,7 +126,8 @@ impl<'a> LeaderHints<'a> {
         }
         let topic = broker.topic(name, topic).ok()?;
         let location = topic.partitions.get(usize::try_from(index).ok()?)?;
-        let (leader, epoch) = broker.leadership(PartitionId { topic: topic.id, index }, location).leader?;
+        let (leader, epoch) =
+            self.incoming.leadership(PartitionId { topic: topic.id, index }, location).leader?;
         (leader != broker.config.id).then(|| {
             self.leaders.insert(leader);
             (leader, epoch.leader_epoch())

@@ -262,6 +262,10 @@ impl Broker {
                 })
                 .await
             }
+            Kind::AppendStaged => {
+                serve(calls::AppendStaged, input, |reference| Box::pin(self.handle_append_staged(reference)))
+                    .await
+            }
             Kind::CopyHistory => {
                 serve(calls::CopyHistory, input, |age_ms| ready(Ok(self.handle_copy_history(age_ms)))).await
             }

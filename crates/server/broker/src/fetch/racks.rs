@@ -22,7 +22,7 @@ use crate::{
     auth::authorizer::Operation,
     broker::LocatedPartition,
     fetch::{
-        long_poll,
+        long_poll, proxied,
         requested::{FetchParams, PartitionKey, RequestedPartition, RequestedPartitions},
         result::PartitionResult,
     },
@@ -40,7 +40,7 @@ pub(crate) type PreferredReplicas = BTreeMap<usize, BrokerId>;
 
 /// Whether a consumer in this rack may be served by, or redirected to, a read replica.
 pub(super) fn may_use_replicas(incoming: &Incoming, rack: &str) -> bool {
-    !rack.is_empty() && incoming.broker.read_replicas.is_enabled()
+    incoming.may_proxy() || (!rack.is_empty() && incoming.broker.read_replicas.is_enabled())
 }
 
 /// Reads each partition from the leader or a read replica, or redirects the consumer. `rack` is empty if the request has no rack id.
@@ -52,6 +52,12 @@ pub(crate) async fn fetch(
 ) -> (Vec<PartitionResult>, PreferredReplicas) {
     if !may_use_replicas(incoming, rack) {
         (long_poll::fetch(incoming, requested, params).await, PreferredReplicas::new())
+    } else if incoming.may_proxy() {
+        let owners = proxied::start_replicas(incoming, requested).await;
+        let (mut results, mut preferred) = fetch_in_rack(incoming, requested, params).await;
+        proxied::complete_from_owners(incoming, &owners, (requested, params), &mut results).await;
+        preferred.retain(|position, _| !rack.is_empty() && !owners.contains_key(position));
+        (results, preferred)
     } else if incoming.broker.config.rack.as_deref() == Some(rack) {
         fetch_in_rack(incoming, requested, params).await
     } else {

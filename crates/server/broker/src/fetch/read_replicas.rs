@@ -4,7 +4,7 @@
 //! all entries that the response reported. It reads from its store only entries that the owner reported as durable.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -39,6 +39,9 @@ const POLL_BACKOFF: Backoff = Backoff::fixed(Duration::from_millis(200));
 /// The time before a failed read replica may start again. The leader serves meanwhile, so consumers make progress even if the replica keeps
 /// failing.
 const RESTART_BACKOFF: Backoff = Backoff::fixed(Duration::from_secs(10));
+/// How long after its start the fetches at a proxy wait for a read replica, and how often they check it.
+const FIRST_LOAD_WAIT: Duration = Duration::from_secs(3);
+const FIRST_LOAD_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The capacity of the queue of read replicas that are waiting to start.
 const START_QUEUE_CAPACITY: usize = 256;
 
@@ -74,12 +77,13 @@ pub(crate) struct ReadReplicas {
 struct FollowedShard {
     shard: Option<PartitionShard>,
     lease_end: Duration,
+    started_at: Duration,
     used_at: Duration,
     has_failed: bool,
 }
 
 impl ReadReplicas {
-    /// Whether `replica.selector.class` is set.
+    /// Whether `replica.selector.class` is set, or this broker can be a proxy.
     pub(crate) fn is_enabled(&self) -> bool {
         self.starts.get().is_some()
     }
@@ -137,6 +141,24 @@ impl Broker {
         }
     }
 
+    /// Starts or keeps the read replicas that a proxy needs, and waits briefly for new ones.
+    pub(crate) async fn load_read_replicas(&self, shards: &BTreeSet<ShardId>) {
+        let image = self.local_shards.image.load();
+        for shard in shards.iter().filter(|shard| can_follow(&image, **shard, self.config.id)) {
+            // Without a replica, the owner serves the fetch.
+            let _ = self.handle_start_read_replica(StartReadReplicaRequest(*shard));
+        }
+        let is_loading = |shard: &ShardId| {
+            self.read_replicas.shards.read().get(shard).is_some_and(|followed| {
+                let is_new = self.env.clock.monotonic() < followed.started_at + FIRST_LOAD_WAIT;
+                followed.shard.is_none() && !followed.has_failed && is_new
+            })
+        };
+        while shards.iter().any(is_loading) {
+            sleep(FIRST_LOAD_CHECK_INTERVAL).await;
+        }
+    }
+
     /// Starts a read replica at the owner's request, unless it runs already.
     pub(crate) fn handle_start_read_replica(
         &self,
@@ -150,7 +172,10 @@ impl Broker {
             Some(followed) => followed.used_at = used_at,
             None => {
                 starts.try_send(shard)?;
-                shards.insert(shard, FollowedShard { used_at, ..FollowedShard::default() });
+                shards.insert(
+                    shard,
+                    FollowedShard { started_at: used_at, used_at, ..FollowedShard::default() },
+                );
             }
         }
         Ok(())

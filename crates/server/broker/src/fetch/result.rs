@@ -18,6 +18,10 @@ pub(crate) struct PartitionResult {
 }
 
 impl PartitionResult {
+    pub(crate) fn bytes(&self) -> usize {
+        self.pieces.iter().map(Bytes::len).sum()
+    }
+
     pub(crate) fn error(position: usize, error: ErrorCode) -> Self {
         Self {
             position,

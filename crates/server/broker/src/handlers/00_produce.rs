@@ -45,6 +45,7 @@ pub(crate) async fn handle<'a>(
     // Log the errors, charge the quota, and respond.
     incoming.broker.request_log.log_refused_batches(incoming, &responses);
     incoming.charge(Quota::Produce, incoming.frame.len() as f64);
+    incoming.count_zone_traffic("", || incoming.frame.len());
     if request.acks == 0 {
         return Err(finish_without_response(&responses));
     }

@@ -15,6 +15,7 @@ use crate::{
         request::{check_unknown_partitions, fetch_params},
         requested::FetchParams,
         response::{build_response, error_response},
+        result::PartitionResult,
         sessions::{FetchSession, FetchSessions, NO_SESSION},
     },
     request::context::{Incoming, NoResponse},
@@ -86,6 +87,7 @@ async fn full_fetch<'a>(
     request.topics = Vec::new();
 
     let (results, preferred) = changed::fetch(incoming, &request.rack_id, partitions, params).await;
+    incoming.count_zone_traffic(&request.rack_id, || results.iter().map(PartitionResult::bytes).sum());
     partitions.record_reported_offsets(&results);
     let mut response = build_response(incoming, params, partitions, &positions, results, &preferred);
     if request.session_epoch == INITIAL_SESSION_EPOCH && !positions.is_empty() {
@@ -112,6 +114,7 @@ async fn incremental_fetch<'a>(
     request.topics = Vec::new();
 
     let (mut results, preferred) = changed::fetch(incoming, &request.rack_id, partitions, params).await;
+    incoming.count_zone_traffic(&request.rack_id, || results.iter().map(PartitionResult::bytes).sum());
     results.retain(|result| has_partition_update(partitions.reported(result.position), result, &preferred));
     partitions.record_reported_offsets(&results);
     for with_records in results.iter().filter(|result| !result.pieces.is_empty()) {

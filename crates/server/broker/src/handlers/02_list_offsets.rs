@@ -29,6 +29,7 @@ use crate::{
         errors,
         occurrences::{Occurrence, Occurrences},
     },
+    zones::forward,
 };
 
 /// The first version whose response includes leader epochs.
@@ -82,7 +83,7 @@ pub(crate) async fn handle<'a>(
         }
         topics.push(ListOffsetsTopicResponse { name: requested.name, partitions });
     }
-    Ok(ListOffsetsResponse { topics, ..Default::default() })
+    Ok(forward::list_offsets(incoming, ListOffsetsResponse { topics, ..Default::default() }).await)
 }
 
 /// Merges the partitions of a topic that the request lists more than once, as Kafka does.

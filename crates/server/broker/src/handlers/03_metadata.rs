@@ -148,7 +148,7 @@ async fn find_or_create_topic(
 
 fn describe<'a>(incoming: &Incoming, topic: &Arc<Topic>, operations: i32) -> MetadataResponseTopic<'a> {
     let partition = |(index, partition): (i32, &klamm_cluster::TopicPartition)| {
-        let led = incoming.broker.leadership(PartitionId { topic: topic.id, index }, partition);
+        let led = incoming.leadership(PartitionId { topic: topic.id, index }, partition);
         MetadataResponsePartition {
             error_code: led.error(),
             partition_index: index,

@@ -92,7 +92,13 @@ pub(crate) async fn handle<'a>(
 pub(crate) async fn commit_offsets(incoming: &Incoming, commit: Commit) -> Vec<ErrorCode> {
     let count = commit.offsets.len();
     let group = commit.group.as_str().to_owned();
-    match incoming.broker.send_group_event(&group, move |token| Event::Commit(token, commit)).await {
+    // Commits can overlap. Each waits here, with no earlier await, until the coordinator has received the previous one.
+    let turn = incoming.produce_order.lock_commits().await;
+    let event = move |token| {
+        drop(turn);
+        Event::Commit(token, commit)
+    };
+    match incoming.broker.send_group_event(&group, event).await {
         Ok(GroupResponse::Offsets(Ok(results))) => results
             .into_iter()
             .map(|result| result.err().map_or(ErrorCode::NONE, groups::wire_code))

@@ -17,6 +17,7 @@ use crate::{
         context::{Incoming, NoResponse},
         errors,
     },
+    zones::forward,
 };
 
 /// The offset that requests the deletion of all records.
@@ -52,7 +53,7 @@ pub(crate) async fn handle<'a>(
         let partitions = join_all(deleted).await;
         topics.push(DeleteRecordsTopicResult { name: topic.name, partitions });
     }
-    Ok(DeleteRecordsResponse { topics, ..Default::default() })
+    Ok(forward::delete_records(incoming, DeleteRecordsResponse { topics, ..Default::default() }).await)
 }
 
 async fn delete(incoming: &Incoming, name: &str, index: i32, offset: i64) -> Result<i64, ErrorCode> {

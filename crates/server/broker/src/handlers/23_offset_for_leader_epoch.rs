@@ -11,6 +11,7 @@ use crate::{
     auth::authorizer::{Operation, Resource},
     offsets_topic::{self, partitions::epoch_start_offset},
     request::context::{Incoming, NoResponse},
+    zones::forward,
 };
 
 /// The leader epoch and end offset that are reported for an unknown epoch or an error.
@@ -36,7 +37,8 @@ pub(crate) async fn handle<'a>(
         }
         topics.push(OffsetForLeaderTopicResult { topic: topic.topic, partitions });
     }
-    Ok(OffsetForLeaderEpochResponse { topics, ..Default::default() })
+    Ok(forward::epoch_end_offsets(incoming, OffsetForLeaderEpochResponse { topics, ..Default::default() })
+        .await)
 }
 
 /// Returns the epoch and its end offset in `__consumer_offsets`, where each epoch has its own range of offsets.

@@ -17,6 +17,7 @@ use crate::{
         errors,
         response_budget::UnknownPartitionCounter,
     },
+    zones::forward,
 };
 
 pub(crate) async fn handle<'a>(
@@ -55,7 +56,7 @@ pub(crate) async fn handle<'a>(
         }
         markers.push(WritableTxnMarkerResult { producer_id: marker.producer_id, topics });
     }
-    Ok(WriteTxnMarkersResponse { markers })
+    Ok(forward::write_markers(incoming, WriteTxnMarkersResponse { markers }).await)
 }
 
 async fn write_marker(incoming: &Incoming, topic: &str, index: i32, ending: TransactionEnd) -> ErrorCode {

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use indexmap::{IndexMap, map::Entry};
 use klamm_cluster::Topic;
 use klamm_env::CLOCK_SKEW_MAX_MS;
-use klamm_partition::{Command, Produce, ProduceError};
+use klamm_model::PartitionId;
+use klamm_partition::ProduceError;
 use klamm_protocol::{
     ErrorCode, Uuid,
     produce::{PartitionProduceData, TopicProduceData, TopicProduceResponse},
@@ -26,10 +27,11 @@ use crate::{
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         inflate_budget::DecompressionBudget,
-        plan::{AdmittedBatch, AppendPlan},
+        plan::{AdmittedBatch, AppendPlan, Destination},
         refusal::BatchRejection,
         response::{ResponseIndex, empty_response, error_response},
         schemas::RegistryView,
+        staged_format::PartitionBatch,
         validation::LogValidator,
     },
     registry::acl_topic_of_subject,
@@ -92,7 +94,7 @@ impl<'r> BatchAdmission<'r> {
                 };
                 partition_responses.push(match admitted {
                     Ok(batch) => {
-                        plan.add(at, batch);
+                        plan.add(&self.incoming.broker, at, batch);
                         empty_response(partition.index)
                     }
                     Err(refused) => error_response(partition.index, refused),
@@ -144,7 +146,7 @@ impl<'r> BatchAdmission<'r> {
         self.check_batch(topic, partition)
     }
 
-    /// Checks a batch and turns it into a command for its shard.
+    /// Checks a batch and finds its destination.
     fn check_batch(
         &mut self,
         topic: &Arc<Topic>,
@@ -153,32 +155,23 @@ impl<'r> BatchAdmission<'r> {
         let incoming = self.incoming;
         let broker = &incoming.broker;
         let replicas_required = required_replicas(broker, topic, partition.index, self.acks)?;
-        let located = locate_writable(broker, topic, partition.index)?;
+        let destination = match incoming.proxied_owner(topic, partition.index) {
+            Some((_, owner)) => Destination::Owner(owner),
+            None => Destination::Local(locate_writable(broker, topic, partition.index)?),
+        };
         let Some(records) = &partition.records else {
             return Err(BatchRejection::new(ErrorCode::INVALID_RECORD, "no records"));
         };
         let records = records.in_frame(&incoming.frame);
-        let tunables = broker.tunables();
-        let log = tunables.log.with(&topic.configs);
+        let log = broker.tunables().log.with(&topic.configs);
         let validated = self.validate_records(topic, partition.index, &log, &records);
         count_traffic(broker, topic, records.len(), &validated);
-        let batch = validated?;
-
-        let header = batch.header();
-        let foreign_producer = header.has_producer_id()
-            && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
-        // If a producer expired too early, its retries would be appended a second time.
-        let producer_expiration_ms =
-            if broker.env.clock.may_expire() { tunables.producer_expiration_ms } else { i64::MAX };
-        let command = Command::Produce(Produce {
-            partition: located.id,
-            batch,
+        let batch = PartitionBatch {
+            partition: PartitionId { topic: topic.id, index: partition.index },
             append_time: log.timestamp_type == TimestampType::LogAppendTime,
-            producer_expiration_ms,
-            foreign_producer,
-            transaction: None,
-        });
-        Ok(AdmittedBatch { located, command, replicas_required })
+            batch: validated?,
+        };
+        Ok(AdmittedBatch { destination, batch, replicas_required })
     }
 
     /// Validates a batch against its topic's configuration and schemas.
@@ -265,7 +258,7 @@ pub(super) fn required_replicas(
 }
 
 /// Finds a partition that this broker leads and that accepts writes.
-fn locate_writable(
+pub(super) fn locate_writable(
     broker: &Broker,
     topic: &Arc<Topic>,
     index: i32,

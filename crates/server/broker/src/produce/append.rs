@@ -3,7 +3,7 @@
 //! Invariant: the enqueue lock is released only after each submission was polled once. That poll puts the batches into the shard's queue,
 //! or among the waiters of a full queue, so the connection's next request can't overtake them.
 
-use std::{collections::BTreeMap, future::poll_fn, pin::pin, task::Poll, time::Duration};
+use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
 
 use futures_util::future::join_all;
 use klamm_model::{PartitionId, ShardId};
@@ -13,16 +13,19 @@ use klamm_protocol::{
     produce::{PartitionProduceResponse, TopicProduceResponse},
 };
 use klamm_shard::{Ack, ShardError};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::{
-    PartitionShard,
+    Broker, PartitionShard,
     produce::{
         failed_batches::{BatchSequence, PREDECESSOR_FAILED_MESSAGE},
         order::EnqueueGuard,
         plan::{AppendPlan, ShardBatches},
+        refusal::BatchRejection,
+        relay::relay,
         reservation::{is_reservation_due, reserve_offsets_in_background},
-        response::ResponseIndex,
+        response::{ResponseIndex, error_response},
+        staged_format::{Outcome, StagedRequest},
         window::InFlightGuard,
     },
     request::{context::Incoming, errors},
@@ -56,14 +59,15 @@ pub(crate) async fn append<'a>(
     acks: i16,
     timeout_ms: i32,
 ) -> Vec<TopicProduceResponse<'a>> {
-    let AppendPlan { shards, idempotent, mut responses } = plan;
+    let blocks_next_request = has_reorderable_first_batch(incoming, &plan);
+    let AppendPlan { shards, relayed, transactional_id, idempotent, mut responses } = plan;
     let is_idempotent = !idempotent.is_empty();
     let completion = is_idempotent.then(|| enqueue_guard.reserve_completion_position());
-    let blocks_next_request = has_reorderable_first_batch(incoming, &shards);
-    let in_flight = if is_idempotent { track_in_flight_request(incoming, &shards) } else { None };
+    let in_flight =
+        if is_idempotent { track_in_flight_request(incoming, &shards, !relayed.is_empty()) } else { None };
     let options = SubmitOptions {
         ack: if acks == -1 { Ack::Durable } else { Ack::Written },
-        pinned_bytes: incoming.frame.len() / shards.len().max(1),
+        pinned_bytes: incoming.frame.len() / (shards.len() + relayed.len()).max(1),
         replication_timeout: Duration::from_millis(timeout_ms.max(0) as u64),
     };
 
@@ -71,6 +75,13 @@ pub(crate) async fn append<'a>(
     let submissions = join_all(shards.into_values().map(|batches| submit(batches, options)));
     let mut submissions = pin!(submissions);
     let first_poll = poll_fn(|context| Poll::Ready(submissions.as_mut().poll(context))).await;
+    let mut relays = Vec::new();
+    for (owner, batches) in relayed {
+        let (targets, batches): (Vec<_>, _) = batches.into_iter().unzip();
+        let request =
+            StagedRequest { version: incoming.version, transactional_id: transactional_id.clone(), batches };
+        relays.push((targets, relay(&incoming.broker, owner, request)));
+    }
     if let Some(in_flight) = &in_flight {
         expedite_stalled_shards(incoming, in_flight);
     }
@@ -86,22 +97,31 @@ pub(crate) async fn append<'a>(
     for result in results {
         apply_shard_result(incoming, result, &mut responses);
     }
+    for (targets, outcomes) in relays {
+        apply_relay_result(&targets, &outcomes.await, &mut responses);
+    }
 
     // The error of an idempotent batch depends on the outcomes of earlier ones, so requests complete in order.
     if let Some(mut completion) = completion {
         completion.wait_for_previous().await;
         record_idempotent_outcomes(incoming, &idempotent, &mut responses);
+        if let Some(in_flight) = in_flight {
+            pace_response(&incoming.broker, in_flight).await;
+        }
     }
-    drop((enqueue_guard, in_flight));
+    drop(enqueue_guard);
     responses
 }
 
 /// Whether the request has a producer's first batch for a partition that may accept any sequence number from that producer (ADR 0010).
 /// If the shard refused that batch, it would append the next one in its place.
-fn has_reorderable_first_batch(incoming: &Incoming, shards: &BTreeMap<ShardId, ShardBatches>) -> bool {
-    shards.values().flat_map(|batches| &batches.commands).any(|command| {
-        let Command::Produce(produce) = command else { return false };
-        let header = produce.batch.header();
+fn has_reorderable_first_batch(incoming: &Incoming, plan: &AppendPlan<'_>) -> bool {
+    let local =
+        plan.shards.values().flat_map(|batches| &batches.commands).filter_map(|command| match command {
+            Command::Produce(produce) => Some(produce.batch.header()),
+            _ => None,
+        });
+    local.chain(plan.relayed.values().flatten().map(|(_, relayed)| relayed.batch.header())).any(|header| {
         let is_first = header.has_producer_id() && (header.producer_epoch, header.base_sequence) == (0, 0);
         is_first && header.producer_id < incoming.broker.local_shards.image.load().forgotten_below()
     })
@@ -111,10 +131,26 @@ fn has_reorderable_first_batch(incoming: &Incoming, shards: &BTreeMap<ShardId, S
 fn track_in_flight_request<'r>(
     incoming: &'r Incoming,
     shards: &BTreeMap<ShardId, ShardBatches>,
+    is_relayed: bool,
 ) -> Option<InFlightGuard<'r>> {
     let remote = shards.iter().filter(|(_, batches)| batches.shard.shard.is_remote());
     let remote: Vec<ShardId> = remote.map(|(&id, _)| id).collect();
-    (!remote.is_empty()).then(|| incoming.produce_order.window.track_request(incoming.frame.len(), remote))
+    let (window, clock) = (&incoming.produce_order.window, &incoming.broker.env.clock);
+    (is_relayed || !remote.is_empty())
+        .then(|| window.track_request(incoming.frame.len(), remote, clock.monotonic()))
+}
+
+/// Spreads the responses to a producer with a full window over the put interval.
+async fn pace_response(broker: &Broker, in_flight: InFlightGuard<'_>) {
+    let (interval, clock) = (broker.put_interval(), &broker.env.clock);
+    if interval.is_zero() {
+        return;
+    }
+    let delay = in_flight.response_delay(clock.monotonic());
+    if !delay.is_zero() {
+        Box::pin(sleep(delay)).await;
+    }
+    in_flight.on_response(clock.monotonic(), interval);
 }
 
 /// If the producer's window is full, asks the shards that it waits for to write without gathering further batches.
@@ -157,7 +193,7 @@ fn apply_shard_result(
     for (at, partition) in result.targets {
         let response = at.get_mut(responses);
         match &mut replies {
-            Ok(replies) => apply_reply(incoming, partition, replies.next(), response),
+            Ok(replies) => apply_reply(&incoming.broker, partition, replies.next(), response),
             Err(error) => response.error_code = errors::shard_error_code(error),
         }
         if !result.is_replicated && response.error_code.is_ok() {
@@ -166,9 +202,24 @@ fn apply_shard_result(
     }
 }
 
+/// Fills in the responses of the partitions that one owner in another zone has.
+fn apply_relay_result(
+    targets: &[ResponseIndex],
+    result: &Result<Vec<Outcome>, BatchRejection>,
+    responses: &mut [TopicProduceResponse<'_>],
+) {
+    for (position, at) in targets.iter().enumerate() {
+        let response = at.get_mut(responses);
+        *response = match result {
+            Ok(outcomes) => Outcome { index: response.index, ..outcomes[position].clone() },
+            Err(rejection) => error_response(response.index, rejection.clone()),
+        };
+    }
+}
+
 /// Fills in the response of one partition, and reserves more offsets if the partition is running out of them.
-fn apply_reply(
-    incoming: &Incoming,
+pub(super) fn apply_reply(
+    broker: &Arc<Broker>,
     partition: PartitionId,
     reply: Option<Reply>,
     response: &mut PartitionProduceResponse<'_>,
@@ -179,13 +230,13 @@ fn apply_reply(
             response.log_append_time_ms = produced.append_time_ms;
             response.log_start_offset = produced.log_start_offset;
             if is_reservation_due(&produced) {
-                reserve_offsets_in_background(&incoming.broker, partition);
+                reserve_offsets_in_background(broker, partition);
             }
         }
         Some(Reply::Produced(Err(error))) => {
             if error == ProduceError::Unreserved {
                 // An earlier reservation failed or has not finished.
-                reserve_offsets_in_background(&incoming.broker, partition);
+                reserve_offsets_in_background(broker, partition);
             }
             let (error_code, message) = errors::produce_error(error);
             response.error_code = error_code;

@@ -3,10 +3,13 @@
 //! - Requests queue their batches in order. Each holds an [`EnqueueGuard`] until its batches are queued.
 //! - Requests with idempotent batches record their outcomes in order. Each waits in a [`CompletionPosition`] for the previous one.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{sync::oneshot, task::coop::unconstrained};
+use tokio::{
+    sync::{OwnedMutexGuard, oneshot},
+    task::coop::unconstrained,
+};
 
 use super::{failed_batches::FailedBatches, window::ProduceWindow};
 
@@ -19,6 +22,7 @@ pub(crate) struct ProduceOrder {
     /// No request waits for a loading shard before this monotonic time.
     pub(super) loading_cooldown_end: Mutex<Duration>,
     pub(super) window: ProduceWindow,
+    commits: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The exclusive right, among a connection's requests, to put batches into the shards' queues.
@@ -31,6 +35,11 @@ pub(super) struct CompletionPosition {
 }
 
 impl ProduceOrder {
+    /// Like [`Self::lock_enqueue`], for the connection's offset commits.
+    pub(crate) async fn lock_commits(&self) -> OwnedMutexGuard<()> {
+        unconstrained(Arc::clone(&self.commits).lock_owned()).await
+    }
+
     /// Takes the enqueue lock. Requests get it in the order of their first polls.
     pub(crate) async fn lock_enqueue(&self) -> EnqueueGuard<'_> {
         // A task that has used up its cooperative budget would yield without joining the lock's queue.

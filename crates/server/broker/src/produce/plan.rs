@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeMap, mem, time::Duration};
 
-use klamm_model::{PartitionId, ShardId};
-use klamm_partition::Command;
+use klamm_model::{BrokerId, PartitionId, ShardId};
+use klamm_partition::{Command, Produce};
 use klamm_protocol::produce::TopicProduceResponse;
 
 use crate::{
-    PartitionShard,
+    Broker, PartitionShard,
     broker::LocatedPartition,
-    produce::{failed_batches::BatchSequence, response::ResponseIndex},
+    produce::{failed_batches::BatchSequence, response::ResponseIndex, staged_format::PartitionBatch},
     request::{context::Incoming, errors},
     transactions,
 };
@@ -17,6 +17,10 @@ use crate::{
 /// The batches that a request appends, and the responses that their results go into.
 pub(crate) struct AppendPlan<'a> {
     pub(super) shards: BTreeMap<ShardId, ShardBatches>,
+    /// The batches for which this broker is a proxy, by their owner.
+    pub(super) relayed: BTreeMap<BrokerId, Vec<(ResponseIndex, PartitionBatch)>>,
+    /// The transactional id that the owners verify relayed batches with; empty if there is none.
+    pub(super) transactional_id: String,
     /// All idempotent batches of the request, including the refused ones.
     pub(super) idempotent: Vec<(ResponseIndex, BatchSequence)>,
     /// A response for each partition. It is final if the batch was refused, and empty otherwise.
@@ -35,21 +39,49 @@ pub(super) struct ShardBatches {
 
 /// A batch that passed admission.
 pub(super) struct AdmittedBatch {
-    pub(super) located: LocatedPartition,
-    pub(super) command: Command,
+    pub(super) destination: Destination,
+    pub(super) batch: PartitionBatch,
     /// See [`ShardBatches::replicas_required`].
     pub(super) replicas_required: usize,
 }
 
+pub(super) enum Destination {
+    Local(LocatedPartition),
+    /// A broker in another zone than the client.
+    Owner(BrokerId),
+}
+
+pub(super) fn produce_command(broker: &Broker, batch: PartitionBatch) -> Command {
+    let PartitionBatch { partition, append_time, batch } = batch;
+    let header = batch.header();
+    let foreign_producer = header.has_producer_id()
+        && !broker.local_shards.image.load().has_issued_producer_id(header.producer_id);
+    // If a producer expired too early, its retries would be appended a second time.
+    let producer_expiration_ms =
+        if broker.env.clock.may_expire() { broker.tunables().producer_expiration_ms } else { i64::MAX };
+    Command::Produce(Produce {
+        partition,
+        batch,
+        append_time,
+        producer_expiration_ms,
+        foreign_producer,
+        transaction: None,
+    })
+}
+
 impl AppendPlan<'_> {
     pub(super) fn with_topic_capacity(topics: usize) -> Self {
-        Self { shards: BTreeMap::new(), idempotent: Vec::new(), responses: Vec::with_capacity(topics) }
+        let (shards, relayed, transactional_id, idempotent) = Default::default();
+        Self { shards, relayed, transactional_id, idempotent, responses: Vec::with_capacity(topics) }
     }
 
     /// Adds a batch whose result goes into the response at `at`.
-    pub(super) fn add(&mut self, at: ResponseIndex, batch: AdmittedBatch) {
-        let AdmittedBatch { located: LocatedPartition { id, shard_id, shard }, command, replicas_required } =
-            batch;
+    pub(super) fn add(&mut self, broker: &Broker, at: ResponseIndex, admitted: AdmittedBatch) {
+        let AdmittedBatch { destination, batch, replicas_required } = admitted;
+        let LocatedPartition { id, shard_id, shard } = match destination {
+            Destination::Local(located) => located,
+            Destination::Owner(owner) => return self.relayed.entry(owner).or_default().push((at, batch)),
+        };
         let batches = self.shards.entry(shard_id).or_insert_with(|| ShardBatches {
             shard,
             commands: Vec::new(),
@@ -57,7 +89,7 @@ impl AppendPlan<'_> {
             replicas_required: 0,
         });
         batches.replicas_required = batches.replicas_required.max(replicas_required);
-        batches.commands.push(command);
+        batches.commands.push(produce_command(broker, batch));
         batches.targets.push((at, id));
     }
 
@@ -67,11 +99,14 @@ impl AppendPlan<'_> {
         incoming: &Incoming,
         transactional_id: &str,
     ) {
+        transactional_id.clone_into(&mut self.transactional_id);
         let commands = self.shards.values_mut().flat_map(|batches| {
             let shard = &batches.shard;
             batches.commands.iter_mut().map(move |command| (shard, command))
         });
-        let refused = transactions::join(incoming, transactional_id, commands.collect()).await;
+        let refused =
+            transactions::join(&incoming.broker, incoming.version, transactional_id, commands.collect())
+                .await;
         if refused.is_empty() {
             return;
         }

@@ -2,8 +2,11 @@
 //!
 //! An idempotent producer has at most five requests in flight. If these are all large, a shard that lingers to gather more batches only
 //! limits the producer's throughput. A producer with smaller requests loses nothing by the wait, because its next requests grow larger.
+//!
+//! Under a put budget, one bundle completes all five requests. The producer would use them up again at once, and its later records would
+//! wait for two intervals. So the responses are spread over the interval.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use klamm_model::ShardId;
 use parking_lot::Mutex;
@@ -11,6 +14,10 @@ use parking_lot::Mutex;
 const IN_FLIGHT_MAX: usize = 5;
 /// The total size at which the in-flight requests count as full. By default, clients send up to a megabyte per request.
 const WINDOW_FULL_BYTES: usize = 3 << 20;
+/// The part of the put interval that is left for the put and the producer's next request.
+const UNPACED_TIME: Duration = Duration::from_millis(100);
+/// A producer with more in flight is limited by throughput, and its requests can add up to a put that needs no budget.
+const PACED_WINDOW_BYTES_MAX: usize = 256 << 10;
 
 /// A connection's in-flight idempotent Produce requests that are waiting for shards in remote stores.
 #[derive(Default)]
@@ -21,25 +28,51 @@ struct InFlightRequests {
     next_number: u64,
     /// The frame size and the remote shards of each in-flight request, by request number.
     waiting: BTreeMap<u64, (usize, Vec<ShardId>)>,
+    /// No response is sent before this monotonic time.
+    next_response: Duration,
 }
 
 /// A guard for one in-flight request. Dropping it removes the request from the window.
-pub(crate) struct InFlightGuard<'a>(&'a ProduceWindow, u64);
+pub(crate) struct InFlightGuard<'a> {
+    window: &'a ProduceWindow,
+    number: u64,
+    started: Duration,
+}
 
 impl ProduceWindow {
-    pub(crate) fn track_request(&self, bytes: usize, shards: Vec<ShardId>) -> InFlightGuard<'_> {
+    pub(crate) fn track_request(
+        &self,
+        bytes: usize,
+        shards: Vec<ShardId>,
+        now: Duration,
+    ) -> InFlightGuard<'_> {
         let mut requests = self.0.lock();
         let number = requests.next_number;
         requests.next_number += 1;
         requests.waiting.insert(number, (bytes, shards));
-        InFlightGuard(self, number)
+        InFlightGuard { window: self, number, started: now }
     }
 }
 
 impl InFlightGuard<'_> {
+    pub(crate) fn response_delay(&self, now: Duration) -> Duration {
+        self.window.0.lock().next_response.saturating_sub(now)
+    }
+
+    /// Delays the next response if the window is full, and this request has waited for the put budget.
+    pub(crate) fn on_response(self, now: Duration, put_interval: Duration) {
+        let mut requests = self.window.0.lock();
+        if requests.waiting.len() == IN_FLIGHT_MAX
+            && requests.waiting.values().map(|(bytes, _)| bytes).sum::<usize>() <= PACED_WINDOW_BYTES_MAX
+            && now >= self.started + put_interval / 2
+        {
+            requests.next_response = now + put_interval.saturating_sub(UNPACED_TIME) / IN_FLIGHT_MAX as u32;
+        }
+    }
+
     /// Returns the shards that the producer is waiting for if its window is full, and an empty list otherwise.
     pub(crate) fn shards_blocking_producer(&self) -> Vec<ShardId> {
-        let requests = self.0.0.lock();
+        let requests = self.window.0.lock();
         let waiting = || requests.waiting.values();
         if waiting().len() != IN_FLIGHT_MAX
             || waiting().map(|(bytes, _)| bytes).sum::<usize>() < WINDOW_FULL_BYTES
@@ -55,6 +88,21 @@ impl InFlightGuard<'_> {
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
-        self.0.0.lock().waiting.remove(&self.1);
+        self.window.0.lock().waiting.remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn responses_are_paced_only_for_a_full_window_of_small_requests_that_waited() {
+    let ms = Duration::from_millis;
+    for (count, bytes, took, delay) in
+        [(5, 500, 900, 180), (4, 500, 900, 0), (6, 500, 900, 0), (5, 1 << 20, 900, 0), (5, 500, 60, 0)]
+    {
+        let window = ProduceWindow::default();
+        let mut requests: Vec<_> =
+            (0..count).map(|_| window.track_request(bytes, Vec::new(), ms(0))).collect();
+        requests.remove(0).on_response(ms(took), ms(1000));
+        assert_eq!(requests[0].response_delay(ms(took)), ms(delay));
     }
 }

@@ -16,6 +16,8 @@ pub(crate) struct ClientId {
     raw: Box<str>,
     /// The client id without its filter condition.
     pub(crate) name: Arc<str>,
+    /// The client's zone. Its session sets this, because it also depends on the connection.
+    pub(crate) zone: Option<Arc<str>>,
     /// The text of the filter condition, and whether it selects whole batches.
     condition: Option<(Box<str>, bool)>,
     /// The filter condition, parsed on first use.
@@ -35,7 +37,11 @@ impl ClientId {
                 (format!("{name}{suffix}").into(), Some((condition.trim().into(), whole_batches)))
             }
         };
-        Self { raw: raw.into(), name, condition, selection: OnceLock::new() }
+        Self { raw: raw.into(), name, zone: None, condition, selection: OnceLock::new() }
+    }
+
+    pub(crate) fn raw(&self) -> &str {
+        &self.raw
     }
 
     /// Returns true if this was parsed from the client id `raw`, so that it can be reused.

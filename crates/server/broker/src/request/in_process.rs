@@ -24,8 +24,9 @@ use tokio::{
 };
 
 use crate::{
-    Broker, Listener, Principal, ResponseAction, Session, cluster::calls::ForwardedRequest,
-    request::listener::Endpoint,
+    Broker, Listener, Principal, ResponseAction, Session,
+    cluster::calls::ForwardedRequest,
+    request::listener::{Endpoint, INTERNAL_ADDRESS},
 };
 
 /// The address of the local broker on the in-process network.
@@ -89,8 +90,7 @@ impl Net for InProcessNet {
         let to = self.broker_id_at_address(address).ok_or(io::ErrorKind::AddrNotAvailable)?;
         let (client_end, server_end) = duplex(BUFFER_BYTES);
         let listener = Listener { advertised: self.own_address(), ..Listener::default() };
-        let endpoint =
-            Endpoint { listener: Arc::new(listener), local: SocketAddr::from(([127, 0, 0, 1], 0)) };
+        let endpoint = Endpoint { listener: Arc::new(listener), local: INTERNAL_ADDRESS };
         let server = ServerConnection {
             broker: Arc::clone(&self.broker),
             principal: self.principal.clone(),

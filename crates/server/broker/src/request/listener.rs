@@ -1,11 +1,20 @@
 //! The configuration of listeners: their advertised addresses, and how their clients authenticate.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use klamm_bearer::Bearer;
 use klamm_security::{Mechanism, PrincipalMapper};
 
 use crate::auth::plain_users::PlainUsers;
+
+/// The local address of a request that a broker makes itself. Such a request has no zone.
+pub(crate) const INTERNAL_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// A SASL mechanism.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

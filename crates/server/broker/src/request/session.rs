@@ -37,17 +37,18 @@ use crate::{
     registry,
     request::{
         apis::{self, APIS_ALLOWED_BEFORE_LOGIN},
-        client_id::ClientId,
+        client_id::{ClientId, is_klamm_client},
         context::{CompletedRequest, Incoming, ResponseAction},
         dispatch,
         error_response::error_response,
-        listener::Endpoint,
+        listener::{Endpoint, INTERNAL_ADDRESS},
         private_api::{Caller, PrivateApi},
         quotas::MutedUntil,
         restoring,
     },
     share::sessions::ConnectionShareSessions,
     snapshot,
+    zones::map::zone_in_client_id,
 };
 
 /// Klamm's own APIs, which the Kafka listeners serve in addition to Kafka's.
@@ -82,6 +83,8 @@ const CONTROLLER_APIS: [ApiKey; 17] = [
 
 /// How long a request waits for a controller that it can be forwarded to. It covers a failover, which some clients would not retry.
 const CONTROLLER_WAIT_MAX: Duration = Duration::from_secs(5);
+
+const LOGGED_ZONE_BYTES_MAX: usize = 100;
 
 /// The size limit of a request before the client has logged in. SASL tokens are much smaller than this.
 const PRE_LOGIN_FRAME_BYTES_MAX: usize = 64 << 10;
@@ -229,6 +232,8 @@ pub struct Session {
     login: Arc<Login>,
     /// The parsed client id of the last request. It is cached because clients send the same id with every request.
     client: Arc<ClientId>,
+    /// False before the first request, and while the client names a zone that no broker has.
+    is_zone_settled: bool,
     extra_memory: OutOfFrameMemory,
     muted: Arc<MutedUntil>,
     produce_order: Arc<ProduceOrder>,
@@ -248,6 +253,7 @@ impl Session {
             endpoint: Endpoint { listener, local },
             peer,
             client: Arc::new(ClientId::new("")),
+            is_zone_settled: false,
             extra_memory: OutOfFrameMemory::default(),
             muted: Arc::default(),
             produce_order: Arc::default(),
@@ -315,7 +321,10 @@ impl Session {
             false => match self.parse_request(frame) {
                 // Throttled requests don't overlap, so that they stay in order.
                 Ok((served, incoming)) => {
-                    (served.overlaps && self.throttle_remaining().is_zero(), Ok(incoming))
+                    // With one commit in each bundle, asynchronous commits would pile up in front of the member's heartbeats.
+                    let shares_bundle =
+                        served.key == ApiKey::OffsetCommit && !self.broker.put_interval().is_zero();
+                    ((served.overlaps || shares_bundle) && self.throttle_remaining().is_zero(), Ok(incoming))
                 }
                 Err(action) => (false, Err(action)),
             },
@@ -367,8 +376,8 @@ impl Session {
     fn parse_request(&mut self, frame: Bytes) -> Result<(&'static ServedApi, Incoming), ResponseAction> {
         let header = decode_request_header(&mut Decoder::new(&frame)).and_then(|header| {
             let client_id = header.client_id.as_deref().unwrap_or_default();
-            if !self.client.matches(client_id) {
-                self.client = Arc::new(ClientId::new(client_id));
+            if !self.client.matches(client_id) || !self.is_zone_settled {
+                self.identify_client(client_id);
             }
             Ok((header.api()?, header.api_version, header.correlation_id))
         });
@@ -408,6 +417,34 @@ impl Session {
             is_proxied: self.is_proxied,
         };
         Ok((served, incoming))
+    }
+
+    /// Parses a client id, and finds the client's zone.
+    fn identify_client(&mut self, client_id: &str) {
+        let (broker, mut client) = (&self.broker, ClientId::new(client_id));
+        let image = broker.local_shards.image.load();
+        let racks = || image.brokers().filter_map(|broker| broker.registration.rack.as_deref());
+        client.zone = match zone_in_client_id(&client.name, racks()) {
+            _ if self.endpoint.local == INTERNAL_ADDRESS => None,
+            Some(zone) => Some(zone.into()),
+            // Backups and the other commands have calls that must reach the real leader.
+            None if is_klamm_client(&client) => None,
+            None => broker
+                .zone_map
+                .get()
+                .and_then(|map| map.zone_of(&self.endpoint.listener.name, self.peer.ip())),
+        };
+        let unknown = client.zone.as_deref().filter(|zone| !racks().any(|rack| rack == *zone));
+        if let Some(zone) = unknown
+            && broker.unknown_zone_log_limit.allows(broker.env.clock.monotonic())
+        {
+            let zone = &zone[..zone.floor_char_boundary(LOGGED_ZONE_BYTES_MAX)];
+            tracing::warn!(zone, address = %self.peer, "a client's zone is no broker's rack; its records can cross zones");
+        }
+        self.is_zone_settled = unknown.is_none();
+        if !self.client.matches(client_id) || self.client.zone != client.zone {
+            self.client = Arc::new(client);
+        }
     }
 
     /// Logs a request that is rejected before it reaches a handler, and returns the action that closes the connection.

@@ -105,7 +105,7 @@ impl Broker {
     /// Returns the log start offset and high watermark of each given partition that this broker leads.
     fn local_log_ranges(&self, ids: Vec<PartitionId>) -> Vec<(PartitionId, Offset, Offset)> {
         let ranges = ids.into_iter().filter_map(|id| {
-            let marks = self.leader_partition(id).ok()?.view.watermarks();
+            let marks = self.leader_partition(id, false).ok()?.view.watermarks();
             Some((id, marks.log_start, marks.high_watermark))
         });
         ranges.collect()

@@ -66,7 +66,15 @@ async fn copy_and_archive_batch(
     id: PartitionId,
     cursor: &ShareCursor,
 ) -> Result<(), ErrorCode> {
-    let (leading, settings) = (broker.leader_partition(id)?, broker.share_settings(group.as_str()));
+    let leading = broker.leader_partition(id, broker.staging.get().is_some())?;
+    let settings = broker.share_settings(group.as_str());
+    // A read replica can lag behind the records that a member has rejected through another broker.
+    let end = leading.view.watermarks().high_watermark;
+    if broker.leader_partition(id, false).is_err()
+        && cursor.dead_letters().iter().any(|each| each.offsets.end > end)
+    {
+        return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
+    }
     let mut archived = cursor.copied.lock().clone();
     if archived.is_empty() {
         archived = copy_or_drop(

@@ -2,13 +2,18 @@
 //! with the acknowledgements, to the coordinator, where it becomes one command and one journal record. The request waits and repeats the
 //! round until the member has acquired records.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::select_all;
 use klamm_env::Backoff;
 use klamm_group::{AcknowledgeError, Delivered, DeliveryRequest, PartitionAvailability, PartitionDelivery};
-use klamm_model::{Offset, PartitionId};
+use klamm_model::{Offset, PartitionId, ShardId};
 use klamm_protocol::{ErrorCode, Uuid};
 use klamm_shard::Waiter;
 use tokio::time::sleep;
@@ -81,6 +86,9 @@ struct RoundPartition {
 impl ShareRequestState<'_> {
     pub(crate) async fn run(mut self) -> PartitionOutcomes {
         let (incoming, clock) = (self.incoming, &self.incoming.broker.env.clock);
+        if incoming.may_proxy() {
+            incoming.wait_for(incoming.broker.load_read_replicas(&self.proxied_shards())).await;
+        }
         let started = clock.monotonic();
         let (deadline, mut is_first) = (started + self.bounds.wait, true);
         loop {
@@ -130,6 +138,14 @@ impl ShareRequestState<'_> {
         self.outcomes
     }
 
+    fn proxied_shards(&self) -> BTreeSet<ShardId> {
+        let shard = |id: &PartitionId| {
+            let topic = self.incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)).ok()?;
+            Some(self.incoming.proxied_owner(&topic, id.index)?.0)
+        };
+        self.fetched.iter().chain(self.acknowledgements.keys()).filter_map(shard).collect()
+    }
+
     /// Returns the request's partitions that this broker leads, and whether any fetched partition failed. Stores the errors in `outcomes`.
     fn find_led_partitions(&mut self) -> (Vec<RoundPartition>, bool) {
         let (incoming, mut others) =
@@ -152,7 +168,8 @@ impl ShareRequestState<'_> {
                 true => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 false => incoming.find_authorized_topic(Operation::Read, "", Uuid(id.topic.0)),
             };
-            match authorized.and_then(|_| incoming.broker.leader_partition(id)) {
+            let is_proxy = authorized.map(|topic| incoming.proxied_owner(&topic, id.index).is_some());
+            match is_proxy.and_then(|is_proxy| incoming.broker.leader_partition(id, is_proxy)) {
                 Ok(leading) => parts.push(RoundPartition {
                     id,
                     leading,

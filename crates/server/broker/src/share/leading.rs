@@ -21,11 +21,22 @@ pub(super) struct LeaderPartition {
 }
 
 impl Broker {
-    pub(super) fn leader_partition(&self, id: PartitionId) -> Result<LeaderPartition, ErrorCode> {
+    /// A proxy uses its read replica. The coordinator decides each acquisition, so several brokers can offer the same partition.
+    pub(super) fn leader_partition(
+        &self,
+        id: PartitionId,
+        is_proxy: bool,
+    ) -> Result<LeaderPartition, ErrorCode> {
         if id.topic.is_zero() {
             return Err(ErrorCode::UNKNOWN_TOPIC_ID);
         }
-        let located = self.locate(self.topic("", Uuid(id.topic.0))?, id.index)?;
+        let topic = self.topic("", Uuid(id.topic.0))?;
+        let located = match self.locate(Arc::clone(&topic), id.index) {
+            Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) if is_proxy => {
+                self.locate_in_read_replica(&topic, id.index)
+            }
+            located => located,
+        }?;
         let (view, epoch) = located.view_for_end_offset(-1)?;
         Ok(LeaderPartition { partitions: located.shard.view, view, epoch: epoch.leader_epoch() })
     }

@@ -9,7 +9,7 @@ use klamm_protocol::ErrorCode;
 use klamm_transaction::Producer;
 
 use super::{JoinTransactionRequest, downgrade_error_code};
-use crate::{PartitionShard, request::context::Incoming};
+use crate::{Broker, PartitionShard};
 
 /// The first Produce version in which a batch implicitly adds its partition to the transaction.
 const IMPLICIT_ADD_PARTITION_VERSION_MIN: i16 = 12;
@@ -38,7 +38,8 @@ fn producer_of(produce: &Produce) -> Option<Producer> {
 /// Sets the transaction number in each transactional batch. Returns the error codes of the batches that belong to no open transaction, by
 /// their index in `commands`.
 pub(crate) async fn join(
-    incoming: &Incoming,
+    broker: &Broker,
+    version: i16,
     id: &str,
     commands: Vec<(&PartitionShard, &mut Command)>,
 ) -> BTreeMap<usize, ErrorCode> {
@@ -65,14 +66,14 @@ pub(crate) async fn join(
                 let joining = JoinTransactionRequest::partitions(
                     producer,
                     partitions,
-                    incoming.version >= IMPLICIT_ADD_PARTITION_VERSION_MIN,
+                    version >= IMPLICIT_ADD_PARTITION_VERSION_MIN,
                 );
-                *new.insert(incoming.broker.join_transaction(id, joining).await)
+                *new.insert(broker.join_transaction(id, joining).await)
             }
         };
         match number {
             Ok(number) => produce.transaction = Some(number),
-            Err(code) => drop(refused.insert(index, produce_error_code(incoming.version, code))),
+            Err(code) => drop(refused.insert(index, produce_error_code(version, code))),
         }
     }
     refused

@@ -12,7 +12,7 @@ use klamm_net::Server;
 use tokio::task::JoinSet;
 
 use super::{
-    Klamm,
+    Klamm, bundles,
     error::StartError,
     folder_format, readiness,
     settings::{StartContext, advertised_endpoint},
@@ -142,6 +142,7 @@ impl Klamm {
         certificates: Certificates,
         BoundListeners { listeners, http, registry, faults }: BoundListeners,
     ) -> Result<Self, StartError> {
+        let zone_map = config.zone_map()?;
         let external_registry = config.external_registry(&env).await?;
         let (console_mode, path_prefix) = (config.console_mode()?, config.path_prefix()?);
         let listener_configs: Vec<_> = listeners.iter().map(|(listener_config, _)| listener_config).collect();
@@ -190,6 +191,8 @@ impl Klamm {
                 );
             }
         }
+        broker.set_zone_map(zone_map);
+        bundles::start(config, &stores, (&broker, joined.incarnation()), &parts, &mut tasks);
         let member = Member::start(joined, Arc::clone(&broker)).await.map_err(|error| match error {
             klamm_member::StartError::Shard { shard, why } => start.shard_error(shard, &why),
             klamm_member::StartError::Store(error) => StoreError::Refused(error.to_string()).into(),

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
 use klamm_broker::ReplicaStores;
-use klamm_model::{ShardId, StorageClass};
+use klamm_model::{ShardId, Slot, StorageClass};
 use klamm_store::{Backend, Driver, DriverError, Listing, Name, PutError, ShardStore, Small, Value, Written};
 
 use super::{StoreLocation, Stores};
@@ -87,6 +87,10 @@ impl Driver for ReadOnlyDriver {
 
     async fn confirm(&self, name: Name, prefix: &[u8]) -> Result<bool, DriverError> {
         self.inner().confirm(name, prefix).await
+    }
+
+    fn forget_below(&self, slot: Slot) {
+        self.inner().forget_below(slot);
     }
 
     fn gets_ahead(&self) -> usize {

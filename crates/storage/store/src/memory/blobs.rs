@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{BlobError, BlobInfo, Blobs, Value, flatten};
+use crate::{BlobError, BlobInfo, Blobs, PutError, Value, flatten};
 
 /// A blob store in one process's memory.
 #[derive(Debug, Default)]
@@ -16,6 +16,19 @@ pub struct MemoryBlobs(Mutex<BTreeMap<String, Bytes>>);
 impl Blobs for MemoryBlobs {
     async fn put(&self, name: &str, value: Value) -> Result<(), BlobError> {
         self.0.lock().insert(name.to_owned(), flatten(value));
+        Ok(())
+    }
+
+    fn can_create(&self) -> bool {
+        true
+    }
+
+    async fn create(&self, name: &str, value: Value) -> Result<(), PutError> {
+        let mut values = self.0.lock();
+        if values.contains_key(name) {
+            return Err(PutError::Exists);
+        }
+        values.insert(name.to_owned(), flatten(value));
         Ok(())
     }
 

@@ -8,11 +8,13 @@ use klamm_partition::{Move, MoveState, TransactionEnd};
 use klamm_peer::WireEncoding;
 use klamm_protocol::ErrorCode;
 use klamm_registry::Outcome;
+use klamm_shard::StagedLocation;
 use klamm_transaction::{Participants, Producer};
 
 use super::{
     DurableSlot, EndTransactionRequest, ForkPoint, ForwardedRequest, JoinTransactionRequest, Kind,
-    MoveBatchesRequest, MoveCopyCursor, RegistryDecision, ReplicaPollRequest, StartReadReplicaRequest,
+    MoveBatchesRequest, MoveCopyCursor, RegistryDecision, ReplicaPollRequest, StagedReference,
+    StartReadReplicaRequest,
 };
 use crate::{Principal, ResponseAction};
 
@@ -32,6 +34,24 @@ impl WireEncoding<Kind> for ForwardedRequest {
         let (local, peer) = (address()?, address()?);
         let principal = principal.by_token(input.u8()? != 0);
         Ok(Self { principal, listener, local, peer, frame: input.bytes()? })
+    }
+}
+
+impl WireEncoding<Kind> for StagedReference {
+    fn write_to(&self, out: &mut PayloadWriter) {
+        record_format_level_use(FormatLevel::ZONES);
+        let StagedLocation { name, range } = &self.location;
+        for value in [self.lane, self.number, self.completed, range.start, range.end] {
+            out.u64(value);
+        }
+        out.bytes(name.as_bytes());
+        out.u32(self.checksum);
+    }
+
+    fn read_from(input: &mut PayloadReader) -> Result<Self, Corrupt> {
+        let (lane, number, completed) = (input.u64()?, input.u64()?, input.u64()?);
+        let location = StagedLocation { range: input.u64()?..input.u64()?, name: input.text()? };
+        Ok(Self { lane, number, completed, location, checksum: input.u32()? })
     }
 }
 

@@ -1,0 +1,72 @@
+//! Holds a shard's pending requests until its broker writes the next bundle (`docs/adr/0073`).
+
+use std::sync::Arc;
+
+use klamm_machine::Machine;
+use klamm_store::{Admission, Bundled, Key, WriteGate};
+
+use crate::handle::{Ack, Request};
+
+/// A shard's use of its journal's gate. Without a gate, it never holds a request.
+pub(super) struct BudgetGate {
+    gate: Option<Arc<dyn WriteGate>>,
+    /// The estimated size of the pending requests. None while none of them can need an entry.
+    pending_bytes: Option<usize>,
+}
+
+impl BudgetGate {
+    pub(super) fn new(gate: Option<Arc<dyn WriteGate>>) -> Self {
+        Self { gate, pending_bytes: None }
+    }
+
+    pub(super) fn add<M: Machine>(&mut self, requests: &[Request<M>]) {
+        if self.gate.is_none() {
+            return;
+        }
+        for request in requests {
+            if !request.commands.is_empty() || request.revocable.is_some() || request.ack == Ack::Proven {
+                let bytes: u64 = request.commands.iter().filter_map(M::space_bytes).sum();
+                *self.pending_bytes.get_or_insert(0) += request.pinned_bytes.max(bytes as usize);
+            }
+        }
+    }
+
+    /// Requests a place in the next bundle for the pending requests. If the shard won't wait for one, withdraws the request.
+    pub(super) fn admission(&self, can_wait: bool) -> Admission {
+        match (&self.gate, self.pending_bytes) {
+            (Some(gate), Some(bytes)) if can_wait => gate.request(bytes),
+            (Some(gate), Some(_)) => {
+                gate.end();
+                Admission::Unlimited
+            }
+            _ => Admission::Unlimited,
+        }
+    }
+
+    /// Returns false if the pending requests have missed their bundle. Otherwise, the caller appends them and calls [`Self::end`].
+    pub(super) fn begin(&self) -> bool {
+        self.gate.as_ref().is_none_or(|gate| gate.begin())
+    }
+
+    pub(super) fn end(&mut self) {
+        self.pending_bytes = None;
+        self.gate.iter().for_each(|gate| gate.end());
+    }
+
+    pub(super) async fn changed(&self) {
+        match &self.gate {
+            Some(gate) => gate.changed().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(super) fn bundled_from(&self, key: Key) -> Bundled {
+        self.gate.as_ref().map_or(Bundled::No, |gate| gate.bundled_from(key))
+    }
+}
+
+impl Drop for BudgetGate {
+    fn drop(&mut self) {
+        self.end();
+    }
+}

@@ -1,0 +1,247 @@
+//! The proxy's side of a write to another zone: it stages admitted batches in the object store, and calls their owner with a reference.
+//!
+//! A lane is the queue for one owner, with a task that runs while the lane has work. Invariant: a lane's calls are numbered in the order
+//! of its requests, and the first call that fails ends the lane with all its requests.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesOrdered};
+use klamm_env::LogLimit;
+use klamm_machine::Corrupt;
+use klamm_model::{BrokerId, Bug, planted};
+use klamm_peer::PeerError;
+use klamm_protocol::ErrorCode;
+use klamm_shard::{Admission, BlobError, StagingWriter};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::{sleep, timeout},
+};
+
+use super::{
+    refusal::BatchRejection,
+    response::empty_response,
+    staged::APPEND_TIMEOUT,
+    staged_format::{Outcome, StagedRequest, decode_outcomes, encode_requests},
+};
+use crate::{
+    Broker,
+    cluster::calls::{AppendStaged, StagedReference},
+};
+
+const CALLS_IN_FLIGHT_MAX: usize = 8;
+/// A call takes no further request once it has this size.
+const CALL_BYTES: usize = 8 << 20;
+const STAGING_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often a waiting lane drops the requests of closed connections. Other requests count against their connection's memory limit.
+const PURGE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// An owner, and whether the requests are transactional. Those can wait for a coordinator, which must not delay the others.
+type LaneKey = (BrokerId, bool);
+type RelayResult = Result<Vec<Outcome>, BatchRejection>;
+
+/// The lanes of a proxy.
+pub(crate) struct RelayLanes {
+    queues: Mutex<BTreeMap<LaneKey, LaneQueue>>,
+    log_limit: LogLimit,
+}
+
+#[derive(Default)]
+struct LaneQueue {
+    requests: VecDeque<(StagedRequest, oneshot::Sender<RelayResult>)>,
+    bytes: usize,
+    wake: Arc<Notify>,
+}
+
+/// The requests of one call: the number of batches of each, and the receiver of their outcomes.
+type Callers = Vec<(usize, oneshot::Sender<RelayResult>)>;
+
+#[derive(Debug, thiserror::Error)]
+enum RelayError {
+    #[error("the object store did not take them: {0}")]
+    Store(#[from] BlobError),
+    #[error("the object store did not respond within {} s", STAGING_TIMEOUT.as_secs())]
+    StoreTimeout,
+    #[error(transparent)]
+    Peer(#[from] PeerError),
+    #[error("the owner is no longer live")]
+    OwnerGone,
+    #[error(transparent)]
+    Response(#[from] Corrupt),
+}
+
+impl RelayError {
+    /// Returns a retriable error, without the store's or the cluster's internal names.
+    fn rejection(&self) -> BatchRejection {
+        match self {
+            Self::Store(_) | Self::StoreTimeout => {
+                BatchRejection::new(ErrorCode::KAFKA_STORAGE_ERROR, "the object store did not take the batch")
+            }
+            Self::Peer(_) | Self::OwnerGone | Self::Response(_) => BatchRejection::new(
+                ErrorCode::NOT_LEADER_OR_FOLLOWER,
+                "the partition's owner in another zone did not confirm the batch",
+            ),
+        }
+    }
+}
+
+impl RelayLanes {
+    pub(crate) fn new() -> Self {
+        Self { queues: Mutex::default(), log_limit: LogLimit::once_per_minute() }
+    }
+}
+
+fn request_bytes(request: &StagedRequest) -> usize {
+    request.batches.iter().map(|staged| staged.batch.bytes().len()).sum()
+}
+
+impl LaneQueue {
+    fn purge(&mut self) {
+        self.requests.retain(|(_, caller)| !caller.is_closed());
+        self.bytes = self.requests.iter().map(|(request, _)| request_bytes(request)).sum();
+    }
+
+    fn take_call(&mut self) -> (Vec<StagedRequest>, Callers) {
+        let (mut requests, mut callers, before) = (Vec::new(), Vec::new(), self.bytes);
+        while before - self.bytes < CALL_BYTES
+            && let Some((request, caller)) = self.requests.pop_front()
+        {
+            self.bytes -= request_bytes(&request);
+            callers.push((request.batches.len(), caller));
+            requests.push(request);
+        }
+        (requests, callers)
+    }
+}
+
+/// Queues a request before it returns. The future has an outcome for each batch.
+pub(super) fn relay(
+    broker: &Arc<Broker>,
+    owner: BrokerId,
+    request: StagedRequest,
+) -> impl Future<Output = RelayResult> + use<> {
+    let ((caller, result), key) = (oneshot::channel(), (owner, !request.transactional_id.is_empty()));
+    let mut queues = broker.relay_lanes.queues.lock();
+    let queue = queues.entry(key).or_insert_with(|| {
+        let writer = broker.staging.get().expect("a proxy has a store").writer();
+        let (id, completed) = (broker.env.entropy.u64(), AtomicU64::new(0));
+        tokio::spawn(Lane { broker: Arc::clone(broker), key, id, writer, completed }.run());
+        LaneQueue::default()
+    });
+    queue.bytes += request_bytes(&request);
+    queue.requests.push_back((request, caller));
+    queue.wake.notify_one();
+    async { result.await.unwrap_or_else(|_| Err(RelayError::OwnerGone.rejection())) }
+}
+
+struct Lane {
+    broker: Arc<Broker>,
+    key: LaneKey,
+    id: u64,
+    writer: Box<dyn StagingWriter>,
+    /// The number of calls that have succeeded.
+    completed: AtomicU64,
+}
+
+impl Lane {
+    async fn run(self) {
+        let (lanes, owner, mut in_flight) = (&self.broker.relay_lanes, self.key.0, VecDeque::new());
+        let result = tokio::select! { biased;
+            () = self.broker.local_shards.wait_until_not_live(owner) => Err(RelayError::OwnerGone),
+            result = self.relay_until_idle(&mut in_flight) => result,
+        };
+        let Err(error) = result else { return };
+        if lanes.log_limit.allows(self.broker.env.clock.monotonic()) {
+            tracing::warn!(owner, %error, "batches did not reach their owner in another zone; their producers retry");
+        }
+        let queued = lanes.queues.lock().remove(&self.key).unwrap_or_default().requests;
+        let queued = queued.into_iter().map(|(request, caller)| (request.batches.len(), caller));
+        for (count, caller) in in_flight.into_iter().flatten().chain(queued) {
+            let assumed = planted(Bug::RelayAssumesSuccess).then(|| vec![empty_response(0); count]);
+            let _ = caller.send(assumed.ok_or_else(|| error.rejection()));
+        }
+    }
+
+    /// Removes the lane's queue when it returns Ok.
+    async fn relay_until_idle(&self, in_flight: &mut VecDeque<Callers>) -> Result<(), RelayError> {
+        let (mut calls, mut purge) = (FuturesOrdered::new(), pin!(sleep(PURGE_INTERVAL)));
+        let wake = self.with_queue(|queue| Arc::clone(&queue.wake));
+        while !(calls.is_empty() && self.remove_queue_if_empty()) {
+            let bytes = self.with_queue(|queue| queue.bytes);
+            if bytes == 0 || calls.len() == CALLS_IN_FLIGHT_MAX {
+                self.writer.end();
+            } else if self.writer.request(bytes) == Admission::Granted && self.writer.begin() {
+                let (requests, callers) = self.with_queue(LaneQueue::take_call);
+                calls
+                    .push_back(self.start_call(self.completed.load(Relaxed) + calls.len() as u64, &requests));
+                in_flight.push_back(callers);
+                self.writer.end();
+                continue;
+            }
+            tokio::select! { biased;
+                Some(outcomes) = calls.next() => {
+                    let mut outcomes = outcomes?.into_iter();
+                    self.completed.fetch_add(1, Relaxed);
+                    for (count, caller) in in_flight.pop_front().into_iter().flatten() {
+                        let _ = caller.send(Ok(outcomes.by_ref().take(count).collect()));
+                    }
+                }
+                () = &mut purge => {
+                    self.with_queue(LaneQueue::purge);
+                    purge.set(sleep(PURGE_INTERVAL));
+                }
+                () = self.writer.changed() => {}
+                () = wake.notified() => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn with_queue<T>(&self, action: impl FnOnce(&mut LaneQueue) -> T) -> T {
+        action(
+            self.broker
+                .relay_lanes
+                .queues
+                .lock()
+                .get_mut(&self.key)
+                .expect("only the lane removes its queue"),
+        )
+    }
+
+    fn remove_queue_if_empty(&self) -> bool {
+        let mut queues = self.broker.relay_lanes.queues.lock();
+        queues[&self.key].requests.is_empty() && queues.remove(&self.key).is_some()
+    }
+
+    /// Hands the requests to the store before it returns. The future calls the owner, and keeps the staged bytes until then.
+    fn start_call(
+        &self,
+        number: u64,
+        requests: &[StagedRequest],
+    ) -> BoxFuture<'_, Result<Vec<Outcome>, RelayError>> {
+        let count = requests.iter().map(|request| request.batches.len()).sum();
+        let (value, checksum) = encode_requests(requests);
+        let (staging, broker) = (self.writer.stage(value), &self.broker);
+        Box::pin(async move {
+            let staged = timeout(STAGING_TIMEOUT, staging).await.map_err(|_| RelayError::StoreTimeout)??;
+            let (location, completed) = (staged.location.clone(), self.completed.load(Relaxed));
+            broker.zone_counters.add_staged(location.range.end - location.range.start);
+            let reference = StagedReference { lane: self.id, number, completed, location, checksum };
+            let (peers, image) = (broker.local_shards.peers(), broker.local_shards.image.load());
+            let peers = peers.ok_or(RelayError::OwnerGone)?;
+            let response =
+                peers.call_or_relay(AppendStaged, &image, self.key.0, &reference, APPEND_TIMEOUT).await?;
+            drop(staged);
+            broker.zone_counters.add_cross_zone(response.len());
+            Ok(decode_outcomes(response, count)?)
+        })
+    }
+}

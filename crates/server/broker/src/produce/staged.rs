@@ -1,0 +1,240 @@
+//! The owner's side of a write from another zone: it reads the batches that a proxy has staged, and appends them (`docs/adr/0074`).
+//!
+//! Invariant: the calls of a lane queue their batches in the order of their numbers, each at most once, and none after one has failed.
+
+use std::{collections::BTreeMap, future::poll_fn, pin::pin, sync::Arc, task::Poll, time::Duration};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use klamm_env::MemoryPool;
+use klamm_machine::Corrupt;
+use klamm_model::{Bug, PartitionId, ShardId, StorageClass, planted};
+use klamm_partition::Command;
+use klamm_peer::Refusal;
+use klamm_protocol::{ErrorCode, Uuid};
+use klamm_shard::{Ack, BlobError};
+use parking_lot::Mutex;
+use tokio::{sync::watch, task::coop::unconstrained, time::timeout};
+
+use super::{
+    admission::locate_writable,
+    append::apply_reply,
+    failed_batches::{BatchSequence, FailedBatches, PREDECESSOR_FAILED_MESSAGE},
+    plan::produce_command,
+    refusal::BatchRejection,
+    response::{empty_response, error_response},
+    staged_format::{Outcome, StagedRequest, decode_requests, encode_outcomes},
+};
+use crate::{
+    Broker, PartitionShard, broker::LocatedPartition, cluster::calls::StagedReference, request::errors,
+    transactions,
+};
+
+pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// A lane without calls is forgotten after this time, or up to twice that.
+const LANE_TTL: Duration = Duration::from_secs(60);
+/// The most staged bytes that are being read or appended. A single larger call is accepted.
+const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
+/// The next number of a lane in which a call has failed.
+const FAILED_LANE: u64 = u64::MAX;
+
+/// An owner's state for the calls of all proxies.
+pub(crate) struct StagedAppends {
+    lanes: Mutex<Lanes>,
+    /// The batches that this owner has refused. Their successors can be on the way before the proxy knows.
+    failed_batches: Mutex<FailedBatches>,
+    memory: Arc<MemoryPool>,
+}
+
+#[derive(Default)]
+struct Lanes {
+    /// For each lane, the number of the call whose turn it is, and the monotonic time of its last call.
+    turns: BTreeMap<u64, (watch::Sender<u64>, Duration)>,
+    next_sweep: Duration,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum StagedError {
+    #[error("the owner has no object store for proxies; give all brokers the same stores")]
+    NoStore,
+    #[error("the owner has too many staged batches in progress")]
+    Busy,
+    #[error("the owner can't read the staged batches: {0}")]
+    Store(#[from] BlobError),
+    #[error("the staged batches are not in the owner's store")]
+    Missing,
+    #[error(transparent)]
+    Damaged(#[from] Corrupt),
+    #[error("the call is late, or an earlier one has failed")]
+    OutOfTurn,
+    #[error("the owner did not append the batches within {} s", APPEND_TIMEOUT.as_secs())]
+    TimedOut,
+}
+
+/// A staged batch after the owner's checks.
+struct CheckedBatch {
+    sequence: Option<BatchSequence>,
+    admitted: Result<(LocatedPartition, Command), BatchRejection>,
+}
+
+/// The batches for one shard.
+struct Submission {
+    shard: PartitionShard,
+    commands: Vec<Command>,
+    /// The position of each command's outcome, and its partition.
+    targets: Vec<(usize, PartitionId)>,
+}
+
+impl StagedAppends {
+    pub(crate) fn new() -> Self {
+        let (lanes, failed_batches) = Default::default();
+        Self { lanes, failed_batches, memory: MemoryPool::new(IN_FLIGHT_BYTES_MAX) }
+    }
+
+    fn turn_of(&self, reference: &StagedReference, now: Duration) -> watch::Sender<u64> {
+        let mut lanes = self.lanes.lock();
+        if now >= lanes.next_sweep {
+            lanes.turns.retain(|_, (_, used)| now < *used + LANE_TTL);
+            lanes.next_sweep = now + LANE_TTL;
+        }
+        let (turn, used) = lanes.turns.entry(reference.lane).or_insert_with(|| (watch::Sender::new(0), now));
+        *used = now;
+        turn.send_modify(|turn| *turn = reference.completed.max(*turn));
+        turn.clone()
+    }
+
+    /// Groups the admitted batches by shard, and returns the outcomes so far.
+    fn plan(&self, batches: Vec<CheckedBatch>, now: Duration) -> (Vec<Submission>, Vec<Outcome>) {
+        let (mut submissions, mut outcomes) = (BTreeMap::<ShardId, Submission>::new(), Vec::new());
+        let mut failed = self.failed_batches.lock();
+        for CheckedBatch { sequence, mut admitted } in batches {
+            if let Some(sequence) = sequence {
+                if let Err(code) = failed.check_predecessor(sequence, now) {
+                    admitted = Err(BatchRejection::new(code, PREDECESSOR_FAILED_MESSAGE));
+                }
+                failed.record_outcome(
+                    sequence,
+                    admitted.as_ref().err().map_or(ErrorCode::NONE, |e| e.code),
+                    now,
+                );
+            }
+            match admitted {
+                Err(rejection) => outcomes.push(error_response(0, rejection)),
+                Ok((LocatedPartition { id, shard_id, shard }, command)) => {
+                    let new = || Submission { shard, commands: Vec::new(), targets: Vec::new() };
+                    let submission = submissions.entry(shard_id).or_insert_with(new);
+                    submission.commands.push(command);
+                    submission.targets.push((outcomes.len(), id));
+                    outcomes.push(empty_response(0));
+                }
+            }
+        }
+        (submissions.into_values().collect(), outcomes)
+    }
+}
+
+impl Broker {
+    /// Serves [`crate::cluster::calls::AppendStaged`].
+    pub(crate) async fn handle_append_staged(
+        self: &Arc<Self>,
+        reference: StagedReference,
+    ) -> Result<Bytes, Refusal> {
+        let turn = self.staged_appends.turn_of(&reference, self.env.clock.monotonic());
+        let result = timeout(APPEND_TIMEOUT, self.append_staged(&reference, &turn)).await;
+        let result = result.unwrap_or(Err(StagedError::TimedOut));
+        if result.is_err() {
+            turn.send_replace(FAILED_LANE);
+        }
+        Ok(encode_outcomes(&result?))
+    }
+
+    async fn append_staged(
+        self: &Arc<Self>,
+        reference: &StagedReference,
+        turn: &watch::Sender<u64>,
+    ) -> Result<Vec<Outcome>, StagedError> {
+        let (state, range) = (&self.staged_appends, &reference.location.range);
+        let (bytes, mut memory) = (range.end.saturating_sub(range.start) as usize, state.memory.lease());
+        memory.set(bytes);
+        if state.memory.used() > state.memory.limit().max(bytes) {
+            return Err(StagedError::Busy);
+        }
+        let staged = self.staging.get().ok_or(StagedError::NoStore)?.read(&reference.location).await?;
+        let requests = decode_requests(staged.ok_or(StagedError::Missing)?, reference.checksum)?;
+        let checks: Vec<_> = requests.into_iter().map(|request| self.check_staged(request)).collect();
+        let batches = join_all(checks).await.into_iter().flatten().collect();
+
+        let mut turns = turn.subscribe();
+        let is_in_turn = planted(Bug::RelayOutOfOrder)
+            || turns
+                .wait_for(|turn| *turn >= reference.number)
+                .await
+                .is_ok_and(|turn| *turn == reference.number);
+        if !is_in_turn {
+            return Err(StagedError::OutOfTurn);
+        }
+        let (mut submissions, mut outcomes) = state.plan(batches, self.env.clock.monotonic());
+        let pinned_bytes = bytes / submissions.len().max(1);
+        let commands: Vec<_> =
+            submissions.iter_mut().map(|each| std::mem::take(&mut each.commands)).collect();
+        let mut appends = Vec::new();
+        for (submission, commands) in submissions.iter().zip(commands) {
+            appends.push(submission.shard.shard.submit_revocable(commands, Ack::Durable, pinned_bytes));
+        }
+        // The first poll queues the batches. They have lingered at the proxy, so only a put budget may hold them again.
+        let mut appends = pin!(unconstrained(join_all(appends)));
+        let first_poll = poll_fn(|context| Poll::Ready(appends.as_mut().poll(context))).await;
+        turn.send_modify(|turn| *turn = reference.number.saturating_add(1).max(*turn));
+        submissions.iter().for_each(|submission| submission.shard.shard.expedite());
+
+        let results = match first_poll {
+            Poll::Ready(results) => results,
+            Poll::Pending => appends.await,
+        };
+        for (submission, result) in submissions.iter().zip(results) {
+            let mut replies = result.map(Vec::into_iter);
+            for &(position, partition) in &submission.targets {
+                match &mut replies {
+                    Ok(replies) => apply_reply(self, partition, replies.next(), &mut outcomes[position]),
+                    Err(error) => outcomes[position].error_code = errors::shard_error_code(error),
+                }
+            }
+        }
+        Ok(outcomes)
+    }
+
+    /// Makes the checks that need the partitions' state: their location, and the transactions of their batches.
+    async fn check_staged(&self, request: StagedRequest) -> Vec<CheckedBatch> {
+        let mut checked = Vec::with_capacity(request.batches.len());
+        for staged in request.batches {
+            let id = staged.partition;
+            let sequence = BatchSequence::of("", Uuid(id.topic.0), id.index, staged.batch.header());
+            let admitted = self.locate_staged(id).map(|located| (located, produce_command(self, staged)));
+            checked.push(CheckedBatch { sequence, admitted });
+        }
+        let mut commands = Vec::new();
+        for (located, command) in checked.iter_mut().flat_map(|each| &mut each.admitted) {
+            commands.push((&located.shard, command));
+        }
+        let refused = transactions::join(self, request.version, &request.transactional_id, commands).await;
+        for (number, each) in checked.iter_mut().filter(|each| each.admitted.is_ok()).enumerate() {
+            if let Some(&code) = refused.get(&number) {
+                each.admitted = Err(BatchRejection::new(
+                    code,
+                    errors::unverified_batch_message(code).unwrap_or_default(),
+                ));
+            }
+        }
+        checked
+    }
+
+    /// The proxy's metadata may be newer or older than this broker's, so every mismatch is retriable.
+    fn locate_staged(&self, id: PartitionId) -> Result<LocatedPartition, BatchRejection> {
+        let image = self.local_shards.image.load();
+        let class = image.partition(id).and_then(|partition| image.class_of(partition.shard));
+        match self.topic("", Uuid(id.topic.0)) {
+            Ok(topic) if class == Some(StorageClass::Object) => locate_writable(self, &topic, id.index),
+            _ => Err(BatchRejection::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, "")),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The token bucket that spaces bundles. The caller passes the monotonic time.
+
+use std::time::Duration;
+
+/// The capacity of the bucket.
+const BURST_PUTS: f64 = 60.0;
+/// The debt at which bundles are two intervals apart. Further debt is forgiven, so that retries during an outage do not slow writes for long.
+const DEBT_MAX: f64 = 240.0;
+
+#[derive(Debug)]
+pub(crate) struct PutBudget {
+    /// Negative while requests that do not wait, such as those of checkpoints, have overdrawn the budget.
+    tokens: f64,
+    updated: Duration,
+    /// The total number of requests that have been charged.
+    charged: u64,
+    last_bundle: Duration,
+}
+
+impl PutBudget {
+    /// Creates a full bucket. `requests` is the current value of the counter that [`Self::delay`] receives.
+    pub(crate) fn new(now: Duration, requests: u64) -> Self {
+        Self { tokens: BURST_PUTS, updated: now, charged: requests, last_bundle: now }
+    }
+
+    /// Charges the requests since the last call, and returns the time until the next bundle may be put.
+    pub(crate) fn delay(&mut self, now: Duration, interval: Duration, requests: u64) -> Duration {
+        if interval.is_zero() {
+            *self = Self::new(now, requests);
+            return Duration::ZERO;
+        }
+        let gained = now.saturating_sub(self.updated).div_duration_f64(interval);
+        let spent = requests.saturating_sub(self.charged) as f64;
+        self.tokens = (self.tokens + gained - spent).clamp(-DEBT_MAX, BURST_PUTS);
+        (self.updated, self.charged) = (now, self.charged.max(requests));
+        let missing = (1.0 - self.tokens).max(0.0);
+        let spacing = interval.mul_f64(1.0 + (missing / DEBT_MAX).min(1.0));
+        interval.mul_f64(missing).min((self.last_bundle + spacing).saturating_sub(now))
+    }
+
+    pub(crate) fn on_bundle(&mut self, now: Duration) {
+        self.last_bundle = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_millis(250);
+
+    #[test]
+    fn checkpoints_are_repaid_without_a_pause() {
+        let (mut budget, mut now, mut requests) = (PutBudget::new(Duration::ZERO, 0), Duration::ZERO, 0);
+        for bundle in 0..10_000 {
+            let delay = budget.delay(now, INTERVAL, requests);
+            assert_eq!(delay.is_zero(), bundle < 60);
+            assert!(delay < Duration::from_millis(285), "{delay:?}");
+            now += delay;
+            budget.on_bundle(now);
+            requests += if bundle % 480 == 479 { 26 } else { 1 };
+        }
+        assert!((60.0..70.0).contains(&(requests as f64 - 4.0 * now.as_secs_f64())));
+        assert_eq!(budget.delay(now + Duration::from_secs(5), INTERVAL, requests), Duration::ZERO);
+    }
+
+    #[test]
+    fn any_debt_at_most_doubles_the_interval() {
+        let mut budget = PutBudget::new(Duration::ZERO, 0);
+        assert_eq!(budget.delay(Duration::ZERO, INTERVAL, 1 << 40), 2 * INTERVAL);
+        assert_eq!(budget.delay(Duration::ZERO, Duration::ZERO, 1 << 41), Duration::ZERO);
+    }
+}

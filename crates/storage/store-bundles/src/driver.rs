@@ -1,0 +1,297 @@
+//! A shard's journal driver, whose entries are either direct or in a bundle log.
+//!
+//! The driver learns links from the values that pass through it. So its caller must read the journal in order from a head marker, as
+//! [`klamm_store::Carrier`] does, and put a Takeover only at the end of what it has read.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+
+use async_trait::async_trait;
+use futures_util::TryStreamExt as _;
+use klamm_model::{Bug, ShardId, Slot, planted};
+use klamm_store::{
+    Driver, DriverError, EntryKind, Head, Header, Key, LARGE_PUT_BYTES, Listing, Name, PutError, Small,
+    SpacePressure, Staged, Value, WriteGate, Written, flatten, value_bytes,
+};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use crate::{
+    format::{LogId, add_link, split_link},
+    gate::Gate,
+    reader::CONCURRENT_GETS_MAX,
+    state::{Shared, raise},
+};
+
+pub(crate) struct BundlingDriver {
+    shared: Arc<Shared>,
+    shard: ShardId,
+    direct: Arc<dyn Driver>,
+    gate: Arc<Gate>,
+    index: Mutex<JournalIndex>,
+}
+
+/// The links and bundled entries that this driver has seen.
+#[derive(Default)]
+struct JournalIndex {
+    /// Each link, by the first key that it applies to.
+    links: BTreeMap<Key, LogId>,
+    /// For each log that was read, the number of the next bundle to read.
+    cursors: BTreeMap<LogId, u32>,
+    entries: BTreeMap<Key, EntryLocation>,
+    /// Bundled entries below this key count as trimmed.
+    head: Option<Key>,
+    /// The highest key that was put, other than a Takeover's. A put at or below it is a retry.
+    last_put: Option<Key>,
+}
+
+#[derive(Clone)]
+struct EntryLocation {
+    log: LogId,
+    bundle: u32,
+    range: Range<u64>,
+}
+
+impl JournalIndex {
+    /// Returns the log that may hold a key (rule 1).
+    fn log_of(&self, key: Key) -> Option<LogId> {
+        let (first, log) = self.links.range(..=key).next_back()?;
+        (first.epoch == key.epoch).then_some(*log)
+    }
+
+    fn trim(&mut self, head: Key, link: Option<LogId>) {
+        if self.head >= Some(head) {
+            return;
+        }
+        self.head = Some(head);
+        self.links = self.links.split_off(&head);
+        self.links.extend(link.map(|log| (head, log)));
+        self.entries = self.entries.split_off(&head);
+        self.cursors.retain(|log, _| self.links.values().any(|linked| linked == log));
+    }
+}
+
+/// Where an owner's entry goes.
+enum Route {
+    Bundle(oneshot::Receiver<Staged>),
+    Direct { link: Option<LogId> },
+}
+
+fn following(key: Key) -> Key {
+    Key { slot: Slot(key.slot.0.saturating_add(1)), ..key }
+}
+
+fn head_key(marker: &Value) -> Option<Key> {
+    Head::decode(&flatten(marker.clone())).map(|head| Key { epoch: head.key_epoch, slot: head.slot })
+}
+
+fn is_takeover(entry: &Value) -> bool {
+    let header = entry.first().and_then(|first| Header::decode(first).ok());
+    header.is_some_and(|header| header.kind == EntryKind::Takeover)
+}
+
+impl BundlingDriver {
+    pub(crate) fn new(shared: Arc<Shared>, shard: ShardId) -> Self {
+        let gate = Arc::new(Gate::new(Arc::clone(&shared), Some(shard)));
+        Self { direct: shared.backend.driver(shard), shared, shard, gate, index: Mutex::default() }
+    }
+
+    /// Chooses the place of an entry. Entries get here in the order of their slots, because a put calls this in its first poll.
+    fn route(&self, key: Key, value: &Value) -> Route {
+        let mut index = self.index.lock();
+        if index.last_put >= Some(key) {
+            // A retry must carry the same link as the first attempt.
+            return Route::Direct { link: index.links.get(&following(key)).copied() };
+        }
+        index.last_put = Some(key);
+        let mut state = self.shared.state.lock();
+        let (log, is_writing) = (state.log.id, self.gate.is_writing(&mut state));
+        if index.log_of(key) != Some(log) {
+            state.has_direct_put |= is_writing;
+            let link = state.has_budget().then_some(log);
+            index.links.extend(link.map(|log| (following(key), log)));
+            return Route::Direct { link };
+        }
+        let may_bundle = is_writing && value_bytes(value) < LARGE_PUT_BYTES;
+        let stored = if may_bundle { state.enqueue(Some((self.shard, key)), value) } else { None };
+        stored.map_or(Route::Direct { link: None }, Route::Bundle)
+    }
+
+    /// Makes sure that no bundle holds this key, now or later (rule 4).
+    async fn fence(&self, key: Key) -> Result<(), PutError> {
+        let log = self.index.lock().log_of(key);
+        let Some(log) = log.filter(|_| !planted(Bug::SkipBundleSeal)) else { return Ok(()) };
+        let end = self.shared.reader.seal(log).await?;
+        self.index_below(log, end).await.map_err(|error| PutError::Unknown(error.0))?;
+        if self.index.lock().entries.contains_key(&key) { Err(PutError::Exists) } else { Ok(()) }
+    }
+
+    /// Indexes a log's bundles below a number that a listing or a seal has proven. A missing bundle is skipped: it was either deleted, or
+    /// lost, which the journal's chain reveals.
+    async fn index_below(&self, log: LogId, end: u32) -> Result<(), DriverError> {
+        let start = *self.index.lock().cursors.entry(log).or_default();
+        self.index_bundles(log, start..end, true).await.map(drop)
+    }
+
+    /// Returns false if it stopped at a missing bundle.
+    async fn index_bundles(
+        &self,
+        log: LogId,
+        numbers: Range<u32>,
+        skips_missing: bool,
+    ) -> Result<bool, DriverError> {
+        let mut directories = self.shared.reader.directories(log, numbers);
+        while let Some((bundle, rows)) = directories.try_next().await? {
+            if rows.is_none() && !skips_missing {
+                return Ok(false);
+            }
+            let mut index = self.index.lock();
+            for row in rows.into_iter().flatten().filter(|row| row.shard == self.shard) {
+                if Some(row.key) >= index.head {
+                    index.entries.insert(row.key, EntryLocation { log, bundle, range: row.range });
+                }
+            }
+            if let Some(cursor) = index.cursors.get_mut(&log).filter(|cursor| **cursor == bundle) {
+                *cursor += 1;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn index_whole_log(&self, log: LogId) -> Result<(), DriverError> {
+        let end = self.shared.reader.find_end(log).await?;
+        self.index_below(log, end.number).await
+    }
+
+    /// Reads on in a key's log until it has found this key or a later one, or the log ends. A reader that follows the owner closely makes
+    /// one get for each bundle.
+    async fn index_up_to(&self, key: Key) -> Result<(), DriverError> {
+        let mut window = 1;
+        loop {
+            let (log, cursor) = {
+                let index = self.index.lock();
+                let Some(log) = index.log_of(key) else { return Ok(()) };
+                if index.entries.range(key..).next().is_some_and(|(_, found)| found.log == log) {
+                    return Ok(());
+                }
+                (log, index.cursors.get(&log).copied())
+            };
+            let Some(cursor) = cursor else { return self.index_whole_log(log).await };
+            if !self.index_bundles(log, cursor..cursor.saturating_add(window), false).await? {
+                return Ok(());
+            }
+            window = (2 * window).min(CONCURRENT_GETS_MAX as u32);
+        }
+    }
+
+    async fn get_indexed(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        let Name::Entry(key) = name else { return Ok(None) };
+        let location = self.index.lock().entries.get(&key).cloned();
+        let Some(EntryLocation { log, bundle, range }) = location else { return Ok(None) };
+        Ok(self.shared.reader.entry(log, bundle, range).await?.map(|entry| vec![entry]))
+    }
+
+    /// Records a direct value's link, and returns the value without it.
+    fn take_link(&self, name: Name, value: Value) -> Value {
+        let (link, value) = split_link(value);
+        match name {
+            Name::Entry(key) => self.index.lock().links.extend(link.map(|log| (following(key), log))),
+            Name::Head(_) => {
+                if let Some(head) = head_key(&value) {
+                    self.index.lock().trim(head, link);
+                    raise(&mut self.shared.state.lock().heads, self.shard, head);
+                }
+            }
+        }
+        value
+    }
+}
+
+#[async_trait]
+impl Driver for BundlingDriver {
+    async fn put(&self, name: Name, value: Value, written: Written) -> Result<(), PutError> {
+        let link = match name {
+            Name::Head(_) => head_key(&value).and_then(|head| self.index.lock().log_of(head)),
+            Name::Entry(key) if is_takeover(&value) => self.fence(key).await.map(|()| None)?,
+            Name::Entry(key) => match self.route(key, &value) {
+                Route::Direct { link } => link,
+                Route::Bundle(stored) => match stored.await {
+                    Ok(_) => return Ok(()),
+                    // Rule 3. If a candidate has sealed the log, this put races with its Takeover.
+                    Err(_) => None,
+                },
+            },
+        };
+        self.direct.put(name, add_link(link, value), written).await
+    }
+
+    async fn get(&self, name: Name) -> Result<Option<Value>, DriverError> {
+        if let Name::Entry(key) = name {
+            self.index_up_to(key).await?;
+        }
+        if let Some(value) = self.get_indexed(name).await? {
+            return Ok(Some(value));
+        }
+        Ok(self.direct.get(name).await?.map(|value| self.take_link(name, value)))
+    }
+
+    async fn get_small(&self, name: Name, bytes_max: usize) -> Result<Small, DriverError> {
+        if let Some(value) = self.get_indexed(name).await? {
+            return Ok(if value_bytes(&value) > bytes_max {
+                Small::Larger
+            } else {
+                Small::Value(Some(value))
+            });
+        }
+        Ok(match self.direct.get_small(name, bytes_max).await? {
+            Small::Value(Some(value)) => Small::Value(Some(self.take_link(name, value))),
+            // Rule 5: a read ahead can't prove absence, so the caller has to repeat it in its turn.
+            Small::Value(None) | Small::Larger => Small::Larger,
+        })
+    }
+
+    /// Includes bundled entries only for `EntriesFrom`, and only those of that key's log. They can prove the loss of an earlier bundle.
+    async fn list(&self, listing: Listing) -> Result<Vec<Name>, DriverError> {
+        let mut names = self.direct.list(listing).await?;
+        let Listing::EntriesFrom(from) = listing else { return Ok(names) };
+        let Some(log) = self.index.lock().log_of(from) else { return Ok(names) };
+        self.index_whole_log(log).await?;
+        names.extend(self.index.lock().entries.range(from..).map(|(key, _)| Name::Entry(*key)));
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    async fn delete(&self, names: &[Name]) -> Result<(), DriverError> {
+        self.direct.delete(names).await
+    }
+
+    fn gate(&self) -> Option<Arc<dyn WriteGate>> {
+        Some(Arc::clone(&self.gate) as _)
+    }
+
+    fn forget_below(&self, slot: Slot) {
+        let mut index = self.index.lock();
+        index.entries.retain(|key, _| key.slot >= slot);
+        // The last link below the slot may still apply.
+        if let Some(first) = index.links.keys().rfind(|key| key.slot <= slot).copied() {
+            let link = index.log_of(first);
+            index.trim(first, link);
+        }
+    }
+
+    fn pressure(&self) -> Option<SpacePressure> {
+        self.direct.pressure()
+    }
+
+    fn gets_ahead(&self) -> usize {
+        self.direct.gets_ahead()
+    }
+
+    fn append_max(&self, bytes: usize) -> Option<Duration> {
+        self.direct.append_max(bytes)
+    }
+
+    async fn rest(&self, failures: u32) {
+        self.direct.rest(failures).await;
+    }
+}

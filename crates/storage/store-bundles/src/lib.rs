@@ -1,0 +1,27 @@
+//! Writes the journal entries of a broker's shards as one object, within a put budget. Rule numbers refer to `docs/adr/0073`.
+//!
+//! ```text
+//! bundles/<writer>-<log>/<number>    a bundle, or the seal that ends the log
+//! bundles/<writer>-<log>/staged      staged bytes that are too large for a bundle
+//! ```
+//! Code map:
+//!
+//! - [`BundlingBackend`] wraps an object store, and runs the tasks `writer` and `cleanup`.
+//! - `driver` finds an entry in either of its two places, and `reader` reads and seals logs.
+//! - `gate` tells a shard when to write. `state` is the state that gates, drivers and tasks share.
+//! - `budget` is the token bucket, and `format` has the names and encodings.
+
+mod backend;
+mod budget;
+mod cleanup;
+mod driver;
+mod format;
+mod gate;
+mod reader;
+mod state;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use backend::BundlingBackend;
+pub use format::WriterId;

@@ -1,0 +1,146 @@
+//! Reads and seals bundle logs. The starts of recent bundles are cached, so that the shards of one log share their gets.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    ops::Range,
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
+use klamm_store::{BlobError, Blobs, DriverError, PutError};
+use parking_lot::Mutex;
+use tokio::sync::OnceCell;
+
+use crate::format::{LogId, PREFIX_BYTES, Row, SEAL, decode_directory};
+
+pub(crate) const CONCURRENT_GETS_MAX: usize = 64;
+const CACHE_BYTES_MAX: usize = 32 << 20;
+/// The most numbers that one attempt to seal a log loses to the log's writer.
+const SEAL_RACES_MAX: u32 = 256;
+
+type BundleId = (LogId, u32);
+
+#[derive(Default)]
+struct PrefixCache {
+    cells: BTreeMap<BundleId, Arc<OnceCell<Bytes>>>,
+    oldest_first: VecDeque<BundleId>,
+}
+
+impl PrefixCache {
+    fn cell(&mut self, id: BundleId) -> Arc<OnceCell<Bytes>> {
+        if !self.cells.contains_key(&id) {
+            if self.cells.len() >= CACHE_BYTES_MAX / PREFIX_BYTES
+                && let Some(oldest) = self.oldest_first.pop_front()
+            {
+                self.cells.remove(&oldest);
+            }
+            self.oldest_first.push_back(id);
+        }
+        Arc::clone(self.cells.entry(id).or_default())
+    }
+}
+
+/// The end of a log, as a listing found it.
+pub(crate) struct LogEnd {
+    /// The number after the last bundle.
+    pub(crate) number: u32,
+    is_sealed: bool,
+}
+
+pub(crate) struct LogReader {
+    blobs: Arc<dyn Blobs>,
+    cache: Mutex<PrefixCache>,
+}
+
+pub(crate) fn driver_error(error: BlobError) -> DriverError {
+    DriverError(error.0)
+}
+
+impl LogReader {
+    pub(crate) fn new(blobs: Arc<dyn Blobs>) -> Self {
+        Self { blobs, cache: Mutex::default() }
+    }
+
+    /// Returns the start of a bundle. Absence and damage are not cached.
+    async fn prefix(&self, log: LogId, number: u32) -> Result<Option<Bytes>, DriverError> {
+        let (cell, name) = (self.cache.lock().cell((log, number)), log.bundle_name(number));
+        let read = || async {
+            let found = self.blobs.get_range(&name, 0..PREFIX_BYTES as u64).await;
+            let prefix = found.map_err(|error| Some(driver_error(error)))?.ok_or(None)?;
+            decode_directory(&prefix).map_err(|error| Some(DriverError::new(&name, error)))?;
+            Ok::<_, Option<DriverError>>(prefix)
+        };
+        match cell.get_or_try_init(read).await {
+            Ok(prefix) => Ok(Some(prefix.clone())),
+            Err(error) => error.map_or(Ok(None), Err),
+        }
+    }
+
+    /// Reads the directories of these bundles concurrently, and yields them in order. The directory of an absent bundle is None.
+    pub(crate) fn directories(
+        &self,
+        log: LogId,
+        numbers: Range<u32>,
+    ) -> BoxStream<'_, Result<Directory, DriverError>> {
+        let read = move |number| async move {
+            let prefix = self.prefix(log, number).await?;
+            Ok((number, prefix.and_then(|prefix| decode_directory(&prefix).ok())))
+        };
+        stream::iter(numbers).map(read).buffered(CONCURRENT_GETS_MAX).boxed()
+    }
+
+    /// Reads an entry. Returns None if its bundle has been deleted.
+    pub(crate) async fn entry(
+        &self,
+        log: LogId,
+        number: u32,
+        range: Range<u64>,
+    ) -> Result<Option<Bytes>, DriverError> {
+        let cached = self.cache.lock().cells.get(&(log, number)).and_then(|cell| cell.get().cloned());
+        if let Some(entry) =
+            cached.as_ref().and_then(|bytes| bytes.get(range.start as usize..range.end as usize))
+        {
+            // A slice would pin the entries of other shards.
+            return Ok(Some(Bytes::copy_from_slice(entry)));
+        }
+        let entry = self.blobs.get_range(&log.bundle_name(number), range).await.map_err(driver_error)?;
+        // A late seal can take the number of a deleted bundle.
+        Ok(entry.filter(|entry| !entry.is_empty()))
+    }
+
+    pub(crate) async fn find_end(&self, log: LogId) -> Result<LogEnd, DriverError> {
+        let blobs = self.blobs.list(&log.folder()).await.map_err(driver_error)?;
+        let numbered = blobs.iter().filter_map(|blob| Some((LogId::parse(&blob.name)?.1?, blob.bytes)));
+        Ok(match numbered.max() {
+            None => LogEnd { number: 0, is_sealed: false },
+            Some((number, bytes)) if bytes == SEAL.len() as u64 => LogEnd { number, is_sealed: true },
+            Some((number, _)) => LogEnd { number: number.saturating_add(1), is_sealed: false },
+        })
+    }
+
+    /// Makes sure that a log takes no more bundles (rule 4). Returns the number after its last one.
+    pub(crate) async fn seal(&self, log: LogId) -> Result<u32, PutError> {
+        let unknown = |error: DriverError| PutError::Unknown(error.0);
+        let end = self.find_end(log).await.map_err(unknown)?;
+        if end.is_sealed {
+            return Ok(end.number);
+        }
+        for number in end.number..end.number.saturating_add(SEAL_RACES_MAX) {
+            match self.blobs.create(&log.bundle_name(number), vec![Bytes::from_static(SEAL)]).await {
+                Ok(()) => return Ok(number),
+                Err(PutError::Exists) => match self.prefix(log, number).await.map_err(unknown)? {
+                    Some(found) if found == SEAL => return Ok(number),
+                    Some(_) => {}
+                    // The number may be free after all, and a seal behind it would not stop the writer.
+                    None => break,
+                },
+                Err(error) => return Err(error),
+            }
+        }
+        Err(PutError::Unknown(format!("{} changed while it was being sealed", log.folder())))
+    }
+}
+
+/// A bundle's number and its rows.
+pub(crate) type Directory = (u32, Option<Vec<Row>>);

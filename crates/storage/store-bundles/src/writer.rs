@@ -1,0 +1,162 @@
+//! The task that writes a broker's bundle logs. Each round waits for the budget, lets the waiting gates write, and puts one bundle.
+//!
+//! Invariant: one put is in flight at a time, and a log whose put did not succeed gets no further bundle (rule 2).
+
+use std::{mem, sync::Arc, time::Duration};
+
+use klamm_env::Backoff;
+use klamm_store::{LARGE_PUT_BYTES, PutError, Staged, StagedLocation, Usage, Value, flatten, value_bytes};
+use tokio::time::{sleep, timeout};
+
+use crate::{
+    budget::PutBudget,
+    format::encode_directory,
+    state::{Item, Phase, Shared, State},
+};
+
+/// How long a bundle waits for a gate that has not used its grant.
+const GRANT_TIMEOUT: Duration = Duration::from_millis(50);
+/// The time for a bundle's put with its retries, plus a second for each MiB. After it, the items are put on their own.
+const PUT_TIMEOUT: Duration = Duration::from_secs(5);
+const PUT_TRIES_MAX: u32 = 6;
+/// A checkpoint takes about 11 requests. With this many bundles for each shard, checkpoints use 7 % of the budget.
+const LOG_BUNDLES_PER_SHARD: u32 = 160;
+const LOG_BUNDLES_MIN: u32 = 480;
+const LOG_BUNDLES_MAX: u32 = 4800;
+/// A log's lifetime is its number of bundles times the put interval, or times this if the interval is shorter.
+const LIFETIME_PER_BUNDLE_MIN: Duration = Duration::from_millis(250);
+
+pub(crate) struct BundleWriter {
+    shared: Arc<Shared>,
+    usage: Option<Arc<Usage>>,
+    /// The small bundles so far, which the budget counts if the store has no counters.
+    small_bundles: u64,
+    budget: PutBudget,
+    log_lifetime_max: Duration,
+}
+
+impl BundleWriter {
+    pub(crate) fn new(shared: Arc<Shared>, log_lifetime_max: Duration) -> Self {
+        let usage = shared.backend.usage();
+        let requests = usage.as_ref().map_or(0, |usage| usage.small_writes());
+        let budget = PutBudget::new(shared.clock.monotonic(), requests);
+        Self { shared, usage, small_bundles: 0, budget, log_lifetime_max }
+    }
+
+    pub(crate) async fn run(mut self) {
+        loop {
+            match self.time_until_next_step() {
+                None => self.shared.wake_writer.notified().await,
+                Some(Duration::ZERO) => self.write_bundle().await,
+                Some(delay) => drop(timeout(delay, self.shared.wake_writer.notified()).await),
+            }
+        }
+    }
+
+    /// Closes the log if it is due. Returns zero if a bundle is due, and None if there is nothing to wait for.
+    fn time_until_next_step(&mut self) -> Option<Duration> {
+        let (now, mut state) = (self.shared.clock.monotonic(), self.shared.state.lock());
+        let mut close_in = self.remaining_log_lifetime(&state, now);
+        if close_in.take_if(|time| time.is_zero()).is_some() {
+            state.close_log(false);
+            self.shared.wake_cleanup.notify_one();
+        }
+        let requests = self.usage.as_ref().map_or(self.small_bundles, |usage| usage.small_writes());
+        let delay = self.budget.delay(now, state.interval, requests);
+        let delay = if state.pending_bytes() >= LARGE_PUT_BYTES { Duration::ZERO } else { delay };
+        close_in.into_iter().chain(state.has_gate_in(Phase::Waiting).then_some(delay)).min()
+    }
+
+    fn remaining_log_lifetime(&self, state: &State, now: Duration) -> Option<Duration> {
+        let age = now.saturating_sub(state.log.started?);
+        let bundles_max = (LOG_BUNDLES_PER_SHARD * state.log.last_keys.len() as u32)
+            .clamp(LOG_BUNDLES_MIN, LOG_BUNDLES_MAX);
+        let lifetime = (state.interval.max(LIFETIME_PER_BUNDLE_MIN) * bundles_max).min(self.log_lifetime_max);
+        Some(if state.log.bundles >= bundles_max { Duration::ZERO } else { lifetime.saturating_sub(age) })
+    }
+
+    async fn write_bundle(&mut self) {
+        let now = self.shared.clock.monotonic();
+        let mut items = self.collect_items().await;
+        let (name, pin) = {
+            let mut state = self.shared.state.lock();
+            if mem::take(&mut state.has_direct_put) || !items.is_empty() {
+                self.budget.on_bundle(now);
+            }
+            if items.is_empty() {
+                return;
+            }
+            let log = &mut state.log;
+            log.started.get_or_insert(now);
+            log.bundles += 1;
+            (log.id.bundle_name(log.bundles - 1), Arc::clone(&log.pin))
+        };
+        items.sort_by_cached_key(|item| (item.entry.is_none(), value_bytes(&item.value)));
+        let row = |item: &Item| item.entry.map(|(shard, key)| (shard, key, value_bytes(&item.value)));
+        let directory = encode_directory(&items.iter().filter_map(row).collect::<Vec<_>>());
+        let mut position = directory.len() as u64;
+        let bundle: Value =
+            [directory].into_iter().chain(items.iter().flat_map(|item| item.value.clone())).collect();
+        let bytes = value_bytes(&bundle);
+        self.small_bundles += u64::from(bytes < LARGE_PUT_BYTES);
+
+        let result =
+            timeout(PUT_TIMEOUT + Duration::from_secs(bytes as u64 >> 20), self.put(&name, bundle)).await;
+        if let Err(error) = result.unwrap_or_else(|_| Err(PutError::Unknown("timed out".to_owned()))) {
+            tracing::debug!(bundle = name, %error, "a bundle was not stored; its entries are put one by one");
+            self.shared.state.lock().close_log(true);
+            self.shared.wake_cleanup.notify_one();
+            if matches!(error, PutError::Unknown(_)) {
+                self.shared.put_failed.notify_one();
+            }
+            return;
+        }
+        for item in items {
+            let range = position..position + value_bytes(&item.value) as u64;
+            position = range.end;
+            let location = StagedLocation { name: name.clone(), range };
+            let _ = item.stored.send(Staged { location, pin: Arc::clone(&pin) });
+        }
+    }
+
+    /// Grants the waiting gates, and returns the items that they write.
+    async fn collect_items(&self) -> Vec<Item> {
+        let state = &self.shared.state;
+        state.lock().change_phases(Phase::Waiting, Phase::Granted);
+        if timeout(GRANT_TIMEOUT, self.wait_until_no_gate_in(Phase::Granted)).await.is_err() {
+            state.lock().change_phases(Phase::Granted, Phase::Waiting);
+        }
+        self.wait_until_no_gate_in(Phase::Writing).await;
+        mem::take(&mut state.lock().queue)
+    }
+
+    async fn wait_until_no_gate_in(&self, phase: Phase) {
+        while self.shared.state.lock().has_gate_in(phase) {
+            self.shared.wake_writer.notified().await;
+        }
+    }
+
+    /// Puts a bundle if its name is free. Fails with `Exists` if the log is sealed.
+    async fn put(&self, name: &str, bundle: Value) -> Result<(), PutError> {
+        let (blobs, mut failures) = (&self.shared.blobs, 0);
+        loop {
+            let error = match blobs.create(name, bundle.clone()).await {
+                Err(PutError::Exists) => match blobs.get(name).await {
+                    // An earlier attempt, or a hedged one, has succeeded.
+                    Ok(Some(found)) if found == flatten(bundle.clone()) => return Ok(()),
+                    Ok(Some(_)) => return Err(PutError::Exists),
+                    Ok(None) => "the name is taken, but has no value".to_owned(),
+                    Err(error) => error.0,
+                },
+                Err(PutError::Unknown(reason)) => reason,
+                result => return result,
+            };
+            failures += 1;
+            if failures == PUT_TRIES_MAX {
+                return Err(PutError::Unknown(error));
+            }
+            self.shared.put_failed.notify_one();
+            sleep(Backoff::STORE.delay(failures)).await;
+        }
+    }
+}
